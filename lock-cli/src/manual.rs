@@ -70,7 +70,7 @@ mod tests {
     /// `LEASEHOLD_WRITE_DOCS=1 cargo test -p leasehold-cli manual` updates the page.
     #[test]
     fn the_page_says_what_help_says() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cli.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/cli.md");
         let page = fs::read_to_string(&path).unwrap();
         let renewed = renewed(&page);
         if env::var_os("LEASEHOLD_WRITE_DOCS").is_some() {
