@@ -1,0 +1,53 @@
+//! A real PgBouncer in transaction mode.
+
+use std::{fs, net::TcpStream, process::Child};
+
+use super::{
+    PostgresServer,
+    folder::{Folder, PID},
+    programs::pgbouncer,
+};
+use crate::{free_port, until};
+
+/// A running PgBouncer. It is stopped with the value.
+#[derive(Debug)]
+pub struct Pooler {
+    folder: Folder,
+    port: u16,
+    child: Child,
+}
+
+impl Pooler {
+    /// Starts one that shares four connections to `server` among its clients, in turn: the next
+    /// transaction of a client runs on another connection.
+    pub fn in_front_of(server: &PostgresServer) -> Self {
+        let (folder, port) = (Folder::new(), free_port());
+        let settings = format!(
+            "[databases]\n* = host=127.0.0.1 port={} user=postgres\n\
+             [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
+             auth_type = any\npool_mode = transaction\ndefault_pool_size = 4\n\
+             server_round_robin = 1\nmax_client_conn = 500\n",
+            server.port()
+        );
+        let file = folder.write("pgbouncer.ini", &settings);
+        let mut child = folder.spawn(folder.command(pgbouncer()).arg(file));
+        until("PgBouncer accepts connections", || {
+            assert!(child.try_wait().unwrap().is_none(), "pgbouncer has ended: {}", folder.log());
+            TcpStream::connect(("127.0.0.1", port)).is_ok()
+        });
+        Self { folder, port, child }
+    }
+
+    /// The url for the superuser.
+    pub fn url(&self) -> String {
+        format!("postgres://postgres@127.0.0.1:{}/postgres", self.port)
+    }
+}
+
+impl Drop for Pooler {
+    fn drop(&mut self) {
+        let _gone = self.child.kill();
+        let _gone = self.child.wait();
+        let _none = fs::remove_file(self.folder.join(PID));
+    }
+}
