@@ -192,6 +192,7 @@ impl<'a> Stage<'a> {
         ask: Ask,
         wait: Option<Duration>,
     ) {
+        let ask = Ask { ttl: fitted(backend, ask.ttl), hold: fitted(backend, ask.hold), ..ask };
         let Ok(request) = request(self.keys, id, ask) else { return };
         match wait {
             None => cut.call(backend.try_acquire(&request)).await,
@@ -210,7 +211,7 @@ impl<'a> Stage<'a> {
         ttl: Duration,
     ) {
         let (id, keys) = self.lease(lease);
-        let Ok(ttl) = Ttl::new(ttl) else { return };
+        let Ok(ttl) = Ttl::new(fitted(backend, ttl)) else { return };
         match (backend.batch(), keys.as_slice()) {
             (Some(batch), [_, _, ..]) => {
                 let one = |key: &LockKey| ExtendRequest { key: key.clone(), id, ttl };
@@ -254,6 +255,11 @@ impl<'a> Stage<'a> {
     fn asked(&self) -> MutexGuard<'_, Vec<Vec<Asked>>> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// `length`, or the longest ttl of the backend if that is less.
+fn fitted(backend: &dyn LockBackend, length: Duration) -> Duration {
+    backend.capabilities().longest_ttl().map_or(length, |longest| length.min(longest.get()))
 }
 
 fn in_another_mode(ask: Ask) -> Ask {

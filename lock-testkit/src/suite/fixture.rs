@@ -86,8 +86,9 @@ impl<B> Running<B> {
 
     /// How long after a key became free a waiter may still wait (G7).
     ///
-    /// The default is 30 s in real time, where a case must not fail because the machine is busy. On a virtual
-    /// clock it is 0 for a backend with a queue, and 2 s for one without.
+    /// The default is 30 s in real time, where a case must not fail because the machine is busy, or
+    /// half the backend's [longest ttl](leasehold::Capabilities::longest_ttl) if that is less. On a
+    /// virtual clock it is 0 for a backend with a queue, and 2 s for one without.
     #[must_use]
     pub const fn with_patience(mut self, patience: Duration) -> Self {
         self.patience = Some(patience);

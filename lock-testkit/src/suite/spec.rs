@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::trial::{LONG, Timed, Trial};
+use super::trial::{Timed, Trial};
 use crate::vectors::{BackendMachine, Mismatch, Terms, Vector, run};
 
 /// Runs every vector of this case.
@@ -26,11 +26,13 @@ pub(super) async fn keeps_to(trial: &Trial, case: &str) {
 async fn run_in_backend_time(trial: &Trial, vector: &Vector) {
     // If nothing ends in the vector, its leases can be so long that no machine is too slow.
     let ends = vector.length() >= vector.shortest() / 2;
-    let shortest = if ends { trial.short().get() } else { LONG };
+    let shortest = if ends { trial.short().get() } else { trial.long().get() };
     let scale = shortest.as_micros() / vector.shortest().as_micros().max(1);
     let scale = u32::try_from(scale).unwrap_or(u32::MAX);
+    let most = trial.longest().get().as_micros() / vector.longest().as_micros().max(1);
+    let most = u32::try_from(most).unwrap_or(u32::MAX).max(1);
     for doubled in 0..8 {
-        let vector = of_this_run(trial, vector, scale.saturating_mul(1 << doubled));
+        let vector = of_this_run(trial, vector, scale.saturating_mul(1 << doubled).min(most));
         let mut machine = Timed::new(trial, ends);
         let ran = run(&vector, &mut machine).await;
         if !machine.is_late() {

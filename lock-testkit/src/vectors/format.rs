@@ -192,6 +192,18 @@ impl Vector {
         lengths.flatten().filter(|length| !length.is_zero()).min().unwrap_or(Duration::MAX)
     }
 
+    /// The longest ttl or minimum hold in the vector.
+    pub(crate) fn longest(&self) -> Duration {
+        let lengths = self.steps.iter().map(|step| match &step.operation {
+            Operation::TryAcquire(request) | Operation::Acquire { request, .. } => {
+                request.ttl().get().max(request.min_hold().unwrap_or_default())
+            }
+            Operation::Extend { ttl, .. } => ttl.get(),
+            _ => Duration::ZERO,
+        });
+        lengths.max().unwrap_or_default()
+    }
+
     /// The first `steps` steps in words, one per line.
     pub(crate) fn story(&self, steps: usize) -> String {
         let asked = self.steps.iter().take(steps).enumerate();

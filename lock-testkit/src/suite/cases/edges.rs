@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use leasehold::{AcquireRequest, Extension, Holder, Release, Result, Timestamp, Ttl};
+use leasehold::{AcquireRequest, Extension, Holder, Release, Result, Timestamp};
 
 use super::extras::extend_many;
-use crate::suite::trial::{LONG, Lease, Trial};
+use crate::suite::trial::{Lease, Trial, ttl};
 
 const MICROSECOND: Duration = Duration::from_micros(1);
 
@@ -18,20 +18,24 @@ const MANY: usize = 101;
 
 /// If a backend keeps the ttl in too few bits, the lease ends early. Nothing shows that before.
 pub(crate) async fn g1_the_longest_lease_lives_until_its_end(trial: &Trial) {
-    let lease = trial.grant(&trial.request(&trial.key("a"), Ttl::MAX)).await;
-    lives_for_the_longest_ttl(trial, &lease).await;
+    let asked = trial.now();
+    let lease = trial.grant(&trial.request(&trial.key("a"), trial.longest())).await;
+    lives_for_the_longest_ttl(trial, &lease, asked).await;
 }
 
 pub(crate) async fn g3_a_lease_extended_by_the_longest_ttl_lives_until_its_end(trial: &Trial) {
-    let lease = trial.hold(&trial.key("a")).await;
-    assert_eq!(trial.extend(&lease, Ttl::MAX).await, Extension::Extended);
-    lives_for_the_longest_ttl(trial, &lease).await;
+    let lease = trial.grant(&trial.request(&trial.key("a"), ttl(trial.long().get() / 2))).await;
+    let asked = trial.now();
+    assert_eq!(trial.extend(&lease, trial.longest()).await, Extension::Extended);
+    lives_for_the_longest_ttl(trial, &lease, asked).await;
 }
 
-async fn lives_for_the_longest_ttl(trial: &Trial, lease: &Lease) {
+async fn lives_for_the_longest_ttl(trial: &Trial, lease: &Lease, asked: Timestamp) {
+    let longest = trial.longest().get();
     let shown = trial.inspect(&lease.key).await.leases.remove(0);
-    assert!(shown.remaining >= Ttl::MAX.get() - LONG, "too short: {shown:?}");
-    if trial.leap(Ttl::MAX.get() - MICROSECOND).await {
+    let passed = trial.now().since(asked) + trial.long().get() / 10;
+    assert!(shown.remaining + passed >= longest, "too short: {shown:?}");
+    if trial.leap(longest - MICROSECOND).await {
         trial.is_taken(&lease.key).await;
         trial.pass(MICROSECOND).await;
         trial.is_free(&lease.key).await;

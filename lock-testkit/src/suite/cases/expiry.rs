@@ -15,10 +15,10 @@ pub(crate) async fn g1_the_shortest_lease_ends(trial: &Trial) {
 }
 
 pub(crate) async fn g1_the_longest_lease_lives_and_is_released(trial: &Trial) {
-    let lease = trial.grant(&trial.request(&trial.key("a"), Ttl::MAX)).await;
+    let lease = trial.grant(&trial.request(&trial.key("a"), trial.longest())).await;
     trial.pass(trial.short().get()).await;
     trial.is_taken(&lease.key).await;
-    assert_eq!(trial.extend(&lease, Ttl::MAX).await, Extension::Extended);
+    assert_eq!(trial.extend(&lease, trial.longest()).await, Extension::Extended);
     assert_eq!(trial.release(&lease).await, Release::Released);
     trial.is_free(&lease.key).await;
 }

@@ -118,15 +118,22 @@ pub(crate) async fn g8_a_summary_agrees_with_a_look_at_everything(trial: &Trial)
 }
 
 pub(crate) async fn g8_a_summary_counts_the_permits_that_are_taken(trial: &Trial) {
-    let key = trial.key("a");
     let limit = expect_ok(Limit::new(5));
-    let short = in_mode(trial.request(&key, trial.short()), Mode::Shared { limit }, 2);
-    trial.grant(&short).await;
-    let long = trial.grant(&trial.shared(&key, 5, 1)).await;
-    let summary = trial.summary_agrees(&key).await;
-    assert_eq!((summary.permits, summary.limit), (3, Some(limit)));
-    trial.pass(trial.short().get()).await;
-    assert_eq!(trial.summary_agrees(&key).await.permits, 1);
-    trial.release(&long).await;
-    assert!(!trial.summary_agrees(&key).await.is_locked());
+    for (round, ttl) in trial.scales().enumerate() {
+        let key = trial.key(&round.to_string());
+        let long = trial.grant(&trial.shared(&key, 5, 1)).await;
+        let asked = trial.now();
+        trial.grant(&in_mode(trial.request(&key, ttl), Mode::Shared { limit }, 2)).await;
+        let summary = expect_ok(trial.backend.summary(&key).await);
+        if trial.too_late(asked, ttl) {
+            continue;
+        }
+        assert_eq!((summary.permits, summary.limit), (3, Some(limit)));
+        assert_eq!(summary.exclusive, None);
+        trial.pass(ttl.get()).await;
+        assert_eq!(trial.summary_agrees(&key).await.permits, 1);
+        trial.release(&long).await;
+        assert!(!trial.summary_agrees(&key).await.is_locked());
+        return;
+    }
 }

@@ -23,13 +23,14 @@ use crate::generate::POLLING;
 pub(crate) use timed::Timed;
 
 /// The ttl of a lease that outlives any case on any machine.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_secs(60);
 
 /// One run of one case.
 pub(crate) struct Trial {
     pub(crate) backend: Arc<dyn LockBackend>,
     time: TestTime,
     patience: Duration,
+    longest: Ttl,
     namespace: LeaseId,
     holders: AtomicU32,
 }
@@ -44,8 +45,10 @@ pub(crate) struct Lease {
 
 impl Trial {
     pub(crate) fn new<B: LockBackend>(running: Running<B>) -> Self {
+        let longest = running.backend.capabilities().longest_ttl().unwrap_or(Ttl::MAX);
         let patience = running.patience.unwrap_or(match running.time {
-            TestTime::Real => Duration::from_secs(30),
+            // The end of a long lease must not pass for a wake-up.
+            TestTime::Real => LONG.min(longest.get()) / 2,
             TestTime::Virtual(_) if running.backend.capabilities().has(Capability::Queue) => {
                 Duration::ZERO
             }
@@ -55,6 +58,7 @@ impl Trial {
             backend: Arc::new(running.backend),
             time: running.time,
             patience,
+            longest,
             // Random even if the backend is seeded, because a shared server may hold the keys of other runs.
             namespace: LeaseId::random(&OsEntropy),
             holders: AtomicU32::new(0),
@@ -81,23 +85,30 @@ impl Trial {
         self.backend.runtime().lease_id()
     }
 
+    /// The longest ttl that the backend grants.
+    pub(crate) const fn longest(&self) -> Ttl {
+        self.longest
+    }
+
+    /// A ttl that outlives the case.
     pub(crate) fn long(&self) -> Ttl {
-        ttl(LONG)
+        ttl(LONG).min(self.longest)
     }
 
     /// A ttl that a case can wait out: on a virtual clock one that any rounding would change.
     pub(crate) fn short(&self) -> Ttl {
-        ttl(match self.time {
+        let short = match self.time {
             TestTime::Virtual(_) => Duration::from_micros(1_234_567),
             TestTime::Real => Duration::from_millis(120),
-        })
+        };
+        ttl(short.min(self.long().get() / 13))
     }
 
     /// Ever longer ttls, for a case that must act before a short lease ends. If the case acted too late, it proved
     /// nothing, and tries the next ttl.
     pub(crate) fn scales(&self) -> impl Iterator<Item = Ttl> + Send {
-        let first = self.short().get();
-        let scales = (0..8).map(move |doubled| ttl(first * (1 << doubled)));
+        let (first, most) = (self.short().get(), self.long().get() / 3);
+        let scales = (0..8).map(move |doubled| ttl(most.min(first * (1 << doubled))));
         scales.chain(std::iter::from_fn(|| {
             panic!("the machine is too slow to use a short lease before it ends")
         }))

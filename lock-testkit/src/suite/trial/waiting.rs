@@ -16,10 +16,6 @@ use crate::generate::POLLING;
 /// An `acquire` that runs in a task of its own.
 pub(crate) type Waiting = JoinHandle<Result<Acquire>>;
 
-/// How long the clients of [`finish`](Trial::finish) may take. This is shorter than a [long](super::LONG) lease, whose end would free
-/// a client that hangs.
-const CROWD: Duration = Duration::from_secs(50);
-
 impl Trial {
     /// Starts an `acquire` in a task of its own.
     pub(crate) fn wait(&self, request: &AcquireRequest) -> Waiting {
@@ -100,7 +96,9 @@ impl Trial {
         // This polls only the clients that were woken. Polling the others would keep the clock from settling.
         let clients: FuturesUnordered<_> = clients.into_iter().collect();
         let mut ended = pin!(clients.collect::<Vec<_>>());
-        let end = self.now() + CROWD;
+        // Shorter than a long lease, whose end would free a client that hangs.
+        let patience = self.long().get() * 5 / 6;
+        let end = self.now() + patience;
         while self.now() < end {
             let round = async {
                 self.settle().await;
@@ -110,7 +108,7 @@ impl Trial {
                 return outputs;
             }
         }
-        panic!("the clients hang: no end after {CROWD:?}");
+        panic!("the clients hang: no end after {patience:?}");
     }
 
     /// Waits until the request is granted. For several keys that may take longer: they have no common queue, so the backend may poll.

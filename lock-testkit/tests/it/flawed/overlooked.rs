@@ -36,8 +36,11 @@ impl Seen {
 }
 
 impl Wrapped {
-    /// The ttl in microseconds, as a 32-bit number.
+    /// The ttl as the backend takes it.
     pub(super) fn cut(&self, ttl: Ttl) -> Result<Ttl> {
+        if self.capabilities().longest_ttl().is_some_and(|longest| ttl > longest) {
+            return Err(leasehold::Error::invalid("ttl", ttl, "at most the longest ttl"));
+        }
         if !self.is(Taken::LongTtlsCutTo32Bits) {
             return Ok(ttl);
         }

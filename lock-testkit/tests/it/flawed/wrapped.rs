@@ -1,6 +1,6 @@
 //! The memory backend behind a wrapper that takes one thing away.
 
-use std::sync::Weak;
+use std::{sync::Weak, time::Duration};
 
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability,
@@ -39,6 +39,8 @@ pub(crate) enum Taken {
     SameProcessGetsIn,
     QueueReadByThePage,
     BatchCutAt100,
+    /// No flaw: the backend declares its longest ttl.
+    TtlsAbove(Duration),
 }
 
 #[derive(Debug)]
@@ -64,6 +66,7 @@ impl Wrapped {
             let plain = AcquireRequest::for_keys(keys, request.id(), request.ttl())?;
             Ok(plain.with_holder(request.holder().clone()))
         };
+        self.cut(request.ttl())?;
         let limited = |limit: Limit| limit.get().is_some();
         match (self.taken, request.mode()) {
             (Some(Taken::MinHoldIgnored), mode) => plain()?.with_mode(mode, request.permits()),
@@ -153,7 +156,11 @@ impl LockBackend for Wrapped {
 
     fn capabilities(&self) -> Capabilities {
         let all = self.inner.capabilities();
-        if self.is(Taken::BatchNotDeclared) { all.without(Capability::Batch) } else { all }
+        match self.taken {
+            Some(Taken::BatchNotDeclared) => all.without(Capability::Batch),
+            Some(Taken::TtlsAbove(longest)) => all.with_longest_ttl(Ttl::new(longest).unwrap()),
+            _ => all,
+        }
     }
 
     fn runtime(&self) -> &Runtime {

@@ -1,4 +1,4 @@
-//! The conformance suite, on a backend whose calls take time.
+//! The conformance suite, on backends whose calls take time, or whose leases are limited.
 
 use std::time::Duration;
 
@@ -9,26 +9,45 @@ use leasehold_testkit::{
     suite::{Fixture, Running, Suite},
 };
 
-use crate::third_party::MapBackend;
+use crate::{
+    flawed::wrapped::{Taken, Wrapped},
+    third_party::MapBackend,
+};
 
-/// Each call takes up to 10 ms on the backend's clock.
-struct Far<B>(fn(Runtime) -> B);
+/// Each call takes up to twice this time on the backend's clock.
+struct Far<F>(Duration, F);
 
-impl<B: LockBackend> Fixture for Far<B> {
+impl<B: LockBackend, F: Fn(Runtime) -> B + Send + Sync> Fixture for Far<F> {
     type Backend = Network<B>;
 
     async fn start(&self) -> Running<Network<B>> {
         let (runtime, clock) = Runtime::manual(7);
-        let link = Link { seed: 7, delay: Duration::from_millis(5), loss: 0 };
-        Running::on_virtual_time(Network::new((self.0)(runtime), link, 1), clock)
+        let link = Link { seed: 7, delay: self.0, loss: 0 };
+        Running::on_virtual_time(Network::new((self.1)(runtime), link, 1), clock)
     }
+}
+
+#[track_caller]
+fn passes(fixture: &impl Fixture) {
+    let report = Suite::run_all(fixture);
+    assert!(report.failed.is_empty() && report.passed.len() > 50, "{report}");
 }
 
 #[test]
 fn a_backend_whose_calls_take_time_passes_the_suite() {
-    for report in
-        [Suite::run_all(&Far(MemoryBackend::with_runtime)), Suite::run_all(&Far(MapBackend::new))]
-    {
-        assert!(report.failed.is_empty() && report.passed.len() > 50, "{report}");
+    for delay in [5, 50, 80].map(Duration::from_millis) {
+        passes(&Far(delay, MemoryBackend::with_runtime));
+        passes(&Far(delay, MapBackend::new));
+    }
+}
+
+#[test]
+fn a_backend_that_declares_a_longest_ttl_passes_the_suite() {
+    for longest in [5, 60].map(Duration::from_secs) {
+        for delay in [0, 2].map(Duration::from_millis) {
+            passes(&Far(delay, |runtime| {
+                Wrapped::new(MemoryBackend::with_runtime(runtime), Some(Taken::TtlsAbove(longest)))
+            }));
+        }
     }
 }
