@@ -35,9 +35,9 @@ pub use async_trait::async_trait;
 
 pub use backend::{
     AdminBackend, Backoff, BackoffDelays, BatchBackend, Capabilities, Capability, Cursor,
-    DowngradeBackend, ExtendRequest, KeyPage, ListRequest, ListedKey, LockBackend,
-    RevocationListener, RevocationListeners, VotingBackend, poll_acquire, poll_acquire_with,
-    poll_acquire_woken,
+    DowngradeBackend, ExtendRequest, HandoverBackend, KeyPage, ListRequest, ListedKey, LockBackend,
+    ResumeRequest, RevocationListener, RevocationListeners, VotingBackend, poll_acquire,
+    poll_acquire_with, poll_acquire_woken,
 };
 pub use config::{Config, ConfigBuilder};
 pub use error::{Effect, Error, ErrorKind, Result};
@@ -51,10 +51,10 @@ pub use leasehold_macros::with_lock;
 pub use locker::{Guard, Lease, LockRequest, Locker, ShutdownReport};
 pub use outcome::{
     Acquire, Contention, Downgrade, Extension, Grant, Held, HeldReason, KeyState, LeaseInfo, Raise,
-    Release, Revoked, TryAcquire, WaiterInfo,
+    Release, Resume, Revoked, TryAcquire, WaiterInfo,
 };
 pub use request::AcquireRequest;
 pub use runtime::Runtime;
 pub use summary::KeySummary;
 pub use time::{Clock, DriftAllowance, Sleep, Timestamp, VirtualClock, sleep, timeout_at};
-pub use value::{FencingToken, Holder, IntoLockKey, LeaseId, Limit, LockKey, Mode, Ttl};
+pub use value::{FencingToken, Handover, Holder, IntoLockKey, LeaseId, Limit, LockKey, Mode, Ttl};

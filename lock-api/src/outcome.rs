@@ -128,6 +128,16 @@ pub enum Raise {
     Lost,
 }
 
+/// The answer to [`HandoverBackend::resume`](crate::HandoverBackend::resume).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "the lease may be lost"]
+pub enum Resume {
+    /// The lease is yours.
+    Granted(Grant),
+    /// No exclusive lease of the old id is live; nothing changed.
+    Lost,
+}
+
 /// The answer to a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {

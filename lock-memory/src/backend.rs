@@ -9,10 +9,10 @@ use std::{
 use async_trait::async_trait;
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Downgrade,
-    DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, KeyPage, KeyState, KeySummary,
-    LeaseId, ListRequest, LockBackend, LockKey, Raise, Release, Result, RevocationListener,
-    RevocationListeners, Revoked, Runtime, Timestamp, TryAcquire, Ttl, VirtualClock, VotingBackend,
-    poll_acquire,
+    DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, HandoverBackend, KeyPage,
+    KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise, Release, Result,
+    Resume, ResumeRequest, RevocationListener, RevocationListeners, Revoked, Runtime, Timestamp,
+    TryAcquire, Ttl, VirtualClock, VotingBackend, poll_acquire,
 };
 
 use crate::{
@@ -238,6 +238,10 @@ impl LockBackend for MemoryBackend {
     fn voter(&self) -> Option<&dyn VotingBackend> {
         Some(self)
     }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
+        Some(self)
+    }
 }
 
 #[async_trait]
@@ -319,5 +323,22 @@ impl VotingBackend for MemoryBackend {
             (entry.state.raise(now, id, token), Wakers::default())
         });
         Ok(outcome.unwrap_or(Raise::Lost))
+    }
+}
+
+#[async_trait]
+impl HandoverBackend for MemoryBackend {
+    async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        self.extend(key, id, ttl).await
+    }
+
+    async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
+        let (Shared { runtime, keys, .. }, key) = (&*self.0, request.to().key());
+        let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
+            (entry.state.take_over(now, request), entry.wakers(&[]))
+        });
+        outcome
+            .unwrap_or(Ok(Resume::Lost))
+            .map_err(|refusal| Error::from(refusal).with_operation("resume").with_key(key))
     }
 }

@@ -223,6 +223,10 @@ impl LockBackend for RedisBackend {
     fn voter(&self) -> Option<&dyn VotingBackend> {
         Some(self)
     }
+
+    fn handover(&self) -> Option<&dyn leasehold::HandoverBackend> {
+        None
+    }
 }
 
 #[async_trait]

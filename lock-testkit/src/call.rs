@@ -139,6 +139,11 @@ macro_rules! backend_by_call {
                 fn voter(&self) -> Option<&dyn VotingBackend> {
                     self.inner.voter()
                 }
+
+                // An `Ask` has no handover, and one past `call` would be missing from a history.
+                fn handover(&self) -> Option<&dyn HandoverBackend> {
+                    None
+                }
             }
             fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
                 if let Some(admin) = self.inner.admin() {
@@ -158,9 +163,9 @@ macro_rules! backend_by_call {
 
             use leasehold::{
                 Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Downgrade,
-                DowngradeBackend, ExtendRequest, Extension, KeyPage, KeyState, KeySummary, LeaseId,
-                ListRequest, LockBackend, LockKey, Release, Result, RevocationListener, Revoked,
-                Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, async_trait,
+                DowngradeBackend, ExtendRequest, Extension, HandoverBackend, KeyPage, KeyState, KeySummary,
+                LeaseId, ListRequest, LockBackend, LockKey, Release, Result, RevocationListener,
+                Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, async_trait,
             };
 
             use $crate::call::Ask;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::{
-    AdminBackend, BatchBackend, Capabilities, DowngradeBackend, LockBackend, VotingBackend,
+    AdminBackend, BatchBackend, Capabilities, DowngradeBackend, HandoverBackend, LockBackend,
+    VotingBackend,
 };
 use crate::{
     Acquire, AcquireRequest, Extension, KeyState, KeySummary, LeaseId, LockKey, Release, Result,
@@ -71,6 +72,10 @@ macro_rules! forward {
 
             fn voter(&self) -> Option<&dyn VotingBackend> {
                 (**self).voter()
+            }
+
+            fn handover(&self) -> Option<&dyn HandoverBackend> {
+                (**self).handover()
             }
         }
     };

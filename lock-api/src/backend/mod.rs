@@ -6,6 +6,7 @@ mod batch;
 mod capabilities;
 mod downgrade;
 mod forward;
+mod handover;
 mod listing;
 mod poll;
 mod revocations;
@@ -21,6 +22,8 @@ pub use batch::{BatchBackend, ExtendRequest};
 pub use capabilities::{Capabilities, Capability};
 pub use downgrade::DowngradeBackend;
 pub(crate) use downgrade::downgrader_of;
+pub use handover::{HandoverBackend, ResumeRequest};
+pub(crate) use handover::{check_movable, handover_of, not_exclusive};
 pub use listing::{Cursor, KeyPage, ListRequest, ListedKey};
 pub use poll::{poll_acquire, poll_acquire_with, poll_acquire_woken};
 pub use revocations::{RevocationListener, RevocationListeners};
@@ -158,6 +161,11 @@ pub trait LockBackend: Any + Debug + Send + Sync {
 
     /// The operation that a node of a [quorum](crate::wrap::QuorumBackend) needs, if the backend has it. By default it has not.
     fn voter(&self) -> Option<&dyn VotingBackend> {
+        None
+    }
+
+    /// Moving a lease to another process, if the backend can. By default it can't.
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
 }

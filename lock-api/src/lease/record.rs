@@ -23,7 +23,8 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Record {
     request: AcquireRequest,
-    token: OnceLock<FencingToken>,
+    /// The token, and when it arrived.
+    grant: OnceLock<(FencingToken, Timestamp)>,
     life: Mutex<Life>,
     changed: Notify,
     /// Cancelled when the lease is lost. Made when it is first asked for: most leases end without one.
@@ -53,7 +54,7 @@ impl Record {
             permits: AtomicU32::new(request.permits()),
             per_permit,
             request,
-            token: OnceLock::new(),
+            grant: OnceLock::new(),
             life: Mutex::new(Life::new(terms)),
             changed: Notify::new(),
             lost: OnceLock::new(),
@@ -110,7 +111,12 @@ impl Record {
 
     /// The token; `None` before the grant. It stays readable after the end.
     pub(crate) fn token(&self) -> Option<FencingToken> {
-        self.token.get().copied()
+        self.grant.get().map(|(token, _)| *token)
+    }
+
+    /// An instant that is not before the grant.
+    pub(crate) fn granted_by(&self) -> Timestamp {
+        self.grant.get().map_or(Timestamp::MAX, |(_, arrived)| *arrived)
     }
 
     /// Cancelled when the lease is lost, never when it is released.
@@ -145,8 +151,8 @@ impl Record {
         *self.life().terms()
     }
 
-    pub(crate) fn granted(&self, grant: &Grant, early: impl FnOnce() -> f64) {
-        let _first = self.token.set(grant.token);
+    pub(crate) fn granted(&self, grant: &Grant, arrived: Timestamp, early: impl FnOnce() -> f64) {
+        let _first = self.grant.set((grant.token, arrived));
         self.holding.begin(grant.since, grant.token, self.name_in_metrics);
         self.life().granted(grant, early);
     }

@@ -13,12 +13,13 @@ use tracing::Instrument as _;
 use super::{
     Guard,
     core::Core,
+    handover,
     in_the_way::{InTheWay, add_key_at_fault, quarantine_error},
     request::CheckedRequest,
 };
 use crate::{
     Acquire, Backoff, Effect, Error, ErrorKind, Grant, Held, HeldReason, LockBackend, LockKey,
-    Result, Timestamp, TryAcquire,
+    Result, ResumeRequest, Timestamp, TryAcquire,
     backend::poll_acquire_with,
     lease::{End, record::Record},
     observe::{AcquisitionReport, Outcome},
@@ -63,15 +64,17 @@ impl<B: LockBackend + ?Sized> CheckedRequest<B> {
     /// Asks the backend for the lease, and reports the acquisition in metrics and traces.
     async fn ask_backend(self, if_held: IfHeld) -> Result<Decision<Guard<B>>> {
         let waits = self.waits();
-        let Self { core, record, started, deadline, backoff } = self;
+        let Self { core, record, started, deadline, backoff, resumes } = self;
         let (keys, name_in_metrics) = (record.keys(), record.name_in_metrics());
         let report =
             AcquisitionReport::begin(core.runtime(), keys, name_in_metrics, started, waits);
         // Pinned here, so that `instrument` wraps a pointer, not the whole future.
         let acquiring = pin!(async {
             let pending = PendingAcquisition::register(&core, &record, started)?;
-            if waits {
-                pending.wait(deadline, backoff.as_ref()).await
+            if let Some(request) = &resumes {
+                Box::pin(pending.resume(request, deadline, backoff.as_deref())).await
+            } else if waits {
+                pending.wait(deadline, backoff.as_deref()).await
             } else {
                 pending.try_once().await
             }
@@ -161,14 +164,34 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         }
     }
 
+    async fn resume(
+        mut self,
+        request: &ResumeRequest,
+        deadline: Timestamp,
+        backoff: Option<&Backoff>,
+    ) -> Result<Decision<TimedGuard<B>>> {
+        let policy = backoff.copied().unwrap_or_default();
+        let resuming = handover::resume(self.core, request, deadline, policy);
+        let grant = self.answer(pin!(resuming)).await?;
+        self.granted(&grant).map(Ok)
+    }
+
     /// Sends the request, and waits for the answer until `timeout` is over or the locker is shut down.
     async fn send<T>(
         &mut self,
         timeout: Duration,
         request: impl Future<Output = Result<T>> + Send,
     ) -> Result<T> {
+        let core = self.core;
+        self.answer(pin!(core.within(timeout, "acquire", request))).await
+    }
+
+    /// Waits for the answer until the locker is shut down.
+    async fn answer<T>(
+        &mut self,
+        answer: Pin<&mut (impl Future<Output = Result<T>> + Send)>,
+    ) -> Result<T> {
         self.needs_release = true;
-        let answer = pin!(self.core.within(timeout, "acquire", request));
         unless_closing(&self.core.closing, answer).await.map_err(|error| {
             self.needs_release = error.effect() == Effect::Unknown;
             error.with_key_if_missing(self.key())
@@ -194,7 +217,8 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         let arrived = self.core.runtime().now();
         self.core.seen_tokens.check(self.record.request(), grant, self.started, arrived)?;
         self.check_validity(grant, arrived)?;
-        self.record.granted(grant, || self.core.runtime().entropy().unit() * MAX_RENEWAL_JITTER);
+        self.record
+            .granted(grant, arrived, || self.core.runtime().entropy().unit() * MAX_RENEWAL_JITTER);
         self.core.keeper.granted(self.record.id(), grant.since);
         self.needs_release = false;
         let guard = Guard::new(Arc::clone(self.core), Arc::clone(self.record));

@@ -17,6 +17,7 @@ use crate::{
 /// |---|---|
 /// | [`finish`](Self::finish) | when the work is done: fails if the lease ended before the work did |
 /// | [`release`](Self::release) | waits until the key is released |
+/// | [`detach`](Self::detach) | keeps the key locked, for another process to resume |
 /// | drop the guard | does not wait. At the end of `main` the key can stay locked for its ttl: the executor ends before the release is sent |
 ///
 /// ```
@@ -147,6 +148,19 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         let released =
             released.map_err(|error| error.with_operation("release").with_key_if_missing(key));
         observe::report_error("release", Some(key), released)
+    }
+
+    /// Ends the lease in this process, and leaves it to another. If the lease was lost first, this
+    /// returns `false` and releases it.
+    pub(super) fn disown(mut self) -> bool {
+        let Lease { core, record, .. } = &self.lease;
+        // One step decides between this and a shutdown, which releases the leases that it ends.
+        let was_held = record.end(End::Released, core.runtime().now());
+        if was_held {
+            core.keeper.forget(record.id());
+            self.needs_release = false;
+        }
+        was_held
     }
 
     /// Ends the lease in this process: no renewal and no notification from here on. Returns the `valid_until` that the lease had.

@@ -5,6 +5,7 @@ mod admin;
 mod core;
 mod downgrade;
 mod guard;
+mod handover;
 mod in_the_way;
 mod lease;
 mod options;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Backoff, Config, Error, Mode, Result, Ttl, lease::KeepAlive};
+use crate::{Backoff, Config, Error, Handover, Mode, Result, Ttl, lease::KeepAlive};
 
 /// The options of a request. `None`: not set, so the configuration's value applies, if it has one.
 #[derive(Clone, Debug)]
@@ -19,6 +19,8 @@ pub(super) struct Options {
     pub(super) keep_alive: Option<bool>,
     pub(super) max_lifetime: Option<Duration>,
     pub(super) backoff: Option<Backoff>,
+    /// The lease to take over, in place of a free key. Boxed, since few requests have one.
+    pub(super) resumes: Option<Box<Handover>>,
 }
 
 impl Options {
@@ -35,6 +37,7 @@ impl Options {
             keep_alive: None,
             max_lifetime: None,
             backoff: None,
+            resumes: None,
         }
     }
 
@@ -45,8 +48,13 @@ impl Options {
 
     /// How long to wait at the most. A request with a minimum hold does not wait by default, because its job must run only once.
     pub(super) fn effective_wait(&self, config: &Config) -> Duration {
-        let default = if self.min_hold.is_zero() { config.wait() } else { Duration::ZERO };
-        self.wait.unwrap_or(default)
+        let waits = self.min_hold.is_zero() || self.resumes.is_some();
+        self.wait.unwrap_or(if waits { config.wait() } else { Duration::ZERO })
+    }
+
+    /// The minimum hold of the request, or what a handover brings along if that is longer.
+    pub(super) fn effective_min_hold(&self) -> Duration {
+        self.resumes.as_ref().map_or(self.min_hold, |handover| handover.hold().max(self.min_hold))
     }
 
     /// How a lease of this ttl will be renewed, if it will.

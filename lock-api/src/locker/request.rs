@@ -4,8 +4,8 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use super::{Guard, core::Core, options::Options, sent::Sent};
 use crate::{
-    AcquireRequest, Backoff, Capability, LeaseId, Limit, LockBackend, LockKey, Mode, Result,
-    Runtime, Timestamp, Ttl,
+    AcquireRequest, Backoff, Capability, Handover, LeaseId, Limit, LockBackend, LockKey, Mode,
+    Result, ResumeRequest, Runtime, Timestamp, Ttl,
     lease::{KeepAlive, Terms, record::Record},
 };
 
@@ -122,6 +122,12 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         self
     }
 
+    /// Takes the lease of `handover` over, in place of waiting for the key.
+    pub(super) fn resuming(mut self, handover: Handover) -> Self {
+        self.options.resumes = Some(Box::new(handover));
+        self
+    }
+
     /// Asks for one permit of a semaphore with this limit, unless [`permits`](Self::permits) says how many.
     pub(crate) fn one_of(self, limit: Result<Limit>) -> Self {
         match limit {
@@ -201,17 +207,21 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         };
         let request = request(target, core.runtime().lease_id(), ttl)?
             .with_mode(options.mode, options.permits)?
-            .with_min_hold(options.min_hold)?
+            .with_min_hold(options.effective_min_hold())?
             .with_holder(holder);
+        let resumes = match &options.resumes {
+            Some(handover) => Some(Box::new(ResumeRequest::new(handover.id(), request.clone())?)),
+            None => None,
+        };
         let terms = Terms {
             ttl,
             drift: config.drift(),
             expiring_before: config.expiring_before(ttl),
             keep_alive,
         };
-        let backoff = options.backoff.or_else(|| config.backoff().copied());
+        let backoff = options.backoff.or_else(|| config.backoff().copied()).map(Box::new);
         let record = Arc::new(Record::new(request, terms, options.family, options.per_permit));
-        Ok(CheckedRequest { core, record, started, deadline, backoff })
+        Ok(CheckedRequest { core, record, started, deadline, backoff, resumes })
     }
 }
 
@@ -289,7 +299,10 @@ pub(super) struct CheckedRequest<B: LockBackend + ?Sized> {
     pub(super) started: Timestamp,
     /// When the wait ends. If this is `started`, the request is tried once.
     pub(super) deadline: Timestamp,
-    pub(super) backoff: Option<Backoff>,
+    /// Boxed, as the next: they are rare, and a future has several copies of this.
+    pub(super) backoff: Option<Box<Backoff>>,
+    /// What to send instead of an acquire, if the lease is handed over.
+    pub(super) resumes: Option<Box<ResumeRequest>>,
 }
 
 impl<B: LockBackend + ?Sized, T: Clone> Clone for LockRequest<B, T> {

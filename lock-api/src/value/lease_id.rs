@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::hex;
 use crate::runtime::Entropy;
 
 /// 128 random bits that name one acquisition: the only proof that a lease is yours.
@@ -36,38 +37,19 @@ impl LeaseId {
     /// The secret as 32 hexadecimal digits. For a backend's wire; never for a log.
     #[must_use]
     pub fn expose_hex(&self) -> String {
-        hex(&self.0)
+        hex::encode(&self.0)
     }
 
     /// Reads what [`expose_hex`](Self::expose_hex) wrote; `None` if it is anything else.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
-        // `from_str_radix` alone would take a sign and capitals too: two spellings of one id.
-        let digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-        if text.len() != 32 || !text.bytes().all(digit) {
-            return None;
-        }
-        let mut bytes = [0; 16];
-        for (byte, at) in bytes.iter_mut().zip((0..32).step_by(2)) {
-            *byte = u8::from_str_radix(text.get(at..at + 2)?, 16).ok()?;
-        }
-        Some(Self(bytes))
+        Some(Self(hex::decode(text)?.try_into().ok()?))
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-
-    // `format!` for each byte takes many times as long, and every operation on a server needs this text.
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    let mut text = String::with_capacity(bytes.len() * 2);
-    text.extend(digits.map(|digit| char::from(DIGITS[usize::from(digit)])));
-    text
 }
 
 impl fmt::Display for LeaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}…", hex(&self.0[..4]))
+        write!(f, "{}…", hex::encode(&self.0[..4]))
     }
 }
 

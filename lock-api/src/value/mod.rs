@@ -2,6 +2,8 @@
 //! backend never sees a bad one.
 
 mod fencing_token;
+mod handover;
+mod hex;
 mod holder;
 mod lease_id;
 mod lock_key;
@@ -10,6 +12,7 @@ mod text;
 mod ttl;
 
 pub use fencing_token::FencingToken;
+pub use handover::Handover;
 pub use holder::Holder;
 pub use lease_id::LeaseId;
 pub use lock_key::{IntoLockKey, LockKey};

@@ -6,9 +6,10 @@ use async_trait::async_trait;
 
 use crate::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Downgrade, DowngradeBackend,
-    Error, ExtendRequest, Extension, FencingToken, KeyPage, KeyState, KeySummary, LeaseId,
-    ListRequest, ListedKey, LockBackend, LockKey, Raise, Release, Result, RevocationListener,
-    Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, backend::downgrader_of,
+    Error, ExtendRequest, Extension, FencingToken, HandoverBackend, KeyPage, KeyState, KeySummary,
+    LeaseId, ListRequest, ListedKey, LockBackend, LockKey, Raise, Release, Result, Resume,
+    ResumeRequest, RevocationListener, Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    backend::{downgrader_of, handover_of},
     value::check_text,
 };
 
@@ -122,6 +123,10 @@ impl<B: LockBackend> LockBackend for Prefix<B> {
     fn voter(&self) -> Option<&dyn VotingBackend> {
         self.inner.voter().map(|_| self as &dyn VotingBackend)
     }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
+        self.inner.handover().map(|_| self as &dyn HandoverBackend)
+    }
 }
 
 #[async_trait]
@@ -198,5 +203,17 @@ impl<B: LockBackend> VotingBackend for Prefix<B> {
             Some(inner) => self.unprefixed(inner.raise(&self.key(key)?, id, token).await),
             None => Err(Error::unsupported("the inner backend can't vote")),
         }
+    }
+}
+
+#[async_trait]
+impl<B: LockBackend> HandoverBackend for Prefix<B> {
+    async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        self.unprefixed(handover_of(&self.inner)?.detach(&self.key(key)?, id, ttl).await)
+    }
+
+    async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
+        let request = ResumeRequest::new(request.from(), self.request(request.to())?)?;
+        self.unprefixed(handover_of(&self.inner)?.resume(&request).await)
     }
 }

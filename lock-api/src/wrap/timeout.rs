@@ -6,9 +6,11 @@ use async_trait::async_trait;
 
 use crate::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Downgrade, DowngradeBackend,
-    Error, ExtendRequest, Extension, FencingToken, KeyPage, KeyState, KeySummary, LeaseId,
-    ListRequest, LockBackend, LockKey, Raise, Release, Result, RevocationListener, Revoked,
-    Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, backend::downgrader_of, time::timeout_at,
+    Error, ExtendRequest, Extension, FencingToken, HandoverBackend, KeyPage, KeyState, KeySummary,
+    LeaseId, ListRequest, LockBackend, LockKey, Raise, Release, Result, Resume, ResumeRequest,
+    RevocationListener, Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    backend::{downgrader_of, handover_of},
+    time::timeout_at,
 };
 
 /// Bounds how long each operation of a backend may take. After that it fails with [`Unavailable`](crate::ErrorKind::Unavailable) and an
@@ -111,6 +113,10 @@ impl<B: LockBackend> LockBackend for Timeout<B> {
     fn voter(&self) -> Option<&dyn VotingBackend> {
         self.inner.voter().map(|_| self as &dyn VotingBackend)
     }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
+        self.inner.handover().map(|_| self as &dyn HandoverBackend)
+    }
 }
 
 #[async_trait]
@@ -177,5 +183,16 @@ impl<B: LockBackend> VotingBackend for Timeout<B> {
             Some(inner) => self.bound("raise", self.now(), inner.raise(key, id, token)).await,
             None => Err(Error::unsupported("the inner backend can't vote")),
         }
+    }
+}
+
+#[async_trait]
+impl<B: LockBackend> HandoverBackend for Timeout<B> {
+    async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        self.bound("detach", self.now(), handover_of(&self.inner)?.detach(key, id, ttl)).await
+    }
+
+    async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
+        self.bound("resume", self.now(), handover_of(&self.inner)?.resume(request)).await
     }
 }

@@ -11,6 +11,7 @@ mod executors;
 mod fenced;
 mod finishing;
 mod handed_on;
+mod handover;
 mod holding;
 mod in_the_way;
 mod kinds;

@@ -34,6 +34,7 @@
 mod acquire;
 mod end;
 mod grant;
+mod handover;
 mod inspect;
 mod lease;
 mod operation;

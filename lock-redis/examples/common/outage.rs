@@ -7,9 +7,9 @@ use std::sync::{
 
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability,
-    DowngradeBackend, Effect, Error, ErrorKind, Extension, KeyState, KeySummary, LeaseId,
-    LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
-    async_trait,
+    DowngradeBackend, Effect, Error, ErrorKind, Extension, HandoverBackend, KeyState, KeySummary,
+    LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
+    VotingBackend, async_trait,
 };
 
 /// While `away`, every operation fails as if the server could not be reached.
@@ -79,6 +79,10 @@ impl LockBackend for Outage {
     async fn sign_off(&self) {}
 
     fn voter(&self) -> Option<&dyn VotingBackend> {
+        None
+    }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
 }

@@ -181,6 +181,10 @@ impl LockBackend for PlainRedis {
     fn voter(&self) -> Option<&dyn VotingBackend> {
         Some(self)
     }
+
+    fn handover(&self) -> Option<&dyn leasehold::HandoverBackend> {
+        None
+    }
 }
 
 #[async_trait]

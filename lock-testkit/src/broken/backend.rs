@@ -257,6 +257,10 @@ backend_by_call! {
         fn voter(&self) -> Option<&dyn VotingBackend> {
             None
         }
+
+        fn handover(&self) -> Option<&dyn HandoverBackend> {
+            None
+        }
     }
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
         self.0.listeners.add(listener);

@@ -10,9 +10,9 @@ use std::{
 use async_trait::async_trait;
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, DowngradeBackend, Effect,
-    Error, ErrorKind, Extension, FencingToken, Grant, Held, HeldReason, KeyState, KeySummary,
-    LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
-    VotingBackend,
+    Error, ErrorKind, Extension, FencingToken, Grant, HandoverBackend, Held, HeldReason, KeyState,
+    KeySummary, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire,
+    Ttl, VotingBackend,
 };
 
 /// A backend that takes its answers from a list.
@@ -313,6 +313,10 @@ impl LockBackend for ScriptedBackend {
     async fn sign_off(&self) {}
 
     fn voter(&self) -> Option<&dyn VotingBackend> {
+        None
+    }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
 }

@@ -104,6 +104,10 @@ backend_by_call! {
         fn voter(&self) -> Option<&dyn VotingBackend> {
             None
         }
+
+        fn handover(&self) -> Option<&dyn HandoverBackend> {
+            None
+        }
     }
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
         self.listeners.add(listener);

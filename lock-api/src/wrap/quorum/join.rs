@@ -17,8 +17,9 @@ use super::{
 };
 use crate::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, DowngradeBackend, Effect,
-    Error, ErrorKind, Extension, FencingToken, KeyState, KeySummary, LeaseId, LockBackend, LockKey,
-    Raise, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    Error, ErrorKind, Extension, FencingToken, HandoverBackend, KeyState, KeySummary, LeaseId,
+    LockBackend, LockKey, Raise, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
+    VotingBackend,
 };
 
 /// From one attempt to connect to the next.
@@ -229,6 +230,10 @@ impl LockBackend for Absent {
 
     fn voter(&self) -> Option<&dyn VotingBackend> {
         Some(self)
+    }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
+        None
     }
 }
 

@@ -23,8 +23,8 @@ use self::{
 };
 use crate::{
     Acquire, AcquireRequest, AdminBackend, Backoff, BatchBackend, Capabilities, DowngradeBackend,
-    Effect, Error, ErrorKind, Extension, Grant, KeyState, KeySummary, LeaseId, LockBackend,
-    LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    Effect, Error, ErrorKind, Extension, Grant, HandoverBackend, KeyState, KeySummary, LeaseId,
+    LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
     poll_acquire_with,
 };
 
@@ -294,6 +294,10 @@ impl LockBackend for QuorumBackend {
     }
 
     fn voter(&self) -> Option<&dyn VotingBackend> {
+        None
+    }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
 }

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 
 use crate::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, DowngradeBackend, Error,
-    Extension, FencingToken, KeyState, KeySummary, LeaseId, LockBackend, LockKey, Raise, Release,
-    Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    Extension, FencingToken, HandoverBackend, KeyState, KeySummary, LeaseId, LockBackend, LockKey,
+    Raise, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
 };
 
 /// A server and its number, which is mixed into each lease id. So a server that was given twice, under two names perhaps, refuses its
@@ -84,6 +84,10 @@ impl LockBackend for Seat {
 
     fn voter(&self) -> Option<&dyn VotingBackend> {
         self.server.voter().map(|_| self as &dyn VotingBackend)
+    }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
+        None
     }
 }
 

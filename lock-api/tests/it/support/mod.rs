@@ -19,9 +19,9 @@ use std::{
 
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Downgrade, DowngradeBackend,
-    ExtendRequest, Extension, KeyPage, KeyState, LeaseId, ListRequest, LockBackend, LockKey,
-    Locker, Release, Result, RevocationListener, Revoked, Runtime, Timestamp, TryAcquire, Ttl,
-    VirtualClock, async_trait,
+    ExtendRequest, Extension, HandoverBackend, KeyPage, KeyState, LeaseId, ListRequest,
+    LockBackend, LockKey, Locker, Release, Result, Resume, ResumeRequest, RevocationListener,
+    Revoked, Runtime, Timestamp, TryAcquire, Ttl, VirtualClock, async_trait,
 };
 use leasehold_memory::MemoryBackend;
 
@@ -236,6 +236,21 @@ impl LockBackend for Faulty {
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
         let can = !self.faults.no_downgrades.load(Ordering::SeqCst);
         can.then_some(self as &dyn DowngradeBackend)
+    }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl HandoverBackend for Faulty {
+    async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        self.through(&self.faults.extends, self.memory.detach(key, id, ttl)).await
+    }
+
+    async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
+        self.through(&self.faults.tries, self.memory.resume(request)).await
     }
 }
 

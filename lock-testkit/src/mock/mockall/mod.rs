@@ -14,8 +14,8 @@ use async_trait::async_trait;
 use futures::FutureExt as _;
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability,
-    DowngradeBackend, Extension, KeyState, KeySummary, LeaseId, LockBackend, LockKey, Release,
-    Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    DowngradeBackend, Extension, HandoverBackend, KeyState, KeySummary, LeaseId, LockBackend,
+    LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
 };
 
 pub use expectations::MockLockBackend as Expectations;
@@ -176,6 +176,10 @@ impl LockBackend for MockLockBackend {
     async fn sign_off(&self) {}
 
     fn voter(&self) -> Option<&dyn VotingBackend> {
+        None
+    }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
 }

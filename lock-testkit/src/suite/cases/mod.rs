@@ -8,6 +8,7 @@ pub(crate) mod expiry;
 pub(crate) mod extend;
 pub(crate) mod extras;
 pub(crate) mod fencing;
+pub(crate) mod handover;
 pub(crate) mod identity;
 pub(crate) mod inspect;
 pub(crate) mod list;

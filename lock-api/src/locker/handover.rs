@@ -1,0 +1,138 @@
+//! Moves a lock to another process: the giver detaches it, and the receiver resumes it.
+
+use super::{Guard, LockRequest, Locker, core::Core};
+use crate::{
+    Backoff, Effect, Error, ErrorKind, Extension, Grant, Handover, LockBackend, Result, Resume,
+    ResumeRequest, Timestamp,
+    backend::{check_movable, handover_of, not_exclusive},
+    observe,
+};
+
+impl<B: LockBackend + ?Sized> Guard<B> {
+    /// Gives the lock up in this process without freeing the key, so that another process can
+    /// [`resume`](Locker::resume) it.
+    ///
+    /// The lease is extended by its ttl once more, and nobody renews it after that: it must be
+    /// resumed within that time. For a longer way, [`extend`](crate::Lease::extend) it first. From
+    /// here on neither a shutdown nor the end of this process touches it. What is left of a minimum
+    /// hold goes along.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
+    /// # let server = leasehold_memory::MemoryBackend::new();
+    /// # let (web, worker) = (leasehold::Locker::new(server.clone()), leasehold::Locker::new(server));
+    /// let guard = web.acquire("export:7").await?;
+    /// let message = guard.detach().await?.to_string();
+    ///
+    /// // In the worker, which got the message:
+    /// let guard = worker.resume(message.parse()?).keep_alive().await?;
+    /// // A second delivery of the message gets nothing.
+    /// assert!(worker.resume(message.parse()?).await.unwrap_err().is_lease_lost());
+    /// guard.finish().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`LeaseLost`](ErrorKind::LeaseLost) if the lease is over; [`Invalid`](ErrorKind::Invalid)
+    /// for a read lock or a permit; [`Unsupported`](ErrorKind::Unsupported) if the backend can't;
+    /// or the backend failed. After any error the lease is released, as that of a dropped guard.
+    ///
+    /// # Cancellation safety
+    /// The lease is released in the background.
+    pub async fn detach(self) -> Result<Handover> {
+        let key = self.key().clone();
+        let detached = self.detach_from_backend().await;
+        detached.and_then(|()| self.into_handover()).map_err(|error| {
+            let error = error.with_operation("detach").with_key(&key);
+            // To the metrics a detach is an extension.
+            observe::failed("extend", Some(&key), &error);
+            error
+        })
+    }
+
+    async fn detach_from_backend(&self) -> Result<()> {
+        let (core, record) = (&self.core, &self.record);
+        check_movable(record.request())?;
+        if record.is_shared() {
+            return Err(not_exclusive());
+        }
+        let backend = handover_of(core.backend())?;
+        if self.loss().is_some() {
+            return Err(over());
+        }
+        let ttl = record.terms().ttl;
+        let detaching = backend.detach(self.key(), self.id(), ttl);
+        match core.within(core.config().op_timeout_for(ttl), "detach", detaching).await? {
+            Extension::Extended => Ok(()),
+            Extension::Lost => Err(over()),
+        }
+    }
+
+    fn into_handover(self) -> Result<Handover> {
+        let held = self.core.runtime().now().since(self.record.granted_by());
+        let hold = self.minimum_hold().saturating_sub(held);
+        let handover = Handover::new(self.key().clone(), self.id(), hold);
+        if self.disown() { Ok(handover) } else { Err(over()) }
+    }
+}
+
+fn over() -> Error {
+    let message = "the lease was over before it could be handed over";
+    Error::new(ErrorKind::LeaseLost, Effect::None, message)
+}
+
+impl<B: LockBackend + ?Sized> Locker<B> {
+    /// Starts a request for the lock that another process has [detached](Guard::detach); await it
+    /// for a [`Guard`], or run work under it with [`with`](LockRequest::with).
+    ///
+    /// Of all requests with one handover, one succeeds. Its lease has a greater token than the
+    /// giver had, and the ttl, label and keep-alive of this request. Nobody who waits for the key
+    /// gets in between. The request waits only for a server that is away or in quarantine, for as
+    /// long as its [`wait`](LockRequest::wait) says.
+    ///
+    /// Besides the errors of [`LockRequest::acquire`], it fails with
+    /// [`LeaseLost`](ErrorKind::LeaseLost) if the handover was resumed before or its lease is over,
+    /// and with [`Unsupported`](ErrorKind::Unsupported) if the backend can't hand locks over. If it
+    /// is dropped, or fails with an unknown effect, the lock may have been resumed and released.
+    #[must_use = "a request does nothing until it is awaited"]
+    pub fn resume(&self, handover: Handover) -> LockRequest<B> {
+        self.lock(handover.key()).resuming(handover)
+    }
+}
+
+/// Asks the backend to resume a lease, and again until `deadline` while it can't serve.
+pub(super) async fn resume<B: LockBackend + ?Sized>(
+    core: &Core<B>,
+    request: &ResumeRequest,
+    deadline: Timestamp,
+    policy: Backoff,
+) -> Result<Grant> {
+    let (backend, runtime) = (handover_of(core.backend())?, core.runtime());
+    let timeout = core.config().op_timeout_for(request.to().ttl());
+    let mut delays = policy.delays(runtime.entropy());
+    // The effect of all tries together.
+    let mut effect = Effect::None;
+    loop {
+        let error = match core.within(timeout, "resume", backend.resume(request)).await {
+            Ok(Resume::Granted(grant)) => return Ok(grant),
+            Ok(Resume::Lost) => return Err(stale()),
+            Err(error) => error,
+        };
+        if error.effect() == Effect::Unknown {
+            effect = Effect::Unknown;
+        }
+        let now = runtime.now();
+        match delays.next() {
+            Some(delay) if error.is_retryable() && now < deadline => {
+                runtime.sleep_until(deadline.min(now + delay)).await;
+            }
+            _ => return Err(error.with_effect(effect)),
+        }
+    }
+}
+
+fn stale() -> Error {
+    let message = "the handover is stale: it was resumed before, its lease ran out or was revoked \
+                   on the way, or it is from a locker with another server or prefix";
+    Error::new(ErrorKind::LeaseLost, Effect::None, message).with_operation("resume")
+}

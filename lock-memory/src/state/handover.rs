@@ -1,0 +1,34 @@
+//! Moving a lease to another holder.
+
+use leasehold::{Resume, ResumeRequest, Timestamp};
+
+use super::{Refusal, State, acquire::IdStatus, lease::Claim};
+
+impl State {
+    /// Replaces a live exclusive lease with a new one, as
+    /// [`HandoverBackend::resume`](leasehold::HandoverBackend::resume) says. Nobody else is granted
+    /// the key, but [`next_wake`](Self::next_wake) may change.
+    ///
+    /// # Errors
+    /// [`Refusal::IdReused`] if the new id was given up, waits, or has a shared lease.
+    pub fn take_over(
+        &mut self,
+        now: Timestamp,
+        request: &ResumeRequest,
+    ) -> Result<Resume, Refusal> {
+        let (from, to) = (request.from(), request.to());
+        match self.look_up_id(now, to)? {
+            IdStatus::Live(grant) => Ok(Resume::Granted(self.refresh(now, to).unwrap_or(grant))),
+            IdStatus::Released | IdStatus::Queued => Err(Refusal::IdReused),
+            IdStatus::New => {
+                let old = self.leases.find_unreleased(now, from);
+                if !old.is_some_and(|lease| lease.claim.mode.is_exclusive()) {
+                    return Ok(Resume::Lost);
+                }
+                self.leases.remove(from);
+                self.tombstones.bury(now, from);
+                Ok(Resume::Granted(self.grant(now, Claim::of(to))))
+            }
+        }
+    }
+}
