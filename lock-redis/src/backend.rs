@@ -1,4 +1,4 @@
-//! [`RedisBackend`]: how it connects, and the operations on one lock. The modules `batch`, `votes`, `health` and `preflight` add methods.
+//! [`RedisBackend`]: how it connects, and the operations on one lock. The modules `health` and `preflight` add methods.
 
 use std::{
     fmt,
@@ -10,23 +10,20 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Downgrade,
-    DowngradeBackend, Effect, Error, ErrorKind, Extension, Grant, KeyPage, KeyState, KeySummary,
-    LeaseId, ListRequest, LockBackend, LockKey, Release, Result, RevocationListener, Revoked,
-    Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    DowngradeBackend, Effect, Error, ErrorKind, ExtendRequest, Extension, FencingToken, Grant,
+    KeyPage, KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise, Release,
+    Result, RevocationListener, Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
 };
 
 use crate::{
-    RedisConfig,
     args::AcquireArgs,
-    connect::{Nodes, Resend},
-    core::Core,
-    list,
+    config::RedisConfig,
+    node::Resend,
+    ops::{self, Core, RefusalLog, SentIds},
     queue::Queue,
     recovery::{Process, SHORT_QUARANTINE},
-    refusal_log::RefusalLog,
     reply::AcquireReply,
-    sent_ids::SentIds,
-    summary,
+    topology::Nodes,
 };
 
 /// Locks on Redis or Valkey: on one primary, or spread over the primaries of a Cluster.
@@ -111,6 +108,16 @@ impl RedisBackend {
     }
 }
 
+impl RedisConfig {
+    /// Checks the settings and connects.
+    ///
+    /// # Errors
+    /// As [`validate`](Self::validate) and [`RedisBackend::connect`].
+    pub async fn connect(self) -> Result<RedisBackend> {
+        RedisBackend::connect_with(self).await
+    }
+}
+
 /// Adds the operation and the key to an error.
 fn about<'a>(operation: &'static str, key: &'a LockKey) -> impl FnOnce(Error) -> Error + use<'a> {
     move |error| error.with_operation(operation).with_key(key)
@@ -154,7 +161,7 @@ impl LockBackend for RedisBackend {
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
         // An acquire of this id that had no answer may reach the server after this release. The server must then refuse it.
-        let how = self.core().sent_ids.how_to_release(id);
+        let how = self.core().sent_ids.release_kind(id);
         let released = self.core().release(key, id, how, Resend::UntilTimeout).await;
         released.map_err(about("release", key))
     }
@@ -165,7 +172,7 @@ impl LockBackend for RedisBackend {
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
         // In errors and metrics, a summary counts as `inspect`.
-        summary::summary(self.core(), key).await.map_err(about("inspect", key))
+        ops::summary(self.core(), key).await.map_err(about("inspect", key))
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -239,7 +246,7 @@ impl AdminBackend for RedisBackend {
     /// the listing may be missing. Keys are ordered within a page only, and can be on several pages. A page can be empty, or have a few
     /// more keys than asked for.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
-        let listed = list::list(self.core(), request).await;
+        let listed = ops::list(self.core(), request).await;
         listed.map_err(|error| error.with_operation("list"))
     }
 
@@ -258,6 +265,25 @@ impl DowngradeBackend for RedisBackend {
 
     async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
         self.core().downgrade(key, id, Some(permits)).await.map_err(about("downgrade", key))
+    }
+}
+
+#[async_trait]
+impl BatchBackend for RedisBackend {
+    async fn extend_many(
+        &self,
+        leases: &[ExtendRequest],
+        deadline: Timestamp,
+    ) -> Vec<Result<Extension>> {
+        ops::extend_many(self.core(), leases, deadline).await
+    }
+}
+
+#[async_trait]
+impl VotingBackend for RedisBackend {
+    async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
+        let raised = ops::raise(self.core(), key, id, token).await;
+        raised.map_err(|error| error.with_operation("raise").with_key(key))
     }
 }
 

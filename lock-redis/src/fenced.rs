@@ -10,12 +10,8 @@ use leasehold::{
 use redis::Value;
 
 use crate::{
-    RedisConfig,
-    connect::{Nodes, Resend},
-    error::nonsense,
-    key::Keyspace,
-    recovery::Process,
-    scripts::Op,
+    config::RedisConfig, error::unexpected_reply, key::Keyspace, node::Resend, recovery::Process,
+    scripts::Op, topology::Nodes,
 };
 
 /// A [`FencedStore`] on Redis: each access is one script that compares the fence before it touches the value.
@@ -91,11 +87,11 @@ fn shown(name: &str) -> Result<LockKey> {
 
 fn read(answer: &Value, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
     let shape = redis::from_redis_value_ref::<(u8, Option<Vec<u8>>)>(answer);
-    let (code, rest) = shape.map_err(|_other| nonsense(answer))?;
+    let (code, rest) = shape.map_err(|_other| unexpected_reply(answer))?;
     let newest = || FencingToken::new(std::str::from_utf8(rest.as_deref()?).ok()?.parse().ok()?);
     match code {
         0 => {
-            let newest = newest().ok_or_else(|| nonsense(answer))?;
+            let newest = newest().ok_or_else(|| unexpected_reply(answer))?;
             Ok(FencedAccess::Stale(StaleFence { shown: fence.token, newest }))
         }
         1 => Ok(FencedAccess::Done(rest)),
@@ -103,7 +99,7 @@ fn read(answer: &Value, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
             let bound = "at most an hour ahead of the server's clock";
             Err(Error::invalid("fence", fence.token, bound))
         }
-        _ => Err(nonsense(answer)),
+        _ => Err(unexpected_reply(answer)),
     }
 }
 

@@ -4,7 +4,7 @@
 
 use leasehold::{AcquireRequest, LockKey, Result, Ttl};
 
-use crate::{args, connect, key::Keyspace, queue::Push, reply};
+use crate::{args, key::Keyspace, queue::Push, reply, topology};
 
 /// The names of one prefix.
 pub struct Names(Keyspace);
@@ -39,7 +39,7 @@ pub fn read_reply(wire: &[u8]) {
     let _inspected = reply::inspected(&answer);
     let _revoked = reply::revoked(&answer);
     let _downgraded = reply::downgraded(&answer);
-    connect::learn_slots(&answer);
+    topology::learn_slots(&answer);
     let leases = match &answer {
         redis::Value::Array(parts) => parts.len().saturating_sub(1),
         _ => 1,

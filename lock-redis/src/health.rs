@@ -5,13 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold::Result;
 
-use crate::{
-    RedisBackend,
-    connect::Node,
-    error::{is_migrating, nonsense},
-    reply,
-    scripts::Op,
-};
+use crate::{backend::RedisBackend, topology::Nodes};
 
 /// What a successful health check found: how fast the server answers, and when it grants new locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,39 +28,18 @@ impl RedisBackend {
     /// # Cancellation safety
     /// Changes nothing.
     pub async fn health(&self) -> Result<Health> {
-        let nodes = self.core().nodes.all().into_iter();
-        let each = nodes.map(|node| async move { health_of(&node).await });
-        slowest(join_all(each).await).map_err(|error| error.with_operation("health"))
+        health(&self.core().nodes).await.map_err(|error| error.with_operation("health"))
     }
 }
 
-/// Checks one server by a script on each connection, since a server that answers `PING` may still be a replica, loading, stuck, or without
-/// memory for a lock.
-pub(crate) async fn health_of(node: &Node) -> Result<Health> {
-    let probe = node.target().keyspace().probe();
-    let each = (0..node.count()).map(|lane| {
-        let (probe, runtime) = (probe.clone(), node.target().runtime());
-        async move {
-            let link = node.nth(lane).await?;
-            let sent = runtime.now();
-            let answer = link.run(Op::Probe, &[probe], &[]).await;
-            let round_trip = runtime.now().since(sent);
-            match answer {
-                Ok(answer) => drop(reply::number(&answer).ok_or_else(|| nonsense(&answer))?),
-                // Only the slot of the probe's own name is being migrated. That says nothing about the server.
-                Err(error) if is_migrating(&error) => {}
-                Err(error) => return Err(error),
-            }
-            Ok(Health { round_trip, quarantine: link.epoch().remaining_quarantine(runtime.now()) })
-        }
-    });
-    // Waits for all answers, also after an error: a connection learns only from its own answer that its server is now a replica.
-    slowest(join_all(each).await)
-}
-
-/// The slowest answer and the longest quarantine, or the first error.
-fn slowest(healths: Vec<Result<Health>>) -> Result<Health> {
-    let healths = healths.into_iter().collect::<Result<Vec<_>>>()?;
-    let longest = |of: fn(&Health) -> Duration| healths.iter().map(of).max().unwrap_or_default();
-    Ok(Health { round_trip: longest(|it| it.round_trip), quarantine: longest(|it| it.quarantine) })
+/// The slowest answer and the longest quarantine of all servers, or the first error.
+async fn health(nodes: &Nodes) -> Result<Health> {
+    nodes.ensure_all_slots_are_served()?;
+    let nodes = nodes.all();
+    let mut health = Health { round_trip: Duration::ZERO, quarantine: Duration::ZERO };
+    for (node, took) in nodes.iter().zip(join_all(nodes.iter().map(|node| node.probe())).await) {
+        health.round_trip = health.round_trip.max(took?);
+        health.quarantine = health.quarantine.max(node.roll_call().remaining_quarantine());
+    }
+    Ok(health)
 }

@@ -2,7 +2,7 @@
 //!
 //! # Where to look
 //!
-//! | You want | Look at |
+//! | You want | ServerInfo at |
 //! |---|---|
 //! | to connect | [`RedisBackend::connect`]; with settings of your own, [`RedisBackend::builder`] |
 //! | to take locks | `leasehold::Locker`, over the backend |
@@ -13,43 +13,45 @@
 //! | to lock together with other libraries | [`PlainRedis`] |
 //! | a resource that refuses stale holders | [`FencedRedis`] |
 
+// The modules form layers, lowest first. Each imports only from those before it (see ARCHITECTURE.md).
 mod args;
-mod backend;
-mod batch;
-mod cleanup;
 mod config;
-mod connect;
-mod core;
-mod credentials;
 mod error;
+mod fitness;
+mod info;
+mod key;
+mod reply;
+mod scripts;
+
+mod connection;
+
+mod recovery;
+
+mod node;
+
+mod topology;
+
+mod ops;
+
+mod backend;
 mod fenced;
 #[cfg(feature = "__fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod health;
-mod key;
-mod list;
 mod plain;
 mod preflight;
 mod queue;
 mod quorum;
-mod recovery;
-mod refusal_log;
-mod reply;
-mod scripts;
-mod sent_ids;
-mod summary;
 #[cfg(test)]
 mod vectors;
-mod votes;
 
 pub use backend::RedisBackend;
-pub use config::RedisConfig;
-pub use credentials::Credentials;
+pub use config::{Credentials, RedisConfig, UnsafeSettings};
 pub use fenced::FencedRedis;
+pub use fitness::{Check, Finding, Preflight, Severity};
 pub use health::Health;
 pub use plain::PlainRedis;
-pub use preflight::{Check, Finding, Preflight, Severity, UnsafeSettings};
 pub use quorum::{QuorumHealth, RedisQuorum};
 
 /// Runs the examples in the Markdown pages of the repository as doctests.

@@ -5,7 +5,9 @@ use std::{fmt, time::Duration};
 use futures::future::join_all;
 use leasehold::{Effect, Error, ErrorKind, Result, wrap::QuorumBackend};
 
-use crate::{Health, PlainRedis, Preflight, RedisBackend, preflight};
+use crate::{
+    backend::RedisBackend, fitness::Preflight, health::Health, plain::PlainRedis, preflight,
+};
 
 /// Checks a [`QuorumBackend`] of [`RedisBackend`]s or [`PlainRedis`] as a whole.
 ///

@@ -8,7 +8,7 @@ use leasehold::{
 };
 use redis::Value;
 
-use crate::error::{caught, nonsense};
+use crate::error::{caught, unexpected_reply};
 
 /// The answer of `acquire.lua`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub(crate) fn acquired(answer: &Value, ttl: Ttl) -> Result<Option<AcquireReply>>
             _ => return None,
         })))
     };
-    read().unwrap_or_else(|| Err(nonsense(answer)))
+    read().unwrap_or_else(|| Err(unexpected_reply(answer)))
 }
 
 /// What a release found.
@@ -78,7 +78,7 @@ pub(crate) fn released(answer: &Value) -> Result<Freed> {
             _ => None,
         }
     };
-    read().ok_or_else(|| nonsense(answer))
+    read().ok_or_else(|| unexpected_reply(answer))
 }
 
 /// What `extend.lua` answers: the server's `now`, and for each lease its outcome, or what failed.
@@ -87,17 +87,17 @@ type Extended = (u64, Vec<Result<Extension>>);
 /// Reads the answer of `extend.lua`.
 pub(crate) fn extended(answer: &Value, leases: usize) -> Result<Extended> {
     let Value::Array(parts) = answer else {
-        return Err(nonsense(answer));
+        return Err(unexpected_reply(answer));
     };
     let read = |part: &Value| match number(part) {
         Some(0) => Ok(Extension::Lost),
         Some(_) => Ok(Extension::Extended),
-        None => Err(text(part).map_or_else(|| nonsense(part), caught)),
+        None => Err(text(part).map_or_else(|| unexpected_reply(part), caught)),
     };
     let answers: Vec<_> = parts.iter().skip(1).map(read).collect();
     match parts.first().and_then(number) {
         Some(now) if answers.len() == leases => Ok((now, answers)),
-        Some(_) | None => Err(nonsense(answer)),
+        Some(_) | None => Err(unexpected_reply(answer)),
     }
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn downgraded(answer: &Value) -> Result<(u64, Result<Downgrade>)> {
         };
         Some((number(parts.first()?)?, outcome))
     };
-    read().ok_or_else(|| nonsense(answer))
+    read().ok_or_else(|| unexpected_reply(answer))
 }
 
 /// The answer of `roll.lua`.
@@ -166,7 +166,7 @@ pub(crate) fn rolled(answer: &Value) -> Result<Rolled> {
             _ => return None,
         })
     };
-    read().ok_or_else(|| nonsense(answer))
+    read().ok_or_else(|| unexpected_reply(answer))
 }
 
 /// Reads a list in which names and times alternate.
@@ -199,7 +199,7 @@ pub(crate) fn inspected(answer: &Value) -> Result<KeyState> {
         let waiters = waiters.iter().map(|waiter| waiter_info(waiter, now));
         Some(KeyState { leases, waiters: waiters.collect::<Option<_>>()? })
     };
-    read().ok_or_else(|| nonsense(answer))
+    read().ok_or_else(|| unexpected_reply(answer))
 }
 
 pub(crate) fn lease_info(lease: &Value, now: u64) -> Option<LeaseInfo> {
@@ -250,7 +250,7 @@ pub(crate) fn revoked(answer: &Value) -> Result<Vec<LeaseId>> {
         let (_now, ids) = parts.split_first()?;
         ids.iter().map(|id| LeaseId::from_hex(text(id)?)).collect()
     };
-    read().ok_or_else(|| nonsense(answer))
+    read().ok_or_else(|| unexpected_reply(answer))
 }
 
 /// The mode of a lease or a waiter. Zero permits mean an exclusive lease, and limit zero means no limit.

@@ -1,21 +1,27 @@
 //! Settings, checked before anything is sent.
 
-mod given;
+mod address_map;
+mod credentials;
+mod overrides;
 mod server;
+mod unsafe_settings;
+mod url;
 mod validate;
 
 use std::{fmt, time::Duration};
 
-use leasehold::{Result, Runtime};
+use leasehold::Runtime;
 
-use crate::{
-    Credentials, RedisBackend, UnsafeSettings, connect::AddressMap, credentials::Provider,
-};
+pub(crate) use address_map::AddressMap;
+pub use credentials::Credentials;
+pub(crate) use credentials::Provider;
 pub(crate) use server::Server;
+pub use unsafe_settings::UnsafeSettings;
+pub(crate) use url::Endpoints;
 
 const MIN_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Settings of a [`RedisBackend`].
+/// Settings of a [`RedisBackend`](crate::RedisBackend).
 ///
 /// The defaults suit a server in the same data centre. Everything is checked by [`connect`](Self::connect) (or
 /// [`validate`](Self::validate)), whose error names the field, its value and the bound.
@@ -40,7 +46,7 @@ pub struct RedisConfig {
     pub(crate) server: Server,
     pub(crate) credentials: Option<Provider>,
     pub(crate) sentinel_login: Option<Credentials>,
-    pub(crate) address_map: Option<AddressMap>,
+    pub(crate) address_map: AddressMap,
     client_name: Option<String>,
     pub(crate) prefix: String,
     pub(crate) lanes: usize,
@@ -58,7 +64,7 @@ pub struct RedisConfig {
     pub(crate) root_certificate: Option<Vec<u8>>,
     plain: bool,
     clock: Option<String>,
-    pub(crate) ways: Ways,
+    pub(crate) script_path: ScriptPath,
     pub(crate) unsafe_settings: UnsafeSettings,
     /// The prefix of the environment variables, if settings were read from them.
     environment: Option<String>,
@@ -82,7 +88,7 @@ impl RedisConfig {
             server,
             credentials: None,
             sentinel_login: None,
-            address_map: None,
+            address_map: AddressMap::default(),
             client_name: None,
             prefix: "lh".to_owned(),
             lanes: 2,
@@ -100,7 +106,7 @@ impl RedisConfig {
             root_certificate: None,
             plain: false,
             clock: None,
-            ways: Ways::Usual,
+            script_path: ScriptPath::Usual,
             unsafe_settings: UnsafeSettings::Refuse,
             environment: None,
         }
@@ -122,7 +128,7 @@ impl RedisConfig {
         mut self,
         map: impl Fn(&str, u16) -> (String, u16) + Send + Sync + 'static,
     ) -> Self {
-        self.address_map = Some(AddressMap::new(map));
+        self.address_map = AddressMap::new(map);
         self
     }
 
@@ -225,7 +231,7 @@ impl RedisConfig {
 
     /// What to do about a server that may evict locks (a `maxmemory-policy` other than `noeviction`) or is a replica that accepts writes.
     /// Default: [`Refuse`](UnsafeSettings::Refuse) to connect. This is checked at the first connection. If another server takes over later,
-    /// its unsafe settings are only logged as warnings. See [`RedisBackend::preflight`] for everything that can be wrong with a server.
+    /// its unsafe settings are only logged as warnings. See [`RedisBackend::preflight`](crate::RedisBackend::preflight) for everything that can be wrong with a server.
     pub const fn unsafe_settings(mut self, policy: UnsafeSettings) -> Self {
         self.unsafe_settings = policy;
         self
@@ -263,23 +269,15 @@ impl RedisConfig {
     /// Runs the scripts without their fast paths. For tests: the answers must not change.
     #[doc(hidden)]
     pub const fn without_fast_paths(mut self) -> Self {
-        self.ways = Ways::General;
+        self.script_path = ScriptPath::General;
         self
     }
 
     /// Makes every usual operation wait until it can be sent in a group, as under high load. For tests: the answers must not change.
     #[doc(hidden)]
     pub const fn always_grouped(mut self) -> Self {
-        self.ways = Ways::Grouped;
+        self.script_path = ScriptPath::Grouped;
         self
-    }
-
-    /// Checks the settings and connects.
-    ///
-    /// # Errors
-    /// As [`validate`](Self::validate) and [`RedisBackend::connect`].
-    pub async fn connect(self) -> Result<RedisBackend> {
-        RedisBackend::connect_with(self).await
     }
 }
 
@@ -303,7 +301,7 @@ impl fmt::Debug for RedisConfig {
 
 /// How to send an operation that the fast paths of the scripts can decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ways {
+pub(crate) enum ScriptPath {
     /// By the fast paths; under high load in a group with others.
     Usual,
     /// By the fast paths, and always in a group.

@@ -4,8 +4,7 @@ use leasehold::{Error, Holder, Result};
 #[cfg(feature = "redis-1")]
 use redis::ConnectionInfo;
 
-use super::RedisConfig;
-use crate::connect::Places;
+use super::{RedisConfig, url::Endpoints};
 
 /// The longest name of a connection, in bytes.
 const MAX_NAME: usize = 128;
@@ -21,17 +20,17 @@ pub(crate) enum Server {
 
 impl Server {
     /// Reads the address and the login, without connecting.
-    pub(crate) fn places(&self) -> Result<Places> {
+    pub(crate) fn endpoints(&self) -> Result<Endpoints> {
         match self {
-            Self::Url(url) => Places::read(url),
+            Self::Url(url) => Endpoints::read(url),
             #[cfg(feature = "redis-1")]
-            Self::Info(info) => Ok(Places::of(info)),
+            Self::Info(info) => Ok(Endpoints::of(info)),
         }
     }
 
     /// The hosts with their ports, or the path of the socket.
     pub(crate) fn addresses(&self) -> Result<String> {
-        let hosts = self.places()?.hosts;
+        let hosts = self.endpoints()?.hosts;
         Ok(hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
     }
 }
@@ -60,7 +59,7 @@ const fn is_visible(byte: u8) -> bool {
 impl RedisConfig {
     /// The number of the database.
     pub(crate) fn database(&self) -> Result<i64> {
-        Ok(self.server.places()?.info.redis_settings().db())
+        Ok(self.server.endpoints()?.info.redis_settings().db())
     }
 }
 

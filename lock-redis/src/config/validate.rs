@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{Error, Result, Ttl};
 
-use super::{MIN_RETENTION, RedisConfig, Ways, server};
+use super::{MIN_RETENTION, RedisConfig, ScriptPath, server};
 use crate::{key::Keyspace, scripts::Settings};
 
 const MAX_LANES: usize = 16;
@@ -42,7 +42,7 @@ impl RedisConfig {
         within("quarantine_margin", self.quarantine_margin, Duration::ZERO, minute * 60)?;
         within("retention", self.retention, MIN_RETENTION, Ttl::MAX.get())?;
         self.client_name.as_deref().map_or(Ok(()), server::check_name)?;
-        self.server.places().map(drop)
+        self.server.endpoints().map(drop)
     }
 
     /// The name of this backend's connections.
@@ -79,11 +79,11 @@ impl RedisConfig {
 
     /// How to send operations to a server. Locks on plain keys have only general scripts. In a Cluster a script may use only one lock key,
     /// so operations can't be sent in groups.
-    pub(crate) const fn ways(&self, cluster: bool) -> Ways {
-        match self.ways {
-            _ if self.plain => Ways::General,
-            Ways::Usual | Ways::Grouped if cluster => Ways::Alone,
-            ways => ways,
+    pub(crate) const fn script_path(&self, cluster: bool) -> ScriptPath {
+        match self.script_path {
+            _ if self.plain => ScriptPath::General,
+            ScriptPath::Usual | ScriptPath::Grouped if cluster => ScriptPath::Alone,
+            script_path => script_path,
         }
     }
 

@@ -12,10 +12,15 @@ pub(crate) use refusal::Lack;
 /// How many characters of a server's text an error message repeats.
 const SHOWN: usize = 200;
 
+/// The error for an operation that was not sent, or that the server can't do now.
+pub(crate) fn unavailable(message: impl Into<Cow<'static, str>>) -> Error {
+    Error::new(ErrorKind::Unavailable, Effect::None, message)
+}
+
 /// The error for a failure to connect: nothing of the operation was sent.
 pub(crate) fn connecting(error: RedisError) -> Error {
     if let Some((code, refused)) = refusal::read(&text_of(&error)) {
-        return refused.with_effect(Effect::None).with_code(code).with_source(quiet(error));
+        return refused.with_effect(Effect::None).with_code(code).with_source(redact(error));
     }
     let known = |message: &'static str| (ErrorKind::Unavailable, Cow::Borrowed(message));
     let (kind, message) = if error.is_connection_refusal() {
@@ -34,9 +39,9 @@ pub(crate) fn connecting(error: RedisError) -> Error {
             redis::ErrorKind::InvalidClientConfig => ErrorKind::Invalid,
             _ => ErrorKind::Unavailable,
         };
-        (kind, said(&text_of(&error)).into())
+        (kind, sanitize(&text_of(&error)).into())
     };
-    Error::new(kind, Effect::None, message).with_source(quiet(error))
+    Error::new(kind, Effect::None, message).with_source(redact(error))
 }
 
 /// Adds the server's address to a failure to connect.
@@ -47,6 +52,15 @@ pub(crate) fn connecting_to(address: &str, error: Error) -> Error {
 /// The code with which a server refused a command. Before Redis 7, the code of a script's error is within its text.
 pub(crate) fn code_of(error: &RedisError) -> Option<&'static str> {
     refusal::read(&text_of(error)).map(|(code, _)| code)
+}
+
+/// The code of [`node_of_a_cluster`].
+pub(crate) const CLUSTER: &str = "CLUSTER";
+
+/// The error for a server that was taken for a single one, and is a node of a Cluster.
+pub(crate) fn node_of_a_cluster() -> Error {
+    let message = "the server has become a node of a Cluster: connect again to use the Cluster";
+    Error::unsupported(message).with_code(CLUSTER)
 }
 
 /// Whether another server of the Cluster has the key, or the key is being migrated to one. The operation has changed nothing.
@@ -64,6 +78,11 @@ pub(crate) fn is_migrating(error: &Error) -> bool {
     matches!(error.code(), Some("ASK" | "TRYAGAIN"))
 }
 
+/// Whether the server did not answer. Any other error is an answer.
+pub(crate) fn is_no_answer(error: &Error) -> bool {
+    error.kind() == ErrorKind::Unavailable && error.effect() == Effect::Unknown
+}
+
 /// The permission that this user lacks, if that is why a command was refused.
 pub(crate) fn lack_of(error: &Error) -> Option<Lack> {
     Lack::read(&text_of(error.source()?.downcast_ref()?))
@@ -72,23 +91,23 @@ pub(crate) fn lack_of(error: &Error) -> Option<Lack> {
 /// The error for a command that failed after it was handed to a connection.
 pub(crate) fn command(error: RedisError) -> Error {
     if let Some(refused) = refused(&text_of(&error)) {
-        return refused.with_source(quiet(error));
+        return refused.with_source(redact(error));
     }
     let (kind, message) = if error.is_timeout() {
         (ErrorKind::Unavailable, "no answer within the response_timeout of RedisConfig".to_owned())
     } else if error.is_io_error() {
         (ErrorKind::Unavailable, "the connection broke before the answer".to_owned())
     } else {
-        let said = said(&text_of(&error));
+        let said = sanitize(&text_of(&error));
         (ErrorKind::Internal, format!("unexpected reply from the server: {said}"))
     };
-    Error::new(kind, Effect::Unknown, message).with_source(quiet(error))
+    Error::new(kind, Effect::Unknown, message).with_source(redact(error))
 }
 
 /// The error for a text that a script caught while it worked on one of several keys.
 pub(crate) fn caught(text: &str) -> Error {
     refused(text).unwrap_or_else(|| {
-        let message = format!("the script failed: {}", said(text));
+        let message = format!("the script failed: {}", sanitize(text));
         Error::new(ErrorKind::Internal, Effect::Unknown, message)
     })
 }
@@ -124,23 +143,23 @@ fn text_of(error: &RedisError) -> String {
 const REPEATS: &str = ", with args beginning with";
 
 /// A server's text, shortened and without what must stay secret.
-pub(crate) fn said(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     let text = text.split(REPEATS).next().unwrap_or_default();
     text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(SHOWN).collect()
 }
 
 /// The same error without arguments that must stay secret.
-fn quiet(error: RedisError) -> RedisError {
+fn redact(error: RedisError) -> RedisError {
     match error.detail() {
         Some(detail) if detail.contains(REPEATS) => {
-            (error.kind(), "refused by the server", said(detail)).into()
+            (error.kind(), "refused by the server", sanitize(detail)).into()
         }
         _ => error,
     }
 }
 
 /// The error for an answer that none of the scripts gives.
-pub(crate) fn nonsense(answer: &redis::Value) -> Error {
+pub(crate) fn unexpected_reply(answer: &redis::Value) -> Error {
     let shown: String = format!("{answer:?}").chars().take(120).collect();
     Error::new(
         ErrorKind::Internal,

@@ -12,7 +12,7 @@ use leasehold::{ErrorKind, LockKey, Result, Runtime};
 use redis::{Msg, PushInfo};
 use tokio::sync::{Notify, watch};
 
-use crate::{connect::Target, error};
+use crate::{error, node::Connector};
 
 /// How long to wait before connecting again, and how long if this user may not subscribe.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ struct Awaited {
 #[derive(Clone)]
 pub(super) struct Freed {
     watched: Arc<watch::Sender<Watched>>,
-    target: Target,
+    connector: Connector,
     runtime: Runtime,
     database: i64,
 }
@@ -48,8 +48,8 @@ pub(super) struct Watch {
 }
 
 impl Freed {
-    pub(super) fn new(target: Target, runtime: Runtime, database: i64) -> Self {
-        Self { watched: Arc::default(), target, runtime, database }
+    pub(super) fn new(connector: Connector, runtime: Runtime, database: i64) -> Self {
+        Self { watched: Arc::default(), connector, runtime, database }
     }
 
     pub(super) fn watch(&self, key: &LockKey) -> Watch {
@@ -64,8 +64,8 @@ impl Freed {
         let watched = self.watched.subscribe();
         // The listening task has the only other receiver. If there is none, the task was not started yet, or has ended with its executor.
         if self.watched.receiver_count() == 1 && self.runtime.can_spawn() {
-            let (target, runtime) = (self.target.clone(), self.runtime.clone());
-            self.runtime.spawn(Box::pin(listen(watched, target, runtime)));
+            let (connector, runtime) = (self.connector.clone(), self.runtime.clone());
+            self.runtime.spawn(Box::pin(listen(watched, connector, runtime)));
         }
         Watch { all, channel, freed }
     }
@@ -93,11 +93,11 @@ impl Drop for Watch {
 }
 
 /// Listens until the backend is gone.
-async fn listen(mut watched: watch::Receiver<Watched>, target: Target, runtime: Runtime) {
+async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, runtime: Runtime) {
     loop {
         let some = watched.wait_for(|watched| !watched.is_empty()).await;
         let Ok(channels) = some.map(|some| some.keys().cloned().collect()) else { return };
-        let pause = match listen_once(&mut watched, &target, channels).await {
+        let pause = match listen_once(&mut watched, &connector, channels).await {
             Err(error) if error.kind() == ErrorKind::Denied => {
                 tracing::debug!(%error, "this user may not listen for keys that become free");
                 WHILE_DENIED
@@ -111,11 +111,11 @@ async fn listen(mut watched: watch::Receiver<Watched>, target: Target, runtime: 
 /// Listens on one connection, until it ends.
 async fn listen_once(
     watched: &mut watch::Receiver<Watched>,
-    target: &Target,
+    connector: &Connector,
     mut channels: BTreeSet<String>,
 ) -> Result<()> {
     let first: Vec<_> = channels.iter().cloned().collect();
-    let (mut connection, mut messages, _moved) = target.listen(&first).await?;
+    let (mut connection, mut messages, _moved) = connector.listen(&first).await?;
     // Earlier events were missed, so the waiters try now.
     tell(watched, &first);
     loop {

@@ -7,12 +7,12 @@ use std::{fmt, sync::Weak, time::Duration};
 use async_trait::async_trait;
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability,
-    DowngradeBackend, Effect, Error, ExtendRequest, Extension, KeyPage, KeyState, KeySummary,
-    LeaseId, ListRequest, LockBackend, LockKey, Release, Result, RevocationListener, Revoked,
-    Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    DowngradeBackend, Effect, Error, ExtendRequest, Extension, FencingToken, KeyPage, KeyState,
+    KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise, Release, Result,
+    RevocationListener, Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
 };
 
-use crate::{Health, RedisBackend, RedisConfig};
+use crate::{backend::RedisBackend, config::RedisConfig, health::Health};
 use freed::Freed;
 
 /// Keys on the server expire at whole milliseconds, and a ttl is rounded up to one.
@@ -76,7 +76,7 @@ impl PlainRedis {
         let database = config.database()?;
         let redis = RedisBackend::connect_with(config).await?;
         let servers = redis.core().nodes.all();
-        let freed = Freed::new(servers[0].target().clone(), redis.runtime().clone(), database);
+        let freed = Freed::new(servers[0].connector().clone(), redis.runtime().clone(), database);
         Ok(Self { redis, freed })
     }
 
@@ -111,7 +111,7 @@ impl LockBackend for PlainRedis {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         fits(request)?;
         let core = self.redis.core();
-        if !core.nodes.lie_together(&core.keyspace.all_of(request.key())) {
+        if !core.nodes.same_slot(&core.keyspace.all_of(request.key())) {
             let message = "a Cluster can't keep this key's token beside it: leave out its braces, or put text between them";
             let error = Error::unsupported(message);
             return Err(error.with_operation("acquire").with_key(request.key()));
@@ -214,6 +214,13 @@ impl AdminBackend for PlainRedis {
 
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
         self.redis.watch_revocations(listener);
+    }
+}
+
+#[async_trait]
+impl VotingBackend for PlainRedis {
+    async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
+        VotingBackend::raise(&self.redis, key, id, token).await
     }
 }
 

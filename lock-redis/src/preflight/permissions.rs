@@ -3,13 +3,10 @@
 use leasehold::{ErrorKind, Result};
 use redis::Cmd;
 
-use super::{
-    finding::{Check, Finding, Severity},
-    is_no_answer,
-};
 use crate::{
-    connect::Link,
-    error::{Lack, lack_of},
+    connection::Connection,
+    error::{Lack, is_no_answer, lack_of},
+    fitness::{Check, Finding, Severity},
     key::Keyspace,
 };
 
@@ -56,20 +53,20 @@ struct Answers {
 
 /// Checks all commands. Nobody else may use the connection, and the caller must close it afterwards, which discards the transaction.
 pub(super) async fn check(
-    link: &mut Link,
+    connection: &Connection,
     keyspace: &Keyspace,
     user: &str,
 ) -> Result<Vec<Finding>> {
-    if let Err(error) = link.command(&redis::cmd("MULTI")).await {
+    if let Err(error) = connection.command(&redis::cmd("MULTI")).await {
         if is_no_answer(&error) {
             return Err(error);
         }
         let reason = format!("could not check what this user may do, for want of `multi`: {error}");
         return Ok(vec![unclear(reason, "allow `+multi` to the user of the preflight")]);
     }
-    let needed = ask(link, keyspace, NEEDED).await?;
-    let counting = ask(link, keyspace, COUNTING).await?;
-    let administration = ask(link, keyspace, ADMINISTRATION).await?;
+    let needed = ask(connection, keyspace, NEEDED).await?;
+    let counting = ask(connection, keyspace, COUNTING).await?;
+    let administration = ask(connection, keyspace, ADMINISTRATION).await?;
     let mut findings = Vec::new();
     for (answers, severity, what) in [
         (needed, Severity::Refuse, "locks need"),
@@ -98,7 +95,7 @@ fn unclear(reason: String, remedy: &str) -> Finding {
 
 /// Queues these commands, and collects what the server refuses.
 async fn ask(
-    link: &mut Link,
+    connection: &Connection,
     keyspace: &Keyspace,
     commands: &[&[&'static str]],
 ) -> Result<Answers> {
@@ -109,7 +106,7 @@ async fn ask(
         for word in *words {
             command.arg(if matches!(*word, "k" | "c") { &probe } else { *word });
         }
-        let Err(error) = link.command(&command).await else {
+        let Err(error) = connection.command(&command).await else {
             continue;
         };
         let name = words.first().copied().unwrap_or_default();

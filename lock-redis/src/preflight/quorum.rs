@@ -2,11 +2,8 @@
 
 use leasehold::Result;
 
-use super::{
-    Seen,
-    finding::{Check, Finding, Preflight, Severity},
-    together,
-};
+use super::seen::{Seen, together};
+use crate::fitness::{Check, Finding, Preflight, Severity};
 
 /// Combines the findings of all nodes, or the errors of those that can't be checked. A lease needs `needed` of the nodes.
 pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<Seen>>>) -> Preflight {

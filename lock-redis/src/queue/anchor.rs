@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::Timestamp;
 
 use super::push::Granted;
-use crate::connect::DRIFT_PPM;
+use crate::connection::DRIFT_PPM;
 
 /// The same moment on two clocks, as far as is known: the server's clock showed `server` when it answered a call that was sent at the local
 /// instant `sent`. So `sent` is certainly not after that moment.

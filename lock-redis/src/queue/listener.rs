@@ -11,19 +11,16 @@ use futures::{
     future::{Either, join_all, select},
 };
 use leasehold::{ErrorKind, Result, observe};
-use redis::{ConnectionAddr, Msg, PushInfo, Value, aio::MultiplexedConnection};
+use redis::{Msg, PushInfo, Value, aio::MultiplexedConnection};
 use tokio::sync::watch;
 
 use super::{
-    Queue,
     push::Push,
     waiters::{REMEMBERED, Waiters},
 };
 use crate::{
-    cleanup,
-    connect::{Link, Node},
-    core::Core,
-    health::health_of,
+    node::{Link, Node},
+    ops::{self, Core},
 };
 
 /// The first and the longest pause before connecting again.
@@ -46,7 +43,8 @@ pub(super) struct Listener {
     pub(super) channel: String,
     pub(super) waiters: Arc<Waiters>,
     pub(super) repairs: Repairs,
-    pub(super) queue: Weak<Queue>,
+    /// Called when the server is no longer used.
+    pub(super) on_server_gone: Box<dyn Fn() + Send + Sync>,
 }
 
 impl Subscription {
@@ -106,10 +104,7 @@ impl Listener {
             tell.send_replace(false);
             self.core.runtime.sleep(pause).await;
         }
-        // The server is gone. The others still publish revocations.
-        if let Some(queue) = self.queue.upgrade() {
-            queue.listen_for_revocations();
-        }
+        (self.on_server_gone)();
     }
 
     /// Connects, and delivers messages until the connection ends. `again`: this is not the first connection.
@@ -121,7 +116,7 @@ impl Listener {
             // would receive every message.
             channels.push(keyspace.revocations());
         }
-        let (connection, mut messages, moved) = node.target().listen(&channels).await?;
+        let (connection, mut messages, moved) = node.connector().listen(&channels).await?;
         tell.send_replace(true);
         node.subscribed(None);
         drop(node);
@@ -132,7 +127,7 @@ impl Listener {
         self.waiters.ask_all_again();
         self.core.process.listens();
         // These run beside the delivery of messages: a waiter must learn of its grant even while they wait for the server.
-        let (fails, moves) = (pin!(self.fails(connection)), pin!(moves(moved)));
+        let (fails, moves) = (pin!(self.fails(connection)), pin!(moved.wait()));
         let mut failing = select(fails, moves);
         while let Either::Left((Some(message), _)) =
             select(pin!(messages.recv()), &mut failing).await
@@ -170,12 +165,12 @@ impl Listener {
     /// old server.
     async fn is_elsewhere(&self, node: &Node) -> bool {
         // This makes connections that lead to a replica reconnect to its primary.
-        let _healthy = health_of(node).await.is_ok();
+        let _healthy = node.probe().await.is_ok();
         let said = (0..node.count()).map(|lane| self.publish(node, lane));
         let unheard: Vec<Link> = join_all(said).await.into_iter().flatten().collect();
         let due = self.repairs.due(!unheard.is_empty());
         if due {
-            unheard.iter().for_each(Link::abandon);
+            unheard.iter().for_each(|link| link.abandon());
         }
         due
     }
@@ -192,7 +187,7 @@ impl Listener {
     /// hangs. The waiter may then have found the grant by asking, and hold the key.
     fn is_long_ago(&self, at: u64) -> bool {
         let node = self.node.upgrade();
-        let now = node.and_then(|node| node.target().clock().certainly(self.core.runtime.now()));
+        let now = node.and_then(|node| node.connector().clock().certainly(self.core.runtime.now()));
         let passed = now.map(|now| now.saturating_sub(at));
         passed.is_some_and(|passed| Duration::from_micros(passed) >= REMEMBERED / 2)
     }
@@ -208,7 +203,7 @@ impl Listener {
                 let (ttl, at) = (grant.ttl, grant.at);
                 if !self.waiters.grant(id, grant) && !self.is_long_ago(at) {
                     // The waiter is gone. Unless its lease is ended here, the key stays taken for the whole ttl.
-                    cleanup::leave(&self.core, key, id, ttl);
+                    ops::leave(&self.core, key, id, ttl);
                 }
             }
             Some(Push::AskAgain(id)) => self.waiters.ask_again(id),
@@ -218,12 +213,6 @@ impl Listener {
             None => tracing::warn!("a message on the channel is not Leasehold's"),
         }
     }
-}
-
-/// Waits until the server has another address.
-async fn moves(mut address: watch::Receiver<ConnectionAddr>) {
-    // An error says that the server's last connection is gone.
-    let _over = address.changed().await;
 }
 
 /// How many attempts in a row to replace the connections did not help, and how many checks to skip before the next one. An address can lead

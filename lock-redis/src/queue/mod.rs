@@ -12,16 +12,13 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Acquire, AcquireRequest, Result, Timestamp};
-
 #[cfg(feature = "__fuzzing")]
 pub(crate) use push::Push;
 
 use listener::{Listener, Repairs, Subscription};
-use place::Place;
 use waiters::Waiters;
 
-use crate::{connect::Node, core::Core};
+use crate::{node::Node, ops::Core};
 
 /// The average pause before a waiter tries again after a failed call.
 const AFTER_FAILURE: Duration = Duration::from_millis(100);
@@ -67,13 +64,19 @@ impl Queue {
     }
 
     fn listen(&self, node: &Arc<Node>) -> Subscription {
+        let queue = Weak::clone(&self.me);
         Subscription::start(Listener {
             core: Arc::clone(&self.core),
             node: Arc::downgrade(node),
             channel: self.channel.clone(),
             waiters: Arc::clone(&self.waiters),
             repairs: Repairs::default(),
-            queue: Weak::clone(&self.me),
+            // The other servers still publish revocations.
+            on_server_gone: Box::new(move || {
+                if let Some(queue) = queue.upgrade() {
+                    queue.listen_for_revocations();
+                }
+            }),
         })
     }
 
@@ -86,19 +89,6 @@ impl Queue {
 
     fn subscriptions(&self) -> MutexGuard<'_, Vec<(Weak<Node>, Subscription)>> {
         self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Waits for a single key, as [`LockBackend::acquire`](leasehold::LockBackend::acquire) says.
-    pub(crate) async fn acquire(
-        &self,
-        request: &AcquireRequest,
-        deadline: Timestamp,
-    ) -> Result<Acquire> {
-        let mut place = Place::new(self, request, deadline);
-        if let Some(grant) = place.try_until_listening().await? {
-            return Ok(place.end_with(grant));
-        }
-        place.wait().await
     }
 
     fn is_listening(&self, node: &Arc<Node>) -> bool {

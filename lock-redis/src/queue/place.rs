@@ -16,9 +16,8 @@ use super::{
 };
 use crate::{
     args::{AcquireArgs, Ticket},
-    cleanup,
-    connect::{Node, Resend},
-    core::{Answered, How},
+    node::{Node, Resend},
+    ops::{self, Answered, ReleaseKind},
     recovery::Waiting,
     reply::AcquireReply,
 };
@@ -32,9 +31,24 @@ enum Answer {
     NotYet,
 }
 
+impl Queue {
+    /// Waits for a single key, as [`LockBackend::acquire`](leasehold::LockBackend::acquire) says.
+    pub(crate) async fn acquire(
+        &self,
+        request: &AcquireRequest,
+        deadline: Timestamp,
+    ) -> Result<Acquire> {
+        let mut place = Place::new(self, request, deadline);
+        if let Some(grant) = place.try_until_listening().await? {
+            return Ok(place.end_with(grant));
+        }
+        place.wait().await
+    }
+}
+
 /// A waiter, and its place in the queue if it has one yet. If this is dropped before the wait is over, the id is released in the
 /// background.
-pub(super) struct Place<'a> {
+struct Place<'a> {
     queue: &'a Queue,
     request: &'a AcquireRequest,
     deadline: Timestamp,
@@ -63,7 +77,7 @@ pub(super) struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    pub(super) fn new(queue: &'a Queue, request: &'a AcquireRequest, deadline: Timestamp) -> Self {
+    fn new(queue: &'a Queue, request: &'a AcquireRequest, deadline: Timestamp) -> Self {
         let args = Arc::new(AcquireArgs::new(request, &queue.core.keyspace));
         Self {
             node: queue.core.nodes.of(&args.keys[0]),
@@ -87,7 +101,7 @@ impl<'a> Place<'a> {
     /// Until the subscription is confirmed, the waiter tries again and again without joining the queue. In the queue it could be passed
     /// over, since only a process that listens is granted a key there. A Redis user without the permission to subscribe gets locks only in
     /// this way.
-    pub(super) async fn try_until_listening(&mut self) -> Result<Option<Grant>> {
+    async fn try_until_listening(&mut self) -> Result<Option<Grant>> {
         // A request whose deadline has already passed is tried once, also if this process listens.
         while !self.is_listening() || (self.is_wait_over() && !self.answered) {
             let no_ticket = None;
@@ -128,7 +142,7 @@ impl<'a> Place<'a> {
     }
 
     /// Waits in the queue until the key is granted, or until the deadline.
-    pub(super) async fn wait(mut self) -> Result<Acquire> {
+    async fn wait(mut self) -> Result<Acquire> {
         loop {
             if self.is_wait_over() {
                 return Box::pin(self.leave()).await;
@@ -275,7 +289,7 @@ impl<'a> Place<'a> {
     }
 
     /// Ends the wait with this lease, which the caller receives.
-    pub(super) fn end_with(mut self, grant: Grant) -> Acquire {
+    fn end_with(mut self, grant: Grant) -> Acquire {
         self.needs_release = false;
         self.queue.core.sent_ids.remember_min_hold(self.request);
         if self.maybe_queued {
@@ -294,7 +308,7 @@ impl<'a> Place<'a> {
         let (key, id, core) = (self.request.key(), self.request.id(), &self.queue.core);
         // The deadline is over, so this waits for an answer, but not for a new connection.
         let resend = Resend::Until(core.runtime.now());
-        match (core.release(key, id, How::Leave, resend).await, last_error) {
+        match (core.release(key, id, ReleaseKind::Abandon, resend).await, last_error) {
             (Ok(_), None) => {
                 self.needs_release = false;
                 Ok(Acquire::TimedOut(self.held.clone()))
@@ -320,7 +334,7 @@ impl Drop for Place<'_> {
             // The caller may release the id before the task below does. That release must also end a minimum hold, since nobody has
             // received the lease.
             self.queue.core.sent_ids.add_unanswered_acquire(id);
-            cleanup::leave(&self.queue.core, key.clone(), id, self.request.ttl());
+            ops::leave(&self.queue.core, key.clone(), id, self.request.ttl());
         }
     }
 }

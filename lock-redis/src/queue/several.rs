@@ -7,7 +7,7 @@ use leasehold::{
 };
 
 use super::{AFTER_FAILURE, Queue};
-use crate::{connect::Resend, core::How};
+use crate::{node::Resend, ops::ReleaseKind};
 
 impl Queue {
     /// Waits for several keys. Tries again and again until the deadline, also while the server is away.
@@ -39,7 +39,7 @@ impl Queue {
                     for key in request.keys() {
                         let left = self
                             .core
-                            .release(key, request.id(), How::Leave, Resend::UntilTimeout)
+                            .release(key, request.id(), ReleaseKind::Abandon, Resend::UntilTimeout)
                             .await;
                         left.map_err(|error| error.with_effect(Effect::Unknown))?;
                     }

@@ -4,49 +4,54 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold::{Effect, Result};
 
-use super::{
-    epoch::{Comes, Epoch},
-    memory::Memory,
-    roll::{RollCall, unavailable},
+use super::{memory::Memory, roll::RollCall};
+use crate::{
+    connection::{Connection, Epoch, EpochOrigin},
+    error::{has_moved, unavailable},
+    reply,
 };
-use crate::{connect::Link, error::has_moved, reply};
 
 impl RollCall {
     /// Prepares a new connection to a server in the epoch with this mark. The connection is not used before the server knows all leases of
     /// this process. If the server refuses to store them, it refuses new locks too, and says why each time.
-    pub(crate) async fn prepare(&self, link: &Link, mark: &str) -> Result<()> {
+    pub(crate) async fn prepare(&self, connection: &Connection, mark: &str) -> Result<()> {
         let mut memory = self.lock_memory().await?;
         let before = self.epoch();
         if before.mark() != mark || before.is_over() {
             let now = self.runtime.now();
-            let comes = if self.is_earlier(link, mark, &memory).await? {
+            let origin = if self.is_earlier(connection, mark, &memory).await? {
                 if now < memory.last_listed() + self.margin {
                     let message = "this address leads to a server that another one took over from";
                     return Err(unavailable(message));
                 }
-                Comes::Back
+                EpochOrigin::Back
             } else {
-                Comes::New
+                EpochOrigin::New
             };
-            self.turn_to(Epoch::new(mark, comes, now));
+            self.turn_to(Epoch::new(mark, origin, now));
         }
         let epoch = self.epoch();
-        link.set_epoch(Arc::clone(&epoch));
+        connection.set_epoch(Arc::clone(&epoch));
         if epoch.is_settled() {
             return Ok(());
         }
-        match self.report(link, &epoch, &mut memory, Duration::ZERO).await {
+        match self.report(connection, &epoch, &mut memory, Duration::ZERO).await {
             Err(error) if error.effect() == Effect::None && error.code().is_some() => Ok(()),
             reported => reported,
         }
     }
 
     /// Whether the server's epoch began before the last one that this process was in. Then it is an old primary that goes on.
-    async fn is_earlier(&self, link: &Link, mark: &str, memory: &Memory) -> Result<bool> {
+    async fn is_earlier(
+        &self,
+        connection: &Connection,
+        mark: &str,
+        memory: &Memory,
+    ) -> Result<bool> {
         let Some(since) = memory.since_before(mark) else {
             return Ok(false);
         };
-        let answer = match link.command(redis::cmd("GET").arg(self.keyspace().life())).await {
+        let answer = match connection.command(redis::cmd("GET").arg(self.keyspace().life())).await {
             // In a Cluster, an old primary has no slots, and can't grant anything.
             Err(error) if has_moved(&error) => return Ok(false),
             answer => answer?,

@@ -4,11 +4,11 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 
 use leasehold::{AcquireRequest, Effect, FencingToken, Grant, LeaseId, Result, Timestamp, Ttl};
 
-use super::{
-    epoch::Epoch,
-    roll::{RollCall, epoch_over},
+use super::roll::{RollCall, epoch_over};
+use crate::{
+    args::AcquireArgs,
+    connection::{Connection, Epoch},
 };
-use crate::{args::AcquireArgs, connect::Link};
 
 /// How much later than its request a lease may begin.
 const ON_ITS_WAY: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ impl RollCall {
     /// call is sent in the same round trip.
     pub(crate) async fn run_as_listed_holder<T>(
         &self,
-        link: &Link,
+        connection: &Connection,
         now: Timestamp,
         ttl: Ttl,
         run: Pin<&mut impl Future<Output = Result<T>>>,
@@ -28,22 +28,22 @@ impl RollCall {
             return run.await;
         }
         // If the roll call fails, that is noticed later, and only if a lease was granted.
-        futures::join!(Box::pin(self.extend_listing(link, lasts)), run).1
+        futures::join!(Box::pin(self.extend_listing(connection, lasts)), run).1
     }
 
     /// Makes sure that the server lists this process until a lease with this ttl has ended. No caller may receive the lease before that.
-    async fn ensure_listed(&self, link: &Link, ttl: Ttl) -> Result<()> {
+    async fn ensure_listed(&self, connection: &Connection, ttl: Ttl) -> Result<()> {
         if self.lists(self.runtime.now() + ttl.get()) {
             return Ok(());
         }
-        let said = Box::pin(self.extend_listing(link, ttl.get())).await;
+        let said = Box::pin(self.extend_listing(connection, ttl.get())).await;
         said.map_err(|error| error.with_effect(Effect::Unknown))
     }
 
     /// Takes note of a lease that the server granted in this epoch. An error if the epoch is over.
     pub(crate) async fn granted(
         &self,
-        link: &Link,
+        connection: &Connection,
         epoch: &Epoch,
         request: &AcquireRequest,
         args: &Arc<AcquireArgs>,
@@ -55,7 +55,7 @@ impl RollCall {
         if !self.process.leases.granted(self.number, epoch, request, args, grant) {
             return Err(epoch_over());
         }
-        self.ensure_listed(link, grant.ttl)
+        self.ensure_listed(connection, grant.ttl)
             .await
             .inspect_err(|_| self.process.leases.lost(request.id()))
     }
@@ -86,7 +86,7 @@ impl RollCall {
     /// Takes note of leases that were extended or lost in this epoch. The answered call was sent at `sent`.
     pub(crate) async fn extended(
         &self,
-        link: &Link,
+        connection: &Connection,
         epoch: &Epoch,
         sent: Timestamp,
         leases: impl Iterator<Item = (LeaseId, Ttl, bool)>,
@@ -104,7 +104,7 @@ impl RollCall {
             }
         }
         if let Some(longest) = longest {
-            self.ensure_listed(link, longest).await?;
+            self.ensure_listed(connection, longest).await?;
         }
         if epoch.is_over() { Err(epoch_over()) } else { Ok(()) }
     }
@@ -119,11 +119,8 @@ impl RollCall {
     }
 
     /// Removes this process from the server's list. It holds nothing and is about to end, so nobody has to wait for it after a restart.
-    pub(crate) async fn leave(&self, link: &Link) -> Result<()> {
-        if self.grace.is_none() {
-            return Ok(());
-        }
+    pub(crate) async fn leave(&self, connection: &Connection) -> Result<()> {
         self.process.leases.forget_longest();
-        self.beat(link).await
+        self.beat(connection).await
     }
 }

@@ -12,8 +12,7 @@ use std::{
 
 use leasehold::{AcquireRequest, FencingToken, Grant, LeaseId, Timestamp, Ttl};
 
-use super::epoch::Epoch;
-use crate::args::AcquireArgs;
+use crate::{args::AcquireArgs, connection::Epoch};
 
 /// The leases that this process has received, on all servers of a backend.
 #[derive(Debug, Default)]

@@ -1,15 +1,27 @@
 //! What the log and the metrics say of the roll call.
 
-use leasehold::observe;
+use std::time::Duration;
 
-use super::{
-    epoch::Epoch,
-    roll::{COME_BACK, Grants, RollCall},
+use leasehold::{Timestamp, observe};
+use redis::ConnectionAddr;
+
+use crate::{
+    connection::{Epoch, Grants},
+    key::Keyspace,
 };
 
+/// Processes that come back after a restart usually do so within this time.
+pub(super) const COME_BACK: Duration = Duration::from_secs(5);
+
 /// Reports an answer to a roll call. Each message is logged once in an epoch.
-pub(super) fn report_answer(roll: &RollCall, server: &str, epoch: &Epoch, grants: Grants) {
-    let now = roll.runtime.now();
+pub(super) fn report_answer(
+    server: &ConnectionAddr,
+    keyspace: &Keyspace,
+    epoch: &Epoch,
+    grants: Grants,
+    now: Timestamp,
+) {
+    let server = server.to_string();
     let left = epoch.remaining_quarantine(now);
     if grants == Grants::All {
         if epoch.say_open() {
@@ -35,8 +47,8 @@ pub(super) fn report_answer(roll: &RollCall, server: &str, epoch: &Epoch, grants
             names = names.join(", "),
             ?left,
             "new locks wait for processes that may hold some and are not back. If they are gone for good: redis-cli{} SET {} open",
-            if roll.keyspace().is_on_node() { " -c" } else { "" },
-            roll.keyspace().life()
+            if keyspace.is_on_node() { " -c" } else { "" },
+            keyspace.life()
         );
     }
 }

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use leasehold::{Timestamp, runtime::Entropy};
 
-use super::roll::micros;
-use crate::reply::Listed;
+use crate::{connection::micros, reply::Listed};
 
 /// About how many processes remember all others, so that they can restore a list that the server has lost.
 const REMEMBER: f64 = 32.0;

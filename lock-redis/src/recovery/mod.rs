@@ -3,23 +3,18 @@
 //! A server lists the processes that may hold leases, and until when. A restart or a failover begins a new epoch of the server, with a
 //! quarantine in which it waits for the listed processes.
 //!
-//! [`Process`] has the leases of this process on all servers. [`RollCall`] is its roll call at one server, and [`Epoch`] an epoch of that
-//! server.
+//! [`Process`] has the leases of this process on all servers. [`RollCall`] is its roll call at one server.
 
 mod coming;
-mod epoch;
 mod holding;
-mod keep;
 mod leases;
 mod log;
 mod memory;
 mod opening;
 mod process;
 mod restating;
-mod revoked;
 mod roll;
 
-pub(crate) use epoch::Epoch;
 pub(crate) use leases::Waiting;
 pub(crate) use process::Process;
 pub(crate) use roll::{RollCall, SHORT_QUARANTINE};

@@ -4,19 +4,18 @@ use std::time::Duration;
 
 use leasehold::{Timestamp, timeout_at};
 
-use super::{
-    epoch::Epoch,
-    roll::{COME_BACK, Grants, RollCall},
-};
-use crate::connect::Link;
+use super::{log::COME_BACK, roll::RollCall};
+use crate::connection::{Connection, Epoch, Grants};
 
 /// An answer that is newer than this is used instead of asking again.
 const NEWS: Duration = Duration::from_millis(50);
+/// How often a process asks the server again while the server waits for other processes.
+const WHILE_CLOSED: Duration = Duration::from_millis(250);
 
 impl RollCall {
     /// Whether the server now grants new locks, after it has refused one. Asks the server, unless its last answer is new.
-    pub(crate) async fn is_quarantine_over(&self, link: &Link) -> bool {
-        let epoch = link.epoch();
+    pub(crate) async fn is_quarantine_over(&self, connection: &Connection) -> bool {
+        let epoch = connection.epoch();
         let is_new = || {
             let now = self.runtime.now();
             let recent = now.since(epoch.last_answer().sent) < NEWS;
@@ -25,7 +24,7 @@ impl RollCall {
         if !is_new()
             && let Ok(mut memory) = self.lock_memory().await
             && !is_new()
-            && let Err(error) = self.call_or_restate(link, &mut memory, Duration::ZERO).await
+            && let Err(error) = self.call_or_restate(connection, &mut memory, Duration::ZERO).await
         {
             tracing::debug!(%error, "the server does not say whether it grants by now");
         }
@@ -69,7 +68,21 @@ impl RollCall {
         let _late = timeout_at(self.runtime.clock(), until, decided).await;
     }
 
-    pub(super) fn grants(&self) -> Grants {
-        *self.grants.borrow()
+    /// How much longer the quarantine lasts at most.
+    pub(crate) fn remaining_quarantine(&self) -> Duration {
+        self.epoch().remaining_quarantine(self.runtime.now())
+    }
+
+    /// How soon the server must be asked again whether its quarantine is over. `None` if it is.
+    pub(crate) fn recheck_after(&self) -> Option<Duration> {
+        let grants = *self.grants.borrow();
+        match grants {
+            Grants::All => None,
+            Grants::Awaits => Some(WHILE_CLOSED),
+            Grants::Soon => {
+                let left = self.remaining_quarantine() + Duration::from_millis(5);
+                Some(left.mul_f64(1.25).min(WHILE_CLOSED))
+            }
+        }
     }
 }

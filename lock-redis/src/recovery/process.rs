@@ -1,14 +1,17 @@
 //! The leases and waiters of this process on all servers of a backend, and who is notified of a loss.
 
-use std::collections::BTreeSet;
-
-use leasehold::{LeaseId, RevocationListeners, Runtime, Ttl};
-
-use super::{
-    leases::{Leases, Waiting},
-    revoked::Announced,
+use std::{
+    collections::{BTreeSet, HashSet},
+    sync::{Mutex, MutexGuard, PoisonError},
 };
-use crate::RedisConfig;
+
+use leasehold::{LeaseId, LockKey, RevocationListeners, Runtime, Ttl};
+
+use super::leases::{Leases, Waiting};
+use crate::config::RedisConfig;
+
+/// How many revocations are remembered at most, since their messages may never arrive.
+const MOST_ANNOUNCED: usize = 4096;
 
 /// What the roll calls of a backend share. Without quarantine it keeps no list of leases.
 #[derive(Debug)]
@@ -16,7 +19,7 @@ pub(crate) struct Process {
     pub(super) leases: Leases,
     /// The listeners that are notified of lost leases.
     pub(crate) revocations: RevocationListeners,
-    pub(super) announced: Announced,
+    announced: Announced,
     keeps_list: bool,
     runtime: Runtime,
 }
@@ -61,5 +64,41 @@ impl Process {
     /// servers that must learn of a lease.
     pub(crate) fn move_to(&self, at: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
         self.leases.move_to(at)
+    }
+
+    /// Notifies the holder of a lease that was revoked on this key. This process has revoked it, or a message has named the key.
+    pub(crate) fn revoked_on(&self, id: LeaseId, key: &LockKey) {
+        if self.announced.ids().insert(id) {
+            self.leases.lost(id);
+            self.revocations.tell_on(id, key);
+        }
+    }
+
+    /// Handles a message without a key. It is the last one of a revocation, and the only one that older versions send.
+    pub(crate) fn revoked(&self, id: LeaseId) {
+        if !self.announced.ids().remove(&id) {
+            self.leases.lost(id);
+            self.revocations.tell(id);
+        }
+    }
+
+    /// Called when a subscription begins. Earlier messages may have been lost.
+    pub(crate) fn listens(&self) {
+        self.announced.ids().clear();
+        self.revocations.tell_missed();
+    }
+}
+
+/// Revoked leases whose holders were notified before the message arrived.
+#[derive(Debug, Default)]
+struct Announced(Mutex<HashSet<LeaseId>>);
+
+impl Announced {
+    fn ids(&self) -> MutexGuard<'_, HashSet<LeaseId>> {
+        let mut ids = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if ids.len() >= MOST_ANNOUNCED {
+            ids.clear();
+        }
+        ids
     }
 }

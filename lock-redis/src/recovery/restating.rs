@@ -5,8 +5,13 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use leasehold::{Extension, LeaseId, Result};
 
-use super::{epoch::Epoch, leases::Restated, memory::Memory, roll::RollCall};
-use crate::{connect::Link, error::has_moved, reply, scripts::Op};
+use super::{leases::Restated, memory::Memory, roll::RollCall};
+use crate::{
+    connection::{Connection, Epoch},
+    error::has_moved,
+    reply,
+    scripts::Op,
+};
 
 /// How many leases one script restates.
 const RESTATED_AT_ONCE: usize = 128;
@@ -19,30 +24,35 @@ impl RollCall {
     /// Restates the leases of this process, and only then reports it as present.
     pub(super) async fn report(
         &self,
-        link: &Link,
+        connection: &Connection,
         epoch: &Epoch,
         memory: &mut Memory,
         least: Duration,
     ) -> Result<()> {
         let restated =
             self.process.leases.restated(self.number, self.runtime.now(), !epoch.is_settled());
-        let at_once = if link.target().is_in_cluster() { 1 } else { RESTATED_AT_ONCE };
+        let at_once = if connection.is_in_cluster() { 1 } else { RESTATED_AT_ONCE };
         let each: Vec<_> =
-            restated.chunks(at_once).map(|some| self.restate(link, epoch, some)).collect();
+            restated.chunks(at_once).map(|some| self.restate(connection, epoch, some)).collect();
         let mut done = futures::stream::iter(each).buffered(RESTATING);
         while let Some(done) = done.next().await {
             done?;
         }
-        self.call(link, epoch, memory, least).await?;
+        self.call(connection, epoch, memory, least).await?;
         epoch.settle();
         Ok(())
     }
 
-    async fn restate(&self, link: &Link, epoch: &Epoch, some: &[Restated]) -> Result<()> {
+    async fn restate(
+        &self,
+        connection: &Connection,
+        epoch: &Epoch,
+        some: &[Restated],
+    ) -> Result<()> {
         let keys: Vec<_> = some.iter().map(|lease| lease.key.clone()).collect();
         let args = some.iter().flat_map(|lease| &lease.args);
         let args: Vec<_> = args.map(String::as_bytes).collect();
-        let answer = match link.run(Op::RestateLeases, &keys, &args).await {
+        let answer = match connection.run(Op::RestateLeases, &keys, &args).await {
             Ok(answer) => answer,
             // Another server has the key now.
             Err(error) if has_moved(&error) => return Ok(()),
@@ -53,7 +63,7 @@ impl RollCall {
             match stands {
                 // The lease was released during this call, which may have arrived later and restored it.
                 Ok(Extension::Extended) if !self.process.leases.has(lease.id) => {
-                    self.take_back(link, lease);
+                    self.take_back(connection, lease);
                 }
                 Ok(Extension::Extended) => {}
                 // Another lease has taken its place, or it could not be restored.
@@ -66,15 +76,15 @@ impl RollCall {
     }
 
     /// Releases a lease that nobody holds, after its own release was answered.
-    fn take_back(&self, link: &Link, lease: &Restated) {
-        let (runtime, link) = (self.runtime.clone(), link.clone());
+    fn take_back(&self, connection: &Connection, lease: &Restated) {
+        let (runtime, connection) = (self.runtime.clone(), connection.clone());
         let (key, id) = (lease.key.clone(), [&lease.id.expose_hex(), " leave "].concat());
         self.runtime.spawn(Box::pin(async move {
             runtime.sleep(AFTER_ITS_RELEASE).await;
-            let epoch = link.epoch();
+            let epoch = connection.epoch();
             let mark_and_quarantine = [epoch.mark(), " ", &epoch.quarantine_arg()].concat();
             let args = [id.as_bytes(), mark_and_quarantine.as_bytes()];
-            if let Err(error) = link.run(Op::Release, &[key], &args).await {
+            if let Err(error) = connection.run(Op::Release, &[key], &args).await {
                 tracing::debug!(%error, "a lease that nobody holds ends with its ttl");
             }
         }));

@@ -8,20 +8,14 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Effect, Error, ErrorKind, Holder, Result, Runtime, Timestamp, timeout_at};
-use tokio::sync::{Mutex, MutexGuard, watch};
+use leasehold::{Effect, Error, Holder, Result, Runtime, Timestamp, timeout_at};
+use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 
-use super::{
-    epoch::{Comes, Epoch, LastAnswer},
-    keep::Kept,
-    log,
-    memory::Memory,
-    process::Process,
-};
+use super::{log, memory::Memory, process::Process};
 use crate::{
-    RedisConfig,
-    connect::Link,
-    error::is_migrating,
+    config::RedisConfig,
+    connection::{Connection, Epoch, EpochOrigin, Grants, LastAnswer, micros},
+    error::{is_migrating, unavailable},
     key::Keyspace,
     reply::{self, Rolled},
     scripts::Op,
@@ -35,8 +29,6 @@ pub(crate) const SHORT_QUARANTINE: Duration = Duration::from_secs(2);
 const LISTED_LONGER: Duration = Duration::from_secs(5);
 /// If the migration of a slot takes longer than this, it was interrupted.
 const INTERRUPTED: Duration = Duration::from_secs(2);
-/// Processes that come back after a restart usually do so within this time.
-pub(super) const COME_BACK: Duration = Duration::from_secs(5);
 
 /// The roll call at one server. Without quarantine it does nothing.
 #[derive(Debug)]
@@ -55,25 +47,14 @@ pub(crate) struct RollCall {
     pub(super) margin: Duration,
     /// How long a process with an older version of this library, which keeps no list, may hold leases.
     older: Duration,
-    patience: Duration,
+    timeout: Duration,
     pub(super) runtime: Runtime,
     /// Until when this process is certainly listed, in ns of the local clock.
     listed: AtomicU64,
     /// What is remembered between calls. Its lock allows one call at a time.
     memory: Mutex<Memory>,
     pub(super) grants: watch::Sender<Grants>,
-    pub(super) kept: Kept,
-}
-
-/// What the server grants now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Grants {
-    /// All locks.
-    All,
-    /// No new locks for a moment. No process is awaited.
-    Soon,
-    /// No new locks before the awaited processes are back, or their leases are over.
-    Awaits,
+    list_is_stuck: Arc<Notify>,
 }
 
 impl RollCall {
@@ -82,8 +63,8 @@ impl RollCall {
         let whole = config.quarantine();
         let id = runtime.lease_id().expose_hex();
         let epoch = match whole {
-            Some(_) => Epoch::new("", Comes::New, runtime.now()),
-            None => Epoch::unasked(),
+            Some(_) => Epoch::new("", EpochOrigin::New, runtime.now()),
+            None => Epoch::untracked(),
         };
         Ok(Self {
             process: Arc::clone(process),
@@ -94,12 +75,12 @@ impl RollCall {
             grace: whole.map(|whole| if config.full_quarantine { whole } else { GRACE }),
             margin: config.quarantine_margin.max(LISTED_LONGER),
             older: whole.unwrap_or_default(),
-            patience: config.response_timeout * 3 + Duration::from_secs(1),
+            timeout: config.response_timeout * 3 + Duration::from_secs(1),
             runtime,
             listed: AtomicU64::new(0),
             memory: Mutex::default(),
             grants: watch::Sender::new(if whole.is_some() { Grants::Soon } else { Grants::All }),
-            kept: Kept::default(),
+            list_is_stuck: Arc::default(),
         })
     }
 
@@ -109,21 +90,15 @@ impl RollCall {
     }
 
     /// Sets the number of this server in a Cluster. The server has the slot of that number, and the names that end with it.
-    pub(crate) fn is_on_node(&self, number: usize) {
+    pub(crate) fn set_hash_tag(&self, number: usize) {
         let mut keyspace = self.keyspace.lock().unwrap_or_else(PoisonError::into_inner);
         *keyspace = keyspace.on_node(number);
     }
 
-    /// Whether this process knows an epoch of the server.
-    pub(crate) fn has_met(&self) -> bool {
-        let epoch = self.epoch();
-        epoch.is_asked() && !epoch.mark().is_empty()
-    }
-
-    /// Whether this process is in the epoch with this mark.
-    pub(crate) fn is_in(&self, mark: &str) -> bool {
-        let epoch = self.epoch();
-        epoch.mark() == mark && !epoch.is_over()
+    /// Receives a notification when the list needs a name in another slot of the Cluster, because
+    /// the migration of its slot does not end.
+    pub(crate) fn list_is_stuck(&self) -> Arc<Notify> {
+        Arc::clone(&self.list_is_stuck)
     }
 
     /// How long the quarantine of a new epoch lasts at least. `None` without quarantine.
@@ -145,16 +120,16 @@ impl RollCall {
 
     /// Waits until no other call is made, and returns what is remembered between calls.
     pub(super) async fn lock_memory(&self) -> Result<MutexGuard<'_, Memory>> {
-        let until = self.runtime.now() + self.patience;
+        let until = self.runtime.now() + self.timeout;
         let turn = timeout_at(self.runtime.clock(), until, self.memory.lock()).await;
-        turn.ok_or_else(|| unavailable("the roll call on another connection does not end"))
+        turn.ok_or_else(|| unavailable("timed out waiting for lease recovery"))
     }
 
     /// Makes one call: says how long this process may hold leases, and learns who is awaited. `least`: a caller will receive a lease that
     /// lasts this long.
     pub(super) async fn call(
         &self,
-        link: &Link,
+        connection: &Connection,
         epoch: &Epoch,
         memory: &mut Memory,
         least: Duration,
@@ -193,13 +168,13 @@ impl RollCall {
             args.extend(memory.others(sent));
         }
         let args: Vec<_> = args.iter().map(String::as_bytes).collect();
-        let answer = link.run(Op::RollCall, &keyspace.roll(epoch.mark()), &args).await;
+        let answer = connection.run(Op::RollCall, &keyspace.roll(epoch.mark()), &args).await;
         let migrating = matches!(&answer, Err(error) if is_migrating(error));
         if !migrating {
             memory.open_since = None;
         } else if sent.since(*memory.open_since.get_or_insert(sent)) >= INTERRUPTED {
             memory.open_since = None;
-            link.target().move_list();
+            self.list_is_stuck.notify_one();
         }
         let answer = answer?;
         let Rolled::Listed(rolled) = reply::rolled(&answer)? else {
@@ -212,53 +187,52 @@ impl RollCall {
         memory.note(epoch.mark(), &rolled, sent, asks.then_some(&self.name));
         memory.list = keyspace.life();
         let last = LastAnswer::of(&rolled, sent);
-        let grants = match (last.closed, last.awaited) {
-            (0, _) => Grants::All,
-            (_, 0) => Grants::Soon,
-            _ => Grants::Awaits,
-        };
+        let grants = last.grants();
         epoch.note_answer(last);
         self.grants.send_replace(grants);
-        log::report_answer(self, &link.target().shown(), epoch, grants);
+        log::report_answer(connection.address(), &keyspace, epoch, grants, self.runtime.now());
         Ok(())
     }
 
     /// Renews the entry of this process in the list.
-    pub(crate) async fn beat(&self, link: &Link) -> Result<()> {
+    pub(crate) async fn beat(&self, connection: &Connection) -> Result<()> {
+        if self.grace.is_none() {
+            return Ok(());
+        }
         let mut memory = self.lock_memory().await?;
-        self.call_or_restate(link, &mut memory, Duration::ZERO).await
+        self.call_or_restate(connection, &mut memory, Duration::ZERO).await
     }
 
     /// Makes one call. If the server must still learn of leases, these are restated first.
     pub(super) async fn call_or_restate(
         &self,
-        link: &Link,
+        connection: &Connection,
         memory: &mut Memory,
         least: Duration,
     ) -> Result<()> {
-        let epoch = link.epoch();
+        let epoch = connection.epoch();
         if epoch.is_over() {
             return Err(epoch_over());
         }
         // A lease that has moved here with its slot is unknown to the server until it is restated.
         if epoch.is_settled() && !self.process.leases.has_news(self.number) {
-            self.call(link, &epoch, memory, least).await
+            self.call(connection, &epoch, memory, least).await
         } else {
-            self.report(link, &epoch, memory, least).await
+            self.report(connection, &epoch, memory, least).await
         }
     }
 
     /// Makes sure that the server knows all leases of this process. Otherwise returns why it can't.
-    pub(crate) async fn ensure_server_knows_leases(&self, link: &Link) -> Result<()> {
-        if link.epoch().is_settled() {
+    pub(crate) async fn ensure_server_knows_leases(&self, connection: &Connection) -> Result<()> {
+        if connection.epoch().is_settled() {
             return Ok(());
         }
         let settling = async {
             let mut memory = self.lock_memory().await?;
-            if link.epoch().is_settled() {
+            if connection.epoch().is_settled() {
                 return Ok(());
             }
-            self.call_or_restate(link, &mut memory, Duration::ZERO).await
+            self.call_or_restate(connection, &mut memory, Duration::ZERO).await
         };
         // The caller's own operation was not sent yet.
         Box::pin(settling).await.map_err(|error| error.with_effect(Effect::None))
@@ -270,24 +244,19 @@ impl RollCall {
     }
 
     /// Makes a call beside an operation, so that this process is listed for `lasts`.
-    pub(super) async fn extend_listing(&self, link: &Link, lasts: Duration) -> Result<()> {
-        self.kept.start(&self.runtime);
+    pub(super) async fn extend_listing(
+        &self,
+        connection: &Connection,
+        lasts: Duration,
+    ) -> Result<()> {
         let mut memory = self.lock_memory().await?;
         let until = self.runtime.now() + lasts;
         if self.lists(until) {
             Ok(())
         } else {
-            self.call_or_restate(link, &mut memory, lasts).await
+            self.call_or_restate(connection, &mut memory, lasts).await
         }
     }
-}
-
-pub(super) fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
-}
-
-pub(super) fn unavailable(message: &'static str) -> Error {
-    Error::new(ErrorKind::Unavailable, Effect::None, message)
 }
 
 /// The error for an answer from an epoch that is over.

@@ -18,7 +18,7 @@ async fn granted(machine: &Scripted, request: &AcquireRequest) -> bool {
 
 #[tokio::test]
 async fn a_release_frees_what_was_granted_later_than_now() {
-    let mut machine = Scripted::start(Ways::Usual).await;
+    let mut machine = Scripted::start(ScriptPath::Usual).await;
     for mode in [Mode::Exclusive, Mode::READ] {
         machine.now += HOUR;
         machine.set_clock();
@@ -28,7 +28,7 @@ async fn a_release_frees_what_was_granted_later_than_now() {
         machine
             .backend
             .core()
-            .release(other.key(), other.id(), How::Leave, Resend::UntilTimeout)
+            .release(other.key(), other.id(), ReleaseKind::Abandon, Resend::UntilTimeout)
             .await
             .unwrap();
         assert!(granted(&machine, &late).await);
@@ -44,7 +44,7 @@ async fn a_release_frees_what_was_granted_later_than_now() {
 
 #[tokio::test]
 async fn a_writer_that_ran_out_does_not_come_back_beside_readers() {
-    let mut machine = Scripted::start(Ways::Usual).await;
+    let mut machine = Scripted::start(ScriptPath::Usual).await;
     let (writer, reader) = (request(&machine, Mode::Exclusive), request(&machine, Mode::READ));
     assert!(granted(&machine, &writer).await);
     machine.now += 11_000_000;

@@ -4,7 +4,11 @@ use leasehold::Ttl;
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 
 use super::*;
-use crate::{args::push_id, connect::Part, reply};
+use crate::{
+    args::push_id,
+    node::{Part, decide},
+    reply,
+};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
@@ -72,7 +76,7 @@ async fn at_once(machine: &Scripted, all: &[Asked]) -> Vec<String> {
     };
     let parts: Vec<_> = all.iter().map(part).collect();
     let link = machine.backend.core().nodes.all()[0].first_link().await.unwrap();
-    let answers = link.decide(&parts).await.unwrap();
+    let answers = decide(&link, &parts).await.unwrap();
     let read = |(asked, answer): (&Asked, Option<redis::Value>)| {
         let answer = answer.expect("nothing fails here");
         read(asked, &answer)
@@ -124,7 +128,7 @@ async fn states(machine: &Scripted) -> Vec<KeyState> {
 fn a_group_is_answered_as_one_after_the_other() {
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let machines = executor.block_on(async {
-        [Scripted::start(Ways::Usual).await, Scripted::start(Ways::General).await]
+        [Scripted::start(ScriptPath::Usual).await, Scripted::start(ScriptPath::General).await]
     });
     let machines = std::sync::Mutex::new(machines);
     let mut runner = TestRunner::new(ProptestConfig {

@@ -11,11 +11,11 @@ use leasehold_test_servers::{RedisServer, resp::Client};
 use leasehold_testkit::vectors::{Answer, Event, Machine, Operation, Outcome, Vector, run};
 
 use crate::{
-    RedisBackend,
     args::{AcquireArgs, Ticket},
-    config::Ways,
-    connect::Resend,
-    core::How,
+    backend::RedisBackend,
+    config::ScriptPath,
+    node::Resend,
+    ops::ReleaseKind,
     reply::AcquireReply,
     scripts::Op,
 };
@@ -38,13 +38,13 @@ struct Scripted {
 }
 
 impl Scripted {
-    async fn start(ways: Ways) -> Self {
+    async fn start(script_path: ScriptPath) -> Self {
         let server = RedisServer::start();
         let mut config = RedisBackend::builder(server.url())
             .response_timeout(Duration::from_secs(5))
             .without_quarantine()
             .script_clock("local now = redis.call('GET', 'now')\n");
-        config.ways = ways;
+        config.script_path = script_path;
         let backend = config.connect().await.unwrap();
         let mut pushes = server.client();
         pushes.call(&["SUBSCRIBE", CHANNEL]).unwrap();
@@ -106,7 +106,7 @@ impl Scripted {
             if self.now >= deadline {
                 self.backend
                     .core()
-                    .release(request.key(), id, How::Leave, Resend::UntilTimeout)
+                    .release(request.key(), id, ReleaseKind::Abandon, Resend::UntilTimeout)
                     .await
                     .unwrap();
                 self.waiting.retain(|(waiting, _)| waiting.id() != id);
@@ -144,7 +144,8 @@ impl Scripted {
             if let AcquireReply::Granted { token, .. } = self.call(request, None).await? {
                 return Ok(Outcome::Granted(token));
             }
-            core.release(request.key(), request.id(), How::Leave, Resend::UntilTimeout).await?;
+            core.release(request.key(), request.id(), ReleaseKind::Abandon, Resend::UntilTimeout)
+                .await?;
             return Ok(Outcome::TimedOut);
         }
         match self.ask(request, deadline).await? {
@@ -178,14 +179,14 @@ impl Scripted {
                 Downgrade::Lost => Outcome::Lost,
             },
             Operation::Release { key, id } => {
-                match core.release(key, *id, How::Release, Resend::UntilTimeout).await? {
+                match core.release(key, *id, ReleaseKind::Plain, Resend::UntilTimeout).await? {
                     Release::Released => Outcome::Released,
                     Release::NotHeld => Outcome::NotHeld,
                 }
             }
             Operation::Revoke { key } => Outcome::Revoked(core.revoke(key).await?.leases),
             Operation::Cancel { key, id } => {
-                core.release(key, *id, How::Leave, Resend::UntilTimeout).await?;
+                core.release(key, *id, ReleaseKind::Abandon, Resend::UntilTimeout).await?;
                 self.waiting.retain(|(request, _)| request.id() != *id);
                 Outcome::Nothing
             }
@@ -228,24 +229,24 @@ impl Machine for Scripted {
 
 #[tokio::test]
 async fn the_scripts_answer_every_outcome_vector() {
-    answer_every_vector(Ways::Usual).await;
+    answer_every_vector(ScriptPath::Usual).await;
 }
 
 #[tokio::test]
 async fn groups_answer_as_the_fast_paths_do() {
-    answer_every_vector(Ways::Grouped).await;
+    answer_every_vector(ScriptPath::Grouped).await;
 }
 
 #[tokio::test]
 async fn the_general_way_answers_as_the_fast_paths_do() {
-    answer_every_vector(Ways::General).await;
+    answer_every_vector(ScriptPath::General).await;
 }
 
-async fn answer_every_vector(ways: Ways) {
+async fn answer_every_vector(script_path: ScriptPath) {
     let mut ran = 0;
     let mut wrong = Vec::new();
     for vector in Vector::specification() {
-        let mut machine = Scripted::start(ways).await;
+        let mut machine = Scripted::start(script_path).await;
         match run(vector, &mut machine).await {
             Ok(did) => ran += usize::from(did),
             Err(mismatch) => wrong.push(mismatch.to_string()),
@@ -258,7 +259,7 @@ async fn answer_every_vector(ways: Ways) {
 /// Each operation is copied to the heap once, so it must be small.
 #[tokio::test]
 async fn an_operation_takes_little_room() {
-    let machine = Scripted::start(Ways::Usual).await;
+    let machine = Scripted::start(ScriptPath::Usual).await;
     let core = machine.backend.core();
     let id = LeaseId::from_bytes([1; 16]);
     let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
@@ -266,6 +267,6 @@ async fn an_operation_takes_little_room() {
     let args = Arc::new(AcquireArgs::new(&request, &core.keyspace));
     let acquiring = core.acquire(&request, &args, None, Resend::UntilTimeout);
     assert!(size_of_val(&acquiring) < 1_600, "{}", size_of_val(&acquiring));
-    let releasing = core.release(request.key(), id, How::Release, Resend::UntilTimeout);
+    let releasing = core.release(request.key(), id, ReleaseKind::Plain, Resend::UntilTimeout);
     assert!(size_of_val(&releasing) < 1_200, "{}", size_of_val(&releasing));
 }

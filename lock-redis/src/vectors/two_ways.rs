@@ -20,7 +20,7 @@ struct Step {
 #[derive(Clone, Debug)]
 enum What {
     Try { terms: Terms, both_keys: bool },
-    Wait { terms: Terms, patience: u64 },
+    Wait { terms: Terms, timeout: u64 },
     Extend { ttl: u64 },
     Downgrade,
     Release,
@@ -49,7 +49,7 @@ fn what() -> impl Strategy<Value = What> {
     prop_oneof![
         6 => (terms(), prop::bool::weighted(0.1))
             .prop_map(|(terms, both_keys)| What::Try { terms, both_keys }),
-        6 => (terms(), 0..5_000_000u64).prop_map(|(terms, patience)| What::Wait { terms, patience }),
+        6 => (terms(), 0..5_000_000u64).prop_map(|(terms, timeout)| What::Wait { terms, timeout }),
         1 => (1_000..3_000_000u64).prop_map(|ttl| What::Extend { ttl }),
         1 => Just(What::Downgrade),
         8 => Just(What::Release),
@@ -86,9 +86,9 @@ impl Step {
         match &self.what {
             What::Try { terms, both_keys: true } => Operation::TryAcquire(request(terms, &KEYS)),
             What::Try { terms, .. } => Operation::TryAcquire(request(terms, &[KEYS[self.key]])),
-            What::Wait { terms, patience } => Operation::Acquire {
+            What::Wait { terms, timeout } => Operation::Acquire {
                 request: request(terms, &[KEYS[self.key]]),
-                deadline: Duration::from_micros(now + patience),
+                deadline: Duration::from_micros(now + timeout),
             },
             What::Extend { ttl: micros } => Operation::Extend { key, id, ttl: ttl(*micros) },
             What::Downgrade => Operation::Downgrade { key, id },
@@ -122,8 +122,8 @@ fn programs_are_answered_alike_both_ways() {
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let machines = executor.block_on(async {
         Arc::new(Mutex::new([
-            Scripted::start(Ways::Usual).await,
-            Scripted::start(Ways::General).await,
+            Scripted::start(ScriptPath::Usual).await,
+            Scripted::start(ScriptPath::General).await,
         ]))
     });
     let mut runner = TestRunner::new(ProptestConfig {

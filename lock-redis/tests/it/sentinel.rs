@@ -1,10 +1,12 @@
 //! Sentinels say where the primary is, and it changes.
 
-use leasehold::{ErrorKind, Extension, LockBackend};
-use leasehold_redis::RedisBackend;
+use std::time::Duration;
+
+use leasehold::{ErrorKind, Extension, LockBackend, Locker, fenced::FencedStore};
+use leasehold_redis::{FencedRedis, RedisBackend};
 
 use crate::support::{
-    eventually, exclusive, granted, long,
+    at, defaults, eventually, exclusive, granted, id, long, runtime,
     sentinels::{self, NAME},
     server::until,
     storm::Storm,
@@ -36,6 +38,47 @@ async fn a_planned_failover_never_lets_two_in() {
     until("another one is the primary", || sentinels.port() != before);
     storm.goes_on(1_000).await;
     storm.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_planned_failover_is_followed_without_quarantine_and_by_a_fenced_store() {
+    let (primary, replica, sentinels) = sentinels::watched();
+    let locker = Locker::new(at(sentinels.url()).connect().await.unwrap());
+    let store = FencedRedis::connect(defaults(sentinels.url())).await.unwrap();
+    let fence = locker.acquire("first").await.unwrap().fence();
+    // The old primary is never demoted, so that only the Sentinels can tell of the new one.
+    primary.command(&["ACL", "SETUSER", "default", "-slaveof", "-replicaof"]);
+    let before = sentinels.port();
+    sentinels.fail_over();
+    until("another one is the primary", || sentinels.port() != before);
+
+    let exists = |name: &str| replica.command(&["EXISTS", name]).int() == 1;
+    eventually("the store writes to the new primary", async || {
+        store.write("value", fence, b"new").await.is_ok() && exists("lh:{value}:fenced")
+    })
+    .await;
+    eventually("locks are taken on the new primary", async || {
+        let key = id().expose_hex();
+        locker.acquire(&key).await.is_ok() && exists(&format!("lh:{{{key}}}"))
+    })
+    .await;
+    assert_eq!(primary.info("replication", "role").unwrap(), "master");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_connections_share_one_search_while_the_primary_is_dead() {
+    let (mut primary, mut replica, sentinels) = sentinels::watched();
+    let locker = Locker::new(RedisBackend::connect(sentinels.url()).await.unwrap());
+    replica.kill();
+    primary.kill();
+    let (clock, before) = (runtime(), sentinels.connections());
+    let began = clock.now();
+    let waits =
+        (0..8).map(|key| locker.lock(format!("k{key}")).wait(Duration::from_secs(3)).acquire());
+    assert!(futures::future::join_all(waits).await.iter().all(Result::is_err));
+    let searches = sentinels.connections() - before;
+    let most = 3 * (clock.now().since(began).as_secs() + 1);
+    assert!((2..=most).contains(&searches), "{searches} searches, at most {most}");
 }
 
 #[tokio::test]

@@ -24,17 +24,22 @@ pub async fn fixture() -> (RedisServer, RedisBackend) {
     (server, backend)
 }
 
-/// Settings for this server: granting at once though it has just started, with timeouts that suit a busy test machine.
+/// The default settings for the server, or the Cluster, at a url. Only the timeouts are longer, to
+/// suit a busy test machine.
+pub fn defaults(url: String) -> RedisConfig {
+    RedisBackend::builder(url)
+        .response_timeout(Duration::from_secs(5))
+        .connection_timeout(Duration::from_secs(5))
+}
+
+/// The same without quarantine, for tests that count commands or names, or restart their server.
 pub fn builder(server: &RedisServer) -> RedisConfig {
     at(server.url())
 }
 
 /// The same for the server, or the Cluster, at a url.
 pub fn at(url: String) -> RedisConfig {
-    RedisBackend::builder(url)
-        .without_quarantine()
-        .response_timeout(Duration::from_secs(5))
-        .connection_timeout(Duration::from_secs(5))
+    defaults(url).without_quarantine()
 }
 
 /// For [`RedisConfig::script_clock`]: the server's real clock, and what [`step`] moved it by.

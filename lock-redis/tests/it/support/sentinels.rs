@@ -52,6 +52,13 @@ impl Sentinels {
         self.0[0].client().call(&["SENTINEL", "FAILOVER", NAME]).unwrap();
     }
 
+    /// How many connections the first one has accepted so far.
+    pub fn connections(&self) -> u64 {
+        let stats = self.0[0].client().call(&["INFO", "stats"]).unwrap().text();
+        let count = stats.lines().find_map(|line| line.strip_prefix("total_connections_received:"));
+        count.unwrap().trim().parse().unwrap()
+    }
+
     /// Where the first one sees the primary.
     pub fn port(&self) -> u16 {
         self.0[0].primary()("port").parse().unwrap()

@@ -1,0 +1,169 @@
+//! Reads a url. Its password is never shown.
+
+use leasehold::{Error, Result};
+use percent_encoding::percent_decode_str;
+use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
+
+/// The default port of a Sentinel.
+const SENTINEL_PORT: u16 = 26_379;
+
+/// What the error asks for if a special character in the password cuts the url in two.
+const ENCODE: &str =
+    "a url with user and password percent-encoded (`#` as %23, `/` as %2F, `?` as %3F, `%` as %25)";
+
+/// What a url names.
+#[derive(Debug)]
+pub(crate) struct Endpoints {
+    /// The login and the settings, for the first host.
+    pub(crate) info: ConnectionInfo,
+    /// The hosts: one server, servers of one Cluster, or Sentinels.
+    pub(crate) hosts: Vec<ConnectionAddr>,
+    /// The Sentinels' name for the primary, if the hosts are Sentinels.
+    pub(crate) primary: Option<String>,
+}
+
+impl Endpoints {
+    /// One server, from the connection settings of the `redis` crate.
+    #[cfg(feature = "redis-1")]
+    pub(crate) fn of(info: &ConnectionInfo) -> Self {
+        Self { info: info.clone(), hosts: vec![info.addr().clone()], primary: None }
+    }
+
+    /// Reads a url. An error does not repeat the url, which may have a password.
+    pub(crate) fn read(url: &str) -> Result<Self> {
+        let Some((scheme, rest)) = url.split_once("+sentinel://") else {
+            return Self::read_hosts(url);
+        };
+        let refused = || {
+            let bound = "redis+sentinel://HOST:26379,HOST:26379/NAME, with the name of the primary that the Sentinels watch";
+            Error::invalid("url", shown(&format!("{scheme}+sentinel")), bound)
+        };
+        if !matches!(scheme, "redis" | "rediss" | "valkey" | "valkeys") {
+            return Err(refused());
+        }
+        let (hosts, path) = rest.split_once('/').ok_or_else(refused)?;
+        let (name, database) = path.split_once('/').unwrap_or((path, ""));
+        let (login, hosts) =
+            hosts.rsplit_once('@').map_or(("", hosts), |(login, rest)| (login, rest));
+        let with_port = |host: &str| {
+            let has_port = host.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
+            if has_port { host.to_owned() } else { format!("{host}:{SENTINEL_PORT}") }
+        };
+        let hosts: Vec<_> = hosts.split(',').map(with_port).collect();
+        let at = if login.is_empty() { "" } else { "@" };
+        let read =
+            Self::read_hosts(&format!("{scheme}://{login}{at}{}/{database}", hosts.join(",")))?;
+        let name = percent_decode_str(name).decode_utf8().map_err(|_no_text| refused())?;
+        if name.is_empty() || name.contains(['?', '#']) {
+            return Err(refused());
+        }
+        Ok(Self { primary: Some(name.into_owned()), ..read })
+    }
+
+    /// One host, or several with commas between them.
+    fn read_hosts(url: &str) -> Result<Self> {
+        let (scheme, rest) = url.split_once("://").unwrap_or((url, ""));
+        let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
+        let (authority, path) = rest.split_at(end);
+        let start = authority.rfind('@').map_or(0, |at| at + 1);
+        let (login, hosts) = authority.split_at(start);
+        if scheme.ends_with("unix") || !hosts.contains(',') {
+            let info = parse(url)?;
+            return Ok(Self { hosts: vec![info.addr().clone()], info, primary: None });
+        }
+        let each = hosts.split(',').map(|host| parse(&format!("{scheme}://{login}{host}{path}")));
+        let infos = each.collect::<Result<Vec<_>>>()?;
+        let hosts = infos.iter().map(|info| info.addr().clone()).collect();
+        let info = infos.into_iter().next().ok_or_else(|| Error::invalid("url", "…", "a host"))?;
+        Ok(Self { info, hosts, primary: None })
+    }
+}
+
+/// Reads a url of one server.
+fn parse(url: &str) -> Result<ConnectionInfo> {
+    let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
+    let refused = |bound: &str| Err(Error::invalid("url", shown(scheme), bound));
+    match scheme {
+        "redis" | "valkey" | "rediss" | "valkeys" if is_cut(url) => return refused(ENCODE),
+        "unix" | "redis+unix" | "valkey+unix" if url.contains("pass=") && url.contains('#') => {
+            return refused(ENCODE);
+        }
+        "redis" | "valkey" | "unix" | "redis+unix" | "valkey+unix" => {}
+        "rediss" | "valkeys" => check_tls(url)?,
+        _ => {
+            let scheme = url.split_once("://").map_or("", |(scheme, _)| scheme);
+            let bound = "redis://…, rediss://…, redis+sentinel://…, unix:///… or redis+unix:///…";
+            return Err(Error::invalid("url", shown(scheme), bound));
+        }
+    }
+    url.into_connection_info().or_else(|error| {
+        let why = error.to_string();
+        let why = why.split(" - ").next().unwrap_or_default();
+        refused(&format!("a Redis url ({why})"))
+    })
+}
+
+/// Whether a `/`, `?` or `#` in the password ends the part that names the server: the user or a piece of the password would be
+/// taken for the host.
+fn is_cut(url: &str) -> bool {
+    let rest = url.split_once("://").map_or("", |(_, rest)| rest);
+    rest.split_once(['/', '?', '#']).is_some_and(|(_, behind)| behind.contains('@'))
+}
+
+fn check_tls(url: &str) -> Result<()> {
+    if !cfg!(feature = "tls") {
+        return Err(Error::unsupported("rediss:// needs the feature `tls` of leasehold-redis"));
+    }
+    if url.contains('#') {
+        return Err(Error::unsupported(
+            "#insecure accepts any certificate and is not offered: give a root certificate",
+        ));
+    }
+    Ok(())
+}
+
+/// Only the scheme, since the rest of the url may be secret, even if it does not parse. Text before a colon may be secret too, so it is
+/// shown only if it looks like a scheme.
+fn shown(scheme: &str) -> String {
+    let plain = |c: char| c.is_ascii_alphanumeric() || c == '+';
+    if !scheme.is_empty() && scheme.len() <= 16 && scheme.chars().all(plain) {
+        format!("{scheme}:…")
+    } else {
+        "…".to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hosts(url: &str) -> (Vec<String>, Option<String>) {
+        let endpoints = Endpoints::read(url).unwrap();
+        (endpoints.hosts.iter().map(ToString::to_string).collect(), endpoints.primary)
+    }
+
+    #[test]
+    fn a_url_can_name_several_hosts_or_sentinels() {
+        let [one, two] = ["one:7000", "two:6379"].map(str::to_owned);
+        assert_eq!(hosts("redis://one:7000"), (vec![one.clone()], None));
+        assert_eq!(hosts("redis://u:p@one:7000,two"), (vec![one, two], None));
+        let sentinels = vec!["one:26379".to_owned(), "::1:5".to_owned()];
+        let expected = (sentinels, Some("my lease".to_owned()));
+        assert_eq!(hosts("redis+sentinel://u:p@one,[::1]:5/my%20lease/3"), expected);
+        let endpoints = Endpoints::read("redis+sentinel://u:p@one/lease/3").unwrap();
+        assert_eq!(
+            (endpoints.info.redis_settings().db(), endpoints.info.redis_settings().username()),
+            (3, Some("u"))
+        );
+    }
+
+    #[test]
+    fn a_url_of_sentinels_without_a_name_is_refused_and_not_repeated() {
+        for url in
+            ["redis+sentinel://u:secret@one", "redis+sentinel://one/", "http+sentinel://secret/a"]
+        {
+            let error = Endpoints::read(url).unwrap_err().to_string();
+            assert!(error.contains("NAME") && !error.contains("secret"), "{error}");
+        }
+    }
+}

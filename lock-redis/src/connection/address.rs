@@ -1,0 +1,83 @@
+//! Where a server is now, and when connections to it have become useless.
+
+use std::{fmt, pin::pin};
+
+use futures::future::select;
+use redis::{
+    ConnectionAddr,
+    aio::{AsyncPushSender, SendError},
+};
+use tokio::sync::watch;
+
+/// The current address of a server. `Display` shows host and port, or the path of the socket, and
+/// never the user or the password.
+#[derive(Debug)]
+pub(crate) struct Address(watch::Sender<ConnectionAddr>);
+
+impl Address {
+    pub(crate) fn new(address: ConnectionAddr) -> Self {
+        Self(watch::Sender::new(address))
+    }
+
+    pub(crate) fn get(&self) -> ConnectionAddr {
+        self.0.borrow().clone()
+    }
+
+    /// Sets the address, for example after a failover. Connections to the old one are replaced.
+    pub(crate) fn set(&self, address: ConnectionAddr) {
+        self.0.send_if_modified(|current| std::mem::replace(current, address) != *current);
+    }
+
+    /// The current address, and the means to notice when it changes.
+    pub(crate) fn watch(&self) -> (ConnectionAddr, Moved) {
+        let mut receiver = self.0.subscribe();
+        let current = receiver.borrow_and_update().clone();
+        (current, Moved(receiver))
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.borrow().fmt(f)
+    }
+}
+
+/// Notices that a server has another address, or is no longer used.
+#[derive(Clone, Debug)]
+pub(crate) struct Moved(watch::Receiver<ConnectionAddr>);
+
+impl Moved {
+    pub(crate) async fn wait(mut self) {
+        let _unused = self.0.changed().await;
+    }
+}
+
+/// Notices that a connection has become useless: the server has closed it, its executor is gone, or
+/// another server has taken over.
+#[derive(Clone, Debug)]
+pub(crate) struct Ended {
+    /// Nothing is ever sent on this channel. Its sender is dropped with the connection.
+    closed: watch::Receiver<()>,
+    moved: Moved,
+}
+
+impl Ended {
+    /// The connection must be made with the returned push handler, which it drops when it ends.
+    pub(crate) fn new(moved: Moved) -> (Self, impl AsyncPushSender) {
+        let (alive, closed) = watch::channel(());
+        let handler = move |_message| {
+            let _until_the_connection_ends = &alive;
+            Ok::<_, SendError>(())
+        };
+        (Self { closed, moved }, handler)
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.closed.has_changed().is_err() || self.moved.0.has_changed().unwrap_or(true)
+    }
+
+    /// Waits until the connection is useless.
+    pub(crate) async fn wait(mut self) {
+        select(pin!(self.closed.changed()), pin!(self.moved.wait())).await;
+    }
+}

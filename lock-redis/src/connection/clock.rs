@@ -1,0 +1,154 @@
+//! Notices steps of the server's wall clock.
+
+use std::{
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use leasehold::{Clock, Timestamp};
+
+/// How much faster or slower than ours the server's clock may run, in millionths. A greater difference is a step.
+pub(crate) const DRIFT_PPM: u32 = 10_000;
+/// Smaller differences are rounding.
+const NOISE: Duration = Duration::from_millis(10);
+/// How often the clocks are compared.
+const EVERY: Duration = Duration::from_millis(100);
+
+/// Compares the server's clock with ours, from its answers on all connections. If another server takes over, leases end by its clock. So a
+/// difference between the clocks of both servers is a step too.
+#[derive(Debug, Default)]
+pub(crate) struct ServerClock {
+    last: Mutex<Option<Seen>>,
+    /// When the next comparison is due, in ns of our clock.
+    due: AtomicU64,
+}
+
+/// A reading of the server's clock: it showed `server` at some instant between `sent` and `received`.
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    sent: Timestamp,
+    received: Timestamp,
+    server: u64,
+}
+
+/// By how much the server's clock stepped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// By at most this. Leases end that much sooner than their holders expect.
+    Forward(Duration),
+    /// By at least this. Leases last that much longer.
+    Back(Duration),
+}
+
+impl ServerClock {
+    /// Whether it is time for another comparison. The answered call was sent at `sent`.
+    fn is_due(&self, sent: Timestamp) -> bool {
+        let due = self.due.load(Ordering::Relaxed);
+        let next = (sent + EVERY).as_nanos();
+        sent.as_nanos() >= due
+            && self.due.compare_exchange(due, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    }
+
+    /// Takes the server's time from an answer to a call that was sent at `sent`. Returns the step, if there was one.
+    pub(crate) fn compare(&self, sent: Timestamp, clock: &dyn Clock, server: u64) -> Option<Step> {
+        self.is_due(sent).then(|| self.saw(sent, clock.now(), server)).flatten()
+    }
+
+    /// The earliest time that the server's clock can show at `now`, unless it has stepped back. `None` before the first answer.
+    pub(crate) fn certainly(&self, now: Timestamp) -> Option<u64> {
+        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        last.map(|seen| seen.server + micros(at_least(now.since(seen.received))))
+    }
+
+    /// Compares an answer with the last one. Answers may be seen out of order, and one that is older than the last is ignored.
+    fn saw(&self, sent: Timestamp, received: Timestamp, server: u64) -> Option<Step> {
+        let seen = Seen { sent, received, server };
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = last.replace(seen)?;
+        if sent < before.received {
+            *last = Some(before);
+            return None;
+        }
+        step(before, seen)
+    }
+}
+
+fn step(before: Seen, after: Seen) -> Option<Step> {
+    let most = after.received.since(before.sent);
+    let most = most + most * DRIFT_PPM / 1_000_000 + NOISE;
+    let least = at_least(after.sent.since(before.received));
+    if after.server < before.server {
+        let back = Duration::from_micros(before.server - after.server);
+        let step = back.saturating_add(least);
+        return (step > NOISE).then_some(Step::Back(step));
+    }
+    let passed = Duration::from_micros(after.server - before.server);
+    if passed > most {
+        Some(Step::Forward(passed.saturating_sub(least)))
+    } else if passed < least {
+        Some(Step::Back(least - passed))
+    } else {
+        None
+    }
+}
+
+/// The least time that passes on the server's clock while `passed` passes on ours.
+fn at_least(passed: Duration) -> Duration {
+    (passed - passed * DRIFT_PPM / 1_000_000).saturating_sub(NOISE)
+}
+
+pub(crate) fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(millis: u64) -> Timestamp {
+        Timestamp::from_nanos(millis * 1_000_000)
+    }
+
+    fn after(server: u64, local: u64) -> Option<Step> {
+        let clock = ServerClock::default();
+        assert_eq!(clock.saw(at(1_000), at(1_002), 50_000_000), None);
+        clock.saw(at(1_000 + local), at(1_002 + local), server)
+    }
+
+    #[test]
+    fn clocks_that_run_alike_or_drift_do_not_step() {
+        assert_eq!(after(51_000_000, 1_000), None);
+        assert_eq!(after(51_009_000, 1_000), None);
+        assert_eq!(after(50_991_000, 1_000), None);
+    }
+
+    #[test]
+    fn a_step_is_told_with_its_direction_and_no_forward_step_too_small() {
+        let forward = after(50_000_000 + 61_000_000, 1_000);
+        assert!(matches!(forward, Some(Step::Forward(by)) if by >= Duration::from_secs(60)));
+        let back = after(0, 1_000);
+        assert!(matches!(back, Some(Step::Back(by)) if by > Duration::from_secs(50)));
+        let still = after(50_000_000, 1_000);
+        assert!(matches!(still, Some(Step::Back(by)) if by > Duration::from_millis(900)));
+    }
+
+    #[test]
+    fn the_servers_time_is_known_from_its_last_answer() {
+        let clock = ServerClock::default();
+        assert_eq!(clock.certainly(at(1_000)), None);
+        clock.saw(at(1_000), at(1_002), 50_000_000);
+        assert_eq!(clock.certainly(at(1_002)), Some(50_000_000));
+        assert_eq!(clock.certainly(at(61_002)), Some(50_000_000 + 59_390_000));
+    }
+
+    #[test]
+    fn a_slow_answer_or_one_out_of_order_is_no_step() {
+        let clock = ServerClock::default();
+        assert_eq!(clock.saw(at(1_000), at(3_000), 52_000_000), None);
+        assert_eq!(clock.saw(at(1_500), at(3_100), 50_500_000), None);
+        assert_eq!(clock.saw(at(3_050), at(3_060), 52_050_000), None);
+    }
+}

@@ -1,0 +1,231 @@
+//! An epoch of a server, as this process knows it.
+
+use std::{
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use leasehold::{Holder, Timestamp};
+
+use crate::reply::Listed;
+
+/// The mark of a client without quarantine, which does not ask for epochs.
+const NO_MARK: &str = "------------------------";
+
+/// An epoch of a server: one process (`run_id`) with one replication history (`master_replid`). A restart or a failover begins the next
+/// one, perhaps without some of the data.
+#[derive(Debug)]
+pub(crate) struct Epoch {
+    mark: String,
+    origin: EpochOrigin,
+    /// When this process first connected in it.
+    met: Timestamp,
+    /// Whether every lease of this process was restated in it.
+    settled: AtomicBool,
+    /// Whether the server grants new locks.
+    open: AtomicBool,
+    /// Whether this process has turned to another epoch. Then no answer from this one counts any more.
+    over: AtomicBool,
+    /// Whether it was logged that the server grants no new locks, and that it waits for processes.
+    closed: AtomicBool,
+    awaits: AtomicBool,
+    /// How many leases this process has restated in it.
+    restated: AtomicUsize,
+    last_answer: Mutex<LastAnswer>,
+}
+
+/// How a process comes to an epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EpochOrigin {
+    New,
+    /// From an epoch that began later. Other holders come back from there, too.
+    Back,
+}
+
+/// What the server grants now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Grants {
+    /// All locks.
+    All,
+    /// No new locks for a moment. No process is awaited.
+    Soon,
+    /// No new locks before the awaited processes are back, or their leases are over.
+    Awaits,
+}
+
+/// How many of the awaited processes are named.
+const NAMED: usize = 5;
+
+/// What the server answered last.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LastAnswer {
+    /// When the epoch was first recorded, in µs of the server's clock.
+    pub(crate) since: u64,
+    /// When the server answered, on its own clock, and when the call was sent, on ours.
+    pub(crate) at: u64,
+    pub(crate) sent: Timestamp,
+    /// The latest end of the quarantine. Zero if there is none.
+    pub(crate) closed: u64,
+    /// How many processes may hold leases and have not come back, and who some of them are.
+    pub(crate) awaited: usize,
+    pub(crate) names: Vec<Holder>,
+}
+
+impl LastAnswer {
+    /// Reads an answer. The call was sent at `sent`.
+    pub(crate) fn of(listed: &Listed, sent: Timestamp) -> Self {
+        let latest = listed.awaited.iter().map(|(_, ends)| *ends).max().unwrap_or_default();
+        let names = listed.awaited.iter().rev().take(NAMED).map(|(name, _)| who(name));
+        Self {
+            since: listed.since,
+            at: listed.now,
+            sent,
+            closed: if listed.closed == 0 { 0 } else { listed.closed.max(latest) },
+            awaited: listed.awaited.len(),
+            names: names.collect(),
+        }
+    }
+
+    pub(crate) const fn grants(&self) -> Grants {
+        match (self.closed, self.awaited) {
+            (0, _) => Grants::All,
+            (_, 0) => Grants::Soon,
+            _ => Grants::Awaits,
+        }
+    }
+}
+
+/// The process with this name in the lists.
+fn who(name: &str) -> Holder {
+    match name.split_once(' ') {
+        Some((_id, holder)) => Holder::decode(holder),
+        // An entry for older versions, which keep no list.
+        None => Holder::new(format!("{name} versions of leasehold-redis")).unwrap_or_default(),
+    }
+}
+
+impl Epoch {
+    pub(crate) fn new(mark: &str, origin: EpochOrigin, met: Timestamp) -> Self {
+        Self {
+            mark: mark.to_owned(),
+            origin,
+            met,
+            settled: AtomicBool::new(false),
+            open: AtomicBool::new(false),
+            over: AtomicBool::new(false),
+            closed: AtomicBool::new(false),
+            awaits: AtomicBool::new(false),
+            restated: AtomicUsize::new(0),
+            last_answer: Mutex::default(),
+        }
+    }
+
+    /// The only epoch of a client without quarantine, which trusts every server.
+    pub(crate) fn untracked() -> Self {
+        let epoch = Self::new(NO_MARK, EpochOrigin::New, Timestamp::ORIGIN);
+        epoch.settled.store(true, Ordering::Relaxed);
+        epoch.open.store(true, Ordering::Relaxed);
+        epoch
+    }
+
+    pub(crate) fn mark(&self) -> &str {
+        &self.mark
+    }
+
+    /// The beginning of a new record: its format, `-` since nothing is stored beside the lease yet, and the epoch's mark.
+    pub(crate) fn record_head(&self) -> String {
+        ["lh1 - ", &self.mark].concat()
+    }
+
+    pub(crate) fn is_tracked(&self) -> bool {
+        self.mark != NO_MARK
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.over.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn is_settled(&self) -> bool {
+        self.settled.load(Ordering::Acquire)
+    }
+
+    /// Counts leases that were restated in this epoch.
+    pub(crate) fn restate(&self, leases: usize) {
+        self.restated.fetch_add(leases, Ordering::Relaxed);
+    }
+
+    pub(crate) fn settle(&self) {
+        self.settled.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn restated(&self) -> usize {
+        self.restated.load(Ordering::Relaxed)
+    }
+
+    /// Whether to log that no new locks are granted. True only once.
+    pub(crate) fn say_closed(&self) -> bool {
+        !self.closed.swap(true, Ordering::Relaxed)
+    }
+
+    /// Whether to log that new locks are granted again. True only once, and only if the opposite was logged.
+    pub(crate) fn say_open(&self) -> bool {
+        self.closed.swap(false, Ordering::Relaxed)
+    }
+
+    /// Whether to log which processes are awaited. True only once.
+    pub(crate) fn say_awaits(&self) -> bool {
+        !self.awaits.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) fn end(&self) {
+        self.over.store(true, Ordering::Release);
+    }
+
+    /// Since when this process knows the epoch, as an argument of `roll.lua`.
+    pub(crate) fn knows(&self) -> String {
+        match self.origin {
+            _ if self.is_settled() => self.last_answer().since.to_string(),
+            EpochOrigin::New => "new".to_owned(),
+            EpochOrigin::Back => "back".to_owned(),
+        }
+    }
+
+    pub(crate) const fn met(&self) -> Timestamp {
+        self.met
+    }
+
+    /// What the server answered last.
+    pub(crate) fn last_answer(&self) -> MutexGuard<'_, LastAnswer> {
+        self.last_answer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes note of an answer.
+    pub(crate) fn note_answer(&self, last: LastAnswer) {
+        self.open.store(last.closed == 0, Ordering::Release);
+        *self.last_answer() = last;
+    }
+
+    /// Some of the processes that may hold leases and have not come back.
+    pub(crate) fn missing_holders(&self) -> Vec<Holder> {
+        self.last_answer().names.clone()
+    }
+
+    /// How much longer the quarantine lasts at most.
+    pub(crate) fn remaining_quarantine(&self, now: Timestamp) -> Duration {
+        let last = self.last_answer();
+        let left = Duration::from_micros(last.closed.saturating_sub(last.at));
+        left.saturating_sub(now.since(last.sent))
+    }
+
+    /// The quarantine as an argument for scripts that grant locks, which call it `trust`: its latest end in µs, or empty if there is none.
+    pub(crate) fn quarantine_arg(&self) -> String {
+        if self.is_open() { String::new() } else { self.last_answer().closed.max(1).to_string() }
+    }
+}

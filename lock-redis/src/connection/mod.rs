@@ -1,0 +1,14 @@
+//! A single connection to a server: how it is made, what runs on it, and when it has ended.
+
+mod address;
+mod client;
+mod clock;
+mod dialer;
+mod epoch;
+mod multiplexed;
+
+pub(crate) use address::{Address, Ended, Moved};
+pub(crate) use clock::{DRIFT_PPM, ServerClock, Step, micros};
+pub(crate) use dialer::{Dialer, Messages};
+pub(crate) use epoch::{Epoch, EpochOrigin, Grants, LastAnswer};
+pub(crate) use multiplexed::Connection;

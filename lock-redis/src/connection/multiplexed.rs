@@ -1,0 +1,285 @@
+//! One connection to a server, shared by many operations.
+
+use std::{
+    io,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use leasehold::{Error, Result, Runtime, Timestamp};
+use redis::{Cmd, ConnectionAddr, RedisError, ServerErrorKind, Value, aio::MultiplexedConnection};
+
+use super::{address::Ended, epoch::Epoch};
+use crate::{
+    error,
+    info::ServerInfo,
+    key::Keyspace,
+    scripts::{Op, Scripts},
+};
+
+/// After how many unanswered commands in a row a connection is replaced, since the network may drop everything on it.
+const TIMEOUTS_BEFORE_REPLACED: u32 = 2;
+
+/// How old a connection must be before it is replaced because its server lacks replicas.
+const WITHOUT_REPLICAS: Duration = Duration::from_secs(5);
+
+/// How often a script checks that the server is still in the epoch that this connection knows. A connection always leads to the same
+/// process. So only a demotion and a promotion within this time could go unnoticed.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// A multiplexed connection. Clones share it; commands go out in the order in which they were handed over.
+#[derive(Clone)]
+pub(crate) struct Connection(Arc<Inner>);
+
+struct Inner {
+    socket: MultiplexedConnection,
+    address: ConnectionAddr,
+    ended: Ended,
+    abandoned: AtomicBool,
+    timeouts: TimeoutStreak,
+    scripts: Arc<Scripts>,
+    /// Which scripts were sent on this connection as text. The server knows their digests.
+    known: [AtomicBool; Op::COUNT],
+    /// In a Cluster, the names that calls of scripts must declare.
+    declared: Option<Keyspace>,
+    /// The epoch of the server, as far as this process knows.
+    epoch: Mutex<Arc<Epoch>>,
+    /// When a script last checked that epoch, in ns of the local clock.
+    looked: AtomicU64,
+    made: Timestamp,
+    runtime: Runtime,
+}
+
+impl Connection {
+    /// Runs these scripts on an open socket. `declared` is given if the server is part of a Cluster.
+    pub(crate) fn new(
+        socket: MultiplexedConnection,
+        address: ConnectionAddr,
+        ended: Ended,
+        scripts: Arc<Scripts>,
+        declared: Option<Keyspace>,
+        runtime: &Runtime,
+    ) -> Self {
+        Self(Arc::new(Inner {
+            socket,
+            address,
+            ended,
+            abandoned: AtomicBool::new(false),
+            timeouts: TimeoutStreak::default(),
+            scripts,
+            known: Default::default(),
+            declared,
+            epoch: Mutex::new(Arc::new(Epoch::untracked())),
+            looked: AtomicU64::new(runtime.now().as_nanos()),
+            made: runtime.now(),
+            runtime: runtime.clone(),
+        }))
+    }
+
+    /// The address that the connection was made to.
+    pub(crate) fn address(&self) -> &ConnectionAddr {
+        &self.0.address
+    }
+
+    pub(crate) fn is_in_cluster(&self) -> bool {
+        self.0.declared.is_some()
+    }
+
+    /// Asks again what the server says of itself.
+    pub(crate) async fn server_info(&self) -> Result<ServerInfo> {
+        ServerInfo::read(&mut self.0.socket.clone(), None).await
+    }
+
+    /// The epoch of the server, as far as this process knows.
+    pub(crate) fn epoch(&self) -> Arc<Epoch> {
+        Arc::clone(&self.0.epoch.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Sets the epoch of the server.
+    pub(crate) fn set_epoch(&self, epoch: Arc<Epoch>) {
+        *self.0.epoch.lock().unwrap_or_else(PoisonError::into_inner) = epoch;
+    }
+
+    /// As [`Epoch::quarantine_arg`]. But if there is no quarantine and the last check of the server's epoch is too long ago, this returns
+    /// `v` to one caller, whose script then checks the epoch.
+    pub(crate) fn quarantine_or_check(&self, epoch: &Epoch, now: Timestamp) -> String {
+        let quarantine = epoch.quarantine_arg();
+        if !quarantine.is_empty() || !epoch.is_tracked() {
+            return quarantine;
+        }
+        let looked = self.0.looked.load(Ordering::Relaxed);
+        let stale = now.since(Timestamp::from_nanos(looked)) > LOOK_AGAIN;
+        let look = stale
+            && self
+                .0
+                .looked
+                .compare_exchange(looked, now.as_nanos(), Ordering::Relaxed, Ordering::Relaxed)
+                .is_ok();
+        if look { "v".to_owned() } else { quarantine }
+    }
+
+    /// Tells when the connection has ended.
+    pub(crate) fn ended(&self) -> Ended {
+        self.0.ended.clone()
+    }
+
+    /// Gives the connection up, for example because it leads to the wrong server. The next operation makes another.
+    pub(crate) fn abandon(&self) {
+        self.0.abandoned.store(true, Ordering::Release);
+    }
+
+    /// Whether the connection must be replaced.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.0.ended.has_ended()
+            || self.0.abandoned.load(Ordering::Acquire)
+            || self.epoch().is_over()
+    }
+
+    /// Runs a script. The first call on a connection sends the whole text, later ones only the digest. If the server does not know the
+    /// digest, it has run nothing, and the text is sent again.
+    pub(crate) async fn run<K: AsRef<str> + Sync>(
+        &self,
+        op: Op,
+        keys: &[K],
+        args: &[&[u8]],
+    ) -> Result<Value> {
+        match &self.0.declared {
+            Some(keyspace) if op.takes_records() => {
+                Box::pin(self.run_declared(keyspace, op, keys, args)).await
+            }
+            _ => self.run_with(op, keys, args).await,
+        }
+    }
+
+    /// In a Cluster, a script declares every name that it may use. So a server that is migrating the slot refuses the script as a whole if
+    /// one of them is missing there.
+    async fn run_declared<K: AsRef<str> + Sync>(
+        &self,
+        keyspace: &Keyspace,
+        op: Op,
+        keys: &[K],
+        args: &[&[u8]],
+    ) -> Result<Value> {
+        let all: Vec<_> = keys.iter().flat_map(|key| keyspace.all_of(key.as_ref())).collect();
+        self.run_with(op, &all, args).await
+    }
+
+    async fn run_with<K: AsRef<str> + Sync>(
+        &self,
+        op: Op,
+        keys: &[K],
+        args: &[&[u8]],
+    ) -> Result<Value> {
+        let (script, known) = (self.0.scripts.get(op), &self.0.known[op as usize]);
+        if known.load(Ordering::Relaxed) || known.swap(true, Ordering::Relaxed) {
+            let answer = self.send(&call("EVALSHA", script.sha(), keys, args)).await;
+            let forgotten = redis::ErrorKind::Server(ServerErrorKind::NoScript);
+            if !matches!(&answer, Err(error) if error.kind() == forgotten) {
+                return answer.map_err(error::command);
+            }
+        }
+        let by_text = call("EVAL", script.source(), keys, args);
+        self.send(&by_text).await.map_err(error::command)
+    }
+
+    /// Runs a command that changes nothing.
+    pub(crate) async fn command(&self, command: &Cmd) -> Result<Value, Error> {
+        self.send(command).await.map_err(error::command)
+    }
+
+    async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
+        let before = self.0.timeouts.so_far();
+        let answer = command.query_async(&mut self.0.socket.clone()).await;
+        let Err(error) = answer else {
+            self.0.timeouts.reset();
+            return answer;
+        };
+        // A parse error means that the answer was cut off.
+        let cut = error.kind() == redis::ErrorKind::Parse;
+        let error =
+            if cut { io::Error::new(io::ErrorKind::UnexpectedEof, error).into() } else { error };
+        if self.ends_with(&error, before) {
+            self.abandon();
+        }
+        // The server may have changed, so the next script checks its epoch.
+        self.0.looked.store(0, Ordering::Relaxed);
+        Err(error)
+    }
+
+    /// Whether the connection must be replaced after this error. When the command was sent, `before` others in a row had no answer.
+    fn ends_with(&self, error: &RedisError, before: u32) -> bool {
+        if error.is_timeout() {
+            return self.0.timeouts.goes_on(before);
+        }
+        match error::code_of(error) {
+            // The server is now a replica. Connecting again may find the primary.
+            Some("READONLY") => true,
+            // Connecting again may help if this server was cut off while another took over. But its replicas may only be away for a moment.
+            Some("NOREPLICAS") => self.0.runtime.now().since(self.0.made) >= WITHOUT_REPLICAS,
+            _ => error.is_io_error(),
+        }
+    }
+}
+
+/// Counts commands in a row without an answer. Commands that waited at the same time count once. Otherwise a server that hangs for a moment
+/// would lose every busy connection.
+#[derive(Debug, Default)]
+struct TimeoutStreak(AtomicU32);
+
+impl TimeoutStreak {
+    fn so_far(&self) -> u32 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn reset(&self) {
+        if self.so_far() > 0 {
+            self.0.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts a command without an answer, which was sent when the count was `before`. Returns whether that is too many.
+    fn goes_on(&self, before: u32) -> bool {
+        let counted =
+            self.0.compare_exchange(before, before + 1, Ordering::Relaxed, Ordering::Relaxed);
+        counted.is_ok() && before + 1 >= TIMEOUTS_BEFORE_REPLACED
+    }
+}
+
+fn call<K: AsRef<str>>(command: &str, script: &str, keys: &[K], args: &[&[u8]]) -> Cmd {
+    let words = keys.iter().map(|key| key.as_ref().len()).chain(args.iter().map(|arg| arg.len()));
+    let size = command.len() + script.len() + 4 + words.sum::<usize>();
+    let mut cmd = Cmd::with_capacity(3 + keys.len() + args.len(), size);
+    cmd.arg(command).arg(script).arg(keys.len());
+    for key in keys {
+        cmd.arg(key.as_ref());
+    }
+    for arg in args {
+        cmd.arg(*arg);
+    }
+    cmd
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connection").field("broken", &self.is_broken()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_that_waited_at_the_same_time_count_once() {
+        let streak = TimeoutStreak::default();
+        let together = [(); 3].map(|()| streak.so_far());
+        assert_eq!(together.map(|before| streak.goes_on(before)), [false; 3]);
+        let next = streak.so_far();
+        assert!(streak.goes_on(next), "sent after the others had waited in vain");
+        streak.reset();
+        assert!(!streak.goes_on(streak.so_far()));
+    }
+}

@@ -1,0 +1,102 @@
+//! The facts about a server that the checks use.
+
+use std::time::Duration;
+
+use crate::info;
+
+/// What the checks are based on. A fact is `None` if it could not be read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Facts {
+    /// The `run_id` of the server's process.
+    pub(crate) process: Option<String>,
+    /// Why this version of the server is not supported.
+    pub(crate) unserved: Option<String>,
+    pub(crate) sentinel: bool,
+    pub(crate) cluster: bool,
+    pub(crate) replica: Option<Replica>,
+    pub(crate) maxmemory: Option<u64>,
+    pub(crate) maxmemory_policy: Option<String>,
+    pub(crate) appends: Option<bool>,
+    /// How often the append-only file is synced; needs `CONFIG GET`.
+    pub(crate) append_sync: Option<String>,
+    /// When snapshots are taken, empty for never; needs `CONFIG GET`.
+    pub(crate) snapshots: Option<String>,
+    pub(crate) replicas: u32,
+    /// Whether writes need a replica that keeps up.
+    pub(crate) min_replicas: bool,
+    /// Whether writes of scripts need one too. Older servers let scripts write without it.
+    pub(crate) scripts_need_replicas: bool,
+    /// How long such a replica may be silent; needs `CONFIG GET`.
+    pub(crate) max_lag: Option<Duration>,
+    /// By how much the server's wall clock is ahead of ours (or behind), at the least.
+    pub(crate) clock: Option<Offset>,
+    /// How long a quarantine lasts at least. `None` without quarantine.
+    pub(crate) quarantine: Option<Duration>,
+}
+
+/// What a replica does with writes of its own clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replica {
+    Refuses,
+    /// It accepts them. So it grants locks that its primary grants too, and loses them at the next synchronization.
+    Takes,
+    /// It accepts them, and so does its primary: the two servers replicate each other, and the last write wins.
+    Mutual,
+}
+
+/// How far apart two clocks are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Offset {
+    Ahead(Duration),
+    Behind(Duration),
+}
+
+impl Facts {
+    /// Reads the facts that are in `INFO`.
+    pub(crate) fn read(info: &str) -> Self {
+        let field = |name: &str| info::field(info, name);
+        let replica = match field("role") {
+            Some("active-replica") => Some(Replica::Mutual),
+            Some("slave") if field("slave_read_only") == Some("0") => Some(Replica::Takes),
+            Some("slave") => Some(Replica::Refuses),
+            _ => None,
+        };
+        Self {
+            process: field("run_id").map(str::to_owned),
+            unserved: info::check_server(info).err().map(|error| error.to_string()),
+            sentinel: info::mode(info) == Some("sentinel"),
+            cluster: info::mode(info) == Some("cluster"),
+            replica,
+            maxmemory: field("maxmemory").and_then(|bytes| bytes.parse().ok()),
+            maxmemory_policy: field("maxmemory_policy").map(str::to_owned),
+            appends: field("aof_enabled").map(|enabled| enabled == "1"),
+            replicas: field("connected_slaves").and_then(|it| it.parse().ok()).unwrap_or(0),
+            // The server shows this field only if a minimum is set.
+            min_replicas: field("min_slaves_good_slaves").is_some(),
+            scripts_need_replicas: field("redis_version").and_then(version) >= Some([6, 2, 7]),
+            ..Self::default()
+        }
+    }
+}
+
+fn version(text: &str) -> Option<[u32; 3]> {
+    let mut parts = text.split('.').map(|part| part.parse().ok());
+    Some([parts.next()??, parts.next()??, parts.next()??])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scripts_obey_the_minimum_of_replicas_from_redis_6_2_7_on() {
+        for (info, obey) in [
+            ("redis_version:6.2.6\r\n", false),
+            ("redis_version:6.2.7\r\n", true),
+            ("redis_version:7.0.0\r\n", true),
+            ("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.0.1\r\n", true),
+        ] {
+            assert_eq!(Facts::read(info).scripts_need_replicas, obey, "{info}");
+        }
+    }
+}

@@ -1,0 +1,305 @@
+//! What the facts mean for locks.
+
+use std::time::Duration;
+
+use leasehold::Result;
+
+use super::{
+    facts::{Facts, Offset, Replica},
+    finding::{Check, Finding, Preflight, Severity},
+};
+use crate::config::UnsafeSettings;
+
+/// From this difference between the clocks on, there is a note.
+const NOTED: Duration = Duration::from_secs(1);
+/// From this difference on, there is a warning: a synchronized clock is never that far off.
+const FAR_APART: Duration = Duration::from_secs(60);
+
+fn finding(
+    check: Check,
+    severity: Severity,
+    reason: impl Into<String>,
+    remedy: impl Into<String>,
+) -> Finding {
+    Finding { check, severity, reason: reason.into(), remedy: remedy.into() }
+}
+
+/// The findings that `INFO` alone shows.
+pub(crate) fn by_info(facts: &Facts) -> Vec<Finding> {
+    let all = [version(facts), role(facts), eviction(facts), replicas(facts)];
+    all.into_iter().flatten().collect()
+}
+
+/// Checks a server before it is first used, by the `INFO` that each new connection reads anyway. Other problems show by themselves.
+pub(crate) fn gate(info: &str, server: &str, policy: UnsafeSettings) -> Result<()> {
+    if policy == UnsafeSettings::Ignore {
+        return Ok(());
+    }
+    let found = Preflight::new(at_connect(&Facts::read(info)));
+    for Finding { reason, remedy, .. } in found.findings() {
+        tracing::warn!(server, reason, remedy, "unsafe server setting");
+    }
+    if policy == UnsafeSettings::Warn {
+        return Ok(());
+    }
+    found.or_refuse().map(drop)
+}
+
+/// The findings for which a connection is refused. Otherwise they would show only later, when single keys are refused, lost without a sign,
+/// or granted twice.
+fn at_connect(facts: &Facts) -> Vec<Finding> {
+    let twice = role(facts).filter(|_| facts.replica != Some(Replica::Refuses));
+    [twice, eviction(facts)].into_iter().flatten().collect()
+}
+
+/// The findings that need the server's settings or its clock.
+pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
+    let all = [unread(facts), persistence(facts), lag(facts), clock(facts)];
+    all.into_iter().flatten().collect()
+}
+
+fn version(facts: &Facts) -> Option<Finding> {
+    let reason = facts.unserved.as_ref()?;
+    Some(finding(
+        Check::Version,
+        Severity::Refuse,
+        reason,
+        "use 64-bit Redis from 6.2 on, or Valkey from 7.2 on",
+    ))
+}
+
+fn role(facts: &Facts) -> Option<Finding> {
+    let (reason, remedy) = match facts.replica {
+        _ if facts.sentinel => (
+            "the server is a Sentinel: it keeps no data, but knows where the primary is",
+            "connect by `redis+sentinel://HOST:26379/NAME`",
+        ),
+        Some(Replica::Refuses) => (
+            "the server is a replica: it refuses every lock until it is promoted",
+            "connect to its primary",
+        ),
+        Some(Replica::Takes) => (
+            "the server is a replica that takes writes: it grants locks that its primary grants too",
+            "connect to its primary, and set `replica-read-only yes` here",
+        ),
+        Some(Replica::Mutual) => (
+            "the server is an active replica: it and its other primary grant the same locks, and the last write wins",
+            "set `active-replica no`, and use one primary with replicas",
+        ),
+        None => return None,
+    };
+    Some(finding(Check::Role, Severity::Refuse, reason, remedy))
+}
+
+fn eviction(facts: &Facts) -> Option<Finding> {
+    let remedy = "set `maxmemory-policy noeviction`, and keep caches on another server";
+    let Some(policy) = facts.maxmemory_policy.as_deref() else {
+        let reason = "could not read `maxmemory-policy`: held locks may be evicted";
+        return Some(finding(Check::Eviction, Severity::Warn, reason, remedy));
+    };
+    if policy == "noeviction" {
+        return None;
+    }
+    Some(if facts.maxmemory == Some(0) {
+        let reason = format!(
+            "maxmemory-policy is `{policy}`: as soon as a limit is set, held locks can be evicted"
+        );
+        finding(Check::Eviction, Severity::Warn, reason, remedy)
+    } else {
+        let reason = format!(
+            "maxmemory-policy is `{policy}`: when memory is short the server evicts held locks, and grants them to others"
+        );
+        finding(Check::Eviction, Severity::Refuse, reason, remedy)
+    })
+}
+
+fn replicas(facts: &Facts) -> Option<Finding> {
+    // A primary that is cut off from its Cluster refuses writes without any setting.
+    if facts.cluster {
+        return (facts.replicas == 0 && facts.replica.is_none()).then(|| {
+            let reason = "a primary of a Cluster without a replica: if it dies, its keys can't be locked until it is back";
+            finding(Check::Replicas, Severity::Note, reason, "add a replica (`CLUSTER REPLICATE`)")
+        });
+    }
+    if facts.replicas == 0 || facts.replica.is_some() {
+        return None;
+    }
+    let goes_on =
+        "a primary that was cut off goes on granting what the promoted replica grants too";
+    let minimum = "`min-replicas-to-write 1` and `min-replicas-max-lag 3`";
+    let count = facts.replicas;
+    Some(finding(
+        Check::Replicas,
+        Severity::Warn,
+        if facts.min_replicas {
+            if facts.scripts_need_replicas {
+                return None;
+            }
+            format!(
+                "{count} replica(s), and a server that lets scripts write without them: {goes_on}"
+            )
+        } else {
+            format!("{count} replica(s) and no `min-replicas-to-write`: {goes_on}")
+        },
+        if facts.scripts_need_replicas {
+            format!("set {minimum}")
+        } else {
+            format!("use Redis from 6.2.7 on, set {minimum}")
+        },
+    ))
+}
+
+/// Warns of a `min-replicas-max-lag` that is too short: a replica reports every second, and now and then a moment late.
+fn lag(facts: &Facts) -> Option<Finding> {
+    let short = facts.min_replicas && facts.max_lag? < Duration::from_secs(2);
+    short.then(|| {
+        finding(
+            Check::Replicas,
+            Severity::Warn,
+            "`min-replicas-max-lag` is 1: a healthy replica misses that now and then, and the server refuses every write for a second",
+            "set `min-replicas-max-lag 3`",
+        )
+    })
+}
+
+fn unread(facts: &Facts) -> Option<Finding> {
+    (facts.append_sync.is_none() || facts.snapshots.is_none()).then(|| {
+        finding(
+            Check::Persistence,
+            Severity::Warn,
+            "could not read `appendfsync` and `save`: what a restart forgets is not known",
+            "allow `+config|get` to the user of the preflight, or look yourself",
+        )
+    })
+}
+
+fn persistence(facts: &Facts) -> Option<Finding> {
+    let appends = facts.appends?;
+    let every_write = appends && facts.append_sync.as_deref() == Some("always");
+    let snapshots = facts.snapshots.as_deref().is_some_and(|save| !save.is_empty());
+    let forgets = match (appends, facts.append_sync.as_deref(), snapshots) {
+        (true, None, _) => return None,
+        (true, ..) if every_write => return None,
+        (true, ..) => "the last second when its machine crashes (appendfsync is not `always`)",
+        (false, _, true) => "everything since its last snapshot when it restarts",
+        (false, ..) if facts.snapshots.is_none() => return None,
+        (false, ..) => "every lock when it restarts (no appendonly, no save)",
+    };
+    Some(match facts.quarantine {
+        Some(time) => finding(
+            Check::Persistence,
+            Severity::Note,
+            format!(
+                "the server forgets {forgets}: after that it grants nothing new for {time:?} at the least, and is told again by its clients what they hold"
+            ),
+            "set `appendonly yes` with `appendfsync always` to forget nothing",
+        ),
+        None => finding(
+            Check::Persistence,
+            Severity::Warn,
+            format!(
+                "the server forgets {forgets}, and without quarantine grants what is still held: only fencing tokens protect then"
+            ),
+            "connect with a quarantine, or set `appendonly yes` and `appendfsync always`",
+        ),
+    })
+}
+
+fn clock(facts: &Facts) -> Option<Finding> {
+    let (by, direction) = match facts.clock? {
+        Offset::Ahead(by) => (by, "ahead of"),
+        Offset::Behind(by) => (by, "behind"),
+    };
+    if by < NOTED {
+        return None;
+    }
+    let severity = if by >= FAR_APART { Severity::Warn } else { Severity::Note };
+    Some(finding(
+        Check::Clock,
+        severity,
+        format!(
+            "the server's clock is {by:?} {direction} this machine's: leases are not affected, but a successor with another clock mints tokens by it"
+        ),
+        "run a time service on the servers and on their successors",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fit() -> Facts {
+        Facts {
+            maxmemory: Some(1),
+            maxmemory_policy: Some("noeviction".to_owned()),
+            appends: Some(true),
+            append_sync: Some("always".to_owned()),
+            snapshots: Some(String::new()),
+            scripts_need_replicas: true,
+            quarantine: Some(Duration::from_secs(62)),
+            ..Facts::default()
+        }
+    }
+
+    fn found(facts: &Facts) -> Vec<(Check, Severity)> {
+        let all = [by_info(facts), by_settings(facts)].concat();
+        assert!(all.iter().all(|it| !it.reason.is_empty() && !it.remedy.is_empty()));
+        all.into_iter().map(|finding| (finding.check, finding.severity)).collect()
+    }
+
+    #[test]
+    fn nothing_is_found_where_all_is_well() {
+        assert_eq!(found(&fit()), []);
+    }
+
+    #[test]
+    fn a_server_that_is_not_served_is_refused() {
+        let facts = Facts { unserved: Some("Redis 6.0 is older".to_owned()), ..fit() };
+        assert_eq!(found(&facts), [(Check::Version, Severity::Refuse)]);
+    }
+
+    #[test]
+    fn a_minimum_of_replicas_must_hold_for_scripts_and_leave_them_time() {
+        let of = |scripts_need_replicas, max_lag| {
+            let max_lag = Some(Duration::from_secs(max_lag));
+            found(&Facts {
+                replicas: 1,
+                min_replicas: true,
+                scripts_need_replicas,
+                max_lag,
+                ..fit()
+            })
+        };
+        assert_eq!(of(true, 3), []);
+        assert_eq!(of(false, 3), [(Check::Replicas, Severity::Warn)]);
+        assert_eq!(of(true, 1), [(Check::Replicas, Severity::Warn)]);
+    }
+
+    #[test]
+    fn clocks_are_told_by_how_far_they_are_apart() {
+        let apart = |offset| found(&Facts { clock: Some(offset), ..fit() });
+        assert_eq!(apart(Offset::Ahead(Duration::from_millis(900))), []);
+        assert_eq!(apart(Offset::Behind(Duration::from_secs(2))), [(Check::Clock, Severity::Note)]);
+        assert_eq!(apart(Offset::Ahead(Duration::from_secs(90))), [(Check::Clock, Severity::Warn)]);
+    }
+
+    #[test]
+    fn what_a_restart_forgets_weighs_more_without_quarantine() {
+        let persistence = |appends, sync: &str, save: &str, quarantine| {
+            let facts = Facts {
+                appends: Some(appends),
+                append_sync: Some(sync.to_owned()),
+                snapshots: Some(save.to_owned()),
+                quarantine,
+                ..fit()
+            };
+            found(&facts).first().map(|(_, severity)| *severity)
+        };
+        let quarantine = fit().quarantine;
+        assert_eq!(persistence(true, "always", "", None), None);
+        assert_eq!(persistence(true, "everysec", "", quarantine), Some(Severity::Note));
+        assert_eq!(persistence(true, "everysec", "", None), Some(Severity::Warn));
+        assert_eq!(persistence(false, "everysec", "60 1", quarantine), Some(Severity::Note));
+        assert_eq!(persistence(false, "everysec", "", None), Some(Severity::Warn));
+    }
+}

@@ -1,0 +1,10 @@
+//! Judges from what a server says of itself whether it is fit for locks. Nothing here talks to a
+//! server.
+
+mod facts;
+mod finding;
+mod judge;
+
+pub(crate) use facts::{Facts, Offset};
+pub use finding::{Check, Finding, Preflight, Severity};
+pub(crate) use judge::{by_info, by_settings, gate};

@@ -1,0 +1,145 @@
+//! What a server says of itself.
+
+use leasehold::{Error, Result};
+use redis::{RedisResult, Value, aio::MultiplexedConnection};
+
+use crate::{error, reply};
+
+/// The answers to what every connection asks first, in one round trip.
+#[derive(Debug)]
+pub(crate) struct ServerInfo {
+    /// The sections `server`, `replication` and `memory` of `INFO`. The last one is missing if this user may not read it.
+    pub(crate) text: String,
+}
+
+impl ServerInfo {
+    /// Reads `INFO`. Also gives the connection this name for operators, if this user may do so.
+    pub(crate) async fn read(
+        socket: &mut MultiplexedConnection,
+        name: Option<&str>,
+    ) -> Result<Self> {
+        let mut commands = redis::pipe();
+        for section in ["server", "replication", "memory"] {
+            commands.cmd("INFO").arg(section);
+        }
+        if let Some(name) = name {
+            commands.cmd("CLIENT").arg("SETNAME").arg(name);
+        }
+        let answers: Vec<RedisResult<Value>> =
+            commands.ignore_errors().query_async(socket).await.map_err(error::connecting)?;
+        let mut answers = answers.into_iter().map(|answer| answer.map_err(error::connecting));
+        let mut next = || answers.next().unwrap_or_else(|| Err(unlike()));
+        let mut info = String::new();
+        for section in [next()?, next()?] {
+            info.push_str(reply::text(&section).ok_or_else(unlike)?);
+        }
+        if let Ok(memory) = next() {
+            info.push_str(reply::text(&memory).unwrap_or_default());
+        }
+        Ok(Self { text: info })
+    }
+
+    pub(crate) fn is_replica(&self) -> bool {
+        field(&self.text, "role") == Some("slave")
+    }
+
+    pub(crate) fn is_of_a_cluster(&self) -> bool {
+        mode(&self.text) == Some("cluster")
+    }
+
+    /// The `run_id` of the server's process. Empty if `INFO` does not have it.
+    pub(crate) fn process(&self) -> &str {
+        field(&self.text, "run_id").unwrap_or_default()
+    }
+
+    /// The mark of the server's epoch: the first digits of `run_id` and `master_replid`. A restart or a failover changes it.
+    pub(crate) fn mark(&self) -> Result<String> {
+        let digits = |name| field(&self.text, name)?.get(..12);
+        let mark = digits("run_id").zip(digits("master_replid"));
+        mark.map(|(process, history)| [process, history].concat()).ok_or_else(|| {
+            let message = "its `INFO` has no `run_id` and `master_replid`, which show whether it has lost its data: connect with `without_quarantine()` if that never happens";
+            Error::unsupported(message)
+        })
+    }
+}
+
+fn unlike() -> Error {
+    Error::unsupported("the server does not answer INFO as Redis does")
+}
+
+/// One field of `INFO`.
+pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
+}
+
+/// The kind of server: `standalone`, `cluster` or `sentinel`. From version 8 on, Valkey has another name for this field.
+pub(crate) fn mode(info: &str) -> Option<&str> {
+    field(info, "redis_mode").or_else(|| field(info, "server_mode"))
+}
+
+/// Refuses a server that is too old. Returns whether it knows script flags, as Redis 7 and Valkey do.
+pub(crate) fn check_server(info: &str) -> Result<bool> {
+    let Some(redis) = field(info, "redis_version").and_then(version) else {
+        return Err(Error::unsupported("the server's INFO names no redis_version"));
+    };
+    match field(info, "valkey_version").and_then(version) {
+        Some(valkey) => at_least(valkey, (7, 2), "Valkey")?,
+        None => at_least(redis, (6, 2), "Redis")?,
+    }
+    if field(info, "arch_bits") == Some("32") {
+        let message = "a 32-bit server can't count microseconds exactly in a script";
+        return Err(Error::unsupported(message));
+    }
+    Ok(redis >= (7, 0))
+}
+
+fn version(text: &str) -> Option<(u32, u32)> {
+    let mut parts = text.split('.');
+    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+}
+
+fn at_least(version: (u32, u32), least: (u32, u32), name: &str) -> Result<()> {
+    if version >= least {
+        return Ok(());
+    }
+    Err(Error::unsupported(format!(
+        "{name} {}.{} is older than the oldest supported, {}.{}",
+        version.0, version.1, least.0, least.1
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn servers_from_redis_6_2_and_valkey_7_2_on_are_served() {
+        assert!(!check_server("redis_version:6.2.14\r\narch_bits:64\r\n").unwrap());
+        assert!(check_server("redis_version:7.0.15\r\n").unwrap());
+        assert!(
+            check_server("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:9.1.2\r\n")
+                .unwrap()
+        );
+    }
+
+    #[test]
+    fn a_node_of_a_cluster_is_known_by_either_name_of_the_field() {
+        assert_eq!(mode("redis_version:7.0.15\r\nredis_mode:cluster\r\n"), Some("cluster"));
+        assert_eq!(mode("valkey_version:9.1.0\r\nserver_mode:cluster\r\n"), Some("cluster"));
+    }
+
+    #[test]
+    fn an_older_or_narrower_server_is_refused_by_name() {
+        for (info, name) in [
+            ("redis_version:6.0.16\r\n", "Redis 6.0"),
+            ("redis_version:7.2.4\r\nvalkey_version:7.1.0\r\n", "Valkey 7.1"),
+            ("redis_version:7.0.1\r\narch_bits:32\r\n", "32-bit"),
+        ] {
+            let error = check_server(info).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Unsupported);
+            assert!(error.to_string().contains(name), "{error}");
+        }
+    }
+}

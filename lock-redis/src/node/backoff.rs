@@ -1,0 +1,89 @@
+//! The pauses between attempts to connect.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use leasehold::{Runtime, Timestamp};
+
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+/// The longest pause after failed attempts. It is short, since the server may be back and callers wait.
+const LONGEST_AFTER_FAILURE: Duration = Duration::from_millis(100);
+/// The longest pause after connections that did not last. With jitter it is below the default `response_timeout`.
+pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// After this time without an attempt, the pauses begin again with the shortest.
+const CALM: Duration = Duration::from_secs(5);
+
+/// Makes attempts to connect wait if they follow each other closely. Otherwise every command would try a server that is full, or one that
+/// accepts connections and is of no use, such as a replica behind its primary's address.
+#[derive(Debug, Default)]
+pub(super) struct ReconnectBackoff(Mutex<Last>);
+
+/// The result of the last attempt.
+#[derive(Debug, Default)]
+struct Last {
+    /// Since when all attempts have failed.
+    failing: Option<Timestamp>,
+    pause: Duration,
+    /// When the pause after the last attempt is over.
+    next: Timestamp,
+}
+
+impl ReconnectBackoff {
+    /// Waits until it is time for another attempt.
+    pub(super) async fn wait(&self, runtime: &Runtime) {
+        let next = self.last().next;
+        runtime.sleep_until(next).await;
+    }
+
+    /// For how long every attempt has failed. Zero if the last one succeeded, or was longer ago than `recent`.
+    pub(super) fn failing_for(&self, runtime: &Runtime, recent: Duration) -> Duration {
+        let (now, last) = (runtime.now(), self.last());
+        let failing = last.failing.filter(|_| now.since(last.next) <= recent);
+        failing.map_or(Duration::ZERO, |since| now.since(since))
+    }
+
+    /// Takes note of an attempt. The next one has to wait, longer each time, with jitter.
+    pub(super) fn note_attempt(&self, runtime: &Runtime, failed: bool) {
+        let (now, mut last) = (runtime.now(), self.last());
+        let calm = now.since(last.next) > CALM;
+        let longest = if failed { LONGEST_AFTER_FAILURE } else { LONGEST_PAUSE };
+        last.pause = if calm { FIRST_PAUSE } else { (last.pause * 2).clamp(FIRST_PAUSE, longest) };
+        last.next = now + last.pause.mul_f64(0.5 + runtime.entropy().unit() / 2.0);
+        last.failing = failed.then(|| last.failing.filter(|_| !calm).unwrap_or(now));
+    }
+
+    fn last(&self) -> MutexGuard<'_, Last> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn attempts_that_follow_each_other_closely_come_ever_more_slowly() {
+        for (failed, longest) in [(false, LONGEST_PAUSE), (true, LONGEST_AFTER_FAILURE)] {
+            let (runtime, clock) = Runtime::manual(1);
+            let backoff = ReconnectBackoff::default();
+            assert!(backoff.wait(&runtime).now_or_never().is_some(), "the first comes at once");
+            let mut pauses = Vec::new();
+            for _ in 0..9 {
+                backoff.note_attempt(&runtime, failed);
+                assert!(backoff.wait(&runtime).now_or_never().is_none());
+                pauses.push(backoff.last().next.since(runtime.now()));
+                clock.jump_to(backoff.last().next);
+                assert!(backoff.wait(&runtime).now_or_never().is_some());
+            }
+            assert!(pauses[0] >= FIRST_PAUSE / 2 && pauses[0] <= FIRST_PAUSE, "{pauses:?}");
+            assert!(pauses[8] >= longest / 2 && pauses[8] <= longest, "{pauses:?}");
+            clock.jump_to(runtime.now() + CALM * 2);
+            backoff.note_attempt(&runtime, failed);
+            assert!(backoff.last().pause == FIRST_PAUSE, "a calm time ends the series");
+        }
+    }
+}

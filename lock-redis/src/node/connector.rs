@@ -1,0 +1,165 @@
+//! Makes connections to one server, wherever it is now.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use leasehold::{Error, Result, Runtime};
+use redis::{
+    ConnectionAddr,
+    aio::{AsyncPushSender, MultiplexedConnection},
+};
+use tokio::sync::mpsc;
+
+use super::{
+    admission::Admission,
+    group::Groups,
+    link::{Link, ServerState},
+    resolver::Resolver,
+};
+use crate::{
+    config::{RedisConfig, ScriptPath},
+    connection::{Address, Connection, Dialer, Ended, Messages, Moved, ServerClock},
+    error,
+    info::{ServerInfo, check_server},
+    recovery::{Process, RollCall},
+    scripts::Scripts,
+};
+
+/// Finds a server, connects, checks it, and tells it the leases of this process. Clones share
+/// everything.
+#[derive(Clone)]
+pub(crate) struct Connector(Arc<Inner>);
+
+struct Inner {
+    dialer: Arc<Dialer>,
+    address: Address,
+    resolver: Box<dyn Resolver>,
+    admission: Admission,
+    with_flags: Arc<Scripts>,
+    without_flags: Arc<Scripts>,
+    script_path: ScriptPath,
+    server: Arc<ServerState>,
+}
+
+impl Connector {
+    /// For the server at this address, until `resolver` finds another address.
+    pub(crate) fn new(
+        config: &RedisConfig,
+        dialer: &Arc<Dialer>,
+        process: &Arc<Process>,
+        address: ConnectionAddr,
+        resolver: impl Resolver + 'static,
+    ) -> Result<Self> {
+        let shard = resolver.shard();
+        let scripts = config.script_settings(shard.is_some());
+        let roll_call = RollCall::new(config, process, shard.unwrap_or_default())?;
+        Ok(Self(Arc::new(Inner {
+            dialer: Arc::clone(dialer),
+            address: Address::new(address),
+            resolver: Box::new(resolver),
+            admission: Admission::new(config.unsafe_settings),
+            with_flags: Arc::new(Scripts::new(&scripts, true)),
+            without_flags: Arc::new(Scripts::new(&scripts, false)),
+            script_path: config.script_path(shard.is_some()),
+            server: Arc::new(ServerState { roll_call, clock: ServerClock::default() }),
+        })))
+    }
+
+    /// Makes a connection for commands.
+    pub(crate) async fn connect(&self) -> Result<Link> {
+        let Inner { dialer, resolver, server, .. } = &*self.0;
+        let (address, moved) = self.resolve().await?;
+        let (ended, pushes) = Ended::new(moved);
+        let (socket, info) = self.open(&address, pushes).await?;
+        let knows_flags = check_server(&info.text)?;
+        if info.is_of_a_cluster() && !knows_flags {
+            return Err(Error::unsupported("a Cluster needs Redis 7.0 or later, or Valkey"));
+        }
+        let scripts =
+            Arc::clone(if knows_flags { &self.0.with_flags } else { &self.0.without_flags });
+        let declared = resolver.shard().map(|_| server.roll_call.keyspace());
+        if info.is_of_a_cluster() && declared.is_none() {
+            return Err(error::node_of_a_cluster());
+        }
+        let connection =
+            Connection::new(socket, address, ended, scripts, declared, &dialer.runtime);
+        let groups = Groups::start(&connection, self.0.script_path, dialer);
+        let link = Link::new(connection, groups, Arc::clone(server));
+        self.0.admission.admit(&link, &info).await?;
+        if server.roll_call.grace().is_some() {
+            server.roll_call.prepare(&link, &info.mark()?).await?;
+        }
+        Ok(link)
+    }
+
+    /// Makes a connection that subscribes to these channels, and returns when the server has
+    /// confirmed them. The connection is useful until its messages end or the server moves.
+    pub(crate) async fn listen(
+        &self,
+        channels: &[String],
+    ) -> Result<(MultiplexedConnection, Messages, Moved)> {
+        let (address, moved) = self.resolve().await?;
+        let (sender, messages) = mpsc::unbounded_channel();
+        let (mut socket, _info) = self.open(&address, sender).await?;
+        socket.subscribe(channels).await.map_err(error::connecting)?;
+        Ok((socket, messages, moved))
+    }
+
+    async fn resolve(&self) -> Result<(ConnectionAddr, Moved)> {
+        if !self.runtime().can_spawn() {
+            let message = "leasehold-redis needs a running tokio runtime: connect and call within one, such as under `#[tokio::main]`";
+            return Err(Error::unsupported(message));
+        }
+        self.0.resolver.resolve(&self.0.address).await?;
+        Ok(self.0.address.watch())
+    }
+
+    async fn open(
+        &self,
+        address: &ConnectionAddr,
+        pushes: impl AsyncPushSender,
+    ) -> Result<(MultiplexedConnection, ServerInfo)> {
+        let (mut socket, info) = self.0.dialer.open(address, pushes).await?;
+        self.0.resolver.verify(&mut socket, &info).await?;
+        Ok((socket, info))
+    }
+
+    /// Where the server is now.
+    pub(crate) fn address(&self) -> &Address {
+        &self.0.address
+    }
+
+    pub(super) fn resolver(&self) -> &dyn Resolver {
+        &*self.0.resolver
+    }
+
+    pub(crate) fn roll_call(&self) -> &RollCall {
+        &self.0.server.roll_call
+    }
+
+    pub(crate) fn clock(&self) -> &ServerClock {
+        &self.0.server.clock
+    }
+
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.0.dialer.runtime
+    }
+
+    pub(super) fn response_timeout(&self) -> Duration {
+        self.0.dialer.response_timeout
+    }
+
+    pub(super) fn connection_timeout(&self) -> Duration {
+        self.0.dialer.connection_timeout
+    }
+
+    /// The user that connects.
+    pub(crate) fn user(&self) -> &str {
+        self.0.dialer.user()
+    }
+}
+
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self.address(), f)
+    }
+}

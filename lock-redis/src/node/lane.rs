@@ -1,0 +1,225 @@
+//! A connection that is made again when it has ended.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use futures::future::{Either, select};
+use leasehold::{Error, Result, Timestamp, observe, timeout_at};
+use tokio::sync::{SemaphorePermit, watch};
+
+use super::{
+    backoff::{LONGEST_PAUSE, ReconnectBackoff},
+    connector::Connector,
+    in_flight::InFlightLimit,
+    link::Link,
+    outage::OutageLog,
+};
+use crate::error::{has_moved, unavailable};
+
+/// How long an operation waits for a connection if all attempts to connect have failed for a while.
+const WAIT_WHILE_FAILING: Duration = Duration::from_millis(200);
+
+/// A connection on which commands are sent in the order in which callers pass them to it. Each command must first get a turn, so that not too
+/// many are in flight.
+#[derive(Debug)]
+pub(super) struct Lane {
+    attempt: Mutex<Attempt>,
+    backoff: Arc<ReconnectBackoff>,
+    connector: Connector,
+    outage_log: Arc<OutageLog>,
+    /// Its number among the connections to this server.
+    number: usize,
+    /// The turns of waiters. They are separate, so that a crowd of waiters does not delay operations that renew or release leases.
+    waiter_turns: InFlightLimit,
+    other_turns: InFlightLimit,
+}
+
+/// An attempt to connect, and then the connection. It runs in the background, for all operations that wait for it.
+#[derive(Clone, Debug)]
+struct Attempt {
+    begun: Timestamp,
+    /// `None` while the attempt runs. The sender is gone if the attempt was cut off by a panic, or with its executor.
+    result: watch::Receiver<Option<Result<Link>>>,
+    /// Why the previous attempt failed.
+    last_error: Option<Error>,
+}
+
+impl Lane {
+    pub(super) async fn connect(
+        connector: Connector,
+        outage_log: Arc<OutageLog>,
+        number: usize,
+    ) -> Result<Self> {
+        let first = connector.connect().await?;
+        Ok(Self::with(Some(Ok(first)), connector, outage_log, number))
+    }
+
+    /// Starts to connect in the background. After a failed attempt, the next operation starts another.
+    pub(super) fn begin_to_connect(
+        connector: Connector,
+        outage_log: Arc<OutageLog>,
+        number: usize,
+    ) -> Self {
+        let no_link = None;
+        let lane = Self::with(no_link, connector, outage_log, number);
+        let (no_error, reconnects) = (None, false);
+        *lane.attempt.lock().unwrap_or_else(PoisonError::into_inner) =
+            lane.begin(no_error, reconnects);
+        lane
+    }
+
+    fn with(
+        first: Option<Result<Link>>,
+        connector: Connector,
+        outage_log: Arc<OutageLog>,
+        number: usize,
+    ) -> Self {
+        let result = watch::channel(first).1;
+        let attempt = Attempt { begun: connector.runtime().now(), result, last_error: None };
+        Self {
+            attempt: Mutex::new(attempt),
+            backoff: Arc::default(),
+            connector,
+            outage_log,
+            number,
+            waiter_turns: InFlightLimit::default(),
+            other_turns: InFlightLimit::default(),
+        }
+    }
+
+    /// The turns of waiters, or those of all other operations.
+    pub(super) const fn turns(&self, is_waiter: bool) -> &InFlightLimit {
+        if is_waiter { &self.waiter_turns } else { &self.other_turns }
+    }
+
+    /// A turn and the connection, if neither has to be waited for.
+    pub(super) fn try_turn_and_link(&self, is_waiter: bool) -> Option<(SemaphorePermit<'_>, Link)> {
+        Some((self.turns(is_waiter).free.try_acquire().ok()?, self.current().ok()?))
+    }
+
+    /// Waits for a turn to send an operation, at most until `until`.
+    pub(super) async fn turn(
+        &self,
+        is_waiter: bool,
+        until: Timestamp,
+    ) -> Result<SemaphorePermit<'_>> {
+        let turn = self.turns(is_waiter).free.acquire();
+        let turn = timeout_at(self.connector.runtime().clock(), until, turn).await;
+        turn.and_then(Result::ok).ok_or_else(|| {
+            let message =
+                "too many commands were waiting for the connection: this one was not sent in time";
+            self.current()
+                .err()
+                .map_or_else(|| unavailable(message), |attempt| attempt.error_or(message))
+        })
+    }
+
+    /// Returns the connection, or waits for the next one, at most until `until`. If all attempts have failed for longer than an answer may
+    /// take, only waiters go on waiting. Other operations then fail after a moment.
+    pub(super) async fn link(&self, is_waiter: bool, until: Timestamp) -> Result<Link> {
+        let mut attempt = match self.current() {
+            Ok(link) => return Ok(link),
+            Err(attempt) => attempt,
+        };
+        let runtime = self.connector.runtime();
+        let futile = !is_waiter
+            && self.backoff.failing_for(runtime, self.longest_attempt())
+                > self.connector.response_timeout();
+        let until = if futile { until.min(runtime.now() + WAIT_WHILE_FAILING) } else { until };
+        loop {
+            let result = async {
+                let result = attempt.result.wait_for(Option::is_some).await;
+                result.ok().and_then(|result| result.clone())
+            };
+            let latest_end = attempt.begun + self.longest_attempt();
+            match timeout_at(runtime.clock(), until.min(latest_end), result).await.flatten() {
+                Some(Ok(link)) => return Ok(link),
+                Some(Err(cause)) if !cause.is_retryable() => return Err(cause),
+                // Another server has the keys now.
+                Some(Err(cause)) if has_moved(&cause) => return Err(cause),
+                // The attempt failed, was cut off, or its executor hangs. Another one follows.
+                Some(Err(_)) | None if runtime.now() < until => {}
+                Some(Err(cause)) => return Err(cause),
+                None => {
+                    return Err(attempt.error_or("the server did not answer in time to connect"));
+                }
+            }
+            attempt = match self.current() {
+                Ok(link) => return Ok(link),
+                Err(attempt) => attempt,
+            };
+        }
+    }
+
+    /// Returns the connection, or the attempt to make one. If the last attempt has failed, was cut off or is overdue, this starts another.
+    fn current(&self) -> Result<Link, Attempt> {
+        let mut attempt = self.attempt.lock().unwrap_or_else(PoisonError::into_inner);
+        let last_error = match &*attempt.result.borrow() {
+            Some(Ok(link)) if !link.is_broken() => return Ok(link.clone()),
+            Some(Ok(_broken)) => None,
+            Some(Err(cause)) => Some(cause.clone()),
+            None => {
+                let late = self.connector.runtime().now() > attempt.begun + self.longest_attempt();
+                if !late && attempt.result.has_changed().is_ok() {
+                    return Err(attempt.clone());
+                }
+                let failed = true;
+                self.backoff.note_attempt(self.connector.runtime(), failed);
+                attempt.last_error.clone()
+            }
+        };
+        let reconnects = true;
+        *attempt = self.begin(last_error, reconnects);
+        Err(attempt.clone())
+    }
+
+    /// Starts an attempt to connect. `last_error`: why the previous one failed. `reconnects`: this is not the first one.
+    fn begin(&self, last_error: Option<Error>, reconnects: bool) -> Attempt {
+        let (sender, result) = watch::channel(None);
+        let (connector, backoff) = (self.connector.clone(), Arc::clone(&self.backoff));
+        let (outage_log, number) = (Arc::clone(&self.outage_log), self.number);
+        self.connector.runtime().spawn(Box::pin(async move {
+            let connecting = std::pin::pin!(async {
+                let connected = connect(&connector, &backoff, reconnects).await;
+                outage_log.report_attempt(number, &connector, connected.as_ref().err());
+                connected
+            });
+            let nobody_waits = std::pin::pin!(sender.closed());
+            if let Either::Left((connected, _)) = select(connecting, nobody_waits).await {
+                sender.send_replace(Some(connected));
+            }
+        }));
+        Attempt { begun: self.connector.runtime().now(), result, last_error }
+    }
+
+    /// How long an attempt to connect takes at most: the pause before it, connecting, and the first questions to the server.
+    fn longest_attempt(&self) -> Duration {
+        LONGEST_PAUSE
+            + self.connector.connection_timeout()
+            + self.connector.response_timeout() * 3
+            + Duration::from_secs(1)
+    }
+}
+
+async fn connect(
+    connector: &Connector,
+    backoff: &ReconnectBackoff,
+    reconnects: bool,
+) -> Result<Link> {
+    backoff.wait(connector.runtime()).await;
+    let connected = connector.connect().await;
+    backoff.note_attempt(connector.runtime(), connected.is_err());
+    if reconnects {
+        observe::backend::reconnected(observe::backend::Link::Commands, connected.is_ok());
+    }
+    connected
+}
+
+impl Attempt {
+    /// The error of the previous attempt, or one with this message if there is none.
+    fn error_or(&self, message: &'static str) -> Error {
+        self.last_error.clone().unwrap_or_else(|| unavailable(message))
+    }
+}

@@ -1,0 +1,57 @@
+//! What the log says of a server that can't be reached.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, PoisonError},
+};
+
+use leasehold::{Error, Timestamp};
+
+use super::connector::Connector;
+
+/// How many causes of one outage are logged at most, since their text may differ each time.
+const CAUSES: usize = 8;
+
+/// Logs the outages of one server. While a connection to it can't be made, each new cause is logged once. When all connections are back,
+/// that is logged too.
+#[derive(Debug, Default)]
+pub(crate) struct OutageLog(Mutex<Now>);
+
+#[derive(Debug, Default)]
+struct Now {
+    /// Which connections can't be made.
+    failing: BTreeSet<usize>,
+    since: Timestamp,
+    causes: Vec<String>,
+}
+
+impl OutageLog {
+    /// Reports an attempt to make the connection with this number, with its error if it failed.
+    pub(super) fn report_attempt(
+        &self,
+        connection: usize,
+        connector: &Connector,
+        failed: Option<&Error>,
+    ) {
+        let (server, at) = (connector.address().to_string(), connector.runtime().now());
+        let mut now = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(error) = failed else {
+            if now.failing.remove(&connection) && now.failing.is_empty() {
+                let lasted = at.since(now.since);
+                now.causes.clear();
+                tracing::info!(server, ?lasted, "connected to the server again");
+            }
+            return;
+        };
+        if now.failing.is_empty() {
+            now.since = at;
+        }
+        now.failing.insert(connection);
+        let cause = error.to_string();
+        if now.causes.len() < CAUSES && !now.causes.contains(&cause) {
+            now.causes.push(cause);
+            let error: &(dyn std::error::Error + 'static) = error;
+            tracing::warn!(server, error, "the server can't be reached, trying again");
+        }
+    }
+}

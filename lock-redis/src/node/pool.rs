@@ -1,0 +1,54 @@
+//! Connections for work other than locks, whose long answers must not delay the answer to a lock.
+
+use std::time::Duration;
+
+use bb8_redis::bb8::{ManageConnection, Pool, PooledConnection, RunError};
+use leasehold::{Error, Result};
+
+use super::{connector::Connector, link::Link};
+use crate::error::unavailable;
+
+/// The greatest number of connections, and the time after which an unused one is closed.
+const CONNECTIONS: u32 = 4;
+const IDLE: Duration = Duration::from_secs(60);
+
+pub(super) fn pool(connector: &Connector) -> Pool<Connector> {
+    Pool::builder()
+        .max_size(CONNECTIONS)
+        .idle_timeout(Some(IDLE))
+        .max_lifetime(None)
+        .connection_timeout(connector.connection_timeout())
+        .build_unchecked(connector.clone())
+}
+
+/// Takes a connection from the pool.
+pub(super) async fn get<'a>(
+    pool: &'a Pool<Connector>,
+    connector: &Connector,
+) -> Result<PooledConnection<'a, Connector>> {
+    match pool.get().await {
+        Ok(connection) => Ok(connection),
+        Err(RunError::User(error)) => Err(error),
+        // The pool does not say why. Another attempt does.
+        Err(RunError::TimedOut) => Err(connector.connect().await.err().unwrap_or_else(|| {
+            unavailable("all connections for work beside the locks are in use")
+        })),
+    }
+}
+
+impl ManageConnection for Connector {
+    type Connection = Link;
+    type Error = Error;
+
+    async fn connect(&self) -> Result<Link> {
+        Self::connect(self).await
+    }
+
+    async fn is_valid(&self, link: &mut Link) -> Result<()> {
+        link.command(&redis::cmd("PING")).await.map(drop)
+    }
+
+    fn has_broken(&self, link: &mut Link) -> bool {
+        link.is_broken()
+    }
+}

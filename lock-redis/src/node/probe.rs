@@ -1,0 +1,35 @@
+//! Checks whether a server would grant a lock now.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold::Result;
+
+use super::server::Node;
+use crate::{
+    error::{is_migrating, unexpected_reply},
+    reply,
+    scripts::Op,
+};
+
+impl Node {
+    /// Runs a script on each connection, since a server that answers `PING` may still be a replica,
+    /// loading, stuck, or without memory for a lock. Returns how long the slowest answer took.
+    pub(crate) async fn probe(&self) -> Result<Duration> {
+        // Waits for all answers, also after an error: a connection learns only from its own answer
+        // that its server is now a replica.
+        let each = join_all((0..self.count()).map(|lane| self.probe_lane(lane))).await;
+        each.into_iter().try_fold(Duration::ZERO, |slowest, took| Ok(slowest.max(took?)))
+    }
+
+    async fn probe_lane(&self, lane: usize) -> Result<Duration> {
+        let (link, runtime) = (self.nth(lane).await?, self.connector.runtime());
+        let sent = runtime.now();
+        match link.run(Op::Probe, &[link.keyspace().probe()], &[]).await {
+            Ok(answer) if reply::number(&answer).is_none() => Err(unexpected_reply(&answer)),
+            // If only the slot of the probe's own name is being migrated, the server is healthy.
+            Err(error) if !is_migrating(&error) => Err(error),
+            Ok(_) | Err(_) => Ok(runtime.now().since(sent)),
+        }
+    }
+}

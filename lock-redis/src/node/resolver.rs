@@ -1,0 +1,41 @@
+//! Who knows the current address of a server.
+
+use async_trait::async_trait;
+use leasehold::Result;
+use redis::aio::MultiplexedConnection;
+
+use crate::{
+    connection::{Address, Connection},
+    info::ServerInfo,
+};
+
+/// Follows a server when another one takes its place. The defaults suit an address that never changes.
+#[async_trait]
+pub(crate) trait Resolver: Send + Sync {
+    /// Updates the address. Called before a connection is made, and when the server says that
+    /// another one has its keys.
+    async fn resolve(&self, _address: &Address) -> Result<()> {
+        Ok(())
+    }
+
+    /// Refuses a new connection that has reached the wrong server.
+    async fn verify(&self, _socket: &mut MultiplexedConnection, _info: &ServerInfo) -> Result<()> {
+        Ok(())
+    }
+
+    /// Looks for a failover that this connection does not show. Called every few seconds.
+    async fn watch(&self, _address: &Address, _connection: &Connection) {}
+
+    /// The number of the server's shard, if it is a primary of a Cluster.
+    fn shard(&self) -> Option<usize> {
+        None
+    }
+
+    /// Gives the server's list of processes a name in another slot of the Cluster.
+    fn move_list(&self) {}
+}
+
+/// The address in the url.
+pub(crate) struct Fixed;
+
+impl Resolver for Fixed {}

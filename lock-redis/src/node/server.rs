@@ -1,0 +1,115 @@
+//! One server, and the connections to it.
+
+use std::{
+    fmt,
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::{Arc, Weak, atomic::AtomicBool},
+};
+
+use bb8_redis::bb8::{Pool, PooledConnection};
+use futures::future::try_join_all;
+use leasehold::{Error, LockKey, Result};
+
+use super::{
+    connector::Connector,
+    lane::Lane,
+    link::Link,
+    outage::OutageLog,
+    pool::{self, pool},
+};
+use crate::recovery::RollCall;
+
+/// A few connections to a server. A key always uses the same one, so a later command for it never overtakes an earlier one.
+pub(crate) struct Node {
+    pub(super) lanes: Vec<Lane>,
+    pub(super) connector: Connector,
+    pool: Pool<Connector>,
+    outage_log: Arc<OutageLog>,
+    /// Whether the task that watches the server runs. It ends with its executor.
+    pub(super) is_watched: Arc<AtomicBool>,
+    pub(super) me: Weak<Self>,
+}
+
+impl Node {
+    /// Makes all connections at the same time. Fails with the first error.
+    pub(crate) async fn connect(connector: &Connector, lanes: usize) -> Result<Arc<Self>> {
+        let outage_log = Arc::<OutageLog>::default();
+        let lane = |number| Lane::connect(connector.clone(), Arc::clone(&outage_log), number);
+        let lanes = try_join_all((0..lanes).map(lane)).await?;
+        Ok(Self::with(lanes, connector, outage_log))
+    }
+
+    /// Starts to connect in the background. Failed attempts are repeated.
+    pub(crate) fn begin_to_connect(connector: &Connector, lanes: usize) -> Arc<Self> {
+        let outage_log = Arc::<OutageLog>::default();
+        let lane =
+            |number| Lane::begin_to_connect(connector.clone(), Arc::clone(&outage_log), number);
+        Self::with((0..lanes).map(lane).collect(), connector, outage_log)
+    }
+
+    fn with(lanes: Vec<Lane>, connector: &Connector, outage_log: Arc<OutageLog>) -> Arc<Self> {
+        let node = Arc::new_cyclic(|me| Self {
+            lanes,
+            connector: connector.clone(),
+            pool: pool(connector),
+            outage_log,
+            is_watched: Arc::default(),
+            me: Weak::clone(me),
+        });
+        node.ensure_watched();
+        node
+    }
+
+    pub(crate) const fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    /// The roll call at this server, which tells it which processes may hold leases.
+    pub(crate) fn roll_call(&self) -> &RollCall {
+        self.connector.roll_call()
+    }
+
+    /// Reports an attempt to make the connection for subscriptions, with its error if it failed.
+    pub(crate) fn subscribed(&self, failed: Option<&Error>) {
+        self.outage_log.report_attempt(self.lanes.len(), &self.connector, failed);
+    }
+
+    /// The connection for commands that belong to no key.
+    pub(crate) async fn first_link(&self) -> Result<Link> {
+        self.nth(0).await
+    }
+
+    /// A connection from the pool, for work that may take long.
+    pub(crate) async fn pooled_link(&self) -> Result<PooledConnection<'_, Connector>> {
+        pool::get(&self.pool, &self.connector).await
+    }
+
+    /// How many connections there are.
+    pub(crate) const fn count(&self) -> usize {
+        self.lanes.len()
+    }
+
+    /// A connection by its number.
+    pub(crate) async fn nth(&self, lane: usize) -> Result<Link> {
+        let until = self.connector.runtime().now() + self.connector.response_timeout();
+        let is_waiter = false;
+        self.lanes[lane].link(is_waiter, until).await
+    }
+
+    /// The number of the connection that the key uses.
+    pub(crate) fn lane_of(&self, key: &LockKey) -> usize {
+        if self.lanes.len() == 1 {
+            return 0;
+        }
+        let mut hasher = DefaultHasher::new();
+        key.hash(&mut hasher);
+        let lanes = self.lanes.len() as u64;
+        usize::try_from(hasher.finish() % lanes).unwrap_or_default()
+    }
+}
+
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.connector.fmt(f)
+    }
+}

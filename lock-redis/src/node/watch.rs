@@ -1,0 +1,89 @@
+//! The task that watches a server for as long as it is used: it follows failovers, reconnects at
+//! once after a restart, and keeps this process in the server's list.
+
+use std::{
+    pin::pin,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures::future::{Either, select};
+use leasehold::Result;
+
+use super::server::Node;
+use crate::{connection::Ended, error::may_have_another_server};
+
+/// How often the server is checked, and this process renews its entry in the list.
+const BEAT: Duration = Duration::from_secs(3);
+/// How long to wait after a failure. Many processes may fail at the same time, and all must be back
+/// within the shortest quarantine.
+const AWAY: Duration = Duration::from_millis(200);
+
+impl Node {
+    /// Starts the task, unless it runs. It ends with its executor, and the next operation starts it
+    /// again.
+    pub(super) fn ensure_watched(&self) {
+        if self.is_watched.load(Relaxed) || self.is_watched.swap(true, Relaxed) {
+            return;
+        }
+        let (running, node) = (Running(Arc::clone(&self.is_watched)), Weak::clone(&self.me));
+        self.connector.runtime().spawn(Box::pin(async move {
+            watch(node).await;
+            drop(running);
+        }));
+    }
+
+    /// Checks the server once. `ended` is set to notice the end of the connection that was used.
+    async fn check(&self, ended: &mut Option<Ended>) -> Result<()> {
+        let (resolver, address) = (self.connector.resolver(), self.connector.address());
+        let checked = async {
+            resolver.watch(address, &*self.first_link().await?).await;
+            // The server may have moved just now. A new connection restates this process's leases.
+            let link = self.first_link().await?;
+            *ended = Some(link.ended());
+            self.roll_call().beat(&link).await
+        };
+        let checked = checked.await;
+        if matches!(&checked, Err(error) if may_have_another_server(error)) {
+            resolver.resolve(address).await?;
+        }
+        checked
+    }
+}
+
+struct Running(Arc<AtomicBool>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.store(false, Relaxed);
+    }
+}
+
+/// Holds the node only while it checks it, so that it ends when nothing else uses the node.
+async fn watch(weak: Weak<Node>) -> Option<()> {
+    let mut node = weak.upgrade()?;
+    let (runtime, stuck) = (node.connector.runtime().clone(), node.roll_call().list_is_stuck());
+    let mut ended = node.first_link().await.ok().map(|link| link.ended());
+    let mut failed = false;
+    loop {
+        let pause = if failed { AWAY } else { node.roll_call().recheck_after().unwrap_or(BEAT) };
+        drop(node);
+        let pause = runtime.sleep(pause.mul_f64(0.8 + runtime.entropy().unit() * 0.2));
+        let due = async {
+            match ended.take() {
+                Some(ended) => drop(select(pin!(ended.wait()), pause).await),
+                None => pause.await,
+            }
+        };
+        let is_stuck = matches!(select(pin!(stuck.notified()), pin!(due)).await, Either::Left(_));
+        node = weak.upgrade()?;
+        if is_stuck {
+            node.connector.resolver().move_list();
+        }
+        let checked = node.check(&mut ended).await;
+        failed = checked.inspect_err(|error| tracing::debug!(%error, "heartbeat failed")).is_err();
+    }
+}

@@ -1,0 +1,175 @@
+//! Lists the keys in use. `SCAN` finds the names, and `summary.lua` reads many keys at once. `inspect.lua` reads those that have shared
+//! leases or waiters.
+
+use std::collections::BTreeSet;
+
+use futures::StreamExt as _;
+use leasehold::{Cursor, ErrorKind, KeyPage, KeyState, ListRequest, ListedKey, LockKey, Result};
+use redis::Value;
+
+use super::{
+    core::Core,
+    summary::{Totals, look},
+};
+use crate::{
+    error::{has_moved, unexpected_reply},
+    info::field,
+    node::Link,
+    reply,
+    scripts::Op,
+};
+
+/// How many steps of `SCAN` one page takes at most. If few keys have the prefix, pages are empty instead of slow.
+const STEPS: usize = 32;
+/// The smallest `COUNT` for a step of `SCAN`.
+const LEAST_STEP: usize = 100;
+/// How many keys one call of `summary.lua` reads.
+const LOOKS: usize = 256;
+/// How many calls of `inspect.lua` run at the same time.
+const READS: usize = 64;
+
+/// Returns one page. Its cursor consists of the server's own cursor and the id of the server's process. A restarted server has its names in
+/// another order, so the listing begins again. In a Cluster, the servers are listed one after the other, ordered by these ids.
+pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> {
+    let (mut cursor, of) = match request.cursor() {
+        Some(cursor) => place(cursor).ok_or_else(|| cursor.refused())?,
+        None => (0, None),
+    };
+    let mut processes = Vec::new();
+    for node in core.nodes.all() {
+        let process = process(&*node.pooled_link().await?).await?;
+        processes.push((process, node));
+    }
+    processes.sort_by(|one, other| one.0.cmp(&other.0));
+    let found = of.map_or(Some(0), |of| processes.iter().position(|(process, _)| process == of));
+    if found.is_none() {
+        cursor = 0;
+    }
+    let mut servers = processes.into_iter().skip(found.unwrap_or_default());
+    let Some((process, node)) = servers.next() else {
+        return Ok(KeyPage { keys: Vec::new(), next: None });
+    };
+    let (keys, cursor) = page(core, &*node.pooled_link().await?, request, cursor).await?;
+    let next = if cursor == 0 {
+        servers.next().map(|(process, _)| format!("0-{process}"))
+    } else {
+        Some(format!("{cursor}-{process}"))
+    };
+    Ok(KeyPage { keys, next: next.map(Cursor::new) })
+}
+
+/// The keys of one server from `cursor` on, and the next cursor. It is zero at the end.
+async fn page(
+    core: &Core,
+    link: &Link,
+    request: &ListRequest,
+    mut cursor: u64,
+) -> Result<(Vec<ListedKey>, u64)> {
+    let pattern = core.keyspace.records_under(request.prefix());
+    let mut found = BTreeSet::new();
+    for _ in 0..STEPS {
+        let left = request.page() - found.len();
+        let step = scan(link, cursor, &pattern, left.max(LEAST_STEP)).await?;
+        cursor = step.next;
+        found.extend(step.names.iter().filter_map(|name| core.keyspace.key(name)));
+        if cursor == 0 || found.len() >= request.page() {
+            break;
+        }
+    }
+    if found.is_empty() {
+        // A replica answers `SCAN` too, perhaps from old data. But it refuses this script, so an empty page is certainly from a primary.
+        link.run(Op::Inspect, &[link.keyspace().probe()], &[]).await?;
+    }
+    Ok((read(core, link, found).await?, cursor))
+}
+
+/// Reads a cursor: the server's own one, and the process that it belongs to. Cursors of older versions have no process.
+fn place(cursor: &Cursor) -> Option<(u64, Option<&str>)> {
+    match cursor.as_str().split_once('-') {
+        Some((place, process)) => Some((place.parse().ok()?, Some(process))),
+        None => Some((cursor.as_str().parse().ok()?, None)),
+    }
+}
+
+/// The id of the server's process: the first digits of its `run_id`. After a restart it is another one.
+async fn process(link: &Link) -> Result<String> {
+    let answer = link.command(redis::cmd("INFO").arg("server")).await?;
+    let info = reply::text(&answer).unwrap_or_default();
+    let id = field(info, "run_id").and_then(|id| id.get(..12));
+    id.map(str::to_owned).ok_or_else(|| unexpected_reply(&answer))
+}
+
+struct Step {
+    next: u64,
+    names: Vec<String>,
+}
+
+async fn scan(link: &Link, cursor: u64, pattern: &str, count: usize) -> Result<Step> {
+    let mut command = redis::cmd("SCAN");
+    command.arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(count);
+    let answer = link.command(&command).await?;
+    let read = || {
+        let Value::Array(parts) = &answer else {
+            return None;
+        };
+        let next = reply::text(parts.first()?)?.parse().ok()?;
+        let Value::Array(names) = parts.get(1)? else {
+            return None;
+        };
+        // Names that are not UTF-8 are not Leasehold's.
+        let names = names.iter().filter_map(reply::text).map(str::to_owned).collect();
+        Some(Step { next, names })
+    };
+    read().ok_or_else(|| unexpected_reply(&answer))
+}
+
+/// Reads these keys, and omits those that nobody holds or waits for. Most keys need no call of `inspect.lua`.
+async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<ListedKey>> {
+    let (mut keys, mut listed) = (keys.into_iter().peekable(), Vec::new());
+    while keys.peek().is_some() {
+        let some: Vec<_> = keys.by_ref().take(LOOKS).collect();
+        let records: Vec<_> = some.iter().map(|key| core.keyspace.record(key)).collect();
+        let looked = match look(link, &records).await {
+            // The script declares the name of a single key. The server refuses it if the key has moved.
+            Err(error) if has_moved(&error) => records.iter().map(|_| Err(error.clone())).collect(),
+            looked => looked?,
+        };
+        let states = looked.into_iter().map(|looked| looked.map(Totals::state));
+        let is_unused = |state: &_| matches!(state, Ok(Some(state)) if !KeyState::is_in_use(state));
+        let each = some.into_iter().zip(records).zip(states);
+        let each = each.filter(|(_, state)| !is_unused(state)).map(|((key, record), state)| {
+            let link = link.clone();
+            async move {
+                let state = match state {
+                    Ok(Some(state)) => Ok(state),
+                    Ok(None) => inspect(&link, record).await,
+                    Err(error) => Err(error),
+                };
+                let state = match state {
+                    Err(error) if has_moved(&error) => core.inspect(&key).await,
+                    state => state,
+                };
+                (key, state)
+            }
+        });
+        let mut reads = futures::stream::iter(each).buffered(READS);
+        while let Some((key, state)) = reads.next().await {
+            match state {
+                Ok(state) if state.is_in_use() => {
+                    listed.push(ListedKey { key, state });
+                }
+                Ok(_unused) => {}
+                // The value of another program has a name like a lock's. It must not make the listing fail.
+                Err(error) if error.kind() == ErrorKind::Foreign => {
+                    tracing::debug!(%key, "a value at a lock's place is not Leasehold's");
+                }
+                Err(error) => return Err(error.with_key(&key)),
+            }
+        }
+    }
+    Ok(listed)
+}
+
+async fn inspect(link: &Link, record: String) -> Result<KeyState> {
+    reply::inspected(&link.run(Op::Inspect, &[record], &[]).await?)
+}

@@ -1,0 +1,19 @@
+//! The operations of a backend, each as calls of scripts on the server that has its key.
+
+mod batch;
+mod cleanup;
+mod core;
+mod list;
+mod refusal_log;
+mod sent_ids;
+mod summary;
+mod votes;
+
+pub(crate) use self::core::{Answered, Core};
+pub(crate) use batch::extend_many;
+pub(crate) use cleanup::leave;
+pub(crate) use list::list;
+pub(crate) use refusal_log::RefusalLog;
+pub(crate) use sent_ids::{ReleaseKind, SentIds};
+pub(crate) use summary::summary;
+pub(crate) use votes::raise;

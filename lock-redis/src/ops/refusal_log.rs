@@ -1,0 +1,152 @@
+//! Logs refusals that a person has to fix: each once, not for every lock. If a refusal concerned all locks, its end is logged too.
+
+use std::{
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use leasehold::{Error, ErrorKind, LockKey, Result, Runtime, Timestamp};
+
+use crate::reply::AcquireReply;
+
+/// Codes of refusals that are not logged here. They end by themselves, or are logged where the connection is made again.
+const PASSING: [&str; 4] = ["LOADING", "TRYAGAIN", "MOVED", "ASK"];
+
+/// How long nothing must be refused before a refusal counts as over. A server that is almost out of memory grants and refuses in turn.
+const OVER: Duration = Duration::from_secs(10);
+
+/// How long a refusal is remembered if it does not occur again. After that, the same refusal is logged again. Refusals of single locks have
+/// no other end, since a grant may be for another lock.
+const FORGOTTEN: Duration = Duration::from_secs(3600);
+
+/// Logs the refusals of one server.
+pub(crate) struct RefusalLog {
+    server: String,
+    runtime: Runtime,
+    /// Whether one of the `known` refusals concerns all locks, so that a grant may end it.
+    lasting: AtomicBool,
+    /// The refusals that were logged and are not over.
+    known: Mutex<Vec<Refusal>>,
+}
+
+struct Refusal {
+    kind: ErrorKind,
+    code: Option<String>,
+    last: Timestamp,
+}
+
+impl RefusalLog {
+    pub(crate) fn new(server: String, runtime: Runtime) -> Self {
+        Self { server, runtime, lasting: AtomicBool::new(false), known: Mutex::default() }
+    }
+
+    /// Takes note of the answer to an acquire.
+    pub(crate) fn answered(&self, key: &LockKey, answered: Result<&AcquireReply, &Error>) {
+        match answered {
+            Ok(AcquireReply::Granted { .. }) => self.granted(),
+            Ok(_) => {}
+            Err(error) => self.refused(key, error),
+        }
+    }
+
+    /// Takes note of a refusal, and logs it if it is new. That somebody else holds the lock is no refusal.
+    pub(crate) fn refused(&self, key: &LockKey, error: &Error) {
+        let (kind, code) = (error.kind(), error.code());
+        let passing = code.is_none_or(|code| PASSING.contains(&code));
+        let concerns_all = kind == ErrorKind::Unavailable;
+        if kind == ErrorKind::IdReused || (concerns_all && passing) {
+            return;
+        }
+        let last = self.runtime.now();
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.retain(|refusal| last.since(refusal.last) < FORGOTTEN);
+        let same = |known: &&mut Refusal| known.kind == kind && known.code.as_deref() == code;
+        if let Some(known) = known.iter_mut().find(same) {
+            known.last = last;
+            return;
+        }
+        known.push(Refusal { kind, code: code.map(str::to_owned), last });
+        self.lasting.fetch_or(concerns_all, Ordering::Relaxed);
+        tracing::warn!(server = self.server, %key, %error, "locks are refused");
+    }
+
+    /// Takes note of a grant. It may end refusals that concerned all locks. Those of single locks stay known, since the grant may be for
+    /// another key.
+    fn granted(&self) {
+        if !self.lasting.load(Ordering::Relaxed) {
+            return;
+        }
+        let now = self.runtime.now();
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lasting = false;
+        known.retain(|refusal| {
+            let concerns_all = refusal.kind == ErrorKind::Unavailable;
+            let over = concerns_all && now.since(refusal.last) >= OVER;
+            if over {
+                tracing::info!(
+                    server = self.server,
+                    code = refusal.code,
+                    "locks are granted again"
+                );
+            }
+            lasting |= concerns_all && !over;
+            !over
+        });
+        self.lasting.store(lasting, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use leasehold::{
+        Effect, VirtualClock,
+        runtime::{OsEntropy, TokioSpawn},
+    };
+
+    use super::*;
+
+    fn refusal_log() -> (RefusalLog, VirtualClock, LockKey) {
+        let clock = VirtualClock::new();
+        let runtime =
+            Runtime::new(Arc::new(clock.clone()), Arc::new(OsEntropy), Arc::new(TokioSpawn));
+        (RefusalLog::new("here".to_owned(), runtime), clock, LockKey::new("k").unwrap())
+    }
+
+    #[tokio::test]
+    async fn what_did_not_come_back_for_long_is_news_again() {
+        let (log, clock, key) = refusal_log();
+        let refused = |kind| log.refused(&key, &Error::new(kind, Effect::None, "refused"));
+        refused(ErrorKind::Denied);
+        clock.advance(FORGOTTEN / 2).await;
+        refused(ErrorKind::Denied);
+        refused(ErrorKind::Foreign);
+        clock.advance(FORGOTTEN).await;
+        refused(ErrorKind::Foreign);
+        let known = log.known.lock().unwrap();
+        assert!(known.len() == 1 && known[0].kind == ErrorKind::Foreign);
+    }
+
+    #[tokio::test]
+    async fn what_comes_and_goes_is_over_once_it_has_stayed_away() {
+        let (log, clock, key) = refusal_log();
+        let known = || log.known.lock().unwrap().len();
+        let full = Error::new(ErrorKind::Unavailable, Effect::None, "full").with_code("OOM");
+        for _ in 0..3 {
+            log.refused(&key, &full);
+            clock.advance(OVER / 2).await;
+            log.granted();
+            assert_eq!(known(), 1, "said once, and not over yet");
+        }
+        // A grant of another key does not end this refusal.
+        log.refused(&key, &Error::new(ErrorKind::Foreign, Effect::None, "not ours"));
+        clock.advance(OVER).await;
+        log.granted();
+        assert_eq!(known(), 1);
+        assert!(!log.lasting.load(Ordering::Relaxed), "grants cost nothing again");
+    }
+}

@@ -1,0 +1,139 @@
+//! What the release of an id depends on: which calls with this id had no answer, and may still reach the server.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use leasehold::{AcquireRequest, LeaseId, Runtime, Timestamp};
+
+/// How to release an id: this depends on who releases it, and on what the server has to remember.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReleaseKind {
+    /// The holder releases its lease.
+    Plain,
+    /// The holder releases its lease, but a duplicate of its acquire may still reach the server, which must refuse it.
+    Tombstone,
+    /// The caller never received its lease. So the lease ends at once, even within its minimum hold.
+    Abandon,
+}
+
+/// The ids of acquires and releases that had no answer, also because their caller dropped them, and of leases with a minimum hold. If an id is
+/// released whose acquire had no answer, the server keeps a mark of the id, a tombstone. With that it refuses the acquire if it arrives later.
+#[derive(Debug)]
+pub(crate) struct SentIds {
+    ids: Mutex<Ids>,
+    count: AtomicUsize,
+    runtime: Runtime,
+    max_transit: Duration,
+}
+
+/// Each id with the time until which it is remembered.
+#[derive(Debug, Default)]
+struct Ids {
+    /// Ids whose acquire had no answer.
+    acquires: BTreeMap<LeaseId, Timestamp>,
+    /// Ids with a minimum hold whose caller has received the lease.
+    delivered: BTreeMap<LeaseId, Timestamp>,
+    /// Ids whose release had no answer. The next release may find that the lease has ended.
+    releases: BTreeMap<LeaseId, Timestamp>,
+    /// When to remove outdated ids next.
+    next_sweep: Timestamp,
+}
+
+impl SentIds {
+    pub(crate) fn new(runtime: Runtime, max_transit: Duration) -> Self {
+        Self { ids: Mutex::default(), count: AtomicUsize::new(0), runtime, max_transit }
+    }
+
+    /// Call this before an acquire is sent. Its id is added here when the returned value is dropped, unless [`InFlight::answered`] was
+    /// called. So a cancelled call adds its id, too.
+    pub(crate) fn sending(&self, id: LeaseId) -> InFlight<'_> {
+        InFlight { sent_ids: self, id: Some(id) }
+    }
+
+    /// Call this when the caller is about to receive the lease for `request`. From then on, a release keeps the minimum hold.
+    pub(crate) fn remember_min_hold(&self, request: &AcquireRequest) {
+        if let Some(hold) = request.min_hold() {
+            let now = self.runtime.now();
+            self.ids(now).delivered.insert(request.id(), now + hold);
+        }
+    }
+
+    /// How to release `id`. If its caller never received a lease, not even the minimum hold may keep the key taken.
+    pub(crate) fn release_kind(&self, id: LeaseId) -> ReleaseKind {
+        if self.count.load(Ordering::Acquire) == 0 {
+            return ReleaseKind::Plain;
+        }
+        let ids = self.ids(self.runtime.now());
+        match (ids.acquires.contains_key(&id), ids.delivered.contains_key(&id)) {
+            (false, _) => ReleaseKind::Plain,
+            (true, true) => ReleaseKind::Tombstone,
+            (true, false) => ReleaseKind::Abandon,
+        }
+    }
+
+    /// Remembers that an acquire of `id` had no answer.
+    pub(crate) fn add_unanswered_acquire(&self, id: LeaseId) {
+        let now = self.runtime.now();
+        let mut ids = self.ids(now);
+        ids.acquires.insert(id, now + self.max_transit);
+        self.count(&ids);
+    }
+
+    /// Remembers that a release of `id` had no answer.
+    pub(crate) fn add_unanswered_release(&self, id: LeaseId) {
+        let now = self.runtime.now();
+        let mut ids = self.ids(now);
+        ids.releases.insert(id, now + self.max_transit);
+        self.count(&ids);
+    }
+
+    /// Whether an earlier release of `id` had no answer. This also forgets that release.
+    pub(crate) fn take_unanswered_release(&self, id: LeaseId) -> bool {
+        self.count.load(Ordering::Acquire) > 0
+            && self.ids(self.runtime.now()).releases.remove(&id).is_some()
+    }
+
+    fn count(&self, ids: &Ids) {
+        self.count.store(ids.acquires.len() + ids.releases.len(), Ordering::Release);
+    }
+
+    /// Locks the ids. Now and then it first removes those that are outdated.
+    fn ids(&self, now: Timestamp) -> MutexGuard<'_, Ids> {
+        let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
+        if now >= ids.next_sweep {
+            ids.acquires.retain(|_, until| *until > now);
+            ids.delivered.retain(|_, until| *until > now);
+            ids.releases.retain(|_, until| *until > now);
+            ids.next_sweep = now + self.max_transit / 4;
+        }
+        ids
+    }
+}
+
+/// An acquire in flight.
+#[derive(Debug)]
+pub(crate) struct InFlight<'a> {
+    sent_ids: &'a SentIds,
+    id: Option<LeaseId>,
+}
+
+impl InFlight<'_> {
+    /// The server has answered, so no copy of this call can arrive later.
+    pub(crate) fn answered(mut self) {
+        self.id = None;
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        if let Some(id) = self.id {
+            self.sent_ids.add_unanswered_acquire(id);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Summaries of keys. The cost for the server does not depend on how many processes hold a key or wait for it.
+
+use leasehold::{KeyState, KeySummary, LeaseInfo, Limit, LockKey, Result};
+use redis::Value;
+
+use super::core::Core;
+use crate::{
+    error::{caught, unexpected_reply},
+    node::{Link, Resend},
+    reply::{self, number, text},
+    scripts::Op,
+};
+
+/// The summary of one key.
+pub(crate) async fn summary(core: &Core, key: &LockKey) -> Result<KeySummary> {
+    let record = &[core.keyspace.record(key)];
+    let looking = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
+        let looked = look(&link, record).await?.pop();
+        looked.unwrap_or_else(|| Ok(Totals::default()))
+    });
+    Ok(looking.await?.answer.summary())
+}
+
+/// Reads these records in one script. Returns a result for each.
+pub(crate) async fn look(link: &Link, records: &[String]) -> Result<Vec<Result<Totals>>> {
+    link.groups().flush().await;
+    let answer = if records.len() > 1 && link.is_in_cluster() {
+        let records: Vec<_> = records.iter().map(String::as_bytes).collect();
+        link.run(Op::Summary, &[""; 0], &records).await?
+    } else {
+        link.run(Op::Summary, records, &[]).await?
+    };
+    read(&answer).filter(|all| all.len() == records.len()).ok_or_else(|| unexpected_reply(&answer))
+}
+
+/// What a record says of its key.
+#[derive(Debug, Default)]
+pub(crate) struct Totals {
+    exclusive: Option<LeaseInfo>,
+    permits: u64,
+    limit: u32,
+    waiters: u64,
+}
+
+impl Totals {
+    fn summary(self) -> KeySummary {
+        let mut summary = KeySummary::default();
+        summary.exclusive = self.exclusive;
+        summary.permits = self.permits;
+        summary.limit = Limit::new(self.limit).ok();
+        summary
+    }
+
+    /// The state of the key. `None` if it has shared leases or waiters, which are only counted here.
+    pub(crate) fn state(self) -> Option<KeyState> {
+        let whole = self.permits == 0 && self.waiters == 0;
+        whole
+            .then(|| KeyState { leases: self.exclusive.into_iter().collect(), waiters: Vec::new() })
+    }
+}
+
+fn read(answer: &Value) -> Option<Vec<Result<Totals>>> {
+    let Value::Array(parts) = answer else {
+        return None;
+    };
+    let (now, each) = parts.split_first()?;
+    let now = number(now)?;
+    each.iter().map(|key| read_one(key, now)).collect()
+}
+
+fn read_one(answer: &Value, now: u64) -> Option<Result<Totals>> {
+    let Value::Array(parts) = answer else {
+        return match answer {
+            Value::Int(0) => Some(Ok(Totals::default())),
+            failed => Some(Err(caught(text(failed)?))),
+        };
+    };
+    let exclusive = match parts.first()? {
+        Value::Int(0) => None,
+        lease => Some(reply::lease_info(lease, now)?),
+    };
+    let at = |place| number(parts.get(place)?);
+    let limit = u32::try_from(at(2)?).ok()?;
+    Some(Ok(Totals { exclusive, permits: at(1)?, limit, waiters: at(3)? }))
+}

@@ -1,0 +1,34 @@
+//! Raises the token of a lease, which each server of a quorum must be able to do.
+
+use leasehold::{Error, FencingToken, LeaseId, LockKey, Raise, Result};
+
+use super::core::Core;
+use crate::{error::unexpected_reply, node::Resend, reply::number, scripts::Op};
+
+/// The greatest number that the scripts count exactly. As a time in µs, it is in the year 2255.
+const GREATEST_TOKEN: u64 = (1 << 53) - 1;
+
+pub(crate) async fn raise(
+    core: &Core,
+    key: &LockKey,
+    id: LeaseId,
+    token: FencingToken,
+) -> Result<Raise> {
+    if token.get() > GREATEST_TOKEN {
+        let bound = format_args!("at most {GREATEST_TOKEN}").to_string();
+        return Err(Error::invalid("token", token, bound));
+    }
+    let (hex, digits) = (&id.expose_hex(), &format!("{:016}", token.get()));
+    let record = &[core.keyspace.record(key)];
+    let raising = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
+        link.roll_call().ensure_server_knows_leases(&link).await?;
+        let epoch = link.epoch();
+        let answer = link.run(Op::RaiseToken, record, &[hex.as_bytes(), digits.as_bytes()]).await?;
+        match number(&answer) {
+            Some(0) => Ok(Raise::Lost),
+            Some(1) => link.roll_call().raised(&epoch, id, token).map(|()| Raise::Raised),
+            _ => Err(unexpected_reply(&answer)),
+        }
+    });
+    Ok(raising.await?.answer)
+}

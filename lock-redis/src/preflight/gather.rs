@@ -1,0 +1,63 @@
+//! Asks a server for the facts by which it is judged.
+
+use std::time::Duration;
+
+use leasehold::{Result, Runtime, runtime::wall_clock};
+use redis::Value;
+
+use crate::{
+    connection::Connection,
+    error::is_no_answer,
+    fitness::{Facts, Offset},
+    reply,
+};
+
+/// All facts that this user may read.
+pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<Facts> {
+    let mut info = String::new();
+    for section in ["server", "memory", "persistence", "replication"] {
+        match connection.command(redis::cmd("INFO").arg(section)).await {
+            Ok(answer) => info.push_str(reply::text(&answer).unwrap_or_default()),
+            Err(error) if is_no_answer(&error) => return Err(error),
+            // The facts in this section stay unknown.
+            Err(_) => {}
+        }
+    }
+    let max_lag = setting(connection, "min-replicas-max-lag").await;
+    Ok(Facts {
+        append_sync: setting(connection, "appendfsync").await,
+        snapshots: setting(connection, "save").await,
+        max_lag: max_lag.and_then(|lag| Some(Duration::from_secs(lag.parse().ok()?))),
+        clock: clock_offset(connection, runtime).await,
+        ..Facts::read(&info)
+    })
+}
+
+/// How far the server's clock is from ours. Time that the network may have taken does not count.
+async fn clock_offset(connection: &Connection, runtime: &Runtime) -> Option<Offset> {
+    let (sent, before) = (runtime.now(), wall_clock());
+    let Value::Array(parts) = connection.command(&redis::cmd("TIME")).await.ok()? else {
+        return None;
+    };
+    let after = before + runtime.now().since(sent);
+    let [seconds, micros] = [0, 1].map(|at| parts.get(at).and_then(reply::number));
+    let server = Duration::from_secs(seconds?) + Duration::from_micros(micros?);
+    Some(if server > after {
+        Offset::Ahead(server - after)
+    } else {
+        Offset::Behind(before.saturating_sub(server))
+    })
+}
+
+async fn setting(connection: &Connection, name: &str) -> Option<String> {
+    let answer = connection.command(redis::cmd("CONFIG").arg("GET").arg(name)).await.ok()?;
+    let words: Vec<_> = match &answer {
+        Value::Array(words) => words.iter().filter_map(reply::text).collect(),
+        Value::Map(pairs) => {
+            let flat = pairs.iter().flat_map(|(name, value)| [name, value]);
+            flat.filter_map(reply::text).collect()
+        }
+        _ => return None,
+    };
+    words.get(1).map(|&value| value.to_owned())
+}

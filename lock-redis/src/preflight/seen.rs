@@ -1,0 +1,30 @@
+//! The findings of several servers, and how they are combined.
+
+use crate::fitness::Finding;
+
+/// What was found on one server.
+#[derive(Clone, Debug)]
+pub(crate) struct Seen {
+    /// Its address.
+    pub(super) server: String,
+    /// The `run_id` of its process, if it is known.
+    pub(super) process: Option<String>,
+    pub(super) findings: Vec<Finding>,
+}
+
+/// Combines the findings of all servers. A finding that all servers have appears once. Any other finding names its server.
+pub(super) fn together(seen: &[Seen]) -> Vec<Finding> {
+    let on_all = |finding: &Finding| seen.iter().all(|other| other.findings.contains(finding));
+    let mut all = Vec::new();
+    for Seen { server, findings, .. } in seen {
+        for finding in findings {
+            if !on_all(finding) {
+                let reason = format!("{server}: {}", finding.reason);
+                all.push(Finding { reason, ..finding.clone() });
+            } else if !all.contains(finding) {
+                all.push(finding.clone());
+            }
+        }
+    }
+    all
+}

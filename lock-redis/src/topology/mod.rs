@@ -1,0 +1,18 @@
+//! Which server has a key: a single one, the primary that Sentinels name, or one of a Cluster's.
+
+mod cluster;
+mod discovery;
+mod nodes;
+mod report;
+mod sentinel;
+mod slots;
+
+pub(crate) use nodes::Nodes;
+
+/// Reads an answer to `CLUSTER SLOTS` into a slot map, if it makes sense.
+#[cfg(feature = "__fuzzing")]
+pub(crate) fn learn_slots(answer: &redis::Value) {
+    if let Some(ranges) = slots::read(answer) {
+        slots::Map::default().learn(&ranges, leasehold::Timestamp::ORIGIN);
+    }
+}

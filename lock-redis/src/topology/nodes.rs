@@ -1,0 +1,136 @@
+//! The servers that have the keys: one, or the primaries of a Cluster.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use leasehold::{Error, LockKey, Result};
+use redis::ConnectionAddr;
+
+use super::{cluster::Cluster, sentinel::Sentinels, slots};
+use crate::{
+    config::{Endpoints, RedisConfig},
+    connection::Dialer,
+    error,
+    node::{Called, Connector, Fixed, Link, Node, Resend},
+    recovery::Process,
+};
+
+/// The servers of a backend. An operation goes to the one that has its key.
+#[derive(Clone, Debug)]
+pub(crate) enum Nodes {
+    One(Arc<Node>),
+    Cluster(Arc<Cluster>),
+}
+
+impl Nodes {
+    /// Connects to the server that the settings name; if it belongs to a Cluster, to all of its primaries.
+    pub(crate) async fn connect(config: &RedisConfig, process: &Arc<Process>) -> Result<Self> {
+        let Endpoints { hosts, primary, .. } = config.server.endpoints()?;
+        let dialer = Arc::new(Dialer::new(config)?);
+        if let Some(name) = primary {
+            let first = hosts.first().cloned().ok_or_else(|| no_cluster(&hosts))?;
+            let sentinels = Sentinels::new(&dialer, &config.address_map, hosts, name);
+            let connector = Connector::new(config, &dialer, process, first, sentinels)?;
+            return connect(config, &dialer, process, &connector).await;
+        }
+        let (several, mut failed) = (hosts.len() > 1, None);
+        for host in &hosts {
+            let connector = Connector::new(config, &dialer, process, host.clone(), Fixed)?;
+            match connect(config, &dialer, process, &connector).await {
+                Ok(Self::One(_)) if several => return Err(no_cluster(&hosts)),
+                Err(error) if several && error.is_retryable() => failed = failed.or(Some(error)),
+                connected => return connected,
+            }
+        }
+        Err(failed.unwrap_or_else(|| no_cluster(&hosts)))
+    }
+
+    pub(crate) const fn is_cluster(&self) -> bool {
+        matches!(self, Self::Cluster(_))
+    }
+
+    /// The number of the connection that the key uses. `None` in a Cluster, where each call is for one key.
+    pub(crate) fn lane_of(&self, key: &LockKey) -> Option<usize> {
+        match self {
+            Self::One(node) => Some(node.lane_of(key)),
+            Self::Cluster(_) => None,
+        }
+    }
+
+    /// Like [`Node::call`], on the server that has the key. The key's record has the name `record`.
+    pub(crate) async fn call<T: Send, F: Future<Output = Result<T>> + Send>(
+        &self,
+        key: &LockKey,
+        record: &str,
+        resend: Resend,
+        send: impl Fn(Link) -> F + Send + Sync,
+    ) -> Result<Called<T>> {
+        match self {
+            Self::One(node) => node.call(node.lane_of(key), resend, send).await,
+            Self::Cluster(cluster) => {
+                Box::pin(cluster.call(slots::slot(record), key, resend, send)).await
+            }
+        }
+    }
+
+    /// The server that has the record of this name, as far as is known.
+    pub(crate) fn of(&self, record: &str) -> Option<Arc<Node>> {
+        match self {
+            Self::One(node) => Some(Arc::clone(node)),
+            Self::Cluster(cluster) => cluster.owner_of(slots::slot(record)),
+        }
+    }
+
+    /// Whether all these names are always on the same server.
+    pub(crate) fn same_slot(&self, names: &[String]) -> bool {
+        let slot = |name: &String| slots::slot(name);
+        matches!(self, Self::One(_)) || names.windows(2).all(|two| slot(&two[0]) == slot(&two[1]))
+    }
+
+    /// All servers.
+    pub(crate) fn all(&self) -> Vec<Arc<Node>> {
+        match self {
+            Self::One(node) => vec![Arc::clone(node)],
+            Self::Cluster(cluster) => cluster.nodes(),
+        }
+    }
+
+    /// An error if some keys of a Cluster have no server.
+    pub(crate) fn ensure_all_slots_are_served(&self) -> Result<()> {
+        match self {
+            Self::One(_) => Ok(()),
+            Self::Cluster(it) => it.unserved_slot().map_or(Ok(()), |slot| Err(it.unserved(slot))),
+        }
+    }
+
+    /// The servers that can be reached now.
+    pub(crate) async fn reached(&self) -> Vec<Arc<Node>> {
+        let each = self.all().into_iter().map(|node| async {
+            let reached = node.first_link().await.is_ok();
+            reached.then_some(node)
+        });
+        join_all(each).await.into_iter().flatten().collect()
+    }
+}
+
+async fn connect(
+    config: &RedisConfig,
+    dialer: &Arc<Dialer>,
+    process: &Arc<Process>,
+    connector: &Connector,
+) -> Result<Nodes> {
+    let connected = match Node::connect(connector, config.lanes).await {
+        Err(error) if error.code() == Some(error::CLUSTER) => {
+            let seed = connector.address().get();
+            Cluster::connect(config, dialer, process, &seed).await.map(Nodes::Cluster)
+        }
+        node => node.map(Nodes::One),
+    };
+    connected.map_err(|error| error::connecting_to(&connector.address().to_string(), error))
+}
+
+fn no_cluster(hosts: &[ConnectionAddr]) -> Error {
+    let bound =
+        "one host, or several nodes of one Cluster; for a primary with replicas redis+sentinel://…";
+    Error::invalid("url", format_args!("{} hosts", hosts.len()), bound)
+}

@@ -1,0 +1,64 @@
+//! What one server says of its Cluster.
+
+use leasehold::Result;
+use redis::{Cmd, ConnectionAddr, Value};
+
+use super::slots::{self, SLOTS, SlotRange};
+use crate::{
+    connection::{Connection, Dialer},
+    error::{unavailable, unexpected_reply},
+    info::field,
+    reply,
+};
+
+/// A server's answers to `CLUSTER INFO` and `CLUSTER SLOTS`.
+pub(super) struct Report {
+    pub(super) from: ConnectionAddr,
+    pub(super) ranges: Vec<SlotRange>,
+    /// It grows with each failover and each slot that moves. Epochs of two Clusters are unrelated.
+    pub(super) epoch: u64,
+    is_up: bool,
+}
+
+impl Report {
+    /// Asks on a new connection.
+    pub(super) async fn ask(dialer: &Dialer, at: &ConnectionAddr) -> Result<Self> {
+        Self::read(&dialer.ask(at, &[command("INFO"), command("SLOTS")]).await?, at)
+    }
+
+    pub(super) async fn ask_on(connection: &Connection) -> Result<Self> {
+        let info = connection.command(&command("INFO")).await?;
+        Self::read(&[info, connection.command(&command("SLOTS")).await?], connection.address())
+    }
+
+    fn read(answers: &[Value], from: &ConnectionAddr) -> Result<Self> {
+        let [info, ranges] = answers else { return Err(unexpected_reply(&Value::Nil)) };
+        let info = reply::text(info).ok_or_else(|| unexpected_reply(info))?;
+        let ranges = slots::read(ranges).ok_or_else(|| unexpected_reply(ranges))?;
+        let epoch = field(info, "cluster_current_epoch").and_then(|epoch| epoch.parse().ok());
+        let is_up = !ranges.is_empty() && field(info, "cluster_state") == Some("ok");
+        Ok(Self { from: from.clone(), ranges, epoch: epoch.unwrap_or_default(), is_up })
+    }
+
+    pub(super) fn ensure_up(&self) -> Result<()> {
+        let message = "the Cluster is down, as this server sees it: look at `CLUSTER INFO`";
+        if self.is_up { Ok(()) } else { Err(unavailable(message).with_code("CLUSTERDOWN")) }
+    }
+
+    /// How many slots are served, as this server sees it.
+    pub(super) fn served(&self) -> usize {
+        if self.is_up { self.ranges.iter().map(SlotRange::len).sum() } else { 0 }
+    }
+
+    /// False for a server that is cut off from its Cluster, and names only its own slots.
+    pub(super) fn is_complete(&self) -> bool {
+        self.served() >= SLOTS
+    }
+}
+
+/// A subcommand of `CLUSTER`.
+pub(super) fn command(what: &str) -> Cmd {
+    let mut command = redis::cmd("CLUSTER");
+    command.arg(what);
+    command
+}

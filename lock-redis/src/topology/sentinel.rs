@@ -1,0 +1,147 @@
+//! Asks Sentinels where the primary is.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use leasehold::{Effect, Result, Timestamp};
+use redis::{ConnectionAddr, Value, aio::MultiplexedConnection};
+use tokio::sync::Mutex;
+
+use crate::{
+    config::AddressMap,
+    connection::{Address, Connection, Dialer},
+    error::{unavailable, unexpected_reply},
+    info::ServerInfo,
+    node::Resolver,
+};
+
+/// For how long the result of a search serves all connections of a backend. In an outage each of
+/// them tries to connect many times a second.
+const SHARED_FOR: Duration = Duration::from_millis(400);
+
+/// The Sentinels that watch a primary and its replicas, and choose the next primary.
+pub(super) struct Sentinels {
+    dialer: Arc<Dialer>,
+    address_map: AddressMap,
+    at: Vec<ConnectionAddr>,
+    /// Their name for the primary.
+    name: String,
+    /// Locked during a search.
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// When the last search ended, and whether it found the primary.
+    search: Option<(Timestamp, Result<()>)>,
+    /// The number of the latest failover that a Sentinel has reported.
+    failover: u64,
+    /// The epoch mark of the primary that was connected last.
+    primary: Option<String>,
+}
+
+#[async_trait]
+impl Resolver for Sentinels {
+    /// If no Sentinel answers, the last address may still be right. `verify` checks that.
+    async fn resolve(&self, address: &Address) -> Result<()> {
+        let mut known = self.known.lock().await;
+        let now = || self.dialer.runtime.now();
+        if known.search.as_ref().is_none_or(|(ended, _)| now().since(*ended) >= SHARED_FOR) {
+            let found = self.search(&mut known.failover).await;
+            known.search = Some((now(), found.map(|primary| address.set(primary))));
+        }
+        match &known.search {
+            Some((_, Err(error))) if known.primary.is_none() => Err(error.clone()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn verify(&self, _socket: &mut MultiplexedConnection, info: &ServerInfo) -> Result<()> {
+        let (mut known, mark) = (self.known.lock().await, info.mark().ok());
+        if let Some((_, Err(error))) = &known.search
+            && known.primary != mark
+        {
+            return Err(error.clone());
+        }
+        if info.is_replica() {
+            return Err(unavailable(
+                "the Sentinels name a server that is still a replica: it is about to take over",
+            ));
+        }
+        known.primary = mark;
+        Ok(())
+    }
+
+    /// After a planned failover, the old primary accepts writes for some seconds more.
+    async fn watch(&self, address: &Address, _connection: &Connection) {
+        // If no Sentinel answers, the current primary stays in use.
+        let _unchanged = self.resolve(address).await;
+    }
+}
+
+impl Sentinels {
+    pub(super) fn new(
+        dialer: &Arc<Dialer>,
+        address_map: &AddressMap,
+        at: Vec<ConnectionAddr>,
+        name: String,
+    ) -> Self {
+        let (dialer, address_map) = (Arc::clone(dialer), address_map.clone());
+        Self { dialer, address_map, at, name, known: Mutex::default() }
+    }
+
+    /// Asks all Sentinels at once, and waits for a majority. The answer with the latest failover
+    /// counts, and `latest` is raised to its number.
+    async fn search(&self, latest: &mut u64) -> Result<ConnectionAddr> {
+        let mut asking: FuturesUnordered<_> = self.at.iter().map(|at| self.ask(at)).collect();
+        let (mut answers, mut newest, mut failed) = (0, None::<(u64, ConnectionAddr)>, None);
+        while let Some(answer) = asking.next().await {
+            match answer {
+                Ok(answer) => {
+                    answers += 1;
+                    if newest.as_ref().is_none_or(|(failover, _)| answer.0 > *failover) {
+                        newest = Some(answer);
+                    }
+                }
+                Err(error) => failed = Some(error),
+            }
+            if answers * 2 > self.at.len() {
+                break;
+            }
+        }
+        // A minority may be cut off together with the old primary. It counts only if it knows of
+        // the latest failover.
+        let enough = answers * 2 > self.at.len();
+        if let Some((failover, address)) = newest.filter(|(it, _)| enough || it >= latest) {
+            *latest = failover.max(*latest);
+            return Ok(address);
+        }
+        let error = failed.unwrap_or_else(|| unavailable("too few answer"));
+        let context = format!("can't ask the Sentinels for the primary `{}`", self.name);
+        let error = error.with_effect(Effect::None).with_context(context);
+        tracing::debug!(%error, "no Sentinel says where the primary is");
+        Err(error)
+    }
+
+    /// The number of the last failover, and the primary's address after it.
+    async fn ask(&self, at: &ConnectionAddr) -> Result<(u64, ConnectionAddr)> {
+        let commands = ["MASTER", "GET-MASTER-ADDR-BY-NAME"].map(|what| {
+            let mut command = redis::cmd("SENTINEL");
+            command.arg(what).arg(&self.name);
+            command
+        });
+        let answers = self.dialer.ask_sentinel(at, &commands).await?;
+        let [fields, address] = answers.as_slice() else {
+            return Err(unexpected_reply(&Value::Nil));
+        };
+        let known = redis::from_redis_value_ref::<HashMap<String, String>>(fields);
+        let failover = known.ok().and_then(|known| known.get("config-epoch")?.parse().ok());
+        // During a failover, the first answer already has the new number, but still the old
+        // address. So the address is read from the second answer.
+        let address = redis::from_redis_value_ref::<(String, u16)>(address).ok();
+        let (failover, (host, port)) =
+            failover.zip(address).ok_or_else(|| unexpected_reply(fields))?;
+        Ok((failover, self.address_map.announced(at, &host, port)))
+    }
+}

@@ -1,0 +1,357 @@
+//! The slot map of a Cluster. A key's name decides to which of 16384 slots it belongs, and each slot is on one server.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    iter,
+    ops::RangeInclusive,
+    time::Duration,
+};
+
+use leasehold::Timestamp;
+use redis::{ConnectionAddr, Value};
+
+use crate::{config::AddressMap, key::hash_tag, reply};
+
+pub(super) const SLOTS: usize = 16_384;
+
+/// How many numbers are tried as tags: enough to find one for each server, even if it has a single slot.
+const MOST_TAGS: usize = 1 << 20;
+
+/// How long a number is not used as a tag after its slot did not finish a migration.
+const PASSED_OVER: Duration = Duration::from_secs(60);
+
+/// The slot of a name.
+pub(super) fn slot(name: &str) -> usize {
+    let bytes = hash_tag(name).unwrap_or(name).bytes();
+    let crc = bytes.fold(0_u16, |crc, byte| {
+        (0..8).fold(crc ^ (u16::from(byte) << 8), |crc, _| {
+            if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 }
+        })
+    });
+    usize::from(crc) % SLOTS
+}
+
+/// One server, as the Cluster names it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Member {
+    pub(super) id: String,
+    host: Host,
+    /// Zero if it is not known.
+    port: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Host {
+    Named(String),
+    /// The host of the server that answered.
+    Same,
+    Unknown,
+}
+
+impl Member {
+    /// Where to reach it, if that is known. The server at `by` has named it.
+    pub(super) fn address(&self, by: &ConnectionAddr, map: &AddressMap) -> Option<ConnectionAddr> {
+        let host = match (&self.host, by) {
+            (Host::Unknown, _) => return None,
+            (Host::Named(host), _)
+            | (Host::Same, ConnectionAddr::Tcp(host, _) | ConnectionAddr::TcpTls { host, .. }) => {
+                host
+            }
+            (Host::Same, _) => "127.0.0.1",
+        };
+        (self.port != 0).then(|| map.announced(by, host, self.port))
+    }
+}
+
+/// A range of slots, and the servers that have it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SlotRange {
+    slots: RangeInclusive<usize>,
+    primary: Member,
+    replicas: Vec<Member>,
+}
+
+impl SlotRange {
+    pub(super) fn len(&self) -> usize {
+        self.slots.end() - self.slots.start() + 1
+    }
+}
+
+/// Reads an answer to `CLUSTER SLOTS`.
+pub(super) fn read(answer: &Value) -> Option<Vec<SlotRange>> {
+    let Value::Array(ranges) = answer else {
+        return None;
+    };
+    let number = |value: &Value| usize::try_from(reply::number(value)?).ok();
+    let range = |value: &Value| {
+        let Value::Array(parts) = value else {
+            return None;
+        };
+        let (first, last) = (number(parts.first()?)?, number(parts.get(1)?)?);
+        let mut members = parts.get(2..)?.iter().map(member);
+        let (primary, replicas) = (members.next()??, members.collect::<Option<_>>()?);
+        let fits = first <= last && last < SLOTS;
+        fits.then_some(SlotRange { slots: first..=last, primary, replicas })
+    };
+    ranges.iter().map(range).collect()
+}
+
+fn member(value: &Value) -> Option<Member> {
+    let Value::Array(parts) = value else {
+        return None;
+    };
+    let host = match parts.first()? {
+        Value::Nil => Host::Same,
+        host => match reply::text(host)? {
+            "" => Host::Same,
+            // The Cluster is to announce hostnames, and this node has none.
+            "?" => parts.get(3).and_then(ip).map_or(Host::Unknown, Host::Named),
+            host => Host::Named(host.to_owned()),
+        },
+    };
+    let port = u16::try_from(reply::number(parts.get(1)?)?).ok()?;
+    Some(Member { id: reply::text(parts.get(2)?)?.to_owned(), host, port })
+}
+
+/// The IP address among the further names of a node.
+fn ip(names: &Value) -> Option<String> {
+    let mut names = redis::from_redis_value_ref::<HashMap<String, String>>(names).ok()?;
+    names.remove("ip").filter(|ip| !ip.is_empty())
+}
+
+/// A primary, and its replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Shard {
+    /// It stays the same while the shard exists, whichever server is its primary.
+    pub(super) number: usize,
+    pub(super) primary: Member,
+    pub(super) replicas: Vec<Member>,
+    /// The least number whose slot is on this shard. Names with this number in braces are there too, such as that of its list of processes.
+    pub(super) tag: usize,
+}
+
+/// Which shard has which slot, as far as this process knows.
+#[derive(Debug)]
+pub(super) struct Map {
+    /// The number of the shard that has each slot.
+    owners: Vec<Option<usize>>,
+    pub(super) shards: Vec<Shard>,
+    next: usize,
+    /// Numbers whose slots are being migrated, and until when they are not used as tags.
+    passed_over: BTreeMap<usize, Timestamp>,
+}
+
+impl Default for Map {
+    fn default() -> Self {
+        let passed_over = BTreeMap::new();
+        Self { owners: vec![None; SLOTS], shards: Vec::new(), next: 0, passed_over }
+    }
+}
+
+impl Map {
+    pub(super) fn owner(&self, slot: usize) -> Option<usize> {
+        self.owners.get(slot).copied().flatten()
+    }
+
+    /// All primaries and replicas.
+    pub(super) fn members(&self) -> impl Iterator<Item = &Member> {
+        self.shards.iter().flat_map(|shard| iter::once(&shard.primary).chain(&shard.replicas))
+    }
+
+    /// Whether these ranges name a node of this map. Only then are they of the same Cluster.
+    pub(super) fn shares_a_node(&self, ranges: &[SlotRange]) -> bool {
+        let known: BTreeSet<_> = self.members().map(|member| &member.id).collect();
+        let mut named = ranges.iter().flat_map(|it| iter::once(&it.primary).chain(&it.replicas));
+        named.any(|member| known.contains(&member.id))
+    }
+
+    /// Updates only the slots that a reply names: a node that is cut off from the Cluster may name only its own.
+    pub(super) fn learn(&mut self, ranges: &[SlotRange], now: Timestamp) {
+        let primaries: BTreeSet<_> = ranges.iter().map(|it| it.primary.id.as_str()).collect();
+        for range in ranges {
+            let number = self.shard_of(range, &primaries);
+            for owner in &mut self.owners[range.slots.clone()] {
+                *owner = Some(number);
+            }
+        }
+        let owners: BTreeSet<_> = self.owners.iter().flatten().copied().collect();
+        self.shards.retain(|shard| owners.contains(&shard.number));
+        self.passed_over.retain(|_, until| *until > now);
+        self.choose_tags();
+    }
+
+    /// Gives a shard another tag. Called when the slot of its tag has been migrating for long.
+    pub(super) fn pass_over(&mut self, number: usize, now: Timestamp) {
+        let shard = self.shards.iter().find(|shard| shard.number == number);
+        self.passed_over.extend(shard.map(|shard| (shard.tag, now + PASSED_OVER)));
+        self.choose_tags();
+    }
+
+    /// Finds the shard of a range's primary, or makes a new one. If the last owner of the range is no longer a primary, this one has taken
+    /// over from it, and the shard is the same.
+    fn shard_of(&mut self, range: &SlotRange, primaries: &BTreeSet<&str>) -> usize {
+        let SlotRange { primary, replicas, slots } = range;
+        let last = self.owner(*slots.start());
+        let same = self.shards.iter().position(|shard| shard.primary.id == primary.id);
+        let place = same.or_else(|| {
+            self.shards.iter().position(|shard| {
+                Some(shard.number) == last && !primaries.contains(shard.primary.id.as_str())
+            })
+        });
+        if let Some(shard) = place.and_then(|place| self.shards.get_mut(place)) {
+            (shard.primary, shard.replicas) = (primary.clone(), replicas.clone());
+            return shard.number;
+        }
+        let number = self.next;
+        self.next += 1;
+        let (primary, replicas) = (primary.clone(), replicas.clone());
+        self.shards.push(Shard { number, primary, replicas, tag: 0 });
+        number
+    }
+
+    fn choose_tags(&mut self) {
+        let mut missing: BTreeSet<_> = self.shards.iter().map(|shard| shard.number).collect();
+        for tag in 0..MOST_TAGS {
+            if missing.is_empty() {
+                return;
+            }
+            if self.passed_over.contains_key(&tag) {
+                continue;
+            }
+            let owner = self.owner(slot(&tag.to_string()));
+            if let Some(number) = owner.filter(|number| missing.remove(number))
+                && let Some(shard) = self.shards.iter_mut().find(|shard| shard.number == number)
+            {
+                shard.tag = tag;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: &str) -> Member {
+        Member { id: id.to_owned(), host: Host::Named("here".to_owned()), port: 1 }
+    }
+
+    fn range(slots: RangeInclusive<usize>, primary: &str, replicas: &[&str]) -> SlotRange {
+        let replicas = replicas.iter().map(|id| member(id)).collect();
+        SlotRange { slots, primary: member(primary), replicas }
+    }
+
+    fn map(ranges: &[SlotRange]) -> Map {
+        let mut map = Map::default();
+        map.learn(ranges, Timestamp::ORIGIN);
+        map
+    }
+
+    #[test]
+    fn the_slot_is_that_of_the_first_braces() {
+        // As `CLUSTER KEYSLOT` says.
+        for (name, expected) in
+            [("foo", 12_182), ("lh:{foo}:w", 12_182), ("{}foo", 9_500), ("123456789", 12_739)]
+        {
+            assert_eq!(slot(name), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_replica_that_takes_over_is_the_same_shard() {
+        let mut map = map(&[range(0..=8_000, "a", &["b"]), range(8_001..=16_383, "c", &[])]);
+        let before = map.owner(100);
+        map.learn(
+            &[range(0..=8_000, "b", &["a"]), range(8_001..=16_383, "c", &[])],
+            Timestamp::ORIGIN,
+        );
+        assert_eq!(map.owner(100), before);
+        let primaries: Vec<_> = map.shards.iter().map(|shard| &*shard.primary.id).collect();
+        assert_eq!(primaries, ["b", "c"]);
+    }
+
+    #[test]
+    fn a_server_that_knows_of_itself_alone_speaks_for_its_own_slots() {
+        let mut map = map(&[range(0..=8_000, "a", &[]), range(8_001..=16_383, "b", &[])]);
+        map.learn(&[range(0..=8_000, "a", &[])], Timestamp::ORIGIN);
+        assert!(map.owner(9_000).is_some());
+        assert_eq!(map.shards.len(), 2);
+    }
+
+    #[test]
+    fn a_shard_without_slots_is_forgotten_and_the_least_number_goes_with_its_slot() {
+        let mut map = map(&[range(0..=16_383, "a", &[])]);
+        assert_eq!((map.owner(0), map.shards[0].tag), (Some(0), 0));
+        let zero = slot("0");
+        map.learn(
+            &[range(0..=zero, "b", &[]), range(zero + 1..=16_383, "a", &[])],
+            Timestamp::ORIGIN,
+        );
+        let tags: Vec<_> = map.shards.iter().map(|shard| (&*shard.primary.id, shard.tag)).collect();
+        assert!(tags.contains(&("b", 0)) && !tags.contains(&("a", 0)), "{tags:?}");
+        assert_eq!(map.owner(16_383), Some(0));
+        map.learn(&[range(0..=16_383, "b", &[])], Timestamp::ORIGIN);
+        assert_eq!(map.shards.len(), 1);
+    }
+
+    #[test]
+    fn a_number_whose_slot_stays_on_its_way_is_passed_over_for_a_minute() {
+        let whole = [range(0..=16_383, "a", &[])];
+        let mut map = map(&whole);
+        assert_eq!(map.shards[0].tag, 0);
+        map.pass_over(0, Timestamp::ORIGIN);
+        for (passed, tag) in [(PASSED_OVER - Duration::from_secs(1), 1), (PASSED_OVER, 0)] {
+            map.learn(&whole, Timestamp::ORIGIN + passed);
+            assert_eq!(map.shards[0].tag, tag, "after {passed:?}");
+        }
+    }
+
+    #[test]
+    fn whoever_takes_over_all_slots_of_a_server_that_is_gone_is_the_same_shard() {
+        let mut map = map(&[range(0..=8_000, "a", &[]), range(8_001..=16_383, "c", &[])]);
+        map.learn(
+            &[range(0..=8_000, "b", &[]), range(8_001..=16_383, "c", &[])],
+            Timestamp::ORIGIN,
+        );
+        assert_eq!((map.owner(100), map.shards.len()), (Some(0), 2), "no replica was known");
+    }
+
+    #[test]
+    fn a_node_without_a_known_host_or_port_has_no_address() {
+        let text = |text: &str| Value::BulkString(text.into());
+        let address = |host: Value, port, names: &[&str]| {
+            let names = Value::Array(names.iter().map(|name| text(name)).collect());
+            let node =
+                super::member(&Value::Array(vec![host, Value::Int(port), text("id"), names]));
+            let by = ConnectionAddr::Tcp("asked".to_owned(), 1);
+            node.unwrap().address(&by, &AddressMap::default()).map(|it| it.to_string())
+        };
+        assert_eq!(address(text("named"), 2, &[]).as_deref(), Some("named:2"));
+        assert_eq!(address(Value::Nil, 2, &[]).as_deref(), Some("asked:2"));
+        assert_eq!(address(text(""), 2, &[]).as_deref(), Some("asked:2"));
+        assert_eq!(address(text("?"), 2, &["ip", "127.0.0.2"]).as_deref(), Some("127.0.0.2:2"));
+        assert_eq!(address(text("?"), 2, &[]), None);
+        assert_eq!(address(text("named"), 0, &[]), None);
+    }
+
+    #[test]
+    fn an_answer_that_makes_no_sense_is_none() {
+        let int = Value::Int;
+        let text = |text: &str| Value::BulkString(text.into());
+        let node = Value::Array(vec![text("127.0.0.1"), int(7_000), text("id")]);
+        let whole = |first, last, node: &Value| {
+            Value::Array(vec![Value::Array(vec![int(first), int(last), node.clone()])])
+        };
+        assert!(read(&whole(0, 16_383, &node)).is_some_and(|read| read.len() == 1));
+        for wrong in [
+            whole(5, 4, &node),
+            whole(0, 16_384, &node),
+            whole(-1, 3, &node),
+            whole(0, 1, &Value::Nil),
+            Value::Array(vec![Value::Array(vec![int(0)])]),
+            Value::Okay,
+        ] {
+            assert_eq!(read(&wrong), None, "{wrong:?}");
+        }
+    }
+}

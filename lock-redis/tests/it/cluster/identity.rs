@@ -1,0 +1,143 @@
+//! A Cluster is known by its nodes, not by its addresses or its epoch.
+
+use std::{
+    io,
+    net::{Shutdown, TcpListener, TcpStream},
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering::SeqCst},
+    },
+    thread,
+};
+
+use leasehold::{ErrorKind, LockBackend, TryAcquire};
+use leasehold_redis::RedisBackend;
+
+use crate::support::{
+    RedisServer,
+    cluster::{Cluster, Node},
+    defaults, eventually, exclusive, granted, held,
+    server::until,
+};
+
+/// An address that can be pointed at another server, as a DNS name or a pod's address can.
+struct Name {
+    port: u16,
+    leads_to: Arc<AtomicU16>,
+}
+
+impl Name {
+    fn of(node: &Node) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (port, leads_to) = (listener.local_addr().unwrap().port(), Arc::new(node.port.into()));
+        let name = Self { port, leads_to: Arc::clone(&leads_to) };
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let Ok(server) = TcpStream::connect(("127.0.0.1", leads_to.load(SeqCst))) else {
+                    continue;
+                };
+                for (from, to) in [(&client, &server), (&server, &client)] {
+                    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                    thread::spawn(move || {
+                        (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both))
+                    });
+                }
+            }
+        });
+        name
+    }
+
+    fn point_at(&self, node: &Node) {
+        self.leads_to.store(node.port, SeqCst);
+    }
+
+    fn url(&self) -> String {
+        format!("redis://127.0.0.1:{}", self.port)
+    }
+}
+
+fn has_record(server: &RedisServer, key: &str) -> bool {
+    server.names().contains(&format!("lh:{{{key}}}"))
+}
+
+fn drop_connections(server: &RedisServer) {
+    server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_are_restated_on_a_cluster_that_was_created_again_with_a_lower_epoch() {
+    let (old, new) = (Cluster::start(3, false), Cluster::start(1, false));
+    let name = Name::of(&old.nodes[0]);
+    let holder = defaults(name.url()).connect().await.unwrap();
+    granted(&holder, &exclusive("a")).await;
+
+    name.point_at(&new.nodes[0]);
+    drop(old);
+    eventually("the lease is restated", async || has_record(&new.nodes[0].server, "a")).await;
+    held(&defaults(name.url()).connect().await.unwrap(), &exclusive("a")).await;
+    granted(&holder, &exclusive("b")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_cluster_at_a_known_address_is_not_used_while_a_known_node_answers() {
+    let (own, other) = (Cluster::start(2, false), Cluster::start(3, false));
+    let (seed, stranger) = (&own.nodes[0], &other.nodes[other.owner(other.slot("b"))]);
+    assert_eq!(own.owner(own.slot("b")), 0);
+    // The url and the slot map both name the first node by this address.
+    let name = Name::of(seed);
+    let (real, named) = (seed.port, name.port);
+    let config = RedisBackend::builder(name.url())
+        .address_map(move |host, port| (host.to_owned(), if port == real { named } else { port }));
+    let backend = config.clone().connect().await.unwrap();
+    granted(&config.connect().await.unwrap(), &exclusive("b")).await;
+
+    name.point_at(stranger);
+    drop_connections(&seed.server);
+    let asked = stranger.server.calls("cluster|info");
+    eventually("searches have found the other Cluster", async || {
+        let error = backend.try_acquire(&exclusive("b")).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        stranger.server.calls("cluster|info") > asked + 2
+    })
+    .await;
+    assert!(other.nodes.iter().all(|node| node.server.names().is_empty()));
+
+    name.point_at(seed);
+    eventually("it is back on its own Cluster", async || {
+        matches!(backend.try_acquire(&exclusive("b")).await, Ok(TryAcquire::Held(_)))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_other_hosts_are_asked_if_the_first_knows_only_its_own_slots() {
+    let cluster = Cluster::start(2, false);
+    let [first, second] = [&cluster.nodes[0], &cluster.nodes[1]];
+    first.server.command(&["CONFIG", "SET", "cluster-require-full-coverage", "no"]);
+    first.server.command(&["CLUSTER", "FORGET", &second.id]);
+    until("the first node serves its own slots", || {
+        first.server.command(&["CLUSTER", "INFO"]).text().contains("cluster_state:ok")
+    });
+    assert_eq!(cluster.owner(cluster.slot("a")), 1);
+
+    let error = defaults(first.url()).connect().await.unwrap().health().await.unwrap_err();
+    assert!(error.to_string().contains("no server of the Cluster has slot 8192"), "{error}");
+    let both = defaults(format!("{},127.0.0.1:{}", first.url(), second.port));
+    let backend = both.connect().await.unwrap();
+    granted(&backend, &exclusive("a")).await;
+    backend.health().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_the_hostname_that_it_should_announce_is_reached_at_its_ip() {
+    let cluster = Cluster::start(2, false);
+    for node in &cluster.nodes {
+        node.server.command(&["CONFIG", "SET", "cluster-preferred-endpoint-type", "hostname"]);
+    }
+    let url = format!("redis://localhost:{}", cluster.nodes[0].port);
+    let backend = defaults(url).address_map(|host, port| {
+        assert_eq!(host, "127.0.0.1", "not the host that answered");
+        (host.to_owned(), port)
+    });
+    granted(&backend.connect().await.unwrap(), &exclusive("a")).await;
+}

@@ -1,0 +1,73 @@
+//! The modules of the library form layers, and no files import each other.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The modules, lowest first, as in ARCHITECTURE.md. Each may import only those before it.
+const ORDER: &str = "key error reply scripts args config info fitness connection recovery node \
+    topology ops queue backend health preflight plain fenced quorum fuzzing vectors";
+
+/// The Rust files and the folders in a folder, by the names of their modules.
+fn modules(folder: &Path) -> BTreeMap<String, PathBuf> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let paths = paths.filter(|path| path.is_dir() || path.extension().is_some_and(|it| it == "rs"));
+    paths.map(|path| (path.file_stem().unwrap().to_str().unwrap().to_owned(), path)).collect()
+}
+
+/// What the files at this path import from `root` (`crate` or `super`): the first name of each path.
+fn imports(path: &Path, root: &str) -> BTreeSet<String> {
+    if path.is_dir() {
+        return modules(path).values().flat_map(|path| imports(path, root)).collect();
+    }
+    let mut names = BTreeSet::new();
+    for statement in fs::read_to_string(path).unwrap().split(&format!("\nuse {root}::")).skip(1) {
+        let (mut depth, statement) = (0, statement.split(';').next().unwrap());
+        for item in statement.trim_start_matches('{').split(',') {
+            if depth == 0 {
+                names.extend(item.split([':', '}']).next().map(|name| name.trim().to_owned()));
+            }
+            depth = (depth + item.matches('{').count()).saturating_sub(item.matches('}').count());
+        }
+    }
+    names.remove("");
+    names
+}
+
+fn sources() -> BTreeMap<String, PathBuf> {
+    let mut sources = modules(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    sources.remove("lib");
+    sources
+}
+
+#[test]
+fn a_module_imports_only_lower_ones() {
+    let rank = |name: &str| {
+        let rank = ORDER.split_whitespace().position(|module| module == name);
+        rank.unwrap_or_else(|| panic!("`{name}` is no module of the list"))
+    };
+    let mut checked = 0;
+    for (module, path) in sources() {
+        for import in imports(&path, "crate") {
+            assert!(rank(&import) < rank(&module), "`{module}` imports `{import}`");
+            checked += 1;
+        }
+    }
+    assert!(checked > 50, "only {checked} imports were found");
+}
+
+#[test]
+fn the_files_of_a_module_form_no_cycle() {
+    for folder in sources().values().filter(|path| path.is_dir()) {
+        let files = modules(folder).into_iter();
+        let mut left: BTreeMap<_, _> =
+            files.map(|(name, path)| (name, imports(&path, "super"))).collect();
+        while !left.is_empty() {
+            let names: BTreeSet<_> = left.keys().cloned().collect();
+            left.retain(|_, imports| !imports.is_disjoint(&names));
+            assert!(left.len() < names.len(), "a cycle in {}: {names:?}", folder.display());
+        }
+    }
+}
