@@ -12,7 +12,7 @@ use std::{
 use leasehold::{Guard, Locker, Runtime};
 use leasehold_redis::RedisBackend;
 
-use crate::support::{RedisServer, builder, process::Process, server::until};
+use crate::support::{RedisServer, defaults, process::Process, server::until};
 
 const PROCESSES: u64 = 4;
 const TASKS: u64 = 6;
@@ -118,7 +118,7 @@ fn nobody_meets_another_and_everybody_gets_on() {
     std::thread::scope(|scope| {
         let processes: Vec<_> = (0..PROCESSES)
             .map(|number| {
-                let process = Process::start(builder(&server));
+                let process = Process::start(defaults(server.url()));
                 let house = &house;
                 scope.spawn(move || live(&process, house, number))
             })

@@ -3,9 +3,9 @@
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::suite::{Erased, Fixture, Running};
 
-use crate::support::{RedisServer, builder};
+use crate::support::{RedisServer, defaults};
 
-/// With the configuration that this makes of the usual one.
+/// With the configuration that this makes of the default one.
 struct OnARealServer(fn(RedisConfig) -> RedisConfig);
 
 impl Fixture for OnARealServer {
@@ -13,13 +13,13 @@ impl Fixture for OnARealServer {
 
     async fn start(&self) -> Running<RedisBackend> {
         let server = RedisServer::start();
-        let backend = (self.0)(builder(&server)).connect().await.unwrap();
+        let backend = (self.0)(defaults(server.url())).connect().await.unwrap();
         Running::on_real_time(backend).with_guard(server)
     }
 }
 
 leasehold_testkit::conformance! {
     mod by_value: OnARealServer(|config| config),
-    // As a service under load meets them: behind a trait object, and several operations in one script.
-    mod erased: Erased(OnARealServer(RedisConfig::always_grouped)),
+    // All that differs from it: behind a trait object, several operations in one script, no quarantine.
+    mod erased: Erased(OnARealServer(|config| config.always_grouped().without_quarantine())),
 }

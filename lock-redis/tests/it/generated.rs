@@ -13,7 +13,7 @@ use leasehold_testkit::{
     report::Evidence,
 };
 
-use crate::support::{RedisServer, builder};
+use crate::support::{RedisServer, defaults};
 
 const PROGRAMS: u64 = 120;
 const AT_ONCE: usize = 24;
@@ -29,7 +29,7 @@ fn criteria(capabilities: &Capabilities) -> Criteria {
 async fn connections(server: &RedisServer, runtime: &Runtime) -> Vec<Arc<dyn LockBackend>> {
     let mut connections: Vec<Arc<dyn LockBackend>> = Vec::new();
     for _ in 0..CONNECTIONS {
-        let backend = builder(server).runtime(runtime.clone()).without_quarantine();
+        let backend = defaults(server.url()).runtime(runtime.clone());
         connections.push(Arc::new(backend.connect().await.unwrap()));
     }
     connections

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use leasehold_redis::RedisBackend;
 use leasehold_testkit::suite::{Fixture, Running};
 
-use crate::support::{at, cluster::Cluster};
+use crate::support::{cluster::Cluster, defaults};
 
 struct OnACluster;
 
@@ -16,7 +16,7 @@ impl Fixture for OnACluster {
         static CASES: AtomicUsize = AtomicUsize::new(0);
         let cluster = Cluster::shared();
         let prefix = format!("case-{}", CASES.fetch_add(1, Relaxed));
-        let backend = at(cluster.url()).prefix(prefix).connect().await.unwrap();
+        let backend = defaults(cluster.url()).prefix(prefix).connect().await.unwrap();
         Running::on_real_time(backend).with_guard(cluster)
     }
 }

@@ -3,8 +3,7 @@
 use leasehold_redis::PlainRedis;
 use leasehold_testkit::suite::{Fixture, Running};
 
-use super::connect;
-use crate::support::RedisServer;
+use crate::support::{RedisServer, defaults};
 
 struct OnPlainKeys;
 
@@ -13,7 +12,8 @@ impl Fixture for OnPlainKeys {
 
     async fn start(&self) -> Running<PlainRedis> {
         let server = RedisServer::start();
-        Running::on_real_time(connect(&server).await).with_guard(server)
+        let backend = PlainRedis::connect(defaults(server.url())).await.unwrap();
+        Running::on_real_time(backend).with_guard(server)
     }
 }
 

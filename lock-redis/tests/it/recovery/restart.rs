@@ -140,8 +140,9 @@ async fn a_process_that_holds_nothing_is_not_listed() {
     pass(&backend, SECOND * 4).await;
     assert_eq!(listed(&server), 0);
     let locker = Locker::new(Arc::clone(&backend));
-    locker.acquire("k").await.unwrap().release().await.unwrap();
+    let guard = locker.acquire("k").await.unwrap();
     assert_eq!(listed(&server), 1);
+    guard.release().await.unwrap();
     assert!(locker.shutdown(SECOND).await.is_clean());
     assert_eq!(listed(&server), 0);
     drop((locker, backend));
