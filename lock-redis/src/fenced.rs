@@ -1,6 +1,6 @@
 //! A fenced key-value store on Redis.
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
 use async_trait::async_trait;
 use leasehold::{
@@ -47,8 +47,7 @@ impl FencedRedis {
     /// # Errors
     /// As [`RedisBackend::connect_with`](crate::RedisBackend::connect_with).
     pub async fn connect(server: impl Into<RedisConfig>) -> Result<Self> {
-        // A quarantine protects leases, and this store has no leases.
-        let config = server.into().without_quarantine();
+        let config = server.into().for_fenced_values();
         config.validate()?;
         let keyspace = Keyspace::new(&config.prefix)?;
         let nodes = Nodes::connect(&config, &Arc::new(Process::new(&config))).await?;
@@ -72,7 +71,8 @@ impl FencedRedis {
         let resend = if operation == "r" { Resend::UntilTimeout } else { Resend::Never };
         let (record, args) = (&[record], &args);
         let accessing = self.nodes.call(&name, &record[0], resend, |link| async move {
-            read(&link.run(Op::Fenced, record, args).await?, fence)
+            let accessing = pin!(link.run(Op::Fenced, record, args));
+            read(&link.run_if_fit(link.runtime().now(), accessing).await?, fence)
         });
         let access = accessing.await.map(|access| access.answer);
         access.map_err(|error| error.with_operation("fenced access").with_key(&name))

@@ -53,13 +53,9 @@ impl ServerInfo {
     }
 
     /// The mark of the server's epoch: the first digits of `run_id` and `master_replid`. A restart or a failover changes it.
-    pub(crate) fn mark(&self) -> Result<String> {
+    pub(crate) fn mark(&self) -> Option<String> {
         let digits = |name| field(&self.text, name)?.get(..12);
-        let mark = digits("run_id").zip(digits("master_replid"));
-        mark.map(|(process, history)| [process, history].concat()).ok_or_else(|| {
-            let message = "its `INFO` has no `run_id` and `master_replid`, which show whether it has lost its data: connect with `without_quarantine()` if that never happens";
-            Error::unsupported(message)
-        })
+        Some([digits("run_id")?, digits("master_replid")?].concat())
     }
 }
 

@@ -1,5 +1,7 @@
 //! The names of lock keys on the server.
 
+use std::sync::LazyLock;
+
 use leasehold::{Error, LockKey, Result};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
@@ -30,10 +32,42 @@ pub(crate) struct Keyspace {
 }
 
 /// The hash tag of a name: the text in its first braces, if there is any. It alone decides the slot of a Cluster.
-pub(crate) fn hash_tag(name: &str) -> Option<&str> {
+fn hash_tag(name: &str) -> Option<&str> {
     let (_, rest) = name.split_once('{')?;
     rest.split_once('}').map(|(tag, _)| tag).filter(|tag| !tag.is_empty())
 }
+
+/// How many slots a Cluster has.
+pub(crate) const SLOTS: usize = 16_384;
+
+/// The slot of a name.
+pub(crate) fn slot(name: &str) -> usize {
+    usize::from(hash_tag(name).unwrap_or(name).bytes().fold(0, crc16)) % SLOTS
+}
+
+fn crc16(crc: u16, byte: u8) -> u16 {
+    let mut crc = crc ^ (u16::from(byte) << 8);
+    for _ in 0..8 {
+        crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
+    }
+    crc
+}
+
+/// For each slot, the least number that is in it as a hash tag.
+static TAGS: LazyLock<Vec<usize>> = LazyLock::new(|| {
+    let (mut tags, mut missing, mut crcs) = (vec![usize::MAX; SLOTS], SLOTS, Vec::new());
+    while missing > 0 {
+        let number = crcs.len();
+        let without_last_digit = if number < 10 { 0 } else { crcs[number / 10] };
+        let crc = crc16(without_last_digit, b"0123456789"[number % 10]);
+        crcs.push(crc);
+        let tag = &mut tags[usize::from(crc) % SLOTS];
+        if *tag == usize::MAX {
+            (*tag, missing) = (number, missing - 1);
+        }
+    }
+    tags
+});
 
 /// The suffix of the name that has a plain key's last token.
 const PLAIN: &str = ":plain";
@@ -83,6 +117,21 @@ impl Keyspace {
         std::iter::once(record.to_owned()).chain(beside).collect()
     }
 
+    /// In a Cluster, the name of the token floor that is in the same slot as this record.
+    pub(crate) fn floor_of(&self, record: &str) -> String {
+        format!("{}:floor{{{}}}", self.prefix, TAGS[slot(record)])
+    }
+
+    /// The name of the epoch's mark, on a server whose `INFO` shows none.
+    pub(crate) fn stored_mark(&self) -> String {
+        self.keyless_name("mark")
+    }
+
+    /// The name of the list of processes that may hold leases.
+    pub(crate) fn here(&self) -> String {
+        self.keyless_name("here")
+    }
+
     /// The name of the key's record.
     pub(crate) fn record(&self, key: &str) -> String {
         if self.plain {
@@ -98,7 +147,7 @@ impl Keyspace {
 
     /// The names that `roll.lua` uses in this epoch of the server.
     pub(crate) fn roll(&self, mark: &str) -> Vec<String> {
-        let mut names = vec![self.life(), self.keyless_name("here"), self.keyless_name("awaited")];
+        let mut names = vec![self.life(), self.here(), self.keyless_name("awaited")];
         if !self.is_on_node() {
             names.push(self.keyless_name(&["epoch:", mark].concat()));
         }
@@ -215,6 +264,16 @@ mod tests {
             assert_eq!(record.matches('}').count(), 1, "{record}");
             assert!(record.ends_with('}') && !record.contains("{}"), "{record}");
         }
+        Ok(())
+    }
+
+    #[test]
+    fn each_slot_has_a_floor_of_its_own() -> Result<()> {
+        for (expected, tag) in TAGS.iter().enumerate() {
+            assert_eq!(slot(&tag.to_string()), expected);
+        }
+        // Part of the stored format.
+        assert_eq!(Keyspace::new("lh")?.floor_of("lh:{0}"), "lh:floor{0}");
         Ok(())
     }
 

@@ -143,6 +143,8 @@ pub(crate) struct Listed {
     pub(crate) awaited: Vec<(String, u64)>,
     /// All listed processes, if the client asked for them.
     pub(crate) others: Vec<(String, u64)>,
+    /// Whether the server grants new locks, and has no replica.
+    pub(crate) alone: bool,
 }
 
 /// Reads the answer of `roll.lua`.
@@ -162,6 +164,7 @@ pub(crate) fn rolled(answer: &Value) -> Result<Rolled> {
                 until: at(4)?,
                 awaited: processes(parts.get(5)?)?,
                 others: processes(parts.get(6)?)?,
+                alone: at(7)? == 1,
             }),
             _ => return None,
         })

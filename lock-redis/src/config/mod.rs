@@ -54,7 +54,7 @@ pub struct RedisConfig {
     pub(crate) connection_timeout: Duration,
     pub(crate) user_timeout: Duration,
     tombstone_ttl: Option<Duration>,
-    retention: Duration,
+    retention: Option<Duration>,
     pub(crate) ticket_ttl: Duration,
     pub(crate) max_ttl: Duration,
     quarantined: bool,
@@ -62,7 +62,7 @@ pub struct RedisConfig {
     pub(crate) quarantine_margin: Duration,
     pub(crate) runtime: Runtime,
     pub(crate) root_certificate: Option<Vec<u8>>,
-    plain: bool,
+    pub(crate) stores: Stores,
     clock: Option<String>,
     pub(crate) script_path: ScriptPath,
     pub(crate) unsafe_settings: UnsafeSettings,
@@ -96,7 +96,7 @@ impl RedisConfig {
             connection_timeout: Duration::from_secs(1),
             user_timeout: Duration::from_secs(5),
             tombstone_ttl: None,
-            retention: MIN_RETENTION,
+            retention: None,
             ticket_ttl: Duration::from_secs(3),
             max_ttl: Duration::from_secs(60),
             quarantined: true,
@@ -104,7 +104,7 @@ impl RedisConfig {
             quarantine_margin: Duration::from_secs(12),
             runtime: Runtime::default(),
             root_certificate: None,
-            plain: false,
+            stores: Stores::Records,
             clock: None,
             script_path: ScriptPath::Usual,
             unsafe_settings: UnsafeSettings::Refuse,
@@ -182,10 +182,14 @@ impl RedisConfig {
         self
     }
 
-    /// How long a key's last token is kept after its last lease: 24 h (the default) to 30 days. After that, only the server's
-    /// clock keeps tokens growing.
+    /// Keeps the record of each key for this long after its last lease: 24 h to 30 days. That takes
+    /// some 300 bytes a key.
+    ///
+    /// By default a record goes a [`tombstone_ttl`](Self::tombstone_ttl) after its release, and one
+    /// *floor* for all keys keeps tokens growing if the server's clock steps back. Set this only while
+    /// processes of a version that does not read the floor share the server.
     pub const fn retention(mut self, retention: Duration) -> Self {
-        self.retention = retention;
+        self.retention = Some(retention);
         self
     }
 
@@ -229,9 +233,12 @@ impl RedisConfig {
         self
     }
 
-    /// What to do about a server that may evict locks (a `maxmemory-policy` other than `noeviction`) or is a replica that accepts writes.
-    /// Default: [`Refuse`](UnsafeSettings::Refuse) to connect. This is checked at the first connection. If another server takes over later,
-    /// its unsafe settings are only logged as warnings. See [`RedisBackend::preflight`](crate::RedisBackend::preflight) for everything that can be wrong with a server.
+    /// What to do about a server that may evict locks, or is a replica that accepts writes. Locks can
+    /// be evicted under an `allkeys-*` policy, and on [plain keys](crate::PlainRedis) under a
+    /// `volatile-*` one too. Default: [`Refuse`](UnsafeSettings::Refuse) to connect. If a server
+    /// becomes unsafe later, leases are still renewed and released there, but no new ones are granted.
+    /// See [`RedisBackend::preflight`](crate::RedisBackend::preflight) for everything that can be
+    /// wrong with a server.
     pub const fn unsafe_settings(mut self, policy: UnsafeSettings) -> Self {
         self.unsafe_settings = policy;
         self
@@ -254,8 +261,14 @@ impl RedisConfig {
 
     /// Stores leases in the lock keys themselves, as other libraries do, instead of in Leasehold's records.
     pub(crate) const fn on_plain_keys(mut self) -> Self {
-        self.plain = true;
+        self.stores = Stores::PlainKeys;
         self
+    }
+
+    /// Stores fenced values. A quarantine protects leases, and there are none.
+    pub(crate) const fn for_fenced_values(mut self) -> Self {
+        self.stores = Stores::FencedValues;
+        self.without_quarantine()
     }
 
     /// Replaces the Lua code that reads the server's clock. The new code must set `now` to the time in µs, in 16 digits. For tests that
@@ -297,6 +310,15 @@ impl fmt::Debug for RedisConfig {
             .field("unsafe_settings", &self.unsafe_settings)
             .finish_non_exhaustive()
     }
+}
+
+/// What a client keeps on its server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Stores {
+    #[default]
+    Records,
+    PlainKeys,
+    FencedValues,
 }
 
 /// How to send an operation that the fast paths of the scripts can decide.

@@ -52,7 +52,7 @@ impl Given {
         set(&mut config.connection_timeout, self.connection_timeout);
         set(&mut config.user_timeout, self.user_timeout);
         set(&mut config.tombstone_ttl, self.tombstone_ttl.map(Some));
-        set(&mut config.retention, self.retention);
+        set(&mut config.retention, self.retention.map(Some));
         set(&mut config.ticket_ttl, self.ticket_ttl);
         set(&mut config.max_ttl, self.max_ttl);
         set(&mut config.quarantined, self.quarantine);

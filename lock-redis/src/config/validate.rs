@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{Error, Result, Ttl};
 
-use super::{MIN_RETENTION, RedisConfig, ScriptPath, server};
+use super::{MIN_RETENTION, RedisConfig, ScriptPath, Stores, server};
 use crate::{key::Keyspace, scripts::Settings};
 
 const MAX_LANES: usize = 16;
@@ -40,7 +40,12 @@ impl RedisConfig {
         within("ticket_ttl", self.ticket_ttl, milli * 100, minute)?;
         within("max_ttl", self.max_ttl, Ttl::MIN.get(), Ttl::MAX.get())?;
         within("quarantine_margin", self.quarantine_margin, Duration::ZERO, minute * 60)?;
-        within("retention", self.retention, MIN_RETENTION, Ttl::MAX.get())?;
+        within(
+            "retention",
+            self.retention.unwrap_or(MIN_RETENTION),
+            MIN_RETENTION,
+            Ttl::MAX.get(),
+        )?;
         self.client_name.as_deref().map_or(Ok(()), server::check_name)?;
         self.server.endpoints().map(drop)
     }
@@ -68,20 +73,24 @@ impl RedisConfig {
     /// How long records are kept: the retention, but at least one longest lease and the quarantine after it.
     fn kept(&self) -> Duration {
         let longest = self.quarantine().map_or(Duration::ZERO, |whole| self.max_ttl + whole);
-        self.retention.max(longest)
+        self.retention.unwrap_or(MIN_RETENTION).max(longest)
+    }
+
+    const fn is_plain(&self) -> bool {
+        matches!(self.stores, Stores::PlainKeys)
     }
 
     /// The names that this backend uses on the server.
     pub(crate) fn keyspace(&self) -> Result<Keyspace> {
         let keyspace = Keyspace::new(&self.prefix)?;
-        Ok(if self.plain { keyspace.of_plain_keys() } else { keyspace })
+        Ok(if self.is_plain() { keyspace.of_plain_keys() } else { keyspace })
     }
 
     /// How to send operations to a server. Locks on plain keys have only general scripts. In a Cluster a script may use only one lock key,
     /// so operations can't be sent in groups.
     pub(crate) const fn script_path(&self, cluster: bool) -> ScriptPath {
         match self.script_path {
-            _ if self.plain => ScriptPath::General,
+            _ if self.is_plain() => ScriptPath::General,
             ScriptPath::Usual | ScriptPath::Grouped if cluster => ScriptPath::Alone,
             script_path => script_path,
         }
@@ -90,9 +99,10 @@ impl RedisConfig {
     pub(crate) fn script_settings(&self, cluster: bool) -> Settings {
         Settings {
             retention: self.kept(),
+            keeps_idle_records: self.retention.is_some(),
             tombstone_ttl: self.max_transit(),
             prefix: self.prefix.clone(),
-            plain: self.plain,
+            plain: self.is_plain(),
             cluster,
             clock: self.clock.clone(),
         }

@@ -28,6 +28,11 @@ impl Address {
         self.0.send_if_modified(|current| std::mem::replace(current, address) != *current);
     }
 
+    /// Has all connections to the server replaced.
+    pub(crate) fn reconnect(&self) {
+        self.0.send_modify(|_same| {});
+    }
+
     /// The current address, and the means to notice when it changes.
     pub(crate) fn watch(&self) -> (ConnectionAddr, Moved) {
         let mut receiver = self.0.subscribe();

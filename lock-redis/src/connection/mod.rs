@@ -6,6 +6,7 @@ mod clock;
 mod dialer;
 mod epoch;
 mod multiplexed;
+mod scan;
 
 pub(crate) use address::{Address, Ended, Moved};
 pub(crate) use clock::{DRIFT_PPM, ServerClock, Step, micros};

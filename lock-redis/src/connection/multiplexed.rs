@@ -17,7 +17,7 @@ use crate::{
     error,
     info::ServerInfo,
     key::Keyspace,
-    scripts::{Op, Scripts},
+    scripts::{Dialect, Op, Scripts},
 };
 
 /// After how many unanswered commands in a row a connection is replaced, since the network may drop everything on it.
@@ -86,6 +86,14 @@ impl Connection {
 
     pub(crate) fn is_in_cluster(&self) -> bool {
         self.0.declared.is_some()
+    }
+
+    pub(crate) fn dialect(&self) -> Dialect {
+        self.0.scripts.dialect
+    }
+
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.0.runtime
     }
 
     /// Asks again what the server says of itself.
@@ -163,8 +171,19 @@ impl Connection {
         keys: &[K],
         args: &[&[u8]],
     ) -> Result<Value> {
-        let all: Vec<_> = keys.iter().flat_map(|key| keyspace.all_of(key.as_ref())).collect();
+        let mut all: Vec<_> = keys.iter().flat_map(|key| keyspace.all_of(key.as_ref())).collect();
+        all.extend(keys.first().map(|key| keyspace.floor_of(key.as_ref())));
         self.run_with(op, &all, args).await
+    }
+
+    /// Runs a script that takes any number of records, which in a Cluster may be in different slots.
+    pub(crate) async fn run_on_each(&self, op: Op, records: &[String]) -> Result<Value> {
+        let Some(keyspace) = self.0.declared.as_ref().filter(|_| records.len() > 1) else {
+            return self.run(op, records, &[]).await;
+        };
+        let floors: Vec<_> = records.iter().map(|record| keyspace.floor_of(record)).collect();
+        let names: Vec<_> = records.iter().chain(&floors).map(String::as_bytes).collect();
+        self.run_with(op, &[""; 0], &names).await
     }
 
     async fn run_with<K: AsRef<str> + Sync>(
@@ -185,7 +204,7 @@ impl Connection {
         self.send(&by_text).await.map_err(error::command)
     }
 
-    /// Runs a command that changes nothing.
+    /// Runs a command that is no script.
     pub(crate) async fn command(&self, command: &Cmd) -> Result<Value, Error> {
         self.send(command).await.map_err(error::command)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::info;
+use crate::{config::Stores, info};
 
 /// What the checks are based on. A fact is `None` if it could not be read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +32,10 @@ pub(crate) struct Facts {
     pub(crate) clock: Option<Offset>,
     /// How long a quarantine lasts at least. `None` without quarantine.
     pub(crate) quarantine: Option<Duration>,
+    /// What the client keeps on the server.
+    pub(crate) stores: Stores,
+    /// Whether the epoch's mark is a stored value, because `INFO` does not show it.
+    pub(crate) stored_mark: bool,
 }
 
 /// What a replica does with writes of its own clients.
@@ -76,6 +80,18 @@ impl Facts {
             scripts_need_replicas: field("redis_version").and_then(version) >= Some([6, 2, 7]),
             ..Self::default()
         }
+    }
+
+    /// Whether records in use must have no time to live, since the server may evict those that have.
+    pub(crate) fn needs_pinning(&self) -> bool {
+        self.stores == Stores::Records
+            && self.maxmemory_policy.as_ref().is_none_or(|it| it.starts_with("volatile-"))
+    }
+
+    /// Whether the two would evict the same names.
+    pub(crate) fn evicts_like(&self, other: &Self) -> bool {
+        self.maxmemory_policy == other.maxmemory_policy
+            && (self.maxmemory == Some(0)) == (other.maxmemory == Some(0))
     }
 }
 

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold::Result;
-
 use super::{
     facts::{Facts, Offset, Replica},
     finding::{Check, Finding, Preflight, Severity},
 };
-use crate::config::UnsafeSettings;
+use crate::config::{Stores, UnsafeSettings};
 
 /// From this difference between the clocks on, there is a note.
 const NOTED: Duration = Duration::from_secs(1);
@@ -30,31 +28,24 @@ pub(crate) fn by_info(facts: &Facts) -> Vec<Finding> {
     all.into_iter().flatten().collect()
 }
 
-/// Checks a server before it is first used, by the `INFO` that each new connection reads anyway. Other problems show by themselves.
-pub(crate) fn gate(info: &str, server: &str, policy: UnsafeSettings) -> Result<()> {
-    if policy == UnsafeSettings::Ignore {
-        return Ok(());
-    }
-    let found = Preflight::new(at_connect(&Facts::read(info)));
-    for Finding { reason, remedy, .. } in found.findings() {
-        tracing::warn!(server, reason, remedy, "unsafe server setting");
-    }
-    if policy == UnsafeSettings::Warn {
-        return Ok(());
-    }
-    found.or_refuse().map(drop)
-}
-
-/// The findings for which a connection is refused. Otherwise they would show only later, when single keys are refused, lost without a sign,
-/// or granted twice.
-fn at_connect(facts: &Facts) -> Vec<Finding> {
+/// What is wrong with a server, by the `INFO` that each new connection reads anyway. These faults would
+/// show only later, when single keys are lost without a sign, or granted twice. Others show by themselves.
+pub(crate) fn at_connect(facts: &Facts, policy: UnsafeSettings) -> Preflight {
     let twice = role(facts).filter(|_| facts.replica != Some(Replica::Refuses));
-    [twice, eviction(facts)].into_iter().flatten().collect()
+    let found =
+        [twice, eviction(facts)].into_iter().flatten().filter(|it| it.severity > Severity::Note);
+    Preflight::new(match policy {
+        UnsafeSettings::Refuse => found.collect(),
+        UnsafeSettings::Warn => {
+            found.map(|it| Finding { severity: Severity::Warn, ..it }).collect()
+        }
+        UnsafeSettings::Ignore => Vec::new(),
+    })
 }
 
 /// The findings that need the server's settings or its clock.
 pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
-    let all = [unread(facts), persistence(facts), lag(facts), clock(facts)];
+    let all = [unread(facts), persistence(facts), stored_mark(facts), lag(facts), clock(facts)];
     all.into_iter().flatten().collect()
 }
 
@@ -92,13 +83,24 @@ fn role(facts: &Facts) -> Option<Finding> {
 }
 
 fn eviction(facts: &Facts) -> Option<Finding> {
-    let remedy = "set `maxmemory-policy noeviction`, and keep caches on another server";
+    let remedy = match facts.stores {
+        Stores::PlainKeys => "set `maxmemory-policy noeviction`, and keep caches on another server",
+        _ => "set `maxmemory-policy noeviction`, or `volatile-lru` if the server is a cache too",
+    };
     let Some(policy) = facts.maxmemory_policy.as_deref() else {
-        let reason = "could not read `maxmemory-policy`: held locks may be evicted";
+        let reason = "could not read `maxmemory-policy`: under some, held locks can be evicted";
         return Some(finding(Check::Eviction, Severity::Warn, reason, remedy));
     };
     if policy == "noeviction" {
         return None;
+    }
+    // The time to live of a plain key is its lease, so it can't do without.
+    if policy.starts_with("volatile-") && facts.stores != Stores::PlainKeys {
+        let reason = format!(
+            "maxmemory-policy is `{policy}`: held locks have no time to live and are safe, but when memory is short a waiter can lose its place"
+        );
+        let remedy = "set `maxmemory-policy noeviction` if the order of waiters must hold then";
+        return Some(finding(Check::Eviction, Severity::Note, reason, remedy));
     }
     Some(if facts.maxmemory == Some(0) {
         let reason = format!(
@@ -158,6 +160,18 @@ fn lag(facts: &Facts) -> Option<Finding> {
             Severity::Warn,
             "`min-replicas-max-lag` is 1: a healthy replica misses that now and then, and the server refuses every write for a second",
             "set `min-replicas-max-lag 3`",
+        )
+    })
+}
+
+/// The limit of a server whose `INFO` does not show its restarts.
+pub(crate) fn stored_mark(facts: &Facts) -> Option<Finding> {
+    facts.stored_mark.then(|| {
+        finding(
+            Check::Persistence,
+            Severity::Warn,
+            "`INFO` shows no `run_id` and `master_replid` to scripts: a loss of all data is noticed, but a return to an older state (a snapshot, a replica that lagged) is not, and can grant a key twice",
+            "check fencing tokens where two holders would do harm",
         )
     })
 }

@@ -7,4 +7,4 @@ mod judge;
 
 pub(crate) use facts::{Facts, Offset};
 pub use finding::{Check, Finding, Preflight, Severity};
-pub(crate) use judge::{by_info, by_settings, gate};
+pub(crate) use judge::{at_connect, by_info, by_settings, stored_mark};

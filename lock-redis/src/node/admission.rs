@@ -1,50 +1,146 @@
-//! Decides whether a server may be used. The settings of each new server process are checked once, and scripts are tried once.
+//! Decides whether a server may be used, and with which scripts.
 
-use leasehold::Result;
+use std::sync::Arc;
+
+use leasehold::{Error, Result};
 use tokio::sync::Mutex;
 
-use super::{link::Link, trial::trial};
-use crate::{config::UnsafeSettings, fitness, info::ServerInfo};
+use super::{
+    settings::Settings,
+    trial::{Trial, trial},
+};
+use crate::{
+    config::{RedisConfig, Stores, UnsafeSettings},
+    connection::Connection,
+    fitness::{self, Facts, Finding},
+    info::{ServerInfo, check_server},
+    key::Keyspace,
+    scripts::{self, Dialect, Scripts},
+};
 
-/// Checks the servers that an address leads to.
+/// Checks the servers that an address leads to: the settings for each connection, and the scripts
+/// once for each server process.
 #[derive(Debug)]
 pub(super) struct Admission {
     policy: UnsafeSettings,
+    pub(super) stores: Stores,
+    has_quarantine: bool,
+    scripts: scripts::Settings,
     known: Mutex<Known>,
 }
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The server process that was accepted last.
+    /// The server process that was admitted last.
     process: Option<String>,
-    /// Whether the trial has shown that scripts can do what locks need.
-    tried: bool,
+    /// What its trial has shown so far.
+    tried: Tried,
+    /// The findings that were logged for it.
+    logged: Vec<Finding>,
+    /// The scripts of the last connection.
+    scripts: Option<Arc<Scripts>>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Tried {
+    passed: bool,
+    no_flags: bool,
+    no_info: bool,
 }
 
 impl Admission {
-    pub(super) fn new(policy: UnsafeSettings) -> Self {
-        Self { policy, known: Mutex::default() }
+    pub(super) fn new(config: &RedisConfig, in_cluster: bool) -> Self {
+        Self {
+            policy: config.unsafe_settings,
+            stores: config.stores,
+            has_quarantine: config.quarantine().is_some(),
+            scripts: config.script_settings(in_cluster),
+            known: Mutex::default(),
+        }
     }
 
-    /// Accepts the server, or returns why it is not fit for locks.
-    pub(super) async fn admit(&self, link: &Link, info: &ServerInfo) -> Result<()> {
-        // Several connections are made at the same time. The first one checks the server for all of them.
+    /// Returns the connection that `with` makes of the right scripts, or why the server is not fit
+    /// for locks. Only the first server is refused for its settings. On a later one the leases of
+    /// this process must go on, so only new ones are refused.
+    pub(super) async fn admit(
+        &self,
+        info: &ServerInfo,
+        keyspace: &Keyspace,
+        with: impl Fn(Arc<Scripts>) -> Connection + Send,
+    ) -> Result<(Connection, Settings)> {
+        let knows_flags = check_server(&info.text)?;
+        let facts = Facts { stores: self.stores, ..Facts::read(&info.text) };
+        // Several connections are made at the same time. The first one tries the server for all.
         let mut known = self.known.lock().await;
-        let process = info.process();
-        if known.process.as_deref() != Some(process) {
-            let policy = match self.policy {
-                // Refusing a server that took over would end every lease of this process.
-                UnsafeSettings::Refuse if known.process.is_some() => UnsafeSettings::Warn,
-                policy => policy,
+        let is_first = known.process.is_none();
+        if known.process.as_deref() != Some(info.process()) {
+            (known.tried, known.logged) = Default::default();
+        }
+        let found = fitness::at_connect(&facts, self.policy);
+        let connection = loop {
+            let dialect = Dialect {
+                flags: knows_flags && !known.tried.no_flags,
+                pinned: facts.needs_pinning(),
+                stored_mark: self.has_quarantine && (known.tried.no_info || info.mark().is_none()),
             };
-            fitness::gate(&info.text, &link.address().to_string(), policy)?;
+            self.check(dialect)?;
+            let cached = known.scripts.take().filter(|scripts| scripts.dialect == dialect);
+            let scripts = cached.unwrap_or_else(|| Arc::new(Scripts::new(&self.scripts, dialect)));
+            let connection = with(Arc::clone(known.scripts.insert(scripts)));
+            let noted = fitness::stored_mark(&Facts {
+                stored_mark: dialect.stored_mark,
+                ..Facts::default()
+            });
+            known.log(found.findings().iter().chain(&noted), &connection);
+            if is_first {
+                found.clone().or_refuse().map(drop)?;
+            }
+            if known.tried.passed {
+                break connection;
+            }
+            let mark = info.mark().filter(|_| self.has_quarantine && !dialect.stored_mark);
+            match trial(&connection, keyspace, &mark.unwrap_or_default()).await? {
+                Trial::Passed => known.tried.passed = true,
+                Trial::NotNow => {}
+                Trial::NoFlags => {
+                    known.tried.no_flags = true;
+                    continue;
+                }
+                Trial::NoInfo => {
+                    known.tried.no_info = true;
+                    continue;
+                }
+            }
+            break connection;
+        };
+        known.process = Some(info.process().to_owned());
+        let settings = Settings::new(facts, self.policy, connection.runtime().now());
+        Ok((connection, settings))
+    }
+
+    /// Refuses what a Cluster can't do without.
+    fn check(&self, dialect: Dialect) -> Result<()> {
+        let lacks = match dialect {
+            _ if !self.scripts.cluster => return Ok(()),
+            Dialect { flags: false, .. } => "Redis 7.0 or later, or Valkey",
+            Dialect { stored_mark: true, .. } => {
+                "`INFO` in scripts, with `run_id` and `master_replid`, to notice that it has lost data: allow it, or connect with `without_quarantine()` if that never happens"
+            }
+            Dialect { .. } => return Ok(()),
+        };
+        Err(Error::unsupported(format!("a Cluster needs {lacks}")))
+    }
+}
+
+impl Known {
+    /// Logs the findings that are new.
+    fn log<'a>(&mut self, findings: impl Iterator<Item = &'a Finding>, connection: &Connection) {
+        let findings: Vec<_> = findings.cloned().collect();
+        for Finding { reason, remedy, .. } in findings.iter().filter(|it| !self.logged.contains(it))
+        {
+            let server = connection.address().to_string();
+            tracing::warn!(server, reason, remedy, "unsafe server setting");
         }
-        if !known.tried {
-            let mark =
-                if link.roll_call().grace().is_some() { info.mark()? } else { String::new() };
-            known.tried = trial(link, &mark).await?;
-        }
-        known.process = Some(process.to_owned());
-        Ok(())
+        self.logged = findings;
     }
 }

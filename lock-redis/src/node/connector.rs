@@ -16,12 +16,11 @@ use super::{
     resolver::Resolver,
 };
 use crate::{
-    config::{RedisConfig, ScriptPath},
+    config::{RedisConfig, ScriptPath, Stores},
     connection::{Address, Connection, Dialer, Ended, Messages, Moved, ServerClock},
     error,
-    info::{ServerInfo, check_server},
+    info::ServerInfo,
     recovery::{Process, RollCall},
-    scripts::Scripts,
 };
 
 /// Finds a server, connects, checks it, and tells it the leases of this process. Clones share
@@ -31,11 +30,8 @@ pub(crate) struct Connector(Arc<Inner>);
 
 struct Inner {
     dialer: Arc<Dialer>,
-    address: Address,
     resolver: Box<dyn Resolver>,
     admission: Admission,
-    with_flags: Arc<Scripts>,
-    without_flags: Arc<Scripts>,
     script_path: ScriptPath,
     server: Arc<ServerState>,
 }
@@ -50,17 +46,14 @@ impl Connector {
         resolver: impl Resolver + 'static,
     ) -> Result<Self> {
         let shard = resolver.shard();
-        let scripts = config.script_settings(shard.is_some());
+        let (address, clock) = (Address::new(address), ServerClock::default());
         let roll_call = RollCall::new(config, process, shard.unwrap_or_default())?;
         Ok(Self(Arc::new(Inner {
             dialer: Arc::clone(dialer),
-            address: Address::new(address),
             resolver: Box::new(resolver),
-            admission: Admission::new(config.unsafe_settings),
-            with_flags: Arc::new(Scripts::new(&scripts, true)),
-            without_flags: Arc::new(Scripts::new(&scripts, false)),
+            admission: Admission::new(config, shard.is_some()),
             script_path: config.script_path(shard.is_some()),
-            server: Arc::new(ServerState { roll_call, clock: ServerClock::default() }),
+            server: Arc::new(ServerState { address, roll_call, clock }),
         })))
     }
 
@@ -70,24 +63,19 @@ impl Connector {
         let (address, moved) = self.resolve().await?;
         let (ended, pushes) = Ended::new(moved);
         let (socket, info) = self.open(&address, pushes).await?;
-        let knows_flags = check_server(&info.text)?;
-        if info.is_of_a_cluster() && !knows_flags {
-            return Err(Error::unsupported("a Cluster needs Redis 7.0 or later, or Valkey"));
-        }
-        let scripts =
-            Arc::clone(if knows_flags { &self.0.with_flags } else { &self.0.without_flags });
-        let declared = resolver.shard().map(|_| server.roll_call.keyspace());
+        let keyspace = server.roll_call.keyspace();
+        let declared = resolver.shard().map(|_| keyspace.clone());
         if info.is_of_a_cluster() && declared.is_none() {
             return Err(error::node_of_a_cluster());
         }
-        let connection =
-            Connection::new(socket, address, ended, scripts, declared, &dialer.runtime);
+        let with = |scripts| {
+            let (socket, address, ended) = (socket.clone(), address.clone(), ended.clone());
+            Connection::new(socket, address, ended, scripts, declared.clone(), &dialer.runtime)
+        };
+        let (connection, settings) = self.0.admission.admit(&info, &keyspace, with).await?;
         let groups = Groups::start(&connection, self.0.script_path, dialer);
-        let link = Link::new(connection, groups, Arc::clone(server));
-        self.0.admission.admit(&link, &info).await?;
-        if server.roll_call.grace().is_some() {
-            server.roll_call.prepare(&link, &info.mark()?).await?;
-        }
+        let link = Link::new(connection, settings, groups, Arc::clone(server));
+        link.enter_epoch(&info).await?;
         Ok(link)
     }
 
@@ -109,8 +97,8 @@ impl Connector {
             let message = "leasehold-redis needs a running tokio runtime: connect and call within one, such as under `#[tokio::main]`";
             return Err(Error::unsupported(message));
         }
-        self.0.resolver.resolve(&self.0.address).await?;
-        Ok(self.0.address.watch())
+        self.0.resolver.resolve(self.address()).await?;
+        Ok(self.address().watch())
     }
 
     async fn open(
@@ -125,7 +113,7 @@ impl Connector {
 
     /// Where the server is now.
     pub(crate) fn address(&self) -> &Address {
-        &self.0.address
+        &self.0.server.address
     }
 
     pub(super) fn resolver(&self) -> &dyn Resolver {
@@ -150,6 +138,10 @@ impl Connector {
 
     pub(super) fn connection_timeout(&self) -> Duration {
         self.0.dialer.connection_timeout
+    }
+
+    pub(crate) fn stores(&self) -> Stores {
+        self.0.admission.stores
     }
 
     /// The user that connects.

@@ -1,12 +1,17 @@
 //! A connection on which locks are taken.
 
-use std::{ops::Deref, sync::Arc};
+use std::{ops::Deref, pin::Pin, sync::Arc};
 
-use leasehold::Result;
+use leasehold::{Effect, Result, Timestamp};
 
-use super::group::Groups;
+use super::{
+    group::Groups,
+    settings::{Checked, Settings},
+};
 use crate::{
-    connection::{Connection, ServerClock},
+    connection::{Address, Connection, ServerClock},
+    error::unavailable,
+    info::ServerInfo,
     key::Keyspace,
     recovery::RollCall,
 };
@@ -14,6 +19,7 @@ use crate::{
 /// What all connections to a server know of it.
 #[derive(Debug)]
 pub(crate) struct ServerState {
+    pub(super) address: Address,
     /// The roll call at the server, which tells it which processes may hold leases.
     pub(super) roll_call: RollCall,
     /// The server's clock, as all its answers show it.
@@ -28,13 +34,19 @@ pub(crate) struct Link(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     connection: Connection,
+    settings: Settings,
     groups: Groups,
     server: Arc<ServerState>,
 }
 
 impl Link {
-    pub(super) fn new(connection: Connection, groups: Groups, server: Arc<ServerState>) -> Self {
-        Self(Arc::new(Inner { connection, groups, server }))
+    pub(super) fn new(
+        connection: Connection,
+        settings: Settings,
+        groups: Groups,
+        server: Arc<ServerState>,
+    ) -> Self {
+        Self(Arc::new(Inner { connection, settings, groups, server }))
     }
 
     pub(crate) fn groups(&self) -> &Groups {
@@ -54,9 +66,64 @@ impl Link {
         self.roll_call().keyspace()
     }
 
+    /// Turns to the epoch that the server is in, and restates the leases of this process there.
+    pub(super) async fn enter_epoch(&self, info: &ServerInfo) -> Result<()> {
+        if self.roll_call().grace().is_none() {
+            return Ok(());
+        }
+        let mark = match info.mark().filter(|_| !self.dialect().stored_mark) {
+            Some(mark) => mark,
+            None => self.roll_call().stored_mark(self).await?,
+        };
+        self.roll_call().prepare(self, &mark).await
+    }
+
     /// Asks the server again for its epoch.
     pub(crate) async fn refresh_epoch(&self) -> Result<()> {
-        self.roll_call().prepare(self, &self.server_info().await?.mark()?).await
+        let info = self.server_info().await?;
+        if info.is_replica() {
+            // It accepts writes, or the script would not have run. The next connection judges that.
+            self.abandon();
+            return Err(unavailable("the server has become a replica"));
+        }
+        self.enter_epoch(&info).await
+    }
+
+    /// Runs an operation that is safe only if the server evicts nothing in use. If the server's
+    /// settings were last read a while before `now`, they are read in the same round trip.
+    pub(crate) async fn run_if_fit<T>(
+        &self,
+        now: Timestamp,
+        run: Pin<&mut impl Future<Output = Result<T>>>,
+    ) -> Result<T> {
+        let settings = &self.0.settings;
+        if let Some(refusal) = &settings.refusal {
+            return Err(match Box::pin(self.check_settings(now)).await? {
+                Checked::Same => refusal.clone(),
+                Checked::Changed(Some(refusal)) => refusal,
+                Checked::Changed(None) => unavailable("the server is fit again: reconnecting"),
+            });
+        }
+        if settings.are_fresh(now) {
+            return run.await;
+        }
+        match futures::join!(Box::pin(self.check_settings(now)), run) {
+            (Ok(Checked::Changed(Some(error))) | Err(error), Ok(_)) => {
+                Err(error.with_effect(Effect::Unknown))
+            }
+            (_, answer) => answer,
+        }
+    }
+
+    /// If the server's settings have changed, all connections are replaced. The new ones get the
+    /// scripts that suit the settings, and restate the leases of this process with them.
+    pub(super) async fn check_settings(&self, now: Timestamp) -> Result<Checked> {
+        let checked = self.0.settings.check(self, now).await?;
+        if matches!(checked, Checked::Changed(_)) {
+            self.epoch().end();
+            self.0.server.address.reconnect();
+        }
+        Ok(checked)
     }
 }
 

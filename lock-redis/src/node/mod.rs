@@ -13,6 +13,8 @@ mod pool;
 mod probe;
 mod resolver;
 mod server;
+mod settings;
+mod sweep;
 mod trial;
 mod watch;
 

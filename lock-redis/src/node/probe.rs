@@ -1,6 +1,6 @@
 //! Checks whether a server would grant a lock now.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use futures::future::join_all;
 use leasehold::Result;
@@ -25,7 +25,8 @@ impl Node {
     async fn probe_lane(&self, lane: usize) -> Result<Duration> {
         let (link, runtime) = (self.nth(lane).await?, self.connector.runtime());
         let sent = runtime.now();
-        match link.run(Op::Probe, &[link.keyspace().probe()], &[]).await {
+        let name = [link.keyspace().probe()];
+        match link.run_if_fit(sent, pin!(link.run(Op::Probe, &name, &[]))).await {
             Ok(answer) if reply::number(&answer).is_none() => Err(unexpected_reply(&answer)),
             // If only the slot of the probe's own name is being migrated, the server is healthy.
             Err(error) if !is_migrating(&error) => Err(error),

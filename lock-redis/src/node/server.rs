@@ -79,6 +79,13 @@ impl Node {
         self.nth(0).await
     }
 
+    /// Waits for the first connection, for as long as making one may take.
+    pub(crate) async fn connected(&self) -> Result<()> {
+        let timeout = self.connector.connection_timeout() + self.connector.response_timeout();
+        let is_waiter = false;
+        self.lanes[0].link(is_waiter, self.connector.runtime().now() + timeout).await.map(drop)
+    }
+
     /// A connection from the pool, for work that may take long.
     pub(crate) async fn pooled_link(&self) -> Result<PooledConnection<'_, Connector>> {
         pool::get(&self.pool, &self.connector).await

@@ -3,38 +3,56 @@
 use leasehold::{Error, ErrorKind, Result};
 use redis::Value;
 
-use super::link::Link;
-use crate::{error, reply, scripts::Op};
+use crate::{connection::Connection, error, key::Keyspace, reply, scripts::Op};
 
-/// Runs the commands that the scripts for locks use, once each. `mark` is that of the server's epoch, or empty if no script will check it.
-/// Returns false if the server could not be tried now.
+/// What a server's scripts can do.
+pub(super) enum Trial {
+    Passed,
+    /// The server can't be tried now.
+    NotNow,
+    /// It does not run a script with flags, whatever its version says.
+    NoFlags,
+    /// Its scripts can't read the epoch's mark from `INFO`.
+    NoInfo,
+}
+
+/// Runs the commands that the scripts for locks use, once each. `mark` is that of the server's epoch,
+/// or empty if no script will look for it in `INFO`.
 ///
-/// The error names what scripts may not do, and the setting that helps if there is one. A missing permission that only some operations need
-/// is no error, since this user may only want to inspect locks.
-pub(super) async fn trial(link: &Link, mark: &str) -> Result<bool> {
-    let probe = link.keyspace().probe();
-    let answer = match link.run(Op::TryCommands, &[probe], &[mark.as_bytes()]).await {
-        Ok(answer) => answer,
-        Err(error) => {
-            return match error.kind() {
-                ErrorKind::Unavailable => Ok(false),
-                ErrorKind::Denied => Ok(true),
-                _ => Err(error.with_context("it does not run the scripts that locks need")),
-            };
-        }
-    };
+/// The error names what scripts may not do, and the setting that helps if there is one. A missing
+/// permission that only some operations need is no error, since this user may only want to inspect locks.
+pub(super) async fn trial(
+    connection: &Connection,
+    keyspace: &Keyspace,
+    mark: &str,
+) -> Result<Trial> {
+    let answer =
+        match connection.run(Op::TryCommands, &[keyspace.probe()], &[mark.as_bytes()]).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                return match error.kind() {
+                    ErrorKind::Unavailable => Ok(Trial::NotNow),
+                    ErrorKind::Denied => Ok(Trial::Passed),
+                    ErrorKind::Internal if connection.dialect().flags => Ok(Trial::NoFlags),
+                    _ => Err(error.with_context("it does not run the scripts that locks need")),
+                };
+            }
+        };
     let Value::Array(words) = &answer else { return Err(error::unexpected_reply(&answer)) };
     let words: Vec<_> = words.iter().filter_map(reply::text).collect();
     for refused in words.chunks_exact(2) {
-        let (command, why) = (refused[0], refused[1]);
-        match error::caught(why).kind() {
-            ErrorKind::Unavailable => return Ok(false),
-            ErrorKind::Denied if !matches!(command, "TIME" | "INFO") => {}
-            _ => return Err(refuses(command, why)),
+        match (refused[0], refused[1], error::caught(refused[1]).kind()) {
+            (_, _, ErrorKind::Unavailable) => return Ok(Trial::NotNow),
+            ("INFO", ..) => return Ok(Trial::NoInfo),
+            ("PROXY", ..) => return Err(Error::unsupported(PROXY)),
+            (command, _, ErrorKind::Denied) if command != "TIME" => {}
+            (command, why, _) => return Err(refuses(command, why)),
         }
     }
-    Ok(true)
+    Ok(Trial::Passed)
 }
+
+const PROXY: &str = "its `INFO` names another server in scripts than elsewhere, as behind a proxy for several: connect to one server, or with `without_quarantine()` if none ever loses data";
 
 /// The error for a command that scripts may not run on this server.
 fn refuses(command: &str, why: &str) -> Error {
@@ -43,9 +61,6 @@ fn refuses(command: &str, why: &str) -> Error {
             "scripts need names that they don't declare: allow that on the server (`allow-undeclared-keys`)"
         }
         "TIME" => "without the server's clock there are no locks: allow it, or use another server",
-        "INFO" => {
-            "it shows whether the server has lost its data: allow it, or connect with `without_quarantine()` if that never happens"
-        }
         _ => "locks need it: was it renamed?",
     };
     let why = error::sanitize(why);

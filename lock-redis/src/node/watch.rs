@@ -13,7 +13,7 @@ use std::{
 use futures::future::{Either, select};
 use leasehold::Result;
 
-use super::server::Node;
+use super::{server::Node, sweep::sweep};
 use crate::{connection::Ended, error::may_have_another_server};
 
 /// How often the server is checked, and this process renews its entry in the list.
@@ -31,7 +31,7 @@ impl Node {
         }
         let (running, node) = (Running(Arc::clone(&self.is_watched)), Weak::clone(&self.me));
         self.connector.runtime().spawn(Box::pin(async move {
-            watch(node).await;
+            select(pin!(watch(Weak::clone(&node))), pin!(sweep(node))).await;
             drop(running);
         }));
     }
@@ -44,7 +44,12 @@ impl Node {
             // The server may have moved just now. A new connection restates this process's leases.
             let link = self.first_link().await?;
             *ended = Some(link.ended());
-            self.roll_call().beat(&link).await
+            self.roll_call().beat(&link).await?;
+            // An idle process has nothing to lose, and reads the settings with its next acquire.
+            if !self.roll_call().is_idle() {
+                link.check_settings(link.runtime().now()).await?;
+            }
+            Ok(())
         };
         let checked = checked.await;
         if matches!(&checked, Err(error) if may_have_another_server(error)) {
@@ -70,8 +75,9 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
     let mut failed = false;
     loop {
         let pause = if failed { AWAY } else { node.roll_call().recheck_after().unwrap_or(BEAT) };
+        let jitter = if node.roll_call().is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
         drop(node);
-        let pause = runtime.sleep(pause.mul_f64(0.8 + runtime.entropy().unit() * 0.2));
+        let pause = runtime.sleep(pause.mul_f64(1.0 - jitter));
         let due = async {
             match ended.take() {
                 Some(ended) => drop(select(pin!(ended.wait()), pause).await),

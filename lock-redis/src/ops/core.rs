@@ -131,8 +131,8 @@ impl Core {
                 let args_in_order = args.in_order(&record_head, &ticket, &quarantine_or_check);
                 link.run(Op::Acquire, &args.keys, &args_in_order).await
             });
-            let answer =
-                link.roll_call().run_as_listed_holder(link, sent, request.ttl(), run).await?;
+            let run = pin!(link.roll_call().run_as_listed_holder(link, sent, request.ttl(), run));
+            let answer = link.run_if_fit(sent, run).await?;
             let Some(mut acquired) = reply::acquired(&answer, request.ttl())? else {
                 Box::pin(link.refresh_epoch()).await?;
                 continue;
@@ -141,6 +141,7 @@ impl Core {
                 AcquireReply::Granted { now, token, ttl } => {
                     let grant = Grant { token: *token, ttl: *ttl, since: sent };
                     self.compare_clocks(link, sent, *now);
+                    self.refusal_log.check_token(*token, *now);
                     link.roll_call().granted(link, &epoch, request, args, &grant).await?;
                 }
                 AcquireReply::Held { now, held } | AcquireReply::Waiting { now, held, .. } => {

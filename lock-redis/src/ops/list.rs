@@ -5,19 +5,12 @@ use std::collections::BTreeSet;
 
 use futures::StreamExt as _;
 use leasehold::{Cursor, ErrorKind, KeyPage, KeyState, ListRequest, ListedKey, LockKey, Result};
-use redis::Value;
 
 use super::{
     core::Core,
     summary::{Totals, look},
 };
-use crate::{
-    error::{has_moved, unexpected_reply},
-    info::field,
-    node::Link,
-    reply,
-    scripts::Op,
-};
+use crate::{error::has_moved, info::field, node::Link, reply, scripts::Op};
 
 /// How many steps of `SCAN` one page takes at most. If few keys have the prefix, pages are empty instead of slow.
 const STEPS: usize = 32;
@@ -69,9 +62,9 @@ async fn page(
     let mut found = BTreeSet::new();
     for _ in 0..STEPS {
         let left = request.page() - found.len();
-        let step = scan(link, cursor, &pattern, left.max(LEAST_STEP)).await?;
-        cursor = step.next;
-        found.extend(step.names.iter().filter_map(|name| core.keyspace.key(name)));
+        let (next, names) = link.scan(cursor, &pattern, left.max(LEAST_STEP)).await?;
+        cursor = next;
+        found.extend(names.iter().filter_map(|name| core.keyspace.key(name)));
         if cursor == 0 || found.len() >= request.page() {
             break;
         }
@@ -96,31 +89,8 @@ async fn process(link: &Link) -> Result<String> {
     let answer = link.command(redis::cmd("INFO").arg("server")).await?;
     let info = reply::text(&answer).unwrap_or_default();
     let id = field(info, "run_id").and_then(|id| id.get(..12));
-    id.map(str::to_owned).ok_or_else(|| unexpected_reply(&answer))
-}
-
-struct Step {
-    next: u64,
-    names: Vec<String>,
-}
-
-async fn scan(link: &Link, cursor: u64, pattern: &str, count: usize) -> Result<Step> {
-    let mut command = redis::cmd("SCAN");
-    command.arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(count);
-    let answer = link.command(&command).await?;
-    let read = || {
-        let Value::Array(parts) = &answer else {
-            return None;
-        };
-        let next = reply::text(parts.first()?)?.parse().ok()?;
-        let Value::Array(names) = parts.get(1)? else {
-            return None;
-        };
-        // Names that are not UTF-8 are not Leasehold's.
-        let names = names.iter().filter_map(reply::text).map(str::to_owned).collect();
-        Some(Step { next, names })
-    };
-    read().ok_or_else(|| unexpected_reply(&answer))
+    // Without one, a restart goes unnoticed, and the listing may miss keys.
+    Ok(id.unwrap_or("0").to_owned())
 }
 
 /// Reads these keys, and omits those that nobody holds or waits for. Most keys need no call of `inspect.lua`.

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Error, ErrorKind, LockKey, Result, Runtime, Timestamp};
+use leasehold::{Error, ErrorKind, FencingToken, LockKey, Result, Runtime, Timestamp};
 
 use crate::reply::AcquireReply;
 
@@ -22,12 +22,17 @@ const OVER: Duration = Duration::from_secs(10);
 /// no other end, since a grant may be for another lock.
 const FORGOTTEN: Duration = Duration::from_secs(3600);
 
+/// By how much a token may be ahead of the clock before that is logged.
+const FAR_AHEAD: Duration = Duration::from_secs(600);
+
 /// Logs the refusals of one server.
 pub(crate) struct RefusalLog {
     server: String,
     runtime: Runtime,
     /// Whether one of the `known` refusals concerns all locks, so that a grant may end it.
     lasting: AtomicBool,
+    /// Whether tokens far ahead of the clock were logged.
+    tokens_ahead: AtomicBool,
     /// The refusals that were logged and are not over.
     known: Mutex<Vec<Refusal>>,
 }
@@ -40,7 +45,21 @@ struct Refusal {
 
 impl RefusalLog {
     pub(crate) fn new(server: String, runtime: Runtime) -> Self {
-        Self { server, runtime, lasting: AtomicBool::new(false), known: Mutex::default() }
+        let (lasting, tokens_ahead, known) = Default::default();
+        Self { server, runtime, lasting, tokens_ahead, known }
+    }
+
+    /// Logs once that a token is far ahead of the server's clock, which showed `now`. The floor passes
+    /// that on to all keys, and fenced stores refuse such tokens.
+    pub(crate) fn check_token(&self, token: FencingToken, now: u64) {
+        let by = Duration::from_micros(token.get().saturating_sub(now));
+        if by > FAR_AHEAD && !self.tokens_ahead.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                server = self.server,
+                ?by,
+                "tokens are ahead of the server's clock: it was set back, or another server's clock is ahead"
+            );
+        }
     }
 
     /// Takes note of the answer to an acquire.

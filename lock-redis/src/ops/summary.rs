@@ -24,12 +24,7 @@ pub(crate) async fn summary(core: &Core, key: &LockKey) -> Result<KeySummary> {
 /// Reads these records in one script. Returns a result for each.
 pub(crate) async fn look(link: &Link, records: &[String]) -> Result<Vec<Result<Totals>>> {
     link.groups().flush().await;
-    let answer = if records.len() > 1 && link.is_in_cluster() {
-        let records: Vec<_> = records.iter().map(String::as_bytes).collect();
-        link.run(Op::Summary, &[""; 0], &records).await?
-    } else {
-        link.run(Op::Summary, records, &[]).await?
-    };
+    let answer = link.run_on_each(Op::Summary, records).await?;
     read(&answer).filter(|all| all.len() == records.len()).ok_or_else(|| unexpected_reply(&answer))
 }
 

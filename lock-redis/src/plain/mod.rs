@@ -206,8 +206,8 @@ impl AdminBackend for PlainRedis {
         self.redis.revoke(key).await
     }
 
-    /// Lists the keys in use that Leasehold has locked before, with whoever holds them now. Keys that only other libraries have locked are
-    /// missing.
+    /// Lists the keys in use that Leasehold holds, or held a few seconds ago (within the
+    /// [`retention`](RedisConfig::retention), if one is set), with whoever holds them now. Other keys are missing.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         self.redis.list(request).await
     }

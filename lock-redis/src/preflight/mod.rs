@@ -59,6 +59,7 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     let link = connector.connect().await?;
     let mut facts = gather::facts(&link, runtime).await?;
     facts.quarantine = link.roll_call().grace();
+    (facts.stores, facts.stored_mark) = (connector.stores(), link.dialect().stored_mark);
     let mut findings = fitness::by_info(&facts);
     findings.extend(fitness::by_settings(&facts));
     findings.extend(permissions::check(&link, &link.keyspace(), connector.user()).await?);

@@ -42,6 +42,9 @@ const COUNTING: &[&[&str]] = &[&["pubsub", "numsub", "c"]];
 /// The commands that only administration needs.
 const ADMINISTRATION: &[&[&str]] = &[&["scan", "0"]];
 
+/// The same on a server where records in use have no time to live.
+const PINNED: &[&[&str]] = &[&["scan", "0"], &["persist", "k"]];
+
 /// What the server said to some commands.
 #[derive(Default)]
 struct Answers {
@@ -66,12 +69,16 @@ pub(super) async fn check(
     }
     let needed = ask(connection, keyspace, NEEDED).await?;
     let counting = ask(connection, keyspace, COUNTING).await?;
-    let administration = ask(connection, keyspace, ADMINISTRATION).await?;
+    let (listing, needs) = match connection.dialect().pinned {
+        true => (PINNED, "listing needs, and removing what crashed holders leave on this server"),
+        false => (ADMINISTRATION, "listing needs"),
+    };
+    let administration = ask(connection, keyspace, listing).await?;
     let mut findings = Vec::new();
     for (answers, severity, what) in [
         (needed, Severity::Refuse, "locks need"),
         (counting, Severity::Warn, "the queue needs beside a PSUBSCRIBE"),
-        (administration, Severity::Warn, "listing needs"),
+        (administration, Severity::Warn, needs),
     ] {
         if !answers.lacks.is_empty() {
             let denied: Vec<_> = answers.lacks.iter().map(|(name, _)| *name).collect();

@@ -154,7 +154,7 @@ impl Listener {
                 }
             }
             match self.node.upgrade() {
-                Some(node) if !self.is_elsewhere(&node).await => {}
+                Some(node) if node.roll_call().is_idle() || !self.is_elsewhere(&node).await => {}
                 _ => return,
             }
         }

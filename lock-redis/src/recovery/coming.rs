@@ -11,6 +11,9 @@ use crate::{
     reply,
 };
 
+/// Stands for a mark that could not be stored. No script grants a lock under it.
+const NO_STORED_MARK: &str = "000000000000000000000000";
+
 impl RollCall {
     /// Prepares a new connection to a server in the epoch with this mark. The connection is not used before the server knows all leases of
     /// this process. If the server refuses to store them, it refuses new locks too, and says why each time.
@@ -39,6 +42,18 @@ impl RollCall {
             Err(error) if error.effect() == Effect::None && error.code().is_some() => Ok(()),
             reported => reported,
         }
+    }
+
+    /// The mark of a server whose `INFO` shows none: a random value, stored by the first process that
+    /// finds it missing. So the server has another one whenever it has lost all its data.
+    pub(crate) async fn stored_mark(&self, connection: &Connection) -> Result<String> {
+        let (name, random) = (self.keyspace().stored_mark(), self.runtime.lease_id().expose_hex());
+        let mut store = redis::cmd("SET");
+        store.arg(&name).arg(&random[..NO_STORED_MARK.len()]).arg("NX");
+        // A server that refuses this refuses new locks too, and says why each time.
+        let _refused = connection.command(&store).await;
+        let stored = connection.command(redis::cmd("GET").arg(&name)).await?;
+        Ok(reply::text(&stored).unwrap_or(NO_STORED_MARK).to_owned())
     }
 
     /// Whether the server's epoch began before the last one that this process was in. Then it is an old primary that goes on.

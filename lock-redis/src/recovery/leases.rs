@@ -101,6 +101,12 @@ impl Leases {
         self.held().contains_key(&id)
     }
 
+    /// Whether this process has a lease or a minimum hold on this server, or waits for one anywhere.
+    pub(super) fn has_any(&self, at: usize, now: Timestamp) -> bool {
+        self.waiting.load(Ordering::Relaxed) > 0
+            || self.held().values().any(|held| held.at == at && held.until > now)
+    }
+
     /// Whether this server must still learn of a lease. A released one does not count, since its release is sent anyway.
     pub(super) fn has_news(&self, at: usize) -> bool {
         self.held().values().any(|held| held.at == at && !held.is_there && !held.released)

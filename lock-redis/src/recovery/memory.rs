@@ -17,6 +17,8 @@ pub(super) struct Memory {
     others: Vec<(String, Timestamp)>,
     /// The mark of the last epoch in which this process was listed, and when that epoch was first recorded.
     epoch: (String, u64),
+    /// When the server was last seen to be in that epoch.
+    pub(super) epoch_checked: Timestamp,
     /// The latest time seen on a server's clock, and when that was.
     latest: (u64, Timestamp),
     /// The name on the server of the list that was read last. Empty at first.
@@ -75,10 +77,27 @@ impl Memory {
         self.latest = (listed.now, sent);
         self.epoch = (mark.to_owned(), listed.since);
         self.listed = listed.until.to_string();
+        self.epoch_checked = sent;
         if let Some(own) = asked {
-            let until = |ends: u64| sent + Duration::from_micros(ends.saturating_sub(listed.now));
-            let all = listed.others.iter().chain(&listed.awaited).filter(|(name, _)| name != own);
-            self.others = all.map(|(name, ends)| (name.clone(), until(*ends))).collect();
+            let all = listed.others.iter().chain(&listed.awaited);
+            self.remember(all.filter(|(name, _)| name != own), sent);
         }
+    }
+
+    /// Replaces the other processes by these, each with its end on the server's clock.
+    pub(super) fn remember<'a>(
+        &mut self,
+        all: impl Iterator<Item = &'a (String, u64)>,
+        now: Timestamp,
+    ) {
+        let latest = self.latest(now);
+        let until = |ends: u64| now + Duration::from_micros(ends.saturating_sub(latest));
+        self.others = all.map(|(name, ends)| (name.clone(), until(*ends))).collect();
+    }
+
+    /// Whether this value of `:life` names the last epoch in which this process was listed.
+    pub(super) fn is_epoch(&self, life: &str) -> bool {
+        let (mark, since) = &self.epoch;
+        life.starts_with(&format!("{mark} {since} "))
     }
 }

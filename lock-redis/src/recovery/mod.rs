@@ -7,6 +7,7 @@
 
 mod coming;
 mod holding;
+mod idle;
 mod leases;
 mod log;
 mod memory;

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -51,6 +51,8 @@ pub(crate) struct RollCall {
     pub(super) runtime: Runtime,
     /// Until when this process is certainly listed, in ns of the local clock.
     listed: AtomicU64,
+    /// Whether the last call left this process unlisted, on a server without replicas.
+    pub(super) unlisted: AtomicBool,
     /// What is remembered between calls. Its lock allows one call at a time.
     memory: Mutex<Memory>,
     pub(super) grants: watch::Sender<Grants>,
@@ -78,6 +80,7 @@ impl RollCall {
             timeout: config.response_timeout * 3 + Duration::from_secs(1),
             runtime,
             listed: AtomicU64::new(0),
+            unlisted: AtomicBool::new(false),
             memory: Mutex::default(),
             grants: watch::Sender::new(if whole.is_some() { Grants::Soon } else { Grants::All }),
             list_is_stuck: Arc::default(),
@@ -140,6 +143,7 @@ impl RollCall {
         // This call may shorten the time for which the process is listed, so `listed` is lowered before. The second `lasts()` covers every
         // lease that was noted until then. An operation that notes a lease later sees that the lease is not covered.
         self.listed.fetch_min((sent + lasts()).as_nanos(), Ordering::SeqCst);
+        self.unlisted.store(false, Ordering::SeqCst);
         let lasts = lasts();
         let beside_an_old_primary = longer(leases.longest_ever(), self.margin).max(lasts);
 
@@ -184,6 +188,7 @@ impl RollCall {
         };
         let listed = sent + Duration::from_micros(rolled.until.saturating_sub(rolled.now));
         self.listed.store(listed.as_nanos(), Ordering::SeqCst);
+        self.unlisted.store(rolled.until == 0 && rolled.alone, Ordering::SeqCst);
         memory.note(epoch.mark(), &rolled, sent, asks.then_some(&self.name));
         memory.list = keyspace.life();
         let last = LastAnswer::of(&rolled, sent);
@@ -200,6 +205,10 @@ impl RollCall {
             return Ok(());
         }
         let mut memory = self.lock_memory().await?;
+        // If the list can't be read, the roll call says why.
+        if self.read_list(connection, &mut memory).await.unwrap_or(false) {
+            return Ok(());
+        }
         self.call_or_restate(connection, &mut memory, Duration::ZERO).await
     }
 

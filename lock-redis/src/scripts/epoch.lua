@@ -2,7 +2,7 @@
 -- nothing, at the most. `trust` is empty where the server grants; else that time in µs, or `v` if the server must be looked at again.
 local function distrust(rs, mark, trust)
   if mark == BLANK then return nil end
-  local verify = trust == 'v'
+  local verify = {{stored_mark}} or trust == 'v'
   for _, r in ipairs(rs) do
     verify = verify or (r.mark ~= mark and r.mark ~= BLANK)
   end

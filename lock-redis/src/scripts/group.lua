@@ -6,9 +6,16 @@
 -- Answers now if all were done, each token being now; else now, and by turns the number of each other one and its own answer:
 -- false if that failed, and is to be tried alone.
 local call, sub, byte, find = redis.pcall, string.sub, string.byte, string.find
-local head, released, stretch, reply = ARGV[1], '0000000000000000', sub(now, 1, 7), now
+local head, released, reply, floor = ARGV[1], '0000000000000000', now, nil
 local releases = 2 * #KEYS + 1 - #ARGV
 local word, terms, ttl, ticket, times, decide = releases + 2, nil, nil, nil, nil, nil
+
+-- The server has lost its data, behind a proxy that kept the connection.
+if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= sub(head, 7) then
+  reply = {now}
+  for i = 1, #KEYS do reply[2 * i], reply[2 * i + 1] = i, false end
+  return reply
+end
 
 for i = 1, #KEYS do
   local key, done, args = KEYS[i], nil, nil
@@ -17,9 +24,14 @@ for i = 1, #KEYS do
   if v and v.err then v = nil end
   if i <= releases then
     local id = ARGV[i + 1]
-    -- Nobody waits: the expiry becomes zero, and the id that stays in the record is the memory of its release.
-    done = v and find(v, id, 131, true) == 131 and sub(v, 49, 64) > now and byte(v, 5) == 45
-      and call('SETRANGE', key, '48', released) == #v
+    -- Nobody waits: expiry and time of grant become zero (see `save`), and the record stays for a moment as the tombstone of its id.
+    if v and find(v, id, 131, true) == 131 and sub(v, 49, 64) > now and byte(v, 5) == 45 and sub(v, 32, 47) <= now then
+      if not floor then
+        floor = redis.call('SET', FLOOR, now, 'GET'{{in_use}}) or ''
+        if floor > now then redis.call('SET', FLOOR, floor{{in_use}}) end
+      end
+      done = call('SETRANGE', key, '48', '0000000000000000 0000000000000000') == #v and call('PEXPIRE', key, '{{linger}}')
+    end
     args = done or {id, sub(head, 7) .. ' '}
   else
     local claim = ARGV[word + 1]
@@ -29,19 +41,14 @@ for i = 1, #KEYS do
       ttl, ticket = gap and sub(terms, 1, gap - 1) or terms, gap and sub(terms, gap + 1) or ''
     end
     word = word + 2
+    if v == false then floor = floor or redis.call('GET', FLOOR) or '' end
     -- Free, and known to this epoch.
-    if v == false or v and find(v, released, 49, true) == 49 and find(v, head, 1, true) == 1 and byte(v, 131) ~= 45
+    if v == false and floor < now or v and find(v, released, 49, true) == 49 and find(v, head, 1, true) == 1 and byte(v, 131) ~= 45
       and sub(v, 32, 47) < now and not find(v, sub(claim, 1, 16), 83, true) then
       times = times or now .. ' ' .. string.format('%016d', now + ttl) .. ' ' .. now .. ' '
       -- The id that was released moves up to those that are gone.
-      local rest = times .. (v and sub(v, 99, 146) or '------------------------------------------------') .. claim
-      -- In place, if it is as long and the last grant was within the same 1000 s: the first grant of each such stretch renews the
-      -- record's own time to live, which is that much longer than it must be.
-      if v and #v == 130 + #claim and find(v, stretch, 66, true) == 66 then
-        done = call('SETRANGE', key, '31', rest) == #v
-      else
-        done = call('SET', key, head .. ' ' .. rest, 'PX', '{{keep}}').ok
-      end
+      local gone = v and sub(v, 99, 146) or '------------------------------------------------'
+      done = call('SET', key, head .. ' ' .. times .. gone .. claim{{in_use}}).ok
     end
     args = done or {claim, ttl, head, ticket}
   end

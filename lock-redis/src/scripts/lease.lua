@@ -22,9 +22,6 @@ local function add_shared(r, id, d, expiry)
   r.used = r.used + d.permits
   if d.limit > 0 then r.limit, r.finite = d.limit, r.finite + 1 end
   r.latest, r.dirty = math.max(r.latest, expiry), true
-  local ms = string.format('%d', keep(r))
-  redis.call('PEXPIRE', r.key .. ':s', ms)
-  redis.call('PEXPIRE', r.key .. ':x', ms)
 end
 
 local function drop_shared(r, id, d)
@@ -70,7 +67,7 @@ local function fits(r, want)
 end
 
 local function mint(rs)
-  local token = at
+  local token = math.max(at, floor() + 1)
   for _, r in ipairs(rs) do token = math.max(token, r.last + 1) end
   return token
 end
@@ -107,6 +104,11 @@ local function find(r, id)
   return d
 end
 
+-- The record lives until its latest shared lease ends, which may now be sooner.
+local function find_latest(r)
+  r.latest, r.dirty = tonumber(redis.call('ZRANGE', r.key .. ':x', -1, -1, 'WITHSCORES')[2]) or r.latest, true
+end
+
 -- Moves the end of a live lease, and says so of its hold.
 local function move_end(r, id, lease, expiry, hold)
   if not lease.permits then
@@ -116,9 +118,9 @@ local function move_end(r, id, lease, expiry, hold)
   redis.call('ZADD', r.key .. ':x', string.format('%d', expiry), id)
   if expiry > r.latest then
     r.latest, r.dirty = expiry, true
-    local ms = string.format('%d', keep(r))
-    redis.call('PEXPIRE', r.key .. ':s', ms)
-    redis.call('PEXPIRE', r.key .. ':x', ms)
+  elseif expiry < lease.expiry then
+    -- Cut to its minimum hold.
+    find_latest(r)
   end
   if hold ~= lease.hold then
     lease.hold = hold
@@ -130,6 +132,7 @@ end
 local function drop(r, id, lease)
   if lease.permits then
     drop_shared(r, id, lease)
+    if r.used > 0 and lease.expiry >= r.latest then find_latest(r) end
     forget(r, id)
   else
     r.expiry, r.dirty = 0, true

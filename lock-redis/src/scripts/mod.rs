@@ -6,14 +6,19 @@
 
 mod plain;
 
-use std::time::Duration;
+use std::{panic::UnwindSafe, sync::LazyLock, time::Duration};
 
 use redis::Script as Hashed;
 
-/// Leaves only records in `KEYS`, as the scripts expect. In a Cluster, a script can use only one lock key, and its call declares every name
-/// that belongs to this key, the record's name first. A summary of several keys is the exception. It declares no name: its records, which are all
-/// on this server, are in `ARGV`.
-const ONLY_RECORDS: &str = "local KEYS = #KEYS > 0 and {KEYS[1]} or ARGV\n";
+/// Names the token floor, which is one for all keys.
+const NAMES: &str = "local FLOOR = '{{prefix}}:floor'\n";
+
+/// The same for a Cluster, where each slot has a floor. There a script can use only one lock key, and
+/// its call declares every name that belongs to this key: the record first, the floor last. Only the
+/// record is left in `KEYS`, as the scripts expect. A call for several keys is the exception. It
+/// declares no name, and has its records, and then their floors, in `ARGV`.
+const NAMES_IN_CLUSTER: &str =
+    "local FLOOR, KEYS = KEYS[#KEYS], #KEYS > 0 and {KEYS[1]} or {unpack(ARGV, 1, #ARGV / 2)}\n";
 
 /// How many waiters one script grants a key to at most, so that it does not block the server for long.
 const GRANTS_PER_SCRIPT: &str = "64";
@@ -21,18 +26,20 @@ const GRANTS_PER_SCRIPT: &str = "64";
 /// How many waiters one script removes at most from a queue because their processes are gone.
 const DEAD_PER_SCRIPT: &str = "2000";
 
-/// How much longer than its retention the server keeps a record. The fast paths do not renew the record's time to live with every grant, but
-/// only with the first one in each 1000 s of the server's clock (see `group.lua`).
+/// How much longer than the retention a record in use is kept. Older versions rely on it: they renew
+/// the record's time to live only with the first grant in each 1000 s of the server's clock.
 const EXTRA_RETENTION: Duration = Duration::from_secs(1_000);
 
-/// The longest ttl that the fast paths grant. A record must outlive its lease, but the fast paths do not always renew the record's time
-/// to live, and another client may have set it to the shortest retention, 24 h.
+/// The longest ttl that the fast paths grant. They give every record the same time to live, at least
+/// 24 h, and it must outlive the lease.
 pub(crate) const MAX_FAST_TTL: Duration = Duration::from_secs(24 * 60 * 60 - 60);
 
 /// The text of the `.lua` files. First the shared parts, in the order in which they build on each other.
 mod part {
     pub(super) const CLOCK: &str = include_str!("clock.lua");
-    pub(super) const RECORD: &str = include_str!("record.lua");
+    pub(super) const LIFETIME: &str = include_str!("lifetime.lua");
+    pub(super) const RECORD: &str =
+        concat!(include_str!("lifetime.lua"), include_str!("record.lua"));
     pub(super) const LEASE: &str = include_str!("lease.lua");
     pub(super) const QUEUE: &str = include_str!("queue.lua");
     pub(super) const SERVER: &str = include_str!("server.lua");
@@ -45,6 +52,7 @@ mod part {
     pub(super) const INSPECT: &str = include_str!("inspect.lua");
     pub(super) const SUMMARY_FAST: &str = include_str!("summary_fast.lua");
     pub(super) const SUMMARY: &str = include_str!("summary.lua");
+    pub(super) const SWEEP: &str = include_str!("sweep.lua");
     pub(super) const PROBE: &str = include_str!("probe.lua");
     pub(super) const FENCED: &str = include_str!("fenced.lua");
     pub(super) const REVOKE: &str = include_str!("revoke.lua");
@@ -66,6 +74,8 @@ pub(crate) enum Op {
     Inspect,
     /// Reads any number of keys: the exclusive lease of each, or how many permits are taken, and how many requests wait.
     Summary,
+    /// Lets pinned records expire whose leases ended without a release.
+    Sweep,
     Revoke,
     Downgrade,
     /// Raises the fencing token of a lease, so that a lock on several servers (a quorum) has one token.
@@ -134,19 +144,43 @@ impl Flags {
     }
 }
 
-/// A script and the digest under which the server keeps it.
+/// A script, whose text is made when it is first needed. A process uses only a few of them.
 #[derive(Debug)]
-pub(crate) struct Script {
+pub(crate) struct Script(LazyLock<Text, Box<dyn FnOnce() -> Text + Send + UnwindSafe>>);
+
+impl Script {
+    fn assemble(parts: &[&str], settings: &Settings, dialect: Dialect) -> Self {
+        let (template, settings) = (parts.concat(), settings.clone());
+        Self(LazyLock::new(Box::new(move || Text::new(&template, &settings, dialect))))
+    }
+
+    /// The whole text.
+    pub(crate) fn source(&self) -> &str {
+        &self.0.source
+    }
+
+    /// The digest under which the server keeps it.
+    pub(crate) fn sha(&self) -> &str {
+        &self.0.sha
+    }
+}
+
+#[derive(Debug)]
+struct Text {
     source: String,
     sha: String,
 }
 
-impl Script {
-    /// Joins the parts, and writes the settings into them.
-    fn assemble(parts: &[&str], settings: &Settings) -> Self {
+impl Text {
+    /// Writes the settings into the template.
+    fn new(template: &str, settings: &Settings, dialect: Dialect) -> Self {
         let keep = settings.retention + EXTRA_RETENTION;
-        let source = parts
-            .concat()
+        let linger = if settings.keeps_idle_records { keep } else { settings.tombstone_ttl };
+        let source = template
+            .replace("{{in_use}}", if dialect.pinned { "" } else { ", 'PX', '{{keep}}'" })
+            .replace("{{pinned}}", &dialect.pinned.to_string())
+            .replace("{{stored_mark}}", &dialect.stored_mark.to_string())
+            .replace("{{linger}}", &linger.as_micros().div_ceil(1_000).to_string())
             .replace("{{keep}}", &keep.as_millis().to_string())
             .replace("{{tombstone}}", &settings.tombstone_ttl.as_micros().to_string())
             .replace("{{ordinary}}", &MAX_FAST_TTL.as_micros().to_string())
@@ -157,23 +191,15 @@ impl Script {
         let sha = Hashed::new(&source).get_hash().to_owned();
         Self { source, sha }
     }
-
-    /// The whole text.
-    pub(crate) fn source(&self) -> &str {
-        &self.source
-    }
-
-    /// The digest of the text.
-    pub(crate) fn sha(&self) -> &str {
-        &self.sha
-    }
 }
 
 /// The settings that are written into the scripts.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// How long the record of a key is kept at least after a grant.
+    /// How long the record of a key is kept at least after a grant, unless the lease is released.
     pub(crate) retention: Duration,
+    /// Whether it is also kept that long after a release. Otherwise it goes with its tombstones.
+    pub(crate) keeps_idle_records: bool,
     /// How long an id that was given up is remembered.
     pub(crate) tombstone_ttl: Duration,
     /// The beginning of every name that the scripts use, except the names of plain keys.
@@ -186,9 +212,22 @@ pub(crate) struct Settings {
     pub(crate) clock: Option<String>,
 }
 
-/// All scripts, for servers that know script flags or for those that do not.
+/// What the scripts of one server differ in from those of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Dialect {
+    /// Whether the server knows script flags.
+    pub(crate) flags: bool,
+    /// Whether names in use get no time to live, because the server may evict those that have one.
+    pub(crate) pinned: bool,
+    /// Whether the epoch's mark is a random value on the server, because `INFO` does not show it.
+    pub(crate) stored_mark: bool,
+}
+
+/// All scripts, in one dialect.
 #[derive(Debug)]
 pub(crate) struct Scripts {
+    pub(crate) dialect: Dialect,
+    sweep: Script,
     acquire: Script,
     extend: Script,
     release: Script,
@@ -206,45 +245,47 @@ pub(crate) struct Scripts {
 }
 
 impl Scripts {
-    pub(crate) fn new(settings: &Settings, server_knows_flags: bool) -> Self {
+    pub(crate) fn new(settings: &Settings, dialect: Dialect) -> Self {
         use Flags::{AllowOom, AllowOomAndCrossSlot, DenyOom};
         use part::{EPOCH, LEASE, QUEUE, RECORD, SERVER};
 
         let clock = settings.clock.as_deref().unwrap_or(part::CLOCK);
-        let only_records = if settings.cluster { ONLY_RECORDS } else { "" };
+        let names = if settings.cluster { NAMES_IN_CLUSTER } else { NAMES };
         let script = |flags: Flags, parts: &[&str]| {
-            let first_line = if server_knows_flags {
+            let first_line = if dialect.flags {
                 flags.header().to_owned()
             } else {
                 flags.first_write(settings.plain)
             };
-            Script::assemble(&[&[first_line.as_str()], parts].concat(), settings)
+            Script::assemble(&[&[first_line.as_str()], parts].concat(), settings, dialect)
         };
         let on_records = |flags: Flags, shared: &[&str], own: &str| {
-            script(flags, &[&[only_records, clock, RECORD, LEASE], shared, &[own]].concat())
+            script(flags, &[&[names, clock, RECORD, LEASE], shared, &[own]].concat())
         };
         // The shared parts of scripts that can grant a key to its waiters.
         let to_grant = [QUEUE, SERVER, EPOCH];
         let scripts = Self {
+            dialect,
+            sweep: script(AllowOomAndCrossSlot, &[names, clock, RECORD, LEASE, part::SWEEP]),
             acquire: on_records(DenyOom, &to_grant, part::ACQUIRE),
             extend: on_records(AllowOom, &[], part::EXTEND),
             release: on_records(AllowOom, &to_grant, part::RELEASE),
             inspect: on_records(AllowOom, &[QUEUE], part::INSPECT),
             summary: script(
                 AllowOomAndCrossSlot,
-                &[only_records, clock, part::SUMMARY_FAST, RECORD, LEASE, QUEUE, part::SUMMARY],
+                &[names, clock, part::SUMMARY_FAST, RECORD, LEASE, QUEUE, part::SUMMARY],
             ),
             revoke: on_records(AllowOom, &to_grant, part::REVOKE),
             downgrade: on_records(DenyOom, &to_grant, part::DOWNGRADE),
-            raise_token: script(AllowOom, &[only_records, clock, part::RAISE]),
-            group: script(DenyOom, &[only_records, clock, &group()]),
+            raise_token: script(AllowOom, &[names, clock, part::RAISE]),
+            group: script(DenyOom, &[names, clock, &group()]),
             probe: script(DenyOom, &[clock, part::PROBE]),
             fenced: script(DenyOom, &[clock, part::FENCED]),
             try_commands: script(AllowOom, &[part::TRIAL]),
-            roll_call: script(AllowOom, &[clock, SERVER, part::ROLL]),
+            roll_call: script(AllowOom, &[clock, SERVER, part::LIFETIME, part::ROLL]),
             restate_leases: on_records(AllowOom, &[], part::RESTATE),
         };
-        if settings.plain { scripts.on_plain_keys([only_records, clock], script) } else { scripts }
+        if settings.plain { scripts.on_plain_keys([names, clock], script) } else { scripts }
     }
 
     pub(crate) const fn get(&self, op: Op) -> &Script {
@@ -254,6 +295,7 @@ impl Scripts {
             Op::Release => &self.release,
             Op::Inspect => &self.inspect,
             Op::Summary => &self.summary,
+            Op::Sweep => &self.sweep,
             Op::Revoke => &self.revoke,
             Op::Downgrade => &self.downgrade,
             Op::RaiseToken => &self.raise_token,

@@ -32,7 +32,7 @@ end
 local function refresh(r, w, ticket)
   local text = string.format('%016d', at + ticket) .. string.sub(w.text, 17)
   redis.call('HSET', r.key .. ':w', string.format('%d', w.place), text)
-  redis.call('PEXPIRE', r.key .. ':w', string.format('%d', keep(r)))
+  redis.call('PEXPIRE', r.key .. ':w', (keep(r)))
 end
 
 -- These move up to the place `last`, in their order.
@@ -78,16 +78,17 @@ end
 
 -- Whether its process receives it now; false where the count is not known. Nobody is told before that: `PUBLISH` counts whoever
 -- listens to a pattern, too, and in a Cluster it reaches those who listen to other servers. It is not replicated: subscribers of a
--- replica, after a failover for one, are not counted here, and would receive a grant that is not made.
+-- replica, after a failover for one, are not counted here, and would receive a grant that is not made. Servers without `set_repl`
+-- or `acl_check_cmd` do without.
 local function tell(channel, text)
-  if redis.acl_check_cmd and not redis.acl_check_cmd('PUBSUB', 'NUMSUB', channel) then
+  if select(2, pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)) == false then
     if {{cluster}} then return false end
   elseif redis.pcall('PUBSUB', 'NUMSUB', channel)[2] == 0 then
     return false
   end
-  redis.set_repl(redis.REPL_NONE)
+  pcall(redis.set_repl, redis.REPL_NONE)
   local heard = redis.pcall('PUBLISH', channel, text)
-  redis.set_repl(redis.REPL_ALL)
+  pcall(redis.set_repl, redis.REPL_ALL)
   return type(heard) == 'number' and heard > 0
 end
 

@@ -55,23 +55,47 @@ local function load(key)
   return r
 end
 
--- Garbage collection only: never sooner than the retention, nor than the latest lease.
+-- The record's time to live in ms, and whether it is a short one. It never ends before a lease. An idle record stays only to refuse
+-- late copies of its ids. The rest is for the scripts of older versions: they pass a record with an exclusive holder or waiters on
+-- without renewing it, and they don't read the floor, so a token that is ahead of the clock stays until the clock has passed it.
 local function keep(r)
-  return math.max(tonumber('{{keep}}'), math.ceil((math.max(r.expiry, r.latest) - at) / 1000) + 60000)
+  local ends = math.max(r.expiry, r.latest, at)
+  if r.count > 0 or (r.expiry > at and r.hold ~= 'r') then
+    return string.format('%d', math.max({{keep}}, math.ceil((ends - at) / 1000) + 60000))
+  end
+  ends = math.max(ends, math.min(r.last, at + {{keep}} * 1000))
+  return string.format('%d', math.max(math.ceil((ends - at) / 1000) + {{linger}}, math.ceil((r.tombs - at) / 1000))), true
+end
+
+-- No key whose record is gone had a greater token.
+local function floor()
+  return tonumber(try(FLOOR, 'GET', FLOOR) or '') or 0
 end
 
 local function save(r)
-  local extras = ''
+  local extras, ms, short = '', keep(r)
   if r.tombs > at then extras = string.format('t%d', r.tombs) end
   if r.count > 0 then
-    redis.call('PEXPIRE', r.key .. ':w', string.format('%d', keep(r)))
+    redis.call('PEXPIRE', r.key .. ':w', ms)
     extras = extras .. string.format('q%d.%d.%d.%d.%d', r.head, r.tail, r.count, r.waiting_limit, r.waiting_finite)
   end
-  if r.used > 0 then extras = extras .. string.format('s%d.%d.%d.%d', r.used, r.limit, r.finite, r.latest) end
+  if r.used > 0 then
+    keep_in_use(r.key .. ':s', ms)
+    keep_in_use(r.key .. ':x', ms)
+    extras = extras .. string.format('s%d.%d.%d.%d', r.used, r.limit, r.finite, r.latest)
+  end
   local flag = '+'
   if extras == '' then flag, extras = '-', '-' end
-  redis.call('SET', r.key, string.format('lh1 %s %s %016d %016d %016d %s%s %s %s %s', flag, r.mark, r.last, r.expiry,
-    r.granted, r.gone, r.id, r.hold, extras, r.holder), 'PX', string.format('%d', keep(r)))
+  local pinned = {{pinned}} and math.max(r.expiry, r.latest) > at
+  -- The record may soon expire, or be evicted. A pinned floor is written in any case: it may have a time to live from before the server's policy changed.
+  if {{pinned}} or (short and r.last > floor()) then
+    redis.call('SET', FLOOR, string.format('%016d', math.max(r.last, floor())){{in_use}})
+  end
+  -- With a time of grant, older versions would write their next lease in place, and keep the short time to live.
+  if r.expiry <= at then r.granted = 0 end
+  local text = string.format('lh1 %s %s %016d %016d %016d %s%s %s %s %s', flag, r.mark, r.last, r.expiry,
+    r.granted, r.gone, r.id, r.hold, extras, r.holder)
+  if pinned then redis.call('SET', r.key, text) else redis.call('SET', r.key, text, 'PX', ms) end
   r.dirty = false
 end
 
@@ -91,21 +115,22 @@ local function was_released(r, id)
   return r.id == id and (r.expiry == 0 or (r.hold == 'r' and r.expiry <= at))
 end
 
--- The same, or given up.
-local function is_gone(r, id)
-  if was_released(r, id) then return true end
-  if r.tombs > at then
-    local score = redis.call('ZSCORE', r.key .. ':t', id)
-    return score and tonumber(score) > at
-  end
-  return false
+local function is_buried(r, id)
+  local score = r.tombs > at and redis.call('ZSCORE', r.key .. ':t', id)
+  return score and tonumber(score) > at
 end
 
--- An id that was given up without being the record's last released one: late duplicates of it must find out.
-local function bury(r, id)
-  local key, ends = r.key .. ':t', at + {{tombstone}}
+-- Released, or given up.
+local function is_gone(r, id)
+  return was_released(r, id) or is_buried(r, id)
+end
+
+-- Writes tombstones, which last for the tombstone ttl from `since` on. Ids that were given up without being the record's last released
+-- one get one, so that late copies of their acquire are refused.
+local function bury(r, ids, since)
+  local key, ends = r.key .. ':t', since + {{tombstone}}
   redis.call('ZREMRANGEBYSCORE', key, '-inf', now)
-  redis.call('ZADD', key, string.format('%d', ends), id)
+  for _, id in ipairs(ids) do redis.call('ZADD', key, string.format('%d', ends), id) end
   -- Another client may remember for longer.
   r.tombs = math.max(r.tombs, ends)
   redis.call('PEXPIRE', key, string.format('%d', math.ceil((r.tombs - at) / 1000)))

@@ -22,16 +22,16 @@ if v and sub(v, 131, 165) == ARGV[1] and sub(v, 49, 64) > now then
       end
       local last, token = sub(v, 32, 47), now
       if last >= now then token = string.format('%016d', last + 1) end
-      -- A record that keeps its time to live has at least the shortest retention left.
+      -- The record must outlive the lease.
       if holder and tonumber(ttl) <= {{ordinary}} then
         -- As `tell` in `queue.lua`.
-        local heard = redis.acl_check_cmd and not redis.acl_check_cmd('PUBSUB', 'NUMSUB', channel)
+        local heard = select(2, pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)) == false
           and ({{cluster}} and 0 or 1) or redis.pcall('PUBSUB', 'NUMSUB', channel)[2]
         if heard ~= 0 then
-          redis.set_repl(redis.REPL_NONE)
+          pcall(redis.set_repl, redis.REPL_NONE)
           heard = redis.pcall('PUBLISH', channel,
             'grant ' .. id .. ' ' .. token .. ' ' .. now .. ' ' .. ttl .. ' ' .. ARGV[2] .. key)
-          redis.set_repl(redis.REPL_ALL)
+          pcall(redis.set_repl, redis.REPL_ALL)
         end
         if type(heard) == 'number' and heard > 0 then
           call('HDEL', queue, head, id)
@@ -41,11 +41,7 @@ if v and sub(v, 131, 165) == ARGV[1] and sub(v, 49, 64) > now then
           if extras == '' then flag, extras = 'lh1 - ', '-' end
           local record = flag .. ARGV[2] .. token .. ' ' .. string.format('%016d', now + ttl) .. ' ' .. now .. ' '
             .. sub(v, 99, 146) .. id .. ' ' .. hold .. ' ' .. extras .. ' ' .. sub(text, holder)
-          if sub(v, 66, 72) == sub(now, 1, 7) then
-            call('SET', key, record, 'KEEPTTL')
-          else
-            call('SET', key, record, 'PX', '{{keep}}')
-          end
+          call('SET', key, record{{in_use}})
           return now
         end
       end

@@ -29,7 +29,8 @@ for i, key in ipairs(KEYS) do
       return answered(1)
     end
     local beside = want.permits and not alone(r) and fits(r, want)
-    if is_gone(r, want.id) or (r.last > token and not beside) then return answered(0) end
+    local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
+    if over or (r.last > token and not beside) then return answered(0) end
     if not beside and r.used > 0 then
       -- They were over before this one was granted.
       redis.call('DEL', r.key .. ':s', r.key .. ':x')

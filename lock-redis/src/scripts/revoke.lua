@@ -3,12 +3,13 @@
 -- minimum holds included; the next waiters are granted. Answers {now, ids…}.
 local r, reply = load(KEYS[1]), {now}
 expire(r)
+local ends, tombstones = math.max(r.expiry, r.latest), {}
 if alone(r) then
   reply[2] = r.id
   -- One that was released under its hold is given up, and stays so.
   if r.hold == 'r' then forget(r, r.id) end
   r.id, r.expiry, r.hold = NONE, 0, '0'
-  -- Its holder may not have heard, and must not bring it back after a restart.
+  -- Older versions read no tombstone when they restate a lease, only this.
   r.last = r.last + 1
 elseif r.used > 0 then
   for _, id in ipairs(redis.call('ZRANGE', r.key .. ':x', 0, -1)) do reply[#reply + 1] = id end
@@ -16,12 +17,14 @@ elseif r.used > 0 then
   r.used, r.limit, r.finite, r.latest = 0, 0, 0, 0
 end
 if #reply > 1 then
-  r.dirty = true
   -- Unlike a grant, this is true wherever it is heard: replicas may repeat it.
   for i = 2, #reply do
     redis.pcall('PUBLISH', ARGV[3] .. ':keys', 'revoked ' .. reply[i] .. ' ' .. r.key)
     redis.pcall('PUBLISH', ARGV[3], 'revoked ' .. reply[i])
+    tombstones[i - 1] = 'revoked ' .. reply[i]
   end
+  -- A holder may miss the message. It must not restate its lease for as long as it can believe in it.
+  bury(r, tombstones, ends)
   if r.count > 0 and not distrust({r}, ARGV[1], ARGV[2]) then serve(r, ARGV[1]) end
 end
 if r.dirty then save(r) end

@@ -7,7 +7,8 @@
 -- 4 until when it was listed last; 5 for how long it may hold something; 6 the same where an old primary may go on; 7 how long a new
 -- life stays closed at the least; 8 the latest time that it has seen; 9 for how long an older version may hold something; 10 `all` to be told who is
 -- listed; and by turns a process that it remembers, and for how long that may hold something.
--- Answers {0} if this is another life, {1} if it began anew since the client came, else {2, now, since, closed, listed until, awaited, others}.
+-- Answers {0} if this is another life, {1} if it began anew since the client came, else {2, now, since, closed, listed until, awaited, others,
+-- 1 if it grants and has no replica}.
 local at, knows, name = tonumber(now), ARGV[2], ARGV[3]
 local life, here, awaited = KEYS[1], KEYS[2], KEYS[3]
 local replication = server_is(ARGV[1])
@@ -83,8 +84,9 @@ redis.call('ZREMRANGEBYSCORE', here, '-inf', now)
 redis.call('ZREMRANGEBYSCORE', awaited, '-inf', now)
 local missing = list(awaited, -100)
 if #missing == 0 and at >= tonumber(closed) then closed = '0' end
-redis.call('SET', life, ARGV[1] .. ' ' .. since .. ' ' .. closed .. ({{cluster}} and ' ' .. now or ''), 'PX', '{{keep}}')
-redis.call('PEXPIRE', here, '{{keep}}')
-redis.call('PEXPIRE', awaited, '{{keep}}')
+redis.call('SET', life, ARGV[1] .. ' ' .. since .. ' ' .. closed .. ({{cluster}} and ' ' .. now or ''){{in_use}})
+if {{stored_mark}} then redis.call('SET', '{{prefix}}:mark', ARGV[1]{{in_use}}) end
+keep_in_use(here, '{{keep}}')
+keep_in_use(awaited, '{{keep}}')
 local others = ARGV[10] == 'all' and list(here, 0) or {}
-return {2, now, since, closed, ends, missing, others}
+return {2, now, since, closed, ends, missing, others, alone and 1 or 0}

@@ -1,5 +1,7 @@
 -- What the server says of its replication; nil if this is not the life of its data that the client thinks.
 local function server_is(mark)
+  -- A stored mark can't show a failover, so replicas don't matter.
+  if {{stored_mark}} then return redis.call('GET', '{{prefix}}:mark') == mark and 'connected_slaves:0' end
   local run = string.match(redis.call('INFO', 'server'), 'run_id:(%x+)')
   local replication = redis.call('INFO', 'replication')
   local id = string.match(replication, 'master_replid:(%x+)')

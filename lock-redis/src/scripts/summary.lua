@@ -3,6 +3,7 @@
 -- wait for it. Shared leases that are over are removed on the way, so that the sums in the record are right.
 local reply = {now}
 for i, key in ipairs(KEYS) do
+  FLOOR = ARGV[#KEYS + i] or FLOOR
   local ok, answer = pcall(function()
     local r = load(key)
     expire(r)

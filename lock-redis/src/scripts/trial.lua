@@ -13,9 +13,10 @@ try('TIME')
 if ARGV[1] ~= '' then
   local info = try('INFO', 'server')
   local process = info and string.match(info, 'run_id:(%x+)')
-  if info and string.sub(process or '', 1, 12) ~= string.sub(ARGV[1], 1, 12) then
-    table.insert(refused, 'INFO')
-    table.insert(refused, 'it names another server in scripts than elsewhere')
+  if info and not process then
+    refused = {'INFO', 'no run_id'}
+  elseif info and string.sub(process, 1, 12) ~= string.sub(ARGV[1], 1, 12) then
+    refused = {'PROXY', 'another run_id'}
   end
 end
 local record, beside, sorted = KEYS[1], KEYS[1] .. ':w', KEYS[1] .. ':x'

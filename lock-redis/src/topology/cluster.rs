@@ -11,11 +11,12 @@ use futures::future::join_all;
 use leasehold::{Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp};
 use redis::ConnectionAddr;
 
-use super::slots::{Map, SLOTS};
+use super::slots::Map;
 use crate::{
     config::RedisConfig,
     connection::Dialer,
     error::{may_have_another_server, unavailable},
+    key::SLOTS,
     node::{Called, Link, Node, Resend},
     recovery::Process,
 };
@@ -72,7 +73,7 @@ impl Cluster {
         });
         cluster.discover(seed).await?;
         let nodes = cluster.nodes();
-        let connected = join_all(nodes.iter().map(|node| node.first_link())).await;
+        let connected = join_all(nodes.iter().map(|node| node.connected())).await;
         let some = connected.iter().any(Result::is_ok);
         let mut failed = connected.into_iter().filter_map(Result::err);
         // A server that can't be reached may be back soon. One that is not fit for locks stays unfit.

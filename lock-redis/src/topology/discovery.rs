@@ -22,6 +22,7 @@ use crate::{
     connection::{Address, Connection},
     error::{self, unavailable},
     info::ServerInfo,
+    key::slot,
     node::{Connector, Node, Resolver},
 };
 
@@ -210,7 +211,7 @@ impl Cluster {
             };
             state.primaries.insert(shard.number, node);
         }
-        for number in self.process.move_to(|record| state.map.owner(slots::slot(record))) {
+        for number in self.process.move_to(|record| state.map.owner(slot(record))) {
             if let Some(node) = state.primaries.get(&number) {
                 self.restate_at(Arc::clone(node));
             }

@@ -6,11 +6,12 @@ use futures::future::join_all;
 use leasehold::{Error, LockKey, Result};
 use redis::ConnectionAddr;
 
-use super::{cluster::Cluster, sentinel::Sentinels, slots};
+use super::{cluster::Cluster, sentinel::Sentinels};
 use crate::{
     config::{Endpoints, RedisConfig},
     connection::Dialer,
     error,
+    key::slot,
     node::{Called, Connector, Fixed, Link, Node, Resend},
     recovery::Process,
 };
@@ -67,9 +68,7 @@ impl Nodes {
     ) -> Result<Called<T>> {
         match self {
             Self::One(node) => node.call(node.lane_of(key), resend, send).await,
-            Self::Cluster(cluster) => {
-                Box::pin(cluster.call(slots::slot(record), key, resend, send)).await
-            }
+            Self::Cluster(cluster) => Box::pin(cluster.call(slot(record), key, resend, send)).await,
         }
     }
 
@@ -77,13 +76,12 @@ impl Nodes {
     pub(crate) fn of(&self, record: &str) -> Option<Arc<Node>> {
         match self {
             Self::One(node) => Some(Arc::clone(node)),
-            Self::Cluster(cluster) => cluster.owner_of(slots::slot(record)),
+            Self::Cluster(cluster) => cluster.owner_of(slot(record)),
         }
     }
 
     /// Whether all these names are always on the same server.
     pub(crate) fn same_slot(&self, names: &[String]) -> bool {
-        let slot = |name: &String| slots::slot(name);
         matches!(self, Self::One(_)) || names.windows(2).all(|two| slot(&two[0]) == slot(&two[1]))
     }
 

@@ -3,11 +3,12 @@
 use leasehold::Result;
 use redis::{Cmd, ConnectionAddr, Value};
 
-use super::slots::{self, SLOTS, SlotRange};
+use super::slots::{self, SlotRange};
 use crate::{
     connection::{Connection, Dialer},
     error::{unavailable, unexpected_reply},
     info::field,
+    key::SLOTS,
     reply,
 };
 

@@ -1,12 +1,15 @@
 //! Asks Sentinels where the primary is.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use leasehold::{Effect, Result, Timestamp};
+use leasehold::{Effect, Result, Timestamp, timeout_at};
 use redis::{ConnectionAddr, Value, aio::MultiplexedConnection};
-use tokio::sync::Mutex;
 
 use crate::{
     config::AddressMap,
@@ -27,8 +30,9 @@ pub(super) struct Sentinels {
     at: Vec<ConnectionAddr>,
     /// Their name for the primary.
     name: String,
-    /// Locked during a search.
     known: Mutex<Known>,
+    /// Locked during a search.
+    searching: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -45,12 +49,16 @@ struct Known {
 impl Resolver for Sentinels {
     /// If no Sentinel answers, the last address may still be right. `verify` checks that.
     async fn resolve(&self, address: &Address) -> Result<()> {
-        let mut known = self.known.lock().await;
-        let now = || self.dialer.runtime.now();
-        if known.search.as_ref().is_none_or(|(ended, _)| now().since(*ended) >= SHARED_FOR) {
-            let found = self.search(&mut known.failover).await;
-            known.search = Some((now(), found.map(|primary| address.set(primary))));
+        let Dialer { runtime, connection_timeout, response_timeout, .. } = &*self.dialer;
+        // The executor of another search may hang.
+        let until = runtime.now() + *connection_timeout + *response_timeout * 2;
+        let _turn = timeout_at(runtime.clock(), until, self.searching.lock()).await;
+        let ended = self.known().search.as_ref().map(|(ended, _)| *ended);
+        if ended.is_none_or(|ended| runtime.now().since(ended) >= SHARED_FOR) {
+            let found = self.search().await.map(|primary| address.set(primary));
+            self.known().search = Some((runtime.now(), found));
         }
+        let known = self.known();
         match &known.search {
             Some((_, Err(error))) if known.primary.is_none() => Err(error.clone()),
             _ => Ok(()),
@@ -58,7 +66,7 @@ impl Resolver for Sentinels {
     }
 
     async fn verify(&self, _socket: &mut MultiplexedConnection, info: &ServerInfo) -> Result<()> {
-        let (mut known, mark) = (self.known.lock().await, info.mark().ok());
+        let (mut known, mark) = (self.known(), Some(info.mark().unwrap_or_default()));
         if let Some((_, Err(error))) = &known.search
             && known.primary != mark
         {
@@ -88,12 +96,16 @@ impl Sentinels {
         name: String,
     ) -> Self {
         let (dialer, address_map) = (Arc::clone(dialer), address_map.clone());
-        Self { dialer, address_map, at, name, known: Mutex::default() }
+        Self { dialer, address_map, at, name, known: Mutex::default(), searching: <_>::default() }
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Asks all Sentinels at once, and waits for a majority. The answer with the latest failover
-    /// counts, and `latest` is raised to its number.
-    async fn search(&self, latest: &mut u64) -> Result<ConnectionAddr> {
+    /// counts.
+    async fn search(&self) -> Result<ConnectionAddr> {
         let mut asking: FuturesUnordered<_> = self.at.iter().map(|at| self.ask(at)).collect();
         let (mut answers, mut newest, mut failed) = (0, None::<(u64, ConnectionAddr)>, None);
         while let Some(answer) = asking.next().await {
@@ -112,7 +124,7 @@ impl Sentinels {
         }
         // A minority may be cut off together with the old primary. It counts only if it knows of
         // the latest failover.
-        let enough = answers * 2 > self.at.len();
+        let (enough, latest) = (answers * 2 > self.at.len(), &mut self.known().failover);
         if let Some((failover, address)) = newest.filter(|(it, _)| enough || it >= latest) {
             *latest = failover.max(*latest);
             return Ok(address);

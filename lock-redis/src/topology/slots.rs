@@ -10,26 +10,17 @@ use std::{
 use leasehold::Timestamp;
 use redis::{ConnectionAddr, Value};
 
-use crate::{config::AddressMap, key::hash_tag, reply};
-
-pub(super) const SLOTS: usize = 16_384;
+use crate::{
+    config::AddressMap,
+    key::{SLOTS, slot},
+    reply,
+};
 
 /// How many numbers are tried as tags: enough to find one for each server, even if it has a single slot.
 const MOST_TAGS: usize = 1 << 20;
 
 /// How long a number is not used as a tag after its slot did not finish a migration.
 const PASSED_OVER: Duration = Duration::from_secs(60);
-
-/// The slot of a name.
-pub(super) fn slot(name: &str) -> usize {
-    let bytes = hash_tag(name).unwrap_or(name).bytes();
-    let crc = bytes.fold(0_u16, |crc, byte| {
-        (0..8).fold(crc ^ (u16::from(byte) << 8), |crc, _| {
-            if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 }
-        })
-    });
-    usize::from(crc) % SLOTS
-}
 
 /// One server, as the Cluster names it.
 #[derive(Clone, Debug, PartialEq, Eq)]

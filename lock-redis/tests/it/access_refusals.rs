@@ -358,7 +358,7 @@ async fn a_database_with_a_number_needs_a_permission_that_is_named() {
 #[tokio::test]
 async fn a_key_pattern_that_is_too_narrow_is_denied_by_name() {
     let server = RedisServer::start();
-    let rule = "ACL SETUSER locks reset on >pw ~lh:{k} &* +@all";
+    let rule = "ACL SETUSER locks reset on >pw ~lh:{k} ~lh:floor &* +@all";
     server.command(&rule.split(' ').collect::<Vec<_>>());
     let backend = config(&server.url_as("locks", "pw")).connect().await.unwrap();
     granted(&backend, &exclusive("k")).await;

@@ -64,7 +64,7 @@ async fn shared_leases_end_one_by_one() {
     assert_eq!(frozen.backend.inspect(&key("k")).await.unwrap().leases.len(), 2);
     frozen.turn(10_000);
     granted(&frozen.backend, &exclusive("k")).await;
-    assert_eq!(frozen.server.names(), ["lh:{k}", "now"]);
+    assert_eq!(frozen.server.names(), ["lh:floor", "lh:{k}", "now"]);
 }
 
 #[tokio::test]
@@ -165,17 +165,15 @@ fn a_clock_before_the_year_2001_has_as_many_digits() {
 }
 
 #[tokio::test]
-async fn a_record_in_steady_use_never_comes_near_its_end() {
+async fn every_grant_gives_its_record_the_long_life_again() {
     let frozen = Frozen::at(1_795_000_000_000_000).await;
-    let day = 24 * 3_600 * 1_000;
-    for step in 0..40 {
-        // Ten minutes at a time: by the scripts' clock, and of the record's life.
-        frozen.turn(1_795_000_000_000_000 + step * 600_000_000);
+    let left = || frozen.server.command(&["PTTL", "lh:{k}"]).int();
+    for step in 0..3 {
+        frozen.turn(1_795_000_000_000_000 + step * 1_000);
         let request = exclusive("k");
         granted(&frozen.backend, &request).await;
+        assert!(left() >= 24 * 3_600 * 1_000, "{} ms in step {step}", left());
         frozen.backend.release(&key("k"), request.id()).await.unwrap();
-        let left = frozen.server.command(&["PTTL", "lh:{k}"]).int();
-        assert!(left >= day, "{left} ms after step {step}");
-        frozen.server.command(&["PEXPIRE", "lh:{k}", &(left - 600_000).to_string()]);
+        assert!((1..=15_000).contains(&left()), "{} ms after step {step}", left());
     }
 }

@@ -13,7 +13,7 @@ fn rules() -> [String; 3] {
     ["locks", "administration", "preflight"].map(rule)
 }
 
-fn rule(part: &str) -> String {
+pub(crate) fn rule(part: &str) -> String {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
     let page = fs::read_to_string(page).unwrap();
     let (_, after) = page.split_once(&format!("<!-- acl: {part} -->")).unwrap();
@@ -22,7 +22,7 @@ fn rule(part: &str) -> String {
     rule.strip_prefix("ACL SETUSER locks ").unwrap().replace(">SECRET", ">pw")
 }
 
-fn allow(server: &RedisServer, rule: &str) {
+pub(crate) fn allow(server: &RedisServer, rule: &str) {
     let words: Vec<_> = ["ACL", "SETUSER", "locks"].into_iter().chain(rule.split(' ')).collect();
     server.command(&words);
 }

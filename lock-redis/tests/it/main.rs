@@ -13,6 +13,7 @@ mod facade;
 mod failures;
 mod fenced;
 mod first_program;
+mod footprint;
 mod generated;
 mod kinds;
 mod large_history;

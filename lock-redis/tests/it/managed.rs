@@ -3,11 +3,14 @@
 
 use std::time::Duration;
 
-use leasehold::{Effect, Error, ErrorKind, LockBackend as _};
+use leasehold::{
+    Effect, Error, ErrorKind, Extension, HeldReason, LockBackend as _, Locker, Release, TryAcquire,
+};
 use leasehold_redis::{RedisBackend, RedisConfig};
 
 use crate::support::{
-    self, RedisServer, cluster::Cluster, eventually, exclusive, granted, stand_in::StandIn,
+    self, RedisServer, cluster::Cluster, eventually, exclusive, granted, held, long,
+    stand_in::StandIn,
 };
 
 fn config(url: String) -> RedisConfig {
@@ -48,22 +51,98 @@ async fn a_service_without_a_clock_for_scripts_is_refused_when_connecting() {
     }
 }
 
-#[tokio::test]
-async fn a_service_that_hides_its_restarts_names_the_setting_that_does_without() {
-    let server = RedisServer::start();
-    let service = StandIn::with_scripts_behind(&server, forbidding!("INFO"));
-    says(config(service.url()).connect().await, &["`INFO`", "`without_quarantine()`"]);
-    let backend = config(service.url()).without_quarantine().connect().await.unwrap();
-    granted(&backend, &exclusive("k")).await;
-
-    // Or it says nothing of them to anybody.
+/// A service that shows no `run_id` to anybody.
+fn without_run_id(server: &RedisServer) -> StandIn {
     let info = "# Server\r\nredis_version:7.2.4\r\n";
-    let service = StandIn::before(&server, move |command| {
+    StandIn::before(server, move |command| {
         command.starts_with("INFO").then(|| format!("${}\r\n{info}", info.len()))
+    })
+}
+
+/// No other process gets a key over ten restarts without data, and its holder keeps it.
+async fn leases_outlive_restarts(server: &mut RedisServer, service: &StandIn) {
+    let (holder, lease) = (config(service.url()).connect().await.unwrap(), exclusive("k"));
+    granted(&holder, &lease).await;
+    let other = config(service.url()).connect().await.unwrap();
+    for _ in 0..10 {
+        server.restart_empty();
+        let answer = other.try_acquire(&exclusive("k")).await;
+        assert!(!matches!(answer, Ok(TryAcquire::Granted(_))));
+        eventually("it is renewed", async || {
+            let extended = holder.extend(lease.key(), lease.id(), long()).await;
+            extended.inspect(|it| assert_eq!(*it, Extension::Extended)).is_ok()
+        })
+        .await;
+        assert_eq!(held(&other, &exclusive("k")).await.reason, HeldReason::Lease);
+    }
+    assert_eq!(Locker::new(other.clone()).list("").await.unwrap().len(), 1);
+    let found = other.preflight().await.unwrap().to_string();
+    assert!(found.contains("a replica that lagged"), "the limit is stated: {found}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_outlive_restarts_of_a_service_without_info_in_scripts() {
+    let mut server = RedisServer::start();
+    let service = StandIn::with_scripts_behind(&server, forbidding!("INFO"));
+    leases_outlive_restarts(&mut server, &service).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_outlive_restarts_of_a_service_without_a_run_id() {
+    let mut server = RedisServer::start();
+    let service = without_run_id(&server);
+    leases_outlive_restarts(&mut server, &service).await;
+}
+
+/// The connection does not show it, as behind a proxy.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_mark_shows_at_once_that_the_data_is_gone() {
+    let server = RedisServer::start();
+    let service = without_run_id(&server);
+    let backend = config(service.url()).connect().await.unwrap();
+    granted(&backend, &exclusive("k")).await;
+    server.command(&["FLUSHALL"]);
+    assert_eq!(held(&backend, &exclusive("k")).await.reason, HeldReason::Lease);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_is_handed_on_without_the_optional_functions_of_scripts() {
+    let missing = "local real = redis
+local redis = setmetatable({}, { __index = function(_, name)
+  if name ~= 'set_repl' and name ~= 'acl_check_cmd' then return real[name] end
+end })";
+    let failing = "local redis = setmetatable({ set_repl = error, acl_check_cmd = error }, { __index = redis })";
+    for (lua, path) in
+        [(missing, (|config| config) as fn(_) -> _), (failing, RedisConfig::without_fast_paths)]
+    {
+        let server = RedisServer::start();
+        let service = StandIn::with_scripts_behind(&server, lua);
+        // Other settings make other scripts, so that it can't run those of the waiter.
+        let holder = path(config(service.url())).tombstone_ttl(Duration::from_secs(60));
+        let (holder, lease) = (holder.connect().await.unwrap(), exclusive("k"));
+        granted(&holder, &lease).await;
+        let waiter = Locker::new(config(server.url()).connect().await.unwrap());
+        let (guard, ()) = futures::join!(waiter.acquire("k"), async {
+            eventually("it waits", async || !waiter.inspect("k").await.unwrap().waiters.is_empty())
+                .await;
+            assert_eq!(holder.release(lease.key(), lease.id()).await.unwrap(), Release::Released);
+            assert!(
+                holder.inspect(lease.key()).await.unwrap().is_locked(),
+                "by the release itself"
+            );
+        });
+        guard.unwrap().finish().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_service_that_knows_no_script_flags_is_served_whatever_its_version() {
+    let server = RedisServer::start();
+    let service = StandIn::before(&server, |command| {
+        let error = "-ERR user_script:1: unexpected symbol near '#'";
+        command.starts_with("EVAL #!LUA").then(|| error.to_owned())
     });
-    says(config(service.url()).connect().await, &["`INFO`", "`run_id`", "`without_quarantine()`"]);
-    let backend = config(service.url()).without_quarantine().connect().await.unwrap();
-    granted(&backend, &exclusive("other")).await;
+    granted(&config(service.url()).connect().await.unwrap(), &exclusive("k")).await;
 }
 
 /// Behind a proxy scripts may run on another server than the one that answers `INFO`.

@@ -37,6 +37,8 @@ async fn nothing_is_found_on_a_server_that_is_fit() {
 #[tokio::test]
 async fn an_eviction_policy_is_refused_where_memory_is_limited_and_warned_of_where_not() {
     let server = RedisServer::start_with(&["--maxmemory-policy", "volatile-lru"]);
+    assert_eq!(only(&preflight(&server).await, Check::Eviction).severity, Severity::Note);
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     let found = preflight(&server).await;
     assert_eq!(only(&found, Check::Eviction).severity, Severity::Warn);
     server.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
@@ -44,13 +46,13 @@ async fn an_eviction_policy_is_refused_where_memory_is_limited_and_warned_of_whe
     let found = backend.preflight().await.unwrap();
     let eviction = only(&found, Check::Eviction);
     assert_eq!(eviction.severity, Severity::Refuse);
-    assert!(eviction.reason.contains("volatile-lru"), "{eviction}");
+    assert!(eviction.reason.contains("allkeys-lru"), "{eviction}");
     assert!(eviction.remedy.contains("maxmemory-policy noeviction"), "{eviction}");
     assert!(!found.is_fit());
     assert_eq!(found.findings()[0], eviction, "the worst comes first");
     let error = found.or_refuse().unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unsupported, Effect::None));
-    assert!(error.to_string().contains("volatile-lru"), "{error}");
+    assert!(error.to_string().contains("allkeys-lru"), "{error}");
 }
 
 #[tokio::test]

@@ -21,7 +21,6 @@ fn all_expire(server: &RedisServer, after: &str, least: Duration) {
 #[tokio::test]
 async fn every_structure_expires_and_outlives_its_leases_after_every_operation() {
     let (server, backend) = fixture().await;
-    let hours = Duration::from_secs(23 * 3_600);
     let month = Ttl::MAX;
     let requests = [
         exclusive("x"),
@@ -34,52 +33,47 @@ async fn every_structure_expires_and_outlives_its_leases_after_every_operation()
         AcquireRequest::for_keys([key("a"), key("b")], id(), long()).unwrap(),
     ];
     for request in &requests {
-        let least = hours.max(request.ttl().get() - Duration::from_secs(60));
-        let check = |after: &str| {
+        let check = async |after: &str| {
             for key in request.keys() {
-                for name in
-                    server.names().iter().filter(|name| name.contains(&format!("{{{key}}}")))
-                {
-                    let left = server.command(&["PTTL", name]).int();
-                    let least = if name.ends_with(":t") {
-                        1
-                    } else {
-                        i64::try_from(least.as_millis()).unwrap()
-                    };
-                    assert!(left >= least, "{name} has {left} ms after {after}");
+                let leases = backend.inspect(key).await.unwrap().leases;
+                let longest = leases.iter().map(|lease| lease.remaining).max().unwrap_or_default();
+                let of_key = |name: &&String| name.contains(&format!("{{{key}}}"));
+                for name in server.names().iter().filter(of_key).filter(|it| !it.ends_with(":t")) {
+                    let left = u128::try_from(server.command(&["PTTL", name]).int()).unwrap();
+                    assert!(left > longest.as_millis(), "{name} has {left} ms after {after}");
                 }
             }
-            all_expire(&server, after, hours);
+            all_expire(&server, after, Duration::from_millis(1));
         };
         granted(&backend, request).await;
-        check("acquire");
+        check("acquire").await;
         granted(&backend, request).await;
-        check("acquire again");
+        check("acquire again").await;
         let other = exclusive(request.key().as_str());
         held(&backend, &other).await;
-        check("a try in vain");
+        check("a try in vain").await;
         if let Ok(beside) =
             AcquireRequest::new(request.key().clone(), id(), ttl(10)).with_mode(request.mode(), 1)
         {
             let _beside = backend.try_acquire(&beside).await.unwrap();
-            check("a shorter one beside it");
+            check("a shorter one beside it").await;
         }
         let extended = backend.extend(request.key(), request.id(), long()).await.unwrap();
         assert_eq!(extended, Extension::Extended);
-        check("extend");
+        check("extend").await;
         for key in request.keys() {
             let downgraded = backend.downgrader().unwrap().downgrade(key, request.id()).await;
             assert_eq!(downgraded.is_ok(), request.mode().is_exclusive());
         }
-        check("downgrade");
+        check("downgrade").await;
         backend.release(request.key(), id()).await.unwrap();
-        check("a release of nothing");
+        check("a release of nothing").await;
         for key in request.keys() {
             backend.release(key, request.id()).await.unwrap();
         }
-        all_expire(&server, "release", hours);
+        check("release").await;
         backend.inspect(request.key()).await.unwrap();
-        all_expire(&server, "inspect", hours);
+        check("inspect").await;
     }
 }
 
@@ -109,7 +103,7 @@ async fn an_operation_is_one_command() {
     let own = ["config", "config|resetstat", "info"];
     // Servers without script flags are asked for a write that changes nothing.
     called.retain(|command| !own.contains(command) && *command != "del");
-    assert_eq!(called, ["evalsha", "get", "set", "setrange", "time"], "{called:?}");
+    assert_eq!(called, ["evalsha", "get", "pexpire", "set", "setrange", "time"], "{called:?}");
 }
 
 #[tokio::test]
@@ -127,20 +121,19 @@ async fn a_downgrade_is_one_command() {
 }
 
 #[tokio::test]
-async fn an_uncontended_pair_is_three_commands_each_inside_the_scripts() {
+async fn an_uncontended_pair_is_eight_commands_inside_the_scripts() {
     let (server, backend) = fixture().await;
-    // The third finds what the second wrote: the first of a stretch of time writes all of the record.
-    for _ in 0..3 {
+    // The second finds the record of the first, and does not read the floor.
+    for _ in 0..2 {
         let request = exclusive("k");
         server.command(&["CONFIG", "RESETSTAT"]);
         granted(&backend, &request).await;
         backend.release(&key("k"), request.id()).await.unwrap();
     }
-    let inside = ["time", "get", "set", "setrange"].map(|command| server.calls(command));
-    assert_eq!(inside[..2], [2, 2]);
+    let inside = ["time", "get", "set", "pexpire", "setrange"].map(|command| server.calls(command));
     // A server without script flags is asked for a write that changes nothing, once per script.
     let old = server.info("server", "redis_version").unwrap().starts_with("6.");
-    assert_eq!(inside[2] + inside[3], 2 + u64::from(old), "{inside:?}");
+    assert_eq!(inside, [2, 2, 2, 1, if old { 3 } else { 1 }]);
 }
 
 #[tokio::test]
@@ -198,7 +191,7 @@ async fn awkward_keys_do_not_collide() {
         held(&backend, &exclusive(name)).await;
         assert_eq!(backend.inspect(&key(name)).await.unwrap().leases.len(), 1);
     }
-    assert_eq!(server.names().len(), names.len() * 4);
+    assert_eq!(server.names().len(), names.len() * 4 + 1, "and the floor");
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ if mine == id then
   if tonumber(trust) then return {2, now, 3, math.max(trust - at, 1000)} end
   left = math.max(left, redis.call('PTTL', key))
   redis.call('PEXPIRE', key, left)
-  redis.call('SET', names .. ':plain', token, 'PX', left + KEEP)
+  keep_token(key, token, left)
   return {1, now, token, ARGV[2]}
 end
 if seen[3] then return {4} end
@@ -26,9 +26,10 @@ local doubt = distrust({}, string.sub(ARGV[3], 7), trust)
 if doubt == 'EPOCH' then return {6} end
 if doubt then return {2, now, 3, doubt - at} end
 token = now
-if seen[2] and seen[2] >= now then token = string.format('%016d', seen[2] + 1) end
+local last = seen[2] or floor()
+if last >= now then token = string.format('%016d', last + 1) end
 -- A value of another type is not seen above.
 if not redis.call('SET', key, id .. ' ' .. token .. ' ' .. now .. string.sub(ARGV[1], 33), 'NX', 'PX', left) then return held() end
-redis.call('SET', names .. ':plain', token, 'PX', left + KEEP)
+keep_token(key, token, left)
 if token == now then return now end
 return {1, now, token, ARGV[2]}

@@ -7,7 +7,7 @@ for i, key in ipairs(KEYS) do
     local left = math.max(millis(ARGV[2 * i]), redis.call('PTTL', key))
     redis.call('PEXPIRE', key, left)
     -- The last token outlives every lease, however long that is kept alive.
-    redis.call('SET', beside(key) .. ':plain', token, 'PX', left + KEEP)
+    keep_token(key, token, left)
   end
   reply[i + 1] = extended and 1 or 0
 end

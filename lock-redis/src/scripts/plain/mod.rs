@@ -17,14 +17,14 @@ impl Scripts {
     /// script for records would refuse the value as foreign. The other scripts are never used on plain keys.
     pub(super) fn on_plain_keys(
         self,
-        [only_records, clock]: [&str; 2],
+        [names, clock]: [&str; 2],
         script: impl Fn(Flags, &[&str]) -> Script,
     ) -> Self {
-        let allow_oom = |own| script(Flags::AllowOom, &[only_records, clock, VALUE, own]);
+        let allow_oom = |own| script(Flags::AllowOom, &[names, clock, VALUE, own]);
         Self {
             acquire: script(
                 Flags::DenyOom,
-                &[only_records, clock, VALUE, part::SERVER, part::EPOCH, ACQUIRE],
+                &[names, clock, VALUE, part::SERVER, part::EPOCH, ACQUIRE],
             ),
             extend: allow_oom(EXTEND),
             release: allow_oom(RELEASE),

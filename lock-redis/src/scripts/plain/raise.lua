@@ -5,6 +5,6 @@ local id, own, _, _, state = string.match(value or '', LEASE)
 if id ~= ARGV[1] or state ~= '-' then return 0 end
 if own < token then
   redis.call('SET', key, id .. ' ' .. token .. string.sub(value, 50), 'KEEPTTL')
-  redis.call('SET', beside(key) .. ':plain', token, 'PX', redis.call('PTTL', key) + KEEP)
+  keep_token(key, token, redis.call('PTTL', key))
 end
 return 1

@@ -8,6 +8,7 @@ local live = mine == id and state == '-'
 local rest = live and how ~= 'leave' and math.max(millis(math.min(granted, at) + hold - at), 0) or 0
 redis.call('SET', gone, (live or seen[2] == 'r') and 'r' or '-', 'PX', rest + millis({{tombstone}}))
 if not live then return {seen[2] == 'r' and 2 or 0, now} end
+keep_token(key, token, rest)
 if rest > 0 then
   redis.call('SET', key, table.concat({id, token, granted, hold, 'r', holder}, ' '), 'PX', rest)
 else

@@ -16,7 +16,7 @@ for i, key in ipairs(KEYS) do
     local value = table.concat({id, token, string.format('%016d', at - age), hold, state, holder}, ' ')
     stands = redis.call('SET', key, value, 'NX', 'PX', left)
   end
-  if stands then redis.call('SET', last, token, 'PX', left + KEEP) end
+  if stands then keep_token(key, token, left) end
   reply[i + 1] = stands and 1 or 0
 end
 return reply

@@ -9,9 +9,9 @@ end
 local gone = beside(key) .. ':gone:' .. id
 -- Where a Cluster is moving the slot, this fails before anything is written.
 redis.call('GET', gone)
+-- Its holder may miss the message, and must not restate the lease for as long as it can believe in it.
+keep_token(key, string.format('%016d', token + 1), redis.call('PTTL', key))
 redis.call('DEL', key)
--- Its holder may not have heard, and must not bring it back after a restart.
-redis.call('SET', beside(key) .. ':plain', string.format('%016d', token + 1), 'PX', KEEP)
 redis.call('SET', gone, 'r', 'PX', millis({{tombstone}}))
 redis.pcall('PUBLISH', ARGV[3], 'revoked ' .. id)
 return {now, id}

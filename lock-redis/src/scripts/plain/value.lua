@@ -3,7 +3,6 @@
 -- given up (`r`: released).
 local LEASE = '^(%x+) (%d+) (%d+) (%d+) ([r-]) (.*)$'
 local at = tonumber(now)
-local KEEP = tonumber('{{keep}}')
 -- The epoch mark of a client that asks for none.
 local BLANK = string.rep('-', 24)
 
@@ -16,6 +15,23 @@ end
 -- The server counts milliseconds.
 local function millis(micros)
   return math.ceil(micros / 1000)
+end
+
+-- No key whose last token is gone had a greater one.
+local known_floor = nil
+local function floor()
+  known_floor = known_floor or redis.call('GET', FLOOR) or ''
+  return known_floor
+end
+
+-- Stores the last token of a key whose lease lasts for `left` ms more. Older versions don't read the floor, so a token that is ahead of the
+-- clock stays until the clock has passed it.
+local function keep_token(key, token, left)
+  if floor() < token then
+    known_floor = token
+    redis.call('SET', FLOOR, token{{in_use}})
+  end
+  redis.call('SET', beside(key) .. ':plain', token, 'PX', math.max(left, math.min(millis(token - at), {{keep}})) + {{linger}})
 end
 
 -- Who holds it, as `Holder::decode` reads it. Of another library's value at most half: all of it is the proof of possession.

@@ -96,7 +96,7 @@ async fn a_key_that_is_half_way_is_left_alone_until_all_of_it_is_there() {
     let moving = cluster.open(slot, 1 - cluster.owner(slot));
     let (ends, others): (Vec<_>, Vec<_>) =
         moving.keys(10).into_iter().partition(|name| name.ends_with(":x"));
-    assert_eq!((ends.len(), others.len()), (1, 2), "{others:?}");
+    assert_eq!((ends.len(), others.len()), (1, 3), "{others:?}");
     moving.carry(&ends);
     let (releases, request) = (backend.clone(), requests[0].clone());
     let releasing =

@@ -8,8 +8,6 @@ use leasehold_redis::{PlainRedis, RedisBackend};
 use super::{Bare, connect};
 use crate::support::{CLOCK_THAT_STEPS, RedisServer, builder, exclusive, granted, long, step};
 
-const DAY_IN_MS: i64 = 24 * 60 * 60 * 1_000;
-
 /// One after the other takes the key, and gives it back.
 async fn pass_through(backend: &dyn LockBackend) -> leasehold::FencingToken {
     let request = exclusive("order:7");
@@ -51,13 +49,14 @@ async fn a_lease_that_is_extended_for_days_keeps_its_token_and_its_holder() {
     let server = RedisServer::start();
     let (plain, request) = (connect(&server).await, exclusive("order:7"));
     let grant = granted(&plain, &request).await;
-    let beside = || server.names().into_iter().filter(|name| name != "order:7").collect::<Vec<_>>();
+    let beside =
+        || server.names().into_iter().filter(|name| name.contains("{order:7}")).collect::<Vec<_>>();
     assert_eq!(beside(), ["lh:{order:7}:plain"]);
-    server.command(&["PEXPIRE", &beside()[0], "60000"]);
+    server.command(&["PEXPIRE", &beside()[0], "10000"]);
 
     let extended = plain.extend(request.key(), request.id(), long()).await.unwrap();
     assert_eq!(extended, Extension::Extended);
-    assert!(server.command(&["PTTL", &beside()[0]]).int() > DAY_IN_MS);
+    assert!(server.command(&["PTTL", &beside()[0]]).int() > 60_000);
     let shown = plain.inspect(request.key()).await.unwrap().leases.remove(0);
     assert_eq!((shown.token, &shown.holder), (grant.token, request.holder()));
     assert_eq!(granted(&plain, &request).await.token, grant.token);

@@ -90,7 +90,8 @@ fn put_behind(lua: &str, command: Vec<u8>) -> Vec<u8> {
         return command;
     }
     let command = String::from_utf8(command).unwrap();
-    let (head, rest) = command.split_once("EVAL\r\n$").unwrap();
+    // The preflight writes it in small letters, and never runs it.
+    let Some((head, rest)) = command.split_once("EVAL\r\n$") else { return command.into_bytes() };
     let (length, rest) = rest.split_once("\r\n").unwrap();
     let (script, rest) = rest.split_at(length.parse().unwrap());
     let flags = script.find('\n').filter(|_| script.starts_with("#!")).map_or(0, |end| end + 1);

@@ -1,0 +1,34 @@
+//! Walks through the names on a server.
+
+use leasehold::Result;
+use redis::Value;
+
+use super::multiplexed::Connection;
+use crate::{error::unexpected_reply, reply};
+
+impl Connection {
+    /// One step of `SCAN`: the next cursor, which is zero at the end, and the names that match.
+    pub(crate) async fn scan(
+        &self,
+        cursor: u64,
+        pattern: &str,
+        count: usize,
+    ) -> Result<(u64, Vec<String>)> {
+        let mut command = redis::cmd("SCAN");
+        command.arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(count);
+        let answer = self.command(&command).await?;
+        let read = || {
+            let Value::Array(parts) = &answer else {
+                return None;
+            };
+            let next = reply::text(parts.first()?)?.parse().ok()?;
+            let Value::Array(names) = parts.get(1)? else {
+                return None;
+            };
+            // Names that are not UTF-8 are not Leasehold's.
+            let names = names.iter().filter_map(reply::text).map(str::to_owned).collect();
+            Some((next, names))
+        };
+        read().ok_or_else(|| unexpected_reply(&answer))
+    }
+}

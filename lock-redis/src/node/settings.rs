@@ -1,0 +1,87 @@
+//! Notices when a server's eviction settings change under a connection.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use leasehold::{Error, Result, Timestamp, timeout_at};
+use tokio::sync::Mutex;
+
+use crate::{
+    config::UnsafeSettings,
+    connection::Connection,
+    error::unavailable,
+    fitness::{self, Facts},
+    reply,
+};
+
+/// For how long settings count after they were read.
+const FRESH: Duration = Duration::from_secs(1);
+/// How long a caller waits for the check of another one, whose executor may hang.
+const LONGEST_CHECK: Duration = Duration::from_secs(10);
+
+/// The settings with which a connection was admitted.
+#[derive(Debug)]
+pub(super) struct Settings {
+    facts: Facts,
+    policy: UnsafeSettings,
+    /// Why they are not fit for new locks.
+    pub(super) refusal: Option<Error>,
+    /// Until when they count, in ns of the local clock.
+    fresh_until: AtomicU64,
+    /// Locked while they are read.
+    reading: Mutex<()>,
+}
+
+/// What reading the settings again has shown.
+pub(super) enum Checked {
+    Same,
+    /// They have changed. If there is an error, they are not fit for new locks.
+    Changed(Option<Error>),
+}
+
+impl Settings {
+    pub(super) fn new(facts: Facts, policy: UnsafeSettings, now: Timestamp) -> Self {
+        // What a server does not show is not asked for again.
+        let until =
+            if facts.maxmemory_policy.is_some() { (now + FRESH).as_nanos() } else { u64::MAX };
+        let refusal = refusal(&facts, policy);
+        Self { facts, policy, refusal, fresh_until: until.into(), reading: Mutex::default() }
+    }
+
+    pub(super) fn are_fresh(&self, now: Timestamp) -> bool {
+        now.as_nanos() < self.fresh_until.load(Relaxed)
+    }
+
+    /// Reads the settings, unless they were fresh at `now`. Callers at the same time share one command.
+    pub(super) async fn check(&self, connection: &Connection, now: Timestamp) -> Result<Checked> {
+        let runtime = connection.runtime();
+        let turn = timeout_at(runtime.clock(), now + LONGEST_CHECK, self.reading.lock()).await;
+        let _one = turn.ok_or_else(|| unavailable("timed out reading the server's settings"))?;
+        if self.are_fresh(now) {
+            return Ok(Checked::Same);
+        }
+        if connection.is_broken() {
+            return Err(unavailable("the connection ended before the server's settings were read"));
+        }
+        let sent = runtime.now();
+        match connection.command(redis::cmd("INFO").arg("memory")).await {
+            Ok(answer) => {
+                let read = Facts::read(reply::text(&answer).unwrap_or_default());
+                let read = Facts { stores: self.facts.stores, ..read };
+                if !read.evicts_like(&self.facts) {
+                    return Ok(Checked::Changed(refusal(&read, self.policy)));
+                }
+            }
+            Err(error) if error.is_retryable() => return Err(error),
+            Err(error) => tracing::debug!(%error, "the server no longer shows its settings"),
+        }
+        self.fresh_until.store((sent + FRESH).as_nanos(), Relaxed);
+        Ok(Checked::Same)
+    }
+}
+
+fn refusal(facts: &Facts, policy: UnsafeSettings) -> Option<Error> {
+    fitness::at_connect(facts, policy).or_refuse().err()
+}

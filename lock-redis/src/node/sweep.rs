@@ -1,0 +1,74 @@
+//! Removes what leases leave behind on a server where records in use have no time to live: the
+//! records of crashed holders, and of minimum holds that are over.
+
+use std::{sync::Weak, time::Duration};
+
+use leasehold::{ErrorKind, Result};
+
+use super::{link::Link, server::Node};
+use crate::{reply, scripts::Op};
+
+/// The pause before the first round, and between later ones.
+const AT_FIRST: Duration = Duration::from_secs(3);
+const EVERY: Duration = Duration::from_secs(20);
+/// The pause if this user may not scan.
+const WHILE_DENIED: Duration = Duration::from_secs(3600);
+/// How many names the server looks at in one step.
+const NAMES_PER_STEP: usize = 1000;
+/// After this many steps in a row that found nothing, a round ends. The next one goes on from there.
+const EMPTY_STEPS: usize = 8;
+/// How many records one script takes.
+const RECORDS_PER_SCRIPT: usize = 128;
+
+/// Sweeps now and then, for as long as the node is in use.
+pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
+    let runtime = weak.upgrade()?.connector.runtime().clone();
+    let (mut pause, mut cursor) = (AT_FIRST, None);
+    loop {
+        runtime.sleep(pause).await;
+        pause = EVERY;
+        let node = weak.upgrade()?;
+        match round(&node, cursor.unwrap_or(0)).await {
+            // Processes that live for a short time would never reach the end of a large database.
+            Ok(next) if next != 0 && cursor.is_none() => {
+                cursor = Some(runtime.entropy().unit().to_bits() & u64::from(u32::MAX));
+            }
+            Ok(next) => cursor = Some(next),
+            Err(error) if error.kind() == ErrorKind::Denied => {
+                pause = WHILE_DENIED;
+                let server = node.connector.address().to_string();
+                tracing::warn!(server, %error, "the records of crashed holders are not removed");
+            }
+            Err(error) => tracing::debug!(%error, "the sweep goes on later"),
+        }
+    }
+}
+
+/// Sweeps from `cursor` on, for as long as that finds something. Returns the next cursor.
+async fn round(node: &Node, mut cursor: u64) -> Result<u64> {
+    if !node.first_link().await?.dialect().pinned {
+        return Ok(0);
+    }
+    let (link, mut empty) = (node.pooled_link().await?, 0);
+    while empty < EMPTY_STEPS {
+        let swept;
+        (cursor, swept) = step(&link, cursor).await?;
+        if cursor == 0 {
+            break;
+        }
+        empty = if swept > 0 { 0 } else { empty + 1 };
+    }
+    Ok(cursor)
+}
+
+/// Returns the next cursor, and how many records were swept.
+async fn step(link: &Link, cursor: u64) -> Result<(u64, u64)> {
+    let keyspace = link.keyspace();
+    let (next, mut names) = link.scan(cursor, &keyspace.records_under(""), NAMES_PER_STEP).await?;
+    names.retain(|name| keyspace.key(name).is_some());
+    let mut swept = 0;
+    for records in names.chunks(RECORDS_PER_SCRIPT) {
+        swept += reply::number(&link.run_on_each(Op::Sweep, records).await?).unwrap_or_default();
+    }
+    Ok((next, swept))
+}

@@ -1,0 +1,63 @@
+//! A process that holds nothing sends no heartbeats to a server without replicas.
+//!
+//! The server does not list it, and lists it again with its next acquire. It only reads the list of the
+//! others, so that it can still bring that back if the server loses its data.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use leasehold::Result;
+
+use super::{memory::Memory, roll::RollCall};
+use crate::{connection::Connection, error::unexpected_reply, reply};
+
+/// How often an idle process checks that the server has not been flushed.
+const CHECK_EPOCH: Duration = Duration::from_secs(20);
+/// How often it makes a whole roll call anyway, which tells it the server's time and its replicas.
+const CALL_ANYWAY: Duration = Duration::from_secs(300);
+
+impl RollCall {
+    /// Whether this process has nothing to tell the server.
+    pub(crate) fn is_idle(&self) -> bool {
+        let epoch = self.epoch();
+        self.unlisted.load(Ordering::SeqCst)
+            && epoch.is_settled()
+            && !epoch.is_over()
+            && !self.process.leases.has_any(self.number, self.runtime.now())
+    }
+
+    /// Reads the list in place of a roll call. False if a roll call is needed after all.
+    pub(super) async fn read_list(
+        &self,
+        connection: &Connection,
+        memory: &mut Memory,
+    ) -> Result<bool> {
+        let (sent, keyspace) = (self.runtime.now(), self.keyspace());
+        if !self.is_idle()
+            || sent.since(memory.last_listed()) >= CALL_ANYWAY
+            || memory.has_another_list(&keyspace.life())
+        {
+            return Ok(false);
+        }
+        let mut others = None;
+        if memory.asks_for_others(self.runtime.entropy()) {
+            let mut read = redis::cmd("ZRANGEBYSCORE");
+            read.arg(keyspace.here()).arg(memory.latest(sent)).arg("(inf").arg("WITHSCORES");
+            let answer = connection.command(&read).await?;
+            let listed = redis::from_redis_value_ref::<Vec<(String, u64)>>(&answer);
+            others = Some(listed.map_err(|_other| unexpected_reply(&answer))?);
+        }
+        let all_gone =
+            others.as_ref().is_some_and(Vec::is_empty) && memory.others(sent).next().is_some();
+        if all_gone || sent.since(memory.epoch_checked) >= CHECK_EPOCH {
+            let life = connection.command(redis::cmd("GET").arg(keyspace.life())).await?;
+            if !memory.is_epoch(reply::text(&life).unwrap_or_default()) {
+                return Ok(false);
+            }
+            memory.epoch_checked = sent;
+        }
+        if let Some(others) = others {
+            memory.remember(others.iter(), sent);
+        }
+        Ok(true)
+    }
+}

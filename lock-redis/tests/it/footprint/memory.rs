@@ -1,0 +1,126 @@
+//! The server's memory follows the locks that are held, not those that once were.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold::{Capability, Downgrade, LockBackend, Locker, wrap::QuorumBackend};
+use leasehold_redis::{PlainRedis, RedisBackend};
+
+use super::{config, of_keys, pttl};
+use crate::support::{RedisServer, cluster::Cluster, eventually, exclusive, granted, runtime};
+
+const HOLD: Duration = Duration::from_millis(200);
+
+/// Takes and releases a key in each way that the backend has, and waits until no name of it is left.
+async fn leaves_nothing(backend: impl LockBackend + 'static, servers: &[&RedisServer]) {
+    let capabilities = backend.capabilities();
+    let locker = Locker::new(backend);
+    locker.acquire("alone").await.unwrap().finish().await.unwrap();
+    let first = locker.acquire("contended").await.unwrap();
+    assert!(locker.lock("contended").wait(HOLD).await.is_err());
+    let (second, released) = futures::join!(locker.acquire("contended"), first.finish());
+    released.unwrap();
+    second.unwrap().finish().await.unwrap();
+    locker.acquire_all(["one", "two"]).await.unwrap().release().await.unwrap();
+    if capabilities.has(Capability::MinHold) {
+        locker.lock("held").min_hold(HOLD).await.unwrap().finish().await.unwrap();
+    }
+    if capabilities.has(Capability::Shared) {
+        let readers =
+            join_all([locker.read("read").acquire(), locker.read("read").acquire()]).await;
+        for reader in readers {
+            reader.unwrap().finish().await.unwrap();
+        }
+        let mut writer = locker.write("downgraded").await.unwrap();
+        assert_eq!(writer.downgrade().await.unwrap(), Downgrade::Downgraded);
+        writer.finish().await.unwrap();
+        let limited = locker.semaphore("rate", 2);
+        let unlimited = limited.permits(1).await.unwrap();
+        limited.permits(1).min_hold(HOLD).await.unwrap().finish().await.unwrap();
+        unlimited.finish().await.unwrap();
+    }
+    let left = || servers.iter().flat_map(|server| of_keys(server)).collect::<Vec<_>>();
+    assert!(!left().is_empty(), "late copies must still be refused");
+    eventually("only the fixed names are left", async || left().is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_key_leaves_nothing_on_one_server() {
+    let server = RedisServer::start();
+    leaves_nothing(config(server.url()).connect().await.unwrap(), &[&server]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_plain_key_leaves_nothing() {
+    let server = RedisServer::start();
+    leaves_nothing(PlainRedis::connect(config(server.url())).await.unwrap(), &[&server]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_key_leaves_nothing_in_a_cluster() {
+    let cluster = Cluster::start(2, false);
+    let servers: Vec<_> = cluster.nodes.iter().map(|node| &node.server).collect();
+    leaves_nothing(config(cluster.url()).connect().await.unwrap(), &servers).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_key_leaves_nothing_on_a_quorum() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let nodes =
+        servers.each_ref().map(RedisServer::url).map(|url| move || config(url.clone()).connect());
+    leaves_nothing(QuorumBackend::connect(nodes).await.unwrap(), &servers.each_ref()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_thousand_fresh_keys_a_second_level_off_below_8_mb() {
+    const SECONDS: u64 = 16;
+    let server = RedisServer::start_with(&["--maxmemory", "25mb"]);
+    let (locker, clock) =
+        (Locker::new(RedisBackend::connect(server.url()).await.unwrap()), runtime());
+    for batch in 0..SECONDS * 10 {
+        let next = clock.now() + Duration::from_millis(100);
+        let pair = async |n| locker.acquire(format!("order:{batch}:{n}")).await?.finish().await;
+        join_all((0..100).map(pair)).await.into_iter().for_each(Result::unwrap);
+        clock.sleep_until(next).await;
+    }
+    // The keys of the last 10.5 s.
+    assert!(of_keys(&server).len() < 11_000);
+    let peak: u64 = server.info("memory", "used_memory_peak").unwrap().parse().unwrap();
+    assert!(peak < 8 << 20, "{peak} bytes");
+}
+
+#[tokio::test]
+async fn an_explicit_retention_keeps_idle_records() {
+    let (server, day) = (RedisServer::start(), Duration::from_secs(24 * 3_600));
+    let config = config(server.url()).retention(day);
+    let plain = PlainRedis::connect(config.clone()).await.unwrap();
+    let records = config.connect().await.unwrap();
+    for (backend, name) in [(&records as &dyn LockBackend, "lh:{k}"), (&plain, "lh:{k}:plain")] {
+        let request = exclusive("k");
+        granted(backend, &request).await;
+        backend.release(request.key(), request.id()).await.unwrap();
+        assert!(u128::try_from(pttl(&server, name)).unwrap() > day.as_millis(), "{name}");
+    }
+}
+
+/// That version rewrites a free record in place if it can, and keeps its time to live.
+#[tokio::test]
+async fn a_lease_of_the_released_version_on_a_key_just_released_lives_to_its_end() {
+    let old = [include_str!("../../../src/scripts/clock.lua"), include_str!("group-558ebb9.lua")];
+    let old = old.concat().replace("{{keep}}", "87400000").replace("{{decide}}", "error");
+    let server = RedisServer::start();
+    for config in [config(server.url()), config(server.url()).without_fast_paths()] {
+        let (backend, request) = (config.connect().await.unwrap(), exclusive("k"));
+        granted(&backend, &request).await;
+        backend.release(request.key(), request.id()).await.unwrap();
+        assert!((1..=8_000).contains(&pttl(&server, "lh:{k}")));
+
+        // A claim of the same length as the last one.
+        let record = server.command(&["GET", "lh:{k}"]).text();
+        let claim = [&"f".repeat(32), &record[162..]].concat();
+        server.command(&["EVAL", &old, "1", "lh:{k}", &record[..30], "60000000", &claim]);
+        assert!(backend.inspect(request.key()).await.unwrap().is_locked());
+        assert!(pttl(&server, "lh:{k}") > 60_000);
+        server.command(&["DEL", "lh:{k}"]);
+    }
+}

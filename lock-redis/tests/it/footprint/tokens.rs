@@ -1,0 +1,107 @@
+//! Tokens grow although the record that had the last one is gone.
+
+use std::time::Duration;
+
+use leasehold::{Extension, FencingToken, LockBackend, VotingBackend as _};
+use leasehold_redis::{PlainRedis, RedisConfig};
+
+use super::{config, of_keys, pttl};
+use crate::support::{
+    RedisServer, at, cluster::Cluster, eventually, exclusive, granted, long, shared,
+};
+
+/// For a process that comes after the server's clock has stepped back by half an hour.
+fn after_a_step_back(url: String) -> RedisConfig {
+    at(url).script_clock(
+        "local t = redis.call('TIME')
+local now = string.format('%016d', (t[1] - 1800) * 1000000 + t[2])
+",
+    )
+}
+
+async fn take_and_release(backend: &dyn LockBackend) -> FencingToken {
+    let request = exclusive("k");
+    let token = granted(backend, &request).await.token;
+    backend.release(request.key(), request.id()).await.unwrap();
+    token
+}
+
+/// Does at once what the server does a few seconds later.
+fn expire_records(server: &RedisServer) {
+    for name in of_keys(server) {
+        assert!((1..=15_000).contains(&pttl(server, &name)), "{name}");
+        server.command(&["DEL", &name]);
+    }
+}
+
+#[tokio::test]
+async fn tokens_grow_over_a_step_back_of_the_clock() {
+    for path in [|config| config, RedisConfig::without_fast_paths] {
+        let server = RedisServer::start();
+        let last = take_and_release(&path(at(server.url())).connect().await.unwrap()).await;
+        expire_records(&server);
+        let next = path(after_a_step_back(server.url())).connect().await.unwrap();
+        // This leaves a record without a token.
+        next.release(exclusive("k").key(), exclusive("k").id()).await.unwrap();
+        assert!(take_and_release(&next).await > last);
+        server.command(&["DEL", "lh:{k}", "lh:{k}:t"]);
+        assert!(take_and_release(&next).await > last);
+    }
+}
+
+#[tokio::test]
+async fn tokens_grow_on_plain_keys() {
+    let server = RedisServer::start();
+    let last = take_and_release(&PlainRedis::connect(at(server.url())).await.unwrap()).await;
+    expire_records(&server);
+    let next = PlainRedis::connect(after_a_step_back(server.url())).await.unwrap();
+    assert!(take_and_release(&next).await > last);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_grow_over_the_move_of_a_slot_to_a_server_whose_clock_is_behind() {
+    let cluster = Cluster::start(2, false);
+    let (slot, backend) = (cluster.slot("k"), at(cluster.url()).connect().await.unwrap());
+    let (last, from) = (take_and_release(&backend).await, cluster.owner(slot));
+    expire_records(&cluster.nodes[from].server);
+    cluster.move_slot(slot, 1 - from);
+    let next = after_a_step_back(cluster.url()).connect().await.unwrap();
+    assert!(take_and_release(&next).await > last);
+}
+
+#[tokio::test]
+async fn tokens_grow_after_another_server_of_a_quorum_raised_the_token() {
+    let (server, request) = (RedisServer::start(), exclusive("k"));
+    let backend = config(server.url()).connect().await.unwrap();
+    let ahead = Duration::from_secs(1_800);
+    let token = granted(&backend, &request).await.token.get();
+    let raised = FencingToken::new(token + u64::try_from(ahead.as_micros()).unwrap()).unwrap();
+    let _raised = backend.raise(request.key(), request.id(), raised).await.unwrap();
+    backend.release(request.key(), request.id()).await.unwrap();
+    assert!(pttl(&server, "lh:{k}") > 1_700_000, "older versions know only the record");
+    server.command(&["DEL", "lh:{k}"]);
+    assert!(take_and_release(&backend).await > raised);
+}
+
+#[tokio::test]
+async fn a_revoked_lease_is_not_restated_after_a_restart() {
+    let mut server = RedisServer::start();
+    // Without a locker, it does not listen for revocations.
+    let holder = config(server.url()).connect().await.unwrap();
+    let operator = leasehold::Locker::new(config(server.url()).connect().await.unwrap());
+    let leases = [shared("read", 1, 0), shared("permit", 1, 2), exclusive("alone")];
+    for lease in &leases {
+        granted(&holder, lease).await;
+        assert_eq!(operator.revoke(lease.key()).await.unwrap().leases, 1);
+        assert!(pttl(&server, &format!("lh:{{{}}}", lease.key())) > 50_000, "as long as the lease");
+    }
+    server.restart_with_data();
+    eventually("it is back", async || {
+        holder.health().await.is_ok_and(|it| it.quarantine.is_zero())
+    })
+    .await;
+    for lease in &leases {
+        assert!(!holder.inspect(lease.key()).await.unwrap().is_locked(), "{}", lease.key());
+        assert_eq!(holder.extend(lease.key(), lease.id(), long()).await.unwrap(), Extension::Lost);
+    }
+}
