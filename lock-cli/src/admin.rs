@@ -23,9 +23,9 @@ async fn ask<T>(
 }
 
 /// Prints who holds a key, and who waits for it.
-pub(crate) async fn inspect(args: &Inspect) -> Result<u8, Failure> {
+pub(crate) async fn inspect(args: &Inspect, server: &Server) -> Result<u8, Failure> {
     let key = leasehold::LockKey::new(&args.key)?;
-    let state = ask(&args.server, async |locker| Ok(locker.inspect(&key).await?)).await?;
+    let state = ask(server, async |locker| Ok(locker.inspect(&key).await?)).await?;
     if args.quiet {
         return Ok(u8::from(!state.is_locked()));
     }
@@ -39,11 +39,11 @@ pub(crate) async fn inspect(args: &Inspect) -> Result<u8, Failure> {
 }
 
 /// Prints who leads, and each change, until somebody ends this program.
-pub(crate) async fn leaders(args: &Elect) -> Result<u8, Failure> {
+pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure> {
     let runtime = Runtime::tokio();
     let away = |error: &Error| say(format_args!("can't see who leads, trying again: {error}"));
     let mut patience = Patience::new(&runtime, Duration::MAX, &away);
-    let backend = crate::server::connect(&args.server.config()?, &mut patience).await?;
+    let backend = crate::server::connect(&server.config()?, &mut patience).await?;
     let mut changes = Locker::new(backend).election(&args.name).observe();
     loop {
         match changes.next().await {
@@ -64,7 +64,7 @@ pub(crate) async fn leaders(args: &Elect) -> Result<u8, Failure> {
 }
 
 /// Prints every key in use, page by page, in the order of the server.
-pub(crate) async fn list(args: &List) -> Result<u8, Failure> {
+pub(crate) async fn list(args: &List, server: &Server) -> Result<u8, Failure> {
     let first = ListRequest::new(&args.prefix)?.page_size(ListRequest::MAX_PAGE)?;
     let pages = async |locker: &Locker| {
         let (mut seen, mut request) = (HashSet::new(), first.clone());
@@ -89,12 +89,12 @@ pub(crate) async fn list(args: &List) -> Result<u8, Failure> {
             }
         }
     };
-    ask(&args.server, pages).await
+    ask(server, pages).await
 }
 
 /// Takes a key away from whoever holds it.
-pub(crate) async fn revoke(args: &Revoke) -> Result<u8, Failure> {
-    let revoked = ask(&args.server, async |locker| Ok(locker.revoke(&args.key).await?)).await?;
+pub(crate) async fn revoke(args: &Revoke, server: &Server) -> Result<u8, Failure> {
+    let revoked = ask(server, async |locker| Ok(locker.revoke(&args.key).await?)).await?;
     show::line(&revoked.leases.to_string())?;
     Ok(u8::from(revoked.leases == 0))
 }

@@ -4,7 +4,12 @@ use leasehold::Locker;
 use leasehold_redis::{Finding, Severity, UnsafeSettings};
 use serde::Serialize;
 
-use crate::{args::Check, server::LAST_WORDS, show, status::Failure};
+use crate::{
+    args::Check,
+    server::{LAST_WORDS, Server},
+    show,
+    status::Failure,
+};
 
 /// A finding, for programs. Fields are only ever added.
 #[derive(Serialize)]
@@ -27,9 +32,9 @@ impl<'a> From<&'a Finding> for Found<'a> {
 }
 
 /// Prints what was found, the worst first.
-pub(crate) async fn check(args: &Check) -> Result<u8, Failure> {
+pub(crate) async fn check(args: &Check, server: &Server) -> Result<u8, Failure> {
     // Otherwise the connection to an unfit server would be refused before its findings are shown.
-    let config = args.server.config()?.unsafe_settings(UnsafeSettings::Ignore);
+    let config = server.config()?.unsafe_settings(UnsafeSettings::Ignore);
     let backend = config.connect().await?;
     let found = backend.preflight().await;
     let _holds_nothing = Locker::new(backend).shutdown(LAST_WORDS).await;

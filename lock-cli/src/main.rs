@@ -15,31 +15,31 @@ mod status;
 
 use std::process::ExitCode;
 
-use args::Command;
+use args::{Cli, Command};
 use status::Failure;
 
 fn main() -> ExitCode {
-    let ended = match Command::read() {
-        Ok(command) => execute(command),
+    let ended = match Cli::read() {
+        Ok(cli) => execute(cli),
         Err(refused) => Failure::unread(&refused),
     };
     ExitCode::from(ended.unwrap_or_else(|failure| failure.report()))
 }
 
-fn execute(command: Command) -> Result<u8, Failure> {
+fn execute(Cli { command, server }: Cli) -> Result<u8, Failure> {
     // The tasks that renew leases have a thread of their own: they go on while this one starts a command.
     let threads =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let threads = threads.map_err(|error| Failure::system("can't start", &error))?;
     threads.block_on(async {
         match command {
-            Command::Run(args) => run::run(args).await,
-            Command::Elect(args) if args.listen => admin::leaders(&args).await,
-            Command::Elect(args) => run::elect(args).await,
-            Command::Inspect(args) => admin::inspect(&args).await,
-            Command::List(args) => admin::list(&args).await,
-            Command::Revoke(args) => admin::revoke(&args).await,
-            Command::Check(args) => check::check(&args).await,
+            Command::Run(args) => run::run(args, &server).await,
+            Command::Elect(args) if args.listen => admin::leaders(&args, &server).await,
+            Command::Elect(args) => run::elect(args, &server).await,
+            Command::Inspect(args) => admin::inspect(&args, &server).await,
+            Command::List(args) => admin::list(&args, &server).await,
+            Command::Revoke(args) => admin::revoke(&args, &server).await,
+            Command::Check(args) => check::check(&args, &server).await,
             Command::Completions(args) => manual::completions(args.shell),
             #[cfg(unix)]
             Command::Guard(args) => Ok(run::guard(&args).await),

@@ -21,7 +21,7 @@ pub(crate) const LAST_WORDS: Duration = Duration::from_millis(500);
 pub(crate) const PAUSE: Duration = Duration::from_millis(500);
 
 /// Where the server is.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[command(next_help_heading = "Server")]
 pub(crate) struct Server {
     /// The server: redis://host:port, rediss://…, redis+unix:///socket. Without a password, which everybody could see in the list of
@@ -62,6 +62,10 @@ impl Server {
 
     fn address(&self) -> Result<String, Failure> {
         if let Some(url) = &self.url {
+            // The parser misses this if one of them stands before the command and one after it.
+            if self.url_file.is_some() {
+                return Err(Failure::new(USAGE, "--url can't be used with --url-file"));
+            }
             if has_password(url) {
                 let line = "--url has a password, which everybody can see in the list of processes: \
                             put the url into LEASEHOLD_REDIS_URL or into a file for --url-file";

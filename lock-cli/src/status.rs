@@ -39,6 +39,28 @@ pub(crate) fn of_signal(signal: i32) -> u8 {
     u8::try_from(128_i32.saturating_add(signal)).unwrap_or(u8::MAX)
 }
 
+/// Whether a shell reports this status for a process that a signal has ended.
+pub(crate) const fn is_of_signal(status: u8) -> bool {
+    matches!(status, 129..=159)
+}
+
+/// Ends this process by `signal`, or returns if it must exit instead.
+#[cfg(unix)]
+fn end_by(signal: i32) {
+    // QUIT would leave a core dump, and the first process of a container can't end itself so.
+    if signal != signal_hook::consts::SIGQUIT && !rustix::process::getpid().is_init() {
+        let _exits_instead = signal_hook::low_level::emulate_default_handler(signal);
+    }
+}
+
+#[cfg(not(unix))]
+const fn end_by(_signal: i32) {}
+
+/// As [`say`], while a command is watched: this does not block if nobody reads stderr.
+pub(crate) fn say_aside(line: String) {
+    let _not_said = std::thread::Builder::new().spawn(move || say(line));
+}
+
 /// Prints a line on stderr that begins with the name of this program.
 pub(crate) fn say(line: impl Display) {
     // The line is one write, so that output of the command can't split it.
@@ -52,16 +74,24 @@ pub(crate) struct Failure {
     status: u8,
     /// `None` if the status says enough, since cron mails every line.
     line: Option<String>,
+    /// The signal to end by, in place of the status.
+    signal: Option<i32>,
 }
 
 impl Failure {
     pub(crate) fn new(status: u8, line: impl Into<String>) -> Self {
-        Self { status, line: Some(line.into()) }
+        Self { status, line: Some(line.into()), signal: None }
     }
 
     /// A failure that prints nothing.
     pub(crate) const fn silent(status: u8) -> Self {
-        Self { status, line: None }
+        Self { status, line: None, signal: None }
+    }
+
+    /// The end by a signal that this process has received. A shell goes on with its script after
+    /// Ctrl-C unless the program that it waits for ends by that signal.
+    pub(crate) fn signalled(signal: i32) -> Self {
+        Self { signal: Some(signal), ..Self::silent(of_signal(signal)) }
     }
 
     /// Something that the system refused.
@@ -85,10 +115,13 @@ impl Failure {
         Self::new(UNFIT, error.to_string())
     }
 
-    /// Prints the line, and returns the exit status.
+    /// Prints the line, and ends by the signal or returns the exit status.
     pub(crate) fn report(self) -> u8 {
         if let Some(line) = self.line {
             say(line);
+        }
+        if let Some(signal) = self.signal {
+            end_by(signal);
         }
         self.status
     }

@@ -4,8 +4,6 @@ use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
 
-use crate::server::Server;
-
 /// Runs a command while no other host does.
 ///
 /// Waits for KEY, runs COMMAND, and frees KEY. The lease of KEY is renewed while COMMAND runs. If it can't be renewed, COMMAND is stopped
@@ -49,15 +47,12 @@ pub(crate) struct Run {
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "0")]
     pub(crate) min_hold: Duration,
 
-    /// For how long to try again while the server is away or restarts [default: 90, with -n 0]
+    /// For how long to try again while the server is away or restarts [default: 90, but within -w, and with -n only to free KEY]
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) server_wait: Option<Duration>,
 
     #[command(flatten)]
     pub(crate) lease: Lease,
-
-    #[command(flatten)]
-    pub(crate) server: Server,
 
     /// Accepted for `flock` lines: COMMAND never holds the lock itself
     #[arg(short = 'o', long = "close", hide = true)]
@@ -109,9 +104,6 @@ pub(crate) struct Elect {
 
     #[command(flatten)]
     pub(crate) lease: Lease,
-
-    #[command(flatten)]
-    pub(crate) server: Server,
 }
 
 /// What is run.
@@ -128,6 +120,10 @@ pub(crate) struct Program {
     /// Give COMMAND the lease id too, as LEASEHOLD_OWNER. It is a secret: who has it can free KEY
     #[arg(long)]
     pub(crate) pass_lease_id: bool,
+
+    /// Keep KEY until what COMMAND leaves in the background has ended too
+    #[arg(long)]
+    pub(crate) wait_for_all: bool,
 }
 
 /// How the lease is held.
@@ -150,13 +146,21 @@ pub(crate) struct Lease {
     pub(crate) verbose: bool,
 }
 
-/// Ends a process group when standard input ends. `run` starts it under a name of its own, for the case that it is killed.
+/// Ends a command when standard input ends. `run` starts it under a name of its own, for the case that it is killed.
 #[cfg(unix)]
 #[derive(Debug, clap::Parser)]
 pub(crate) struct Guard {
-    pub(crate) group: i32,
     #[arg(value_parser = time)]
     pub(crate) kill_after: Duration,
+    /// The command's process group, if it has its own.
+    #[arg(long)]
+    pub(crate) group: Option<i32>,
+    /// Its first process.
+    #[arg(long)]
+    pub(crate) first: Option<i32>,
+    /// When that began, in clock ticks.
+    #[arg(long)]
+    pub(crate) started: Option<u64>,
 }
 
 #[cfg(unix)]

@@ -15,9 +15,14 @@ use crate::server::Server;
 /// The locks are those of the library Leasehold, on a Redis or Valkey server: what a program of yours holds, a script waits for.
 #[derive(Debug, Parser)]
 #[command(name = "leasehold", version, max_term_width = 100, after_help = SETTINGS)]
+// The options of the server can stand before and after the command.
+#[command(mut_args(|option| option.global(true)))]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
+
+    #[command(flatten)]
+    pub(crate) server: Server,
 }
 
 const SETTINGS: &str = "The server is $LEASEHOLD_REDIS_URL, or --url. Every setting of the library works as a \
@@ -39,14 +44,15 @@ pub(crate) enum Command {
     Guard(Guard),
 }
 
-impl Command {
+impl Cli {
     /// Reads the command line of this process.
     pub(crate) fn read() -> Result<Self, clap::Error> {
         #[cfg(unix)]
         if std::env::args_os().next().is_some_and(|name| name == Guard::NAME) {
-            return Guard::try_parse().map(Self::Guard);
+            let command = Command::Guard(Guard::try_parse()?);
+            return Ok(Self { command, server: Server::default() });
         }
-        Cli::try_parse().map(|cli| cli.command)
+        Self::try_parse()
     }
 }
 
@@ -65,9 +71,6 @@ pub(crate) struct Inspect {
     /// Print an object for programs
     #[arg(long)]
     pub(crate) json: bool,
-
-    #[command(flatten)]
-    pub(crate) server: Server,
 }
 
 /// Lists the keys in use.
@@ -82,9 +85,6 @@ pub(crate) struct List {
     /// Print an object a line for programs
     #[arg(long)]
     pub(crate) json: bool,
-
-    #[command(flatten)]
-    pub(crate) server: Server,
 }
 
 /// Takes a key away from whoever holds it.
@@ -95,9 +95,6 @@ pub(crate) struct List {
 pub(crate) struct Revoke {
     /// The key
     pub(crate) key: String,
-
-    #[command(flatten)]
-    pub(crate) server: Server,
 }
 
 /// Checks whether the server is fit for locks.
@@ -112,9 +109,6 @@ pub(crate) struct Check {
     /// Print an object a line for programs
     #[arg(long)]
     pub(crate) json: bool,
-
-    #[command(flatten)]
-    pub(crate) server: Server,
 }
 
 /// Prints the script that completes command lines.

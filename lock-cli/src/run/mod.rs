@@ -11,7 +11,7 @@ mod watching;
 
 use std::{io, time::Duration};
 
-use leasehold::{Error, Guard, LockKey, Locker, Loss, Release, Runtime};
+use leasehold::{Error, Guard, LockKey, Locker, Loss, Release, Runtime, Timestamp, timeout_at};
 
 use crate::{
     args::{Elect, Program, Run},
@@ -23,20 +23,20 @@ use crate::{
 pub(crate) use system::guard;
 use system::{Job, Signals};
 use terms::Terms;
-use waiting::Asked;
+use waiting::{Asked, Limit};
 use watching::{End, Watched};
 
 /// Runs a command while no other host does.
-pub(crate) async fn run(args: Run) -> Result<u8, Failure> {
+pub(crate) async fn run(args: Run, server: &Server) -> Result<u8, Failure> {
     if let Some(why) = args.refused() {
         return Err(Failure::new(status::USAGE, why));
     }
-    hold(&Terms::of_run(&args)?, &args.program, &args.server).await
+    hold(&Terms::of_run(&args)?, &args.program, server).await
 }
 
 /// Runs a command on one host at a time, for as long as any host can run it.
-pub(crate) async fn elect(args: Elect) -> Result<u8, Failure> {
-    hold(&Terms::of_elect(&args)?, &args.program, &args.server).await
+pub(crate) async fn elect(args: Elect, server: &Server) -> Result<u8, Failure> {
+    hold(&Terms::of_elect(&args)?, &args.program, server).await
 }
 
 async fn hold(terms: &Terms, program: &Program, server: &Server) -> Result<u8, Failure> {
@@ -52,38 +52,44 @@ async fn hold(terms: &Terms, program: &Program, server: &Server) -> Result<u8, F
         }
     };
     let mut patience = Patience::new(&runtime, terms.server_wait, &away);
+    let limit = Limit::from_now(&runtime, terms);
     let backend = tokio::select! {
-        signal = signals.next() => return Ok(status::of_signal(signal)),
+        biased;
+        signal = signals.next() => return Err(Failure::signalled(signal)),
         backend = crate::server::connect(&redis, &mut patience) => backend?,
+        silent = limit.passed() => return Err(silent),
     };
     let locker = Locker::with_config(backend.clone(), terms.config.clone());
-    let asked = Asked { locker: &locker, backend: &backend, terms };
+    let asked = Asked { locker: &locker, backend: &backend, terms, limit: &limit };
     let ended = loop {
         let got = tokio::select! {
             biased;
-            signal = signals.next() => break Ok(status::of_signal(signal)),
+            signal = signals.next() => break Err(Failure::signalled(signal)),
             got = asked.acquire(&mut patience) => got,
+            silent = limit.passed() => break Err(silent),
         };
         let ended = match got {
-            Ok(guard) => run_under_lease(guard, program, terms, &mut signals).await,
+            Ok(guard) => run_under_lease(&locker, guard, program, terms, &mut signals).await,
             Err(failure) => Err(failure),
         };
         match ended {
             Ok(Ended::Lost { line, asked: false }) if terms.again => say(line),
             Ok(Ended::Lost { line, .. }) => break Err(Failure::new(status::LOST, line)),
-            Ok(Ended::Itself(status)) => break Ok(status),
+            Ok(Ended::Itself(ended)) => return ended,
             Err(failure) => break Err(failure),
         }
     };
     // Releases what may still be granted, and signs this process off.
-    let _expires_with_its_ttl = locker.shutdown(LAST_WORDS).await;
+    let leaving = locker.shutdown(Duration::ZERO);
+    let _expires_with_its_ttl =
+        timeout_at(runtime.clock(), runtime.now() + LAST_WORDS, leaving).await;
     ended
 }
 
 /// How a command under a lock has ended.
 enum Ended {
-    /// It ended with this status.
-    Itself(u8),
+    /// It has ended, and the locker is shut down. This is how the program ends.
+    Itself(Result<u8, Failure>),
     /// It was stopped because of its lease. `asked`: a signal had also asked for its end.
     Lost { line: String, asked: bool },
 }
@@ -91,16 +97,17 @@ enum Ended {
 /// Runs the command while the lease is valid, and then releases the lease. Nothing is printed before that, since stderr may be a pipe that
 /// nobody reads.
 async fn run_under_lease(
+    locker: &Locker,
     guard: Guard,
     program: &Program,
     terms: &Terms,
     signals: &mut Signals,
 ) -> Result<Ended, Failure> {
-    let runtime = Runtime::tokio();
+    let runtime = locker.runtime();
     let (since, token) = (runtime.now(), guard.token());
     let ended = match start(program, &guard, signals, terms.kill_after) {
         Ok(job) => {
-            let watched = Watched::new(job, &guard, signals, terms.kill_after, &runtime);
+            let watched = Watched::new(job, &guard, signals, terms, runtime);
             watched.until_end().await.map_err(|error| Failure::system("lost the command", &error))
         }
         Err(failure) => Err(failure),
@@ -112,12 +119,14 @@ async fn run_under_lease(
         say(format_args!("held `{key}` for {}, token {token}", show::span(held)));
     }
     match ended? {
-        (End::Itself { status, left }, _) => {
+        (End::Itself { status, left }, asked) => {
             say_what_is_left(&left, key);
-            say_how_released(&released, key, valid_until.since(runtime.now()));
-            Ok(Ended::Itself(status::of(status)))
+            let status = status::of(status);
+            let cause = asked.filter(|it| it.has_caused(status)).map(|it| it.number());
+            let signal = leave(locker, released, valid_until, terms, signals).await.or(cause);
+            Ok(Ended::Itself(signal.map_or(Ok(status), |signal| Err(Failure::signalled(signal)))))
         }
-        (End::Stopped { loss }, asked) => {
+        (End::Stopped { loss, wholly }, asked) => {
             let lived = terms.config.max_lifetime().filter(|most| held + terms.kill_after >= *most);
             let why = match (loss, lived) {
                 (None | Some(Loss::Expired), Some(most)) => {
@@ -126,10 +135,49 @@ async fn run_under_lease(
                 (None, None) => "the server did not renew it in time".to_owned(),
                 (Some(loss), _) => loss.to_string(),
             };
-            let line = format!("the lock on `{key}` was lost, and the command was stopped: {why}");
-            Ok(Ended::Lost { line, asked })
+            let rest = if wholly { "" } else { ", but perhaps not all that it has started" };
+            let line =
+                format!("the lock on `{key}` was lost, and the command was stopped{rest}: {why}");
+            Ok(Ended::Lost { line, asked: asked.is_some() })
         }
     }
+}
+
+/// Signs this process off after its command. If the release has failed, it is first tried again
+/// while the lease lasts: a server that restarts would take this process for a holder that has
+/// crashed, and make all others wait for it. Returns the signal that has ended that wait, if one has.
+async fn leave(
+    locker: &Locker,
+    released: leasehold::Result<Release>,
+    valid_until: Timestamp,
+    terms: &Terms,
+    signals: &mut Signals,
+) -> Option<i32> {
+    let (key, left) = (&terms.key, || valid_until.since(locker.runtime().now()));
+    let patience = match &released {
+        Err(error) if error.is_retryable() => terms.release_wait.min(left()),
+        Ok(_) | Err(_) => Duration::ZERO,
+    };
+    if terms.verbose && !patience.is_zero() {
+        say(format_args!("`{key}` is not released yet, trying again for {}", show::span(patience)));
+    }
+    let (confirmed, signal) = tokio::select! {
+        biased;
+        report = locker.shutdown(patience) => (report.unconfirmed == 0, None),
+        signal = signals.next(), if !patience.is_zero() => (false, Some(signal)),
+    };
+    match released {
+        Ok(Release::Released) => {}
+        Ok(Release::NotHeld) => say(format_args!(
+            "the lock on `{key}` was lost before the command ended: another may have run at the same time"
+        )),
+        Err(error) if error.is_retryable() && confirmed => {}
+        Err(error) => say(format_args!(
+            "`{key}` may stay locked for another {:.0?}, since the server did not answer: {error}",
+            left()
+        )),
+    }
+    signal
 }
 
 fn start(
@@ -152,18 +200,8 @@ fn start(
 fn say_what_is_left(left: &[String], key: &LockKey) {
     if !left.is_empty() {
         let left = left.join(", ");
-        say(format_args!("a part of the command runs on without the lock on `{key}`: {left}"));
-    }
-}
-
-fn say_how_released(released: &leasehold::Result<Release>, key: &LockKey, left: Duration) {
-    match released {
-        Ok(Release::Released) => {}
-        Ok(Release::NotHeld) => say(format_args!(
-            "the lock on `{key}` was lost before the command ended: another may have run at the same time"
-        )),
-        Err(error) => say(format_args!(
-            "`{key}` may stay locked for another {left:.0?}, since the server did not answer: {error}"
-        )),
+        say(format_args!(
+            "a part of the command runs on without the lock on `{key}`: {left}; --wait-for-all keeps the lock for it"
+        ));
     }
 }

@@ -28,7 +28,14 @@ pub(crate) struct Terms {
     pub(crate) min_hold: Duration,
     /// The time from TERM to KILL.
     pub(crate) kill_after: Duration,
+    /// How long the server may be away before the command starts.
     pub(crate) server_wait: Duration,
+    /// How long the wait for server and key may take together, if `--wait` bounds both.
+    pub(crate) whole_wait: Option<Duration>,
+    /// How long the server may be away when the command has ended.
+    pub(crate) release_wait: Duration,
+    /// Whether the key is kept for what the command leaves in the background.
+    pub(crate) wait_for_all: bool,
     /// The exit status if the key is held.
     pub(crate) conflict: u8,
     pub(crate) verbose: bool,
@@ -49,14 +56,16 @@ impl Terms {
         let once = args.nonblock || !args.min_hold.is_zero() && args.wait.is_none();
         let wait = if once { Some(Duration::ZERO) } else { args.wait };
         let wait = wait.unwrap_or_else(|| config.wait());
-        let patience = if wait.is_zero() { Duration::ZERO } else { SERVER_WAIT };
         Ok(Self {
             key: LockKey::new(&args.key)?,
             config: ConfigBuilder::from(config).wait(wait).build()?,
             mode,
             min_hold: args.min_hold,
             kill_after,
-            server_wait: args.server_wait.unwrap_or(patience),
+            server_wait: args.server_wait.unwrap_or_else(|| SERVER_WAIT.min(wait)),
+            whole_wait: (args.server_wait.is_none() && !wait.is_zero()).then_some(wait),
+            release_wait: args.server_wait.unwrap_or(SERVER_WAIT),
+            wait_for_all: args.program.wait_for_all,
             conflict: args.conflict_exit_code,
             verbose: args.lease.verbose,
             again: false,
@@ -73,6 +82,9 @@ impl Terms {
             min_hold: Duration::ZERO,
             kill_after,
             server_wait: Duration::MAX,
+            whole_wait: None,
+            release_wait: SERVER_WAIT,
+            wait_for_all: args.program.wait_for_all,
             conflict: HELD,
             verbose: args.lease.verbose,
             again: true,

@@ -2,7 +2,7 @@
 
 use std::{env, time::Duration};
 
-use leasehold::{Error, ErrorKind, Guard, Locker};
+use leasehold::{Error, ErrorKind, Guard, Locker, Runtime, Timestamp};
 use leasehold_redis::RedisBackend;
 
 use super::{
@@ -11,17 +11,49 @@ use super::{
 };
 use crate::{
     server::{PAUSE, Patience},
-    status::{Failure, USAGE, say},
+    status::{Failure, UNAVAILABLE, USAGE, say},
 };
 
 /// How often to check whether the server is there. Without this check, a request in the queue would wait for the server without end.
 const LOOK: Duration = Duration::from_secs(5);
+
+/// How long after `--wait` the last answer of the server may come.
+const LAST_ANSWER: Duration = Duration::from_millis(500);
+
+/// However short `--wait` is, there is this much time to connect and to try once.
+const ONE_TRY: Duration = Duration::from_secs(3);
+
+/// The end of a `--wait` that covers the wait for the server too.
+pub(super) struct Limit<'a> {
+    runtime: &'a Runtime,
+    started: Timestamp,
+    wait: Option<Duration>,
+}
+
+impl<'a> Limit<'a> {
+    pub(super) fn from_now(runtime: &'a Runtime, terms: &Terms) -> Self {
+        Self { runtime, started: runtime.now(), wait: terms.whole_wait }
+    }
+
+    fn left(&self) -> Option<Duration> {
+        Some((self.started + self.wait?).since(self.runtime.now()))
+    }
+
+    /// Returns if the server has not answered by the end.
+    pub(super) async fn passed(&self) -> Failure {
+        let Some(wait) = self.wait else { return std::future::pending().await };
+        let most = wait.saturating_add(LAST_ANSWER).max(ONE_TRY);
+        self.runtime.sleep_until(self.started + most).await;
+        Failure::new(UNAVAILABLE, format!("the server did not answer within the wait of {wait:?}"))
+    }
+}
 
 /// A request for a key.
 pub(super) struct Asked<'a> {
     pub(super) locker: &'a Locker,
     pub(super) backend: &'a RedisBackend,
     pub(super) terms: &'a Terms,
+    pub(super) limit: &'a Limit<'a>,
 }
 
 impl Asked<'_> {
@@ -39,15 +71,16 @@ impl Asked<'_> {
 
     async fn acquire_with_retries(&self) -> Result<Guard, Error> {
         let (runtime, terms) = (self.locker.runtime(), self.terms);
-        let deadline = runtime.now() + terms.config.wait();
+        let left = self.limit.left();
+        let deadline = runtime.now() + left.unwrap_or_else(|| terms.config.wait());
+        let last_try = if left.is_some() { deadline } else { deadline + terms.server_wait };
         loop {
             let request = self.locker.lock(&terms.key).mode(terms.mode).min_hold(terms.min_hold);
             match request.wait(deadline.since(runtime.now())).await {
                 Err(error)
-                    if error.kind() == ErrorKind::Unavailable
-                        && runtime.now() < deadline + terms.server_wait =>
+                    if error.kind() == ErrorKind::Unavailable && runtime.now() < last_try =>
                 {
-                    runtime.sleep(PAUSE).await;
+                    runtime.sleep_until(last_try.min(runtime.now() + PAUSE)).await;
                 }
                 got => return got,
             }

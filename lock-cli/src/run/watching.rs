@@ -4,10 +4,17 @@ use std::{io, process::ExitStatus, time::Duration};
 
 use leasehold::{Guard, Loss, Runtime};
 
-use super::system::{Job, Signals};
+use super::{
+    system::{Job, Received, Signals},
+    terms::Terms,
+};
+use crate::status::{self, say_aside};
 
-/// How often to check processes that are not our children, since their end can't be waited for.
+/// How soon to check processes again whose end can't be waited for.
 pub(super) const LOOK: Duration = Duration::from_millis(20);
+
+/// After this time the processes that are still waited for are named, and checked less often.
+const LONG: Duration = Duration::from_secs(1);
 
 /// How a command ended.
 #[derive(Debug)]
@@ -22,6 +29,8 @@ pub(super) enum End {
     Stopped {
         /// How the lease was lost. `None` if it was still valid.
         loss: Option<Loss>,
+        /// Whether it is certain that no process of the command is left.
+        wholly: bool,
     },
 }
 
@@ -30,11 +39,10 @@ pub(super) struct Watched<'a> {
     job: Job,
     guard: &'a Guard,
     signals: &'a mut Signals,
-    /// The time from TERM to KILL.
-    kill_after: Duration,
+    terms: &'a Terms,
     runtime: &'a Runtime,
-    /// Whether a signal has asked the command to end.
-    asked: bool,
+    /// The last signal that has asked the command to end.
+    asked: Option<Received>,
 }
 
 impl<'a> Watched<'a> {
@@ -42,69 +50,111 @@ impl<'a> Watched<'a> {
         job: Job,
         guard: &'a Guard,
         signals: &'a mut Signals,
-        kill_after: Duration,
+        terms: &'a Terms,
         runtime: &'a Runtime,
     ) -> Self {
-        Self { job, guard, signals, kill_after, runtime, asked: false }
+        Self { job, guard, signals, terms, runtime, asked: None }
     }
 
-    /// Waits until the command ends, and stops it if its lease is about to end. Also returns whether a signal had asked the command to end.
-    pub(super) async fn until_end(mut self) -> io::Result<(End, bool)> {
+    /// Waits until the command ends, and stops it if its lease is about to end. Also returns the
+    /// signal that had asked the command to end, if one had.
+    pub(super) async fn until_end(mut self) -> io::Result<(End, Option<Received>)> {
         let (lost, expiring) = (self.guard.lost(), self.guard.expiring());
         let end = tokio::select! {
             biased;
-            status = self.ended() => {
-                // Other processes of the command may have got the same signal, and need a moment to end.
-                let grace = if self.asked { self.kill_after } else { Duration::ZERO };
-                let grace = self.runtime.sleep(grace);
-                tokio::select! { biased; () = self.group_ended() => {}, () = grace => {} }
-                End::Itself { status: status?, left: self.job.still_running() }
-            }
+            end = self.ends_itself() => end?,
             _loss = lost => self.stop().await?,
             () = expiring => self.stop().await?,
         };
         Ok((end, self.asked))
     }
 
+    async fn ends_itself(&mut self) -> io::Result<End> {
+        let status = self.first_ended().await?;
+        // What a command leaves when it is done, it has left on purpose, such as a service. What it
+        // leaves when it is cut off is its work.
+        let cut_off = self.asked.is_some() || status::is_of_signal(status::of(status));
+        if cut_off || self.terms.wait_for_all {
+            let key = &self.terms.key;
+            let line = format!("`{key}` stays locked until the rest of the command has ended");
+            self.rest_ended(|_| {}, cut_off.then_some(line)).await;
+        }
+        Ok(End::Itself { status, left: self.job.still_running() })
+    }
+
     /// Stops all processes of the command: with TERM, and with KILL when `kill_after` has passed or the lease is over.
     async fn stop(&mut self) -> io::Result<End> {
         if self.guard.loss() != Some(Loss::Expired) {
             self.job.stop();
-            let (time_is_up, ran_out) = (self.runtime.sleep(self.kill_after), ran_out(self.guard));
+            let (time_is_up, ran_out) =
+                (self.runtime.sleep(self.terms.kill_after), ran_out(self.guard));
             let all_ended = async {
-                self.ended().await?;
-                self.group_ended().await;
-                Ok(())
+                self.first_ended().await?;
+                self.rest_ended(|_| {}, None).await;
+                io::Result::Ok(())
             };
             tokio::select! {
                 biased;
                 () = ran_out => {}
                 () = time_is_up => {}
-                ended = all_ended => return ended.map(|()| End::Stopped { loss: self.guard.loss() }),
+                ended = all_ended => ended?,
             }
         }
         self.job.kill();
-        self.job.ended().await?;
-        Ok(End::Stopped { loss: self.guard.loss() })
+        let key = &self.terms.key;
+        let line =
+            format!("the lock on `{key}` is lost, but a part of the command can't be stopped");
+        self.rest_ended(Job::kill, Some(line)).await;
+        self.first_ended().await?;
+        Ok(End::Stopped { loss: self.guard.loss(), wholly: self.job.knows_all() })
     }
 
-    /// Waits for the end of the first process. Until then, signals are passed on to the command.
-    async fn ended(&mut self) -> io::Result<ExitStatus> {
+    /// Waits for the end of the first process.
+    async fn first_ended(&mut self) -> io::Result<ExitStatus> {
         loop {
-            tokio::select! {
-                biased;
-                status = self.job.ended() => return status,
-                signal = self.signals.for_command() => {
-                    self.asked |= self.job.pass_on(signal);
+            if let Some(status) = self.job.status()? {
+                // A signal to both may have ended the command before this process has looked.
+                while let Some(received) = self.signals.take() {
+                    self.pass_on(received);
                 }
+                return Ok(status);
             }
+            self.next_event().await;
         }
     }
 
-    /// Waits for the end of the other processes.
-    async fn group_ended(&self) {
-        while !self.job.still_running().is_empty() {
-            self.runtime.sleep(LOOK).await;
+    /// Waits until no process is left, and calls `again` while some are. If that takes long, prints
+    /// `line` with their names.
+    async fn rest_ended(&mut self, again: fn(&mut Job), mut line: Option<String>) {
+        let long = self.runtime.now() + LONG;
+        loop {
+            let left = self.job.still_running();
+            if left.is_empty() {
+                return;
+            }
+            again(&mut self.job);
+            let is_long = self.runtime.now() >= long;
+            if let Some(line) = line.take_if(|_| is_long) {
+                say_aside(format!("{line}: {}", left.join(", ")));
+            }
+            let pause = self.runtime.sleep(if is_long { LONG } else { LOOK });
+            tokio::select! { () = self.next_event() => {}, () = pause => {} }
+        }
+    }
+
+    /// Waits until a process may have ended, or until a signal was passed on to the command.
+    async fn next_event(&mut self) {
+        tokio::select! {
+            biased;
+            received = self.signals.for_command() => self.pass_on(received),
+            () = self.job.changed() => {}
+        }
+    }
+
+    fn pass_on(&mut self, received: Received) {
+        self.job.pass_on(received);
+        if received.is_ending() {
+            self.asked = Some(received);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{Place, until};
+use crate::support::{Place, RedisServer, until};
 
 #[test]
 fn a_command_is_dead_before_the_next_one_starts() {
@@ -95,6 +95,7 @@ fn a_release_without_an_answer_does_not_change_the_status() {
     let place = Place::new();
     let running = place.start(&[
         "run",
+        "--server-wait=1",
         "k",
         "-c",
         "echo > ready; until [ -e go ]; do sleep 0.1; done; exit 4",
@@ -106,4 +107,48 @@ fn a_release_without_an_answer_does_not_change_the_status() {
     place.server.resume();
     assert_eq!(ended.status, 4);
     assert!(ended.err.contains("may stay locked"), "{}", ended.err);
+}
+
+#[test]
+fn a_job_that_ends_during_a_restart_releases_and_holds_nobody_up() {
+    let mut place =
+        Place::on(RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "always"]));
+    let start = |place: &Place, args: &[&str]| {
+        place.start_with(&[&["run", "--ttl", "60"], args].concat(), |command| {
+            command.env_remove("LEASEHOLD_REDIS_QUARANTINE");
+        })
+    };
+    assert_eq!(start(&place, &["opens", "true"]).ended().status, 0);
+    let script = "echo > ready; until [ -e go ]; do sleep 0.1; done";
+    let job = start(&place, &["-n", "--verbose", "--min-hold", "1h", "k", "-c", script]);
+    place.line("ready");
+    place.server.kill();
+    std::fs::write(place.file("go"), "").unwrap();
+    until("the release has failed", || job.err().contains("not released yet"));
+    place.server.start_again();
+    let job = job.ended();
+    assert_eq!(job.status, 0);
+    assert!(!job.err.contains("may stay locked"), "{}", job.err);
+
+    // A holder that is missing would be waited for until its lease of 60 s is over.
+    let other = start(&place, &["-w", "15", "other", "true"]).ended();
+    assert_eq!(other.status, 0, "{}", other.err);
+    let held = place.run(&["inspect", "--json", "k"]).out;
+    assert!(held.contains(r#""released":true"#), "{held}");
+}
+
+#[test]
+fn a_wait_is_a_bound_whatever_the_server_does() {
+    let mut place = Place::new();
+    let gives_up = |place: &Place| {
+        let started = place.now();
+        let ended = place.run(&["run", "-w", "1", "k", "true"]);
+        let took = place.now().since(started);
+        assert_eq!(ended.status, 69, "{}", ended.err);
+        assert!(took >= Duration::from_secs(1) && took < Duration::from_secs(8), "{took:?}");
+    };
+    place.server.pause();
+    gives_up(&place);
+    place.server.kill();
+    gives_up(&place);
 }

@@ -1,6 +1,8 @@
-//! The command as its users run it: real processes, without a terminal, on real servers.
+//! The command as its users run it: real processes on real servers.
 #![cfg(unix)]
 
+#[cfg(target_os = "linux")]
+mod descendants;
 mod electing;
 mod losing;
 mod operating;

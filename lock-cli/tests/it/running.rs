@@ -85,3 +85,18 @@ fn readers_share_a_key_and_a_limit_counts() {
     assert_eq!(place.run(&["run", "-n", "--limit", "2", "places", "true"]).status, 75);
     drop((reader, one, two));
 }
+
+#[test]
+fn the_server_can_be_named_before_the_command_too() {
+    let place = Place::new();
+    let url = place.server.url();
+    let run = |args: &[&str]| {
+        let running = place.start_with(&[&["--url", &url], args].concat(), |command| {
+            command.env_remove("LEASEHOLD_REDIS_URL");
+        });
+        running.ended()
+    };
+    assert_eq!(run(&["run", "k", "echo", "--url", "x"]).out, "--url x\n");
+    assert_eq!(run(&["list"]).status, 0);
+    assert_eq!(run(&["list", "--url-file", "url"]).status, 64);
+}

@@ -15,6 +15,7 @@ fn a_signal_ends_the_whole_command_and_frees_the_key() {
         running.signal(name);
         let ended = running.ended();
         assert_eq!((ended.status, &*ended.err), (status, ""), "{name}");
+        assert_eq!(ended.signal, Some(status - 128), "it ends by the signal, as its command did");
         for pid in line.split(' ') {
             assert!(!runs(pid), "{pid} of {line} runs after {name}");
         }
@@ -42,7 +43,7 @@ fn a_signal_ends_the_wait_and_nobody_stays_in_the_queue() {
     until("it waits", || place.in_use("k") == (1, 1));
     let started = place.now();
     waiter.signal("TERM");
-    assert_eq!(waiter.ended().status, 143);
+    assert_eq!(waiter.ended().signal, Some(15));
     let took = place.now().since(started);
     assert!(took < Duration::from_secs(1), "{took:?}");
     assert_eq!(place.in_use("k"), (1, 0));

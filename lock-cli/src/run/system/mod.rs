@@ -8,6 +8,6 @@ mod windows;
 #[cfg(unix)]
 pub(crate) use unix::guard;
 #[cfg(unix)]
-pub(super) use unix::{Job, Signals};
+pub(super) use unix::{Job, Received, Signals};
 #[cfg(windows)]
-pub(super) use windows::{Job, Signals};
+pub(super) use windows::{Job, Received, Signals};

@@ -1,6 +1,6 @@
 //! A job object, which holds everything that the command starts and ends with this process.
 
-use std::{convert::Infallible, future::pending, io, process::ExitStatus, time::Duration};
+use std::{future::pending, io, process::ExitStatus, time::Duration};
 
 use process_wrap::tokio::{ChildWrapper, CommandWrap, JobObject, KillOnDrop};
 use tokio::{
@@ -35,8 +35,31 @@ impl Signals {
     }
 
     /// Never returns: the console sends these keys to the command too.
-    pub(in crate::run) async fn for_command(&mut self) -> Infallible {
+    pub(in crate::run) async fn for_command(&mut self) -> Received {
         pending().await
+    }
+
+    /// Never any, for the same reason.
+    pub(in crate::run) const fn take(&mut self) -> Option<Received> {
+        None
+    }
+}
+
+/// A signal to pass on to the command. There are none here.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::run) enum Received {}
+
+impl Received {
+    pub(in crate::run) const fn number(self) -> i32 {
+        match self {}
+    }
+
+    pub(in crate::run) const fn is_ending(self) -> bool {
+        match self {}
+    }
+
+    pub(in crate::run) const fn has_caused(self, _status: u8) -> bool {
+        match self {}
     }
 }
 
@@ -53,14 +76,19 @@ impl Job {
         CommandWrap::from(command).wrap(KillOnDrop).wrap(JobObject).spawn().map(Self)
     }
 
-    /// Waits for the end of its first process. Cancel safe.
-    pub(in crate::run) async fn ended(&mut self) -> io::Result<ExitStatus> {
+    /// How its first process has ended, if it has.
+    pub(in crate::run) fn status(&mut self) -> io::Result<Option<ExitStatus>> {
         // The job itself ends with the last process.
-        self.0.inner_mut().wait().await
+        self.0.inner_mut().try_wait()
+    }
+
+    /// Ready when its first process has ended. Cancel safe.
+    pub(in crate::run) async fn changed(&mut self) {
+        let _status_has_it = self.0.inner_mut().wait().await;
     }
 
     /// There is nothing to pass on.
-    pub(in crate::run) fn pass_on(&self, never: Infallible) -> bool {
+    pub(in crate::run) const fn pass_on(&self, never: Received) {
         match never {}
     }
 
@@ -77,5 +105,10 @@ impl Job {
     /// The processes that still run after the first one has ended. Never any here, since all of them end with this process.
     pub(in crate::run) fn still_running(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// The job object has every process that the command has started.
+    pub(in crate::run) const fn knows_all(&self) -> bool {
+        true
     }
 }

@@ -3,6 +3,8 @@
 
 use std::{
     fs::{self, File},
+    io::Write as _,
+    os::unix::process::ExitStatusExt as _,
     path::PathBuf,
     process::{Command, ExitStatus, Stdio},
     time::Duration,
@@ -23,8 +25,11 @@ pub(crate) struct Place {
 
 impl Place {
     pub(crate) fn new() -> Self {
-        let (server, dir) = (RedisServer::start(), tempfile::tempdir().unwrap());
-        Self { server, dir, clock: SystemClock::new() }
+        Self::on(RedisServer::start())
+    }
+
+    pub(crate) fn on(server: RedisServer) -> Self {
+        Self { server, dir: tempfile::tempdir().unwrap(), clock: SystemClock::new() }
     }
 
     /// Starts `leasehold` with these arguments, in a session of its own: there is no terminal, as under cron.
@@ -34,8 +39,25 @@ impl Place {
 
     /// The same, with something else said about the process.
     pub(crate) fn start_with(&self, args: &[&str], more: impl FnOnce(&mut Command)) -> Running {
+        self.start_program(env!("CARGO_BIN_EXE_leasehold"), args, more)
+    }
+
+    /// Runs `script` by bash, at a terminal of its own or without one. `$L` in it is `leasehold`.
+    pub(crate) fn script(&self, terminal: bool, script: &str) -> Running {
+        let more = |command: &mut Command| {
+            command.env("L", env!("CARGO_BIN_EXE_leasehold")).env("SCRIPT", script);
+            command.stdin(Stdio::piped());
+        };
+        if terminal {
+            self.start_program("script", &["-qec", "exec bash -c \"$SCRIPT\"", "/dev/null"], more)
+        } else {
+            self.start_program("bash", &["-c", script], more)
+        }
+    }
+
+    fn start_program(&self, name: &str, args: &[&str], more: impl FnOnce(&mut Command)) -> Running {
         let (out, err) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+        let mut command = Command::new(name);
         let inherited = std::env::vars_os().map(|(name, _)| name);
         for name in inherited.filter(|name| name.to_string_lossy().starts_with("LEASEHOLD_")) {
             command.env_remove(name);
@@ -107,8 +129,10 @@ pub(crate) struct Running {
 /// What a run came to.
 #[derive(Debug)]
 pub(crate) struct Ended {
-    /// As a shell says it; −1 if a signal ended `leasehold` itself.
+    /// As a shell says it.
     pub(crate) status: i32,
+    /// The signal that ended the process itself, if one did.
+    pub(crate) signal: Option<i32>,
     pub(crate) out: String,
     pub(crate) err: String,
 }
@@ -117,6 +141,11 @@ impl Running {
     /// Sends it a signal, by its name.
     pub(crate) fn signal(&self, name: &str) {
         signal(&self.process.id().to_string(), name);
+    }
+
+    /// Types at its terminal.
+    pub(crate) fn types(&mut self, keys: &str) {
+        self.process.stdin().as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
     }
 
     /// What was printed so far.
@@ -136,8 +165,13 @@ impl Running {
             status = self.process.try_wait().unwrap();
             status.is_some()
         });
-        let status = status.and_then(|status| status.code()).unwrap_or(-1);
-        Ended { status, out: self.out(), err: self.err() }
+        let (code, signal) = (status.unwrap().code(), status.unwrap().signal());
+        Ended {
+            status: code.unwrap_or_else(|| 128 + signal.unwrap()),
+            signal,
+            out: self.out(),
+            err: self.err(),
+        }
     }
 }
 

@@ -1,26 +1,43 @@
 //! The command as processes: started, signalled, ended.
+//!
+//! On Linux the command is every descendant of this process, which adopts those whose parents end.
+//! Elsewhere it is a process group, or with a terminal only its first process.
 
-use std::{io, process::ExitStatus, time::Duration};
-
-use process_wrap::tokio::{ChildWrapper, CommandWrap};
-use rustix::{
-    io::Errno,
-    process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group},
+use std::{
+    io,
+    os::unix::process::{CommandExt as _, ExitStatusExt as _},
+    process::ExitStatus,
+    time::Duration,
 };
-use tokio::process::Command;
 
-use super::{Signals, guardian::Guardian};
-use crate::status::say;
+use process_wrap::std::CommandWrap;
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, test_kill_process_group,
+    wait,
+};
+use tokio::{
+    process::Command,
+    signal::unix::{self, SignalKind},
+};
+
+use super::{
+    Received, Signals,
+    guardian::Guardian,
+    processes::{self, Process},
+};
 
 /// A running command, with the processes that it has started.
 pub(in crate::run) struct Job {
-    first: Box<dyn ChildWrapper>,
-    pid: Pid,
-    /// Whether it has a process group of its own, which is then signalled as a whole.
-    group: bool,
-    ended: bool,
-    /// Only without a terminal. If the guardian can't be started, there is still the signal that Linux sends.
-    _guardian: Option<Guardian>,
+    first: Pid,
+    /// How the first process has ended. From then on its number may belong to another one.
+    status: Option<ExitStatus>,
+    /// Whether it has a process group of its own.
+    grouped: bool,
+    /// The children that this process had before the command, from a shell that it replaced.
+    strangers: Vec<Pid>,
+    /// If it can't be started, there is still the signal that Linux sends to the first process.
+    guardian: Option<Guardian>,
+    child_ended: unix::Signal,
 }
 
 impl Job {
@@ -30,94 +47,124 @@ impl Job {
     /// If this process is killed, the whole command gets TERM, and KILL later. On Linux the first process also gets TERM when the thread
     /// that has started it ends. So call this on the main thread.
     pub(in crate::run) fn start(
-        mut command: Command,
+        command: Command,
         signals: &Signals,
         kill_after: Duration,
     ) -> io::Result<Self> {
-        let terminal = signals.has_terminal();
-        if !terminal {
+        // Before the start: if this signal were ignored, the command's status would be lost.
+        let child_ended = unix::signal(SignalKind::child())?;
+        #[cfg(target_os = "linux")]
+        let _orphans_are_missed_without = rustix::process::set_child_subreaper(Some(getpid()));
+        let before = processes::with_descendants(|process| process.parent == Some(getpid()));
+        let strangers = before.iter().flatten().map(|process| process.pid).collect();
+
+        let (mut command, grouped) = (command.into_std(), !signals.has_terminal());
+        if grouped {
             command.process_group(0);
         }
         let mut command = CommandWrap::from(command);
         #[cfg(target_os = "linux")]
-        command.wrap(process_wrap::tokio::PropagateThreadDeath::default());
-        let first = command.spawn()?;
-        let pid = first.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-        let pid = pid.ok_or_else(|| io::Error::other("the command has no process"))?;
-        let guardian = if terminal { None } else { Guardian::of(pid, kill_after).ok() };
-        Ok(Self { first, pid, group: !terminal, ended: false, _guardian: guardian })
+        command.wrap(process_wrap::std::PropagateThreadDeath::default());
+        let first = Pid::from_raw(command.spawn()?.id().cast_signed());
+        let first = first.ok_or_else(|| io::Error::other("the command has no process"))?;
+        let guardian = Guardian::of(command.command(), first, grouped, kill_after).ok();
+        Ok(Self { first, status: None, grouped, strangers, guardian, child_ended })
     }
 
-    /// Waits for the end of its first process. Cancel safe.
-    pub(in crate::run) async fn ended(&mut self) -> io::Result<ExitStatus> {
-        let status = self.first.wait().await?;
-        self.ended = true;
-        Ok(status)
+    /// How its first process has ended, if it has.
+    pub(in crate::run) fn status(&mut self) -> io::Result<Option<ExitStatus>> {
+        self.reap();
+        Ok(self.status)
     }
 
-    /// Passes a signal on to the command. Returns whether it asks the command to end.
-    pub(in crate::run) fn pass_on(&self, signal: Signal) -> bool {
-        let _nobody_is_left = self.signal(signal);
-        [Signal::TERM, Signal::HUP, Signal::INT, Signal::QUIT].contains(&signal)
+    /// Ready when a process of the command may have ended. Cancel safe.
+    pub(in crate::run) async fn changed(&mut self) {
+        self.child_ended.recv().await;
+    }
+
+    /// Takes note of every child that has ended, so that none stays as a zombie.
+    fn reap(&mut self) {
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            if pid == self.first {
+                self.status.get_or_insert(ExitStatus::from_raw(status.as_raw()));
+            }
+            self.strangers.retain(|stranger| *stranger != pid);
+            if let Some(guardian) = self.guardian.take_if(|guardian| guardian.pid() == pid) {
+                guardian.has_ended();
+            }
+        }
+    }
+
+    /// Passes a signal on to the command, unless the terminal has sent it there too.
+    pub(in crate::run) fn pass_on(&self, received: Received) {
+        match received.signal {
+            _ if received.from_keyboard => {}
+            // These have a meaning only for a program that expects them, and end any other.
+            Signal::USR1 | Signal::USR2 => self.signal(received.signal, None),
+            signal => self.signal(signal, self.processes()),
+        }
     }
 
     /// Asks the whole command to end.
-    pub(in crate::run) fn stop(&self) {
-        let _nobody_is_left = self.signal(Signal::TERM);
+    pub(in crate::run) fn stop(&mut self) {
+        self.signal(Signal::TERM, self.processes());
         // A paused command must go on in order to end.
-        let _nobody_is_left = self.signal(Signal::CONT);
+        self.signal(Signal::CONT, self.processes());
     }
 
-    /// Kills the whole command.
-    pub(in crate::run) fn kill(&self) {
-        if self.signal(Signal::KILL) == Err(Errno::PERM) {
-            say("the lock was lost, but the command runs as another user and can't be stopped");
+    /// Kills the whole command. A process that is being started can escape, until the next call.
+    pub(in crate::run) fn kill(&mut self) {
+        // First what needs no list, which takes time on a busy machine.
+        if self.status.is_none() {
+            self.signal(Signal::KILL, None);
+        }
+        self.signal(Signal::KILL, self.processes());
+    }
+
+    /// Sends a signal once to each of these processes. Without a list it goes to the command's
+    /// group, or to its first process if it has no group.
+    fn signal(&self, signal: Signal, listed: Option<Vec<Process>>) {
+        let in_group = |process: &Process| self.grouped && process.group == Some(self.first);
+        let has_members = listed.as_ref().is_none_or(|listed| listed.iter().any(in_group));
+        if self.grouped && (self.status.is_none() || has_members) {
+            let _nobody_is_left = kill_process_group(self.first, signal);
+        } else if self.status.is_none() {
+            let _another_users = kill_process(self.first, signal);
+        }
+        let got_it = |it: &Process| in_group(it) || self.status.is_none() && it.pid == self.first;
+        for process in listed.iter().flatten().filter(|process| !got_it(process)) {
+            let _it_has_ended = kill_process(process.pid, signal);
         }
     }
 
-    /// Sends a signal to the whole command, or only to its first process if there is a terminal.
-    fn signal(&self, signal: Signal) -> rustix::io::Result<()> {
-        match (self.group, self.ended) {
-            (true, _) => kill_process_group(self.pid, signal),
-            (false, false) => kill_process(self.pid, signal),
-            // The number may belong to another process now.
-            (false, true) => Ok(()),
-        }
+    /// All processes of the command, where they can be listed.
+    fn processes(&self) -> Option<Vec<Process>> {
+        let (own, guardian) = (getpid(), self.guardian.as_ref().map(Guardian::pid));
+        processes::with_descendants(|process| {
+            process.parent == Some(own)
+                && Some(process.pid) != guardian
+                && !self.strangers.contains(&process.pid)
+        })
     }
 
-    /// The processes that still run after the first one has ended, as far as they can be known.
-    pub(in crate::run) fn still_running(&self) -> Vec<String> {
-        if !self.group || test_kill_process_group(self.pid).is_err() {
-            return Vec::new();
+    /// The processes of the command that still run after its first one, as far as they are known.
+    pub(in crate::run) fn still_running(&mut self) -> Vec<String> {
+        self.reap();
+        let Some(mut listed) = self.processes() else {
+            let runs = self.grouped && test_kill_process_group(self.first).is_ok();
+            let group = runs.then(|| format!("process group {}", self.first.as_raw_nonzero()));
+            return group.into_iter().collect();
+        };
+        // Those that have ended since `reap` count if they are all: one of them may have started a
+        // process that the list misses.
+        if listed.iter().any(|process| !process.ended) {
+            listed.retain(|process| !process.ended);
         }
-        members(self.pid)
+        listed.iter().map(ToString::to_string).collect()
     }
-}
 
-/// The processes of a group that still run, by name and number.
-#[cfg(target_os = "linux")]
-fn members(group: Pid) -> Vec<String> {
-    let group = group.as_raw_nonzero().to_string();
-    let Ok(processes) = std::fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    let member = |stat: String| {
-        // `123 (name) S 1 123 …`, where the name can hold anything.
-        let (process, rest) = stat.rsplit_once(") ")?;
-        let mut rest = rest.split(' ');
-        let (state, _parent, of) = (rest.next()?, rest.next()?, rest.next()?);
-        // A dead process may wait for its parent for long.
-        let runs = of == group && !matches!(state, "Z" | "X");
-        let (pid, name) = process.split_once(" (")?;
-        runs.then(|| format!("{name} ({pid})"))
-    };
-    let stats = processes
-        .filter_map(|process| std::fs::read_to_string(process.ok()?.path().join("stat")).ok());
-    stats.filter_map(member).collect()
-}
-
-/// The group itself, where its members can't be listed.
-#[cfg(not(target_os = "linux"))]
-fn members(group: Pid) -> Vec<String> {
-    vec![format!("process group {}", group.as_raw_nonzero())]
+    /// Whether every process that the command has started is known.
+    pub(in crate::run) fn knows_all(&self) -> bool {
+        self.processes().is_some()
+    }
 }

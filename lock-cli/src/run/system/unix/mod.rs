@@ -1,9 +1,10 @@
-//! Process groups, signals that are passed on, and a guardian in case this process is killed.
+//! The command's processes, signals that are passed on, and a guardian in case this process is killed.
 
 mod guardian;
 mod job;
+mod processes;
 mod signals;
 
 pub(crate) use guardian::guard;
 pub(in crate::run) use job::Job;
-pub(in crate::run) use signals::Signals;
+pub(in crate::run) use signals::{Received, Signals};

@@ -3,21 +3,54 @@
 use std::{fs, future::poll_fn, io, task::Poll};
 
 use rustix::process::Signal;
+use signal_hook::iterator::{SignalsInfo, exfiltrator::WithRawSiginfo};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
-use crate::status::Failure;
+use crate::status::{self, Failure};
 
-/// The signals that are always passed on. A terminal sends the others to the command by itself.
-const ALWAYS: [Signal; 4] = [Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2];
+/// The signals that ask a program to end.
+const ENDING: [Signal; 4] = [Signal::TERM, Signal::HUP, Signal::INT, Signal::QUIT];
+/// The signals whose meaning is up to the command.
+const OF_USERS: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// The signals that are also passed on if there is no terminal. `TSTP` pauses the command, while its lease is renewed.
 const WITHOUT_TERMINAL: [Signal; 2] = [Signal::TSTP, Signal::CONT];
-const FROM_KEYBOARD: [Signal; 2] = [Signal::INT, Signal::QUIT];
+/// The signals that the keys of a terminal send, to the command too.
+const OF_KEYS: [Signal; 2] = [Signal::INT, Signal::QUIT];
+
+/// `si_code` on Linux of a signal that the kernel has sent, and not a process.
+const SI_KERNEL: i32 = 0x80;
+
+/// A signal that this process has received.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::run) struct Received {
+    pub(super) signal: Signal,
+    /// Whether a key of the terminal has sent it.
+    pub(super) from_keyboard: bool,
+}
+
+impl Received {
+    pub(in crate::run) const fn number(self) -> i32 {
+        self.signal.as_raw()
+    }
+
+    /// Whether it asks the command to end.
+    pub(in crate::run) fn is_ending(self) -> bool {
+        ENDING.contains(&self.signal)
+    }
+
+    /// Whether it was this signal that cut the command off, which has ended with this status as a
+    /// shell reports it. A command that fails after Ctrl-C counts, whatever its status is.
+    pub(in crate::run) fn has_caused(self, status: u8) -> bool {
+        status == status::of_signal(self.number()) || self.from_keyboard && status != 0
+    }
+}
 
 /// The signals that this process receives.
 pub(in crate::run) struct Signals {
-    streams: Vec<(Signal, Stream)>,
-    /// Listens to `CHLD`. If this signal were ignored, the end of the command could not be waited for.
-    _children: Stream,
+    /// Has each signal with its sender, from the moment at which it arrives.
+    arrived: SignalsInfo<WithRawSiginfo>,
+    /// These only wake the task.
+    streams: Vec<Stream>,
     terminal: bool,
 }
 
@@ -26,16 +59,19 @@ impl Signals {
     /// works.
     pub(in crate::run) fn listen() -> Result<Self, Failure> {
         let terminal = fs::File::open("/dev/tty").is_ok();
-        let mut all = [&ALWAYS[..], &FROM_KEYBOARD].concat();
+        let mut all = [&ENDING[..], &OF_USERS].concat();
         if !terminal {
             all.extend(WITHOUT_TERMINAL);
         }
         let ignored = ignored();
         all.retain(|signal| ignored & (1 << (signal.as_raw() - 1)) == 0);
-        let listen = |kind: Signal| Ok((kind, signal(SignalKind::from_raw(kind.as_raw()))?));
+        let all = all.into_iter().map(Signal::as_raw);
         let signals = || {
-            let streams = all.into_iter().map(listen).collect::<io::Result<_>>()?;
-            Ok(Self { streams, _children: signal(SignalKind::child())?, terminal })
+            // In this order, so that a signal has arrived when it wakes the task.
+            let arrived = SignalsInfo::new(all.clone())?;
+            let streams =
+                all.map(|it| signal(SignalKind::from_raw(it))).collect::<io::Result<_>>()?;
+            Ok(Self { arrived, streams, terminal })
         };
         signals().map_err(|error: io::Error| Failure::system("can't wait for signals", &error))
     }
@@ -45,36 +81,35 @@ impl Signals {
         self.terminal
     }
 
-    /// The next signal that ends the wait for the key.
+    /// The next signal that ends a wait in which no command runs. Cancel safe.
     pub(in crate::run) async fn next(&mut self) -> i32 {
         loop {
-            let signal = self.any().await;
-            if !WITHOUT_TERMINAL.contains(&signal) {
-                return signal.as_raw();
+            let received = self.for_command().await;
+            if !WITHOUT_TERMINAL.contains(&received.signal) {
+                return received.number();
             }
         }
     }
 
-    /// The next signal to pass on to the command.
-    pub(in crate::run) async fn for_command(&mut self) -> Signal {
-        loop {
-            let signal = self.any().await;
-            if !(self.terminal && FROM_KEYBOARD.contains(&signal)) {
-                return signal;
-            }
-        }
-    }
-
-    async fn any(&mut self) -> Signal {
+    /// The next signal of any kind. Cancel safe.
+    pub(in crate::run) async fn for_command(&mut self) -> Received {
         poll_fn(|context| {
-            for (signal, stream) in &mut self.streams {
-                if stream.poll_recv(context).is_ready() {
-                    return Poll::Ready(*signal);
-                }
+            for stream in &mut self.streams {
+                while stream.poll_recv(context) == Poll::Ready(Some(())) {}
             }
-            Poll::Pending
+            self.take().map_or(Poll::Pending, Poll::Ready)
         })
         .await
+    }
+
+    /// A signal that has arrived, without waiting.
+    pub(in crate::run) fn take(&mut self) -> Option<Received> {
+        let info = self.arrived.pending().next()?;
+        let signal = Signal::from_named_raw(info.si_signo)?;
+        // Only Linux tells a key from `kill`.
+        let by_kernel = !cfg!(target_os = "linux") || info.si_code == SI_KERNEL;
+        let from_keyboard = self.terminal && by_kernel && OF_KEYS.contains(&signal);
+        Some(Received { signal, from_keyboard })
     }
 }
 

@@ -1,0 +1,75 @@
+//! The processes of this machine, as Linux shows them in `/proc`.
+
+use std::{collections::HashSet, fmt, fs};
+
+use rustix::process::{Pid, getpid};
+
+/// A process at the moment at which it was listed.
+#[derive(Debug)]
+pub(super) struct Process {
+    pub(super) pid: Pid,
+    pub(super) parent: Option<Pid>,
+    pub(super) group: Option<Pid>,
+    /// When it began, in clock ticks. This tells it from a later process with its number.
+    pub(super) started: u64,
+    /// Whether it has ended, and only waits for its parent to take note.
+    pub(super) ended: bool,
+    name: String,
+}
+
+impl Process {
+    pub(super) fn read(pid: Pid) -> Option<Self> {
+        let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
+        // `123 (name) S 1 123 …`, where the name can hold anything.
+        let stat = String::from_utf8_lossy(&stat);
+        let (name, rest) = stat.split_once(" (")?.1.rsplit_once(") ")?;
+        let fields: Vec<_> = rest.split(' ').collect();
+        let number = |field: usize| fields.get(field)?.parse::<u64>().ok();
+        Some(Self {
+            pid,
+            parent: parse_pid(fields.get(1)?),
+            group: parse_pid(fields.get(2)?),
+            started: number(19)?,
+            // A process whose first thread has ended looks the same, but has more threads.
+            ended: matches!(fields[0], "Z" | "X") && number(17)? <= 1,
+            name: name.escape_debug().to_string(),
+        })
+    }
+
+    /// Whether it was started with all these `NAME=value` in its environment.
+    pub(super) fn has_variables(&self, variables: &[String]) -> bool {
+        let all = fs::read(format!("/proc/{}/environ", self.pid.as_raw_nonzero()));
+        let all = all.unwrap_or_default();
+        variables.iter().all(|it| all.split(|byte| *byte == 0).any(|has| has == it.as_bytes()))
+    }
+}
+
+impl fmt::Display for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.name, self.pid.as_raw_nonzero())
+    }
+}
+
+/// The processes that `is_root` picks, with all their descendants. `None` where processes can't be
+/// listed.
+pub(super) fn with_descendants(is_root: impl Fn(&Process) -> bool) -> Option<Vec<Process>> {
+    // In a container, `/proc` can be that of the host, whose numbers mean other processes here.
+    let own = fs::read_link("/proc/self").ok()?;
+    if !cfg!(target_os = "linux") || parse_pid(own.to_str()?) != Some(getpid()) {
+        return None;
+    }
+    let pids = fs::read_dir("/proc").ok()?.flatten();
+    let all = pids.filter_map(|entry| Process::read(parse_pid(entry.file_name().to_str()?)?));
+    let (mut found, mut others): (Vec<_>, Vec<_>) = all.partition(is_root);
+    loop {
+        let parents: HashSet<_> = found.iter().map(|process| Some(process.pid)).collect();
+        found.extend(others.extract_if(.., |process| parents.contains(&process.parent)));
+        if found.len() == parents.len() {
+            return Some(found);
+        }
+    }
+}
+
+fn parse_pid(text: &str) -> Option<Pid> {
+    Pid::from_raw(text.parse().ok().filter(|pid| *pid > 0)?)
+}

@@ -1,0 +1,146 @@
+//! The command is all of its processes, wherever they go, with a terminal and without.
+#![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
+
+use std::fs;
+
+use crate::support::{Place, runs, signal, until};
+
+/// A command whose work is done by processes that ignore TERM until the file `go` is there: a
+/// child, one in another process group, and an orphan in another session. Each adds its number to
+/// `pids`. Returns the lines that start it, with the number of `leasehold` in `wrapper`.
+fn scattered(place: &Place, options: &str) -> String {
+    let work = "trap '' TERM; echo $$ >> pids; while [ -e work -a ! -e go ]; do sleep 0.1; done";
+    fs::write(place.file("work"), work).unwrap();
+    let job = "echo $PPID > wrapper; (setsid sh work &); timeout 1h sh work & sh work; echo done";
+    fs::write(place.file("job"), job).unwrap();
+    // The shell stays, since the end of its terminal would end the processes too.
+    format!("$L run {options} k sh job 2> err; echo $? > status; read until_the_test_ends")
+}
+
+fn workers(place: &Place) -> Vec<String> {
+    until("all work", || place.read("pids").lines().count() == 3);
+    place.read("pids").lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn after_a_loss_no_descendant_is_left() {
+    for terminal in [false, true] {
+        let place = Place::new();
+        let _shell = place.script(terminal, &scattered(&place, "-k 0.2"));
+        let workers = workers(&place);
+        assert_eq!(place.run(&["revoke", "k"]).status, 0);
+        assert_eq!(place.line("status"), "79");
+        assert!(!workers.iter().any(|pid| runs(pid)), "terminal: {terminal}");
+        assert!(place.read("err").contains("the command was stopped: "), "{}", place.read("err"));
+    }
+}
+
+#[test]
+fn after_a_signal_the_key_is_kept_until_every_descendant_has_ended() {
+    for terminal in [false, true] {
+        let place = Place::new();
+        let _shell = place.script(terminal, &scattered(&place, "-k 0.1"));
+        let workers = workers(&place);
+        signal(&place.line("wrapper"), "TERM");
+        until("it says so", || place.read("err").contains("`k` stays locked"));
+        assert!(workers.iter().all(|pid| runs(pid) && place.read("err").contains(pid)));
+        assert_eq!(place.in_use("k"), (1, 0));
+        fs::write(place.file("go"), "").unwrap();
+        assert_eq!(place.line("status"), "143");
+        assert!(!workers.iter().any(|pid| runs(pid)), "terminal: {terminal}");
+        assert_eq!(place.in_use("k"), (0, 0));
+    }
+}
+
+#[test]
+fn if_leasehold_is_killed_no_descendant_is_left() {
+    for terminal in [false, true] {
+        let place = Place::new();
+        let _shell = place.script(terminal, &scattered(&place, "-k 0.2"));
+        let workers = workers(&place);
+        until("the guardian is there", || children(&place.line("wrapper")).len() == 3);
+        signal(&place.line("wrapper"), "KILL");
+        until("all have ended", || !workers.iter().any(|pid| runs(pid)));
+        assert_eq!(place.in_use("k"), (1, 0), "before the lease is over");
+    }
+}
+
+#[test]
+fn the_key_is_kept_for_the_background_if_asked_or_if_the_command_was_cut_off() {
+    for (flags, end, status) in [(&["--wait-for-all"][..], "exit 3", 3), (&[], "kill -9 $$", 137)] {
+        let place = Place::new();
+        let script =
+            format!("(until [ -e go ]; do sleep 0.1; done; echo rest) & echo $$ > first; {end}");
+        let running = place.start(&[&["run"], flags, &["k", "-c", &script]].concat());
+        until("the first process has ended", || !runs(&place.line("first")));
+        assert_eq!(place.run(&["run", "-w", "0.3", "k", "true"]).status, 75);
+        fs::write(place.file("go"), "").unwrap();
+        let ended = running.ended();
+        assert_eq!((ended.status, ended.signal, &*ended.out), (status, None, "rest\n"));
+    }
+}
+
+#[test]
+fn orphans_that_end_do_not_stay_as_zombies() {
+    let place = Place::new();
+    let script = "(true & echo $! > orphan); echo > ready; sleep 60";
+    let _running = place.start(&["run", "k", "-c", script]);
+    place.line("ready");
+    let orphan = format!("/proc/{}", place.line("orphan"));
+    until("it is gone", || !fs::exists(&orphan).unwrap());
+}
+
+#[test]
+fn what_the_shell_had_started_before_is_no_part_of_the_command() {
+    let place = Place::new();
+    let script = "sleep 60 & echo $! > other; exec $L run k -c 'echo > ready; sleep 60'";
+    let running = place.script(false, script);
+    place.line("ready");
+    running.signal("TERM");
+    assert_eq!(running.ended().signal, Some(15));
+    assert!(runs(&place.line("other")));
+    signal(&place.line("other"), "KILL");
+}
+
+#[test]
+fn ctrl_c_ends_the_calling_script_unless_the_command_goes_on_well() {
+    for (trap, goes_on) in [("-", false), ("'exit 3'", false), ("'exit 0'", true)] {
+        let place = Place::new();
+        let job = format!("trap {trap} INT; echo > ready; while :; do sleep 0.1; done");
+        fs::write(place.file("job"), job).unwrap();
+        let mut shell = place.script(true, "$L run k sh job; echo > after");
+        place.line("ready");
+        shell.types("\x03");
+        shell.ended();
+        assert_eq!(place.file("after").exists(), goes_on, "trap {trap}");
+        assert_eq!(place.in_use("k"), (0, 0));
+    }
+}
+
+#[test]
+fn ctrl_c_during_the_wait_ends_the_calling_script() {
+    let place = Place::new();
+    let _holder = place.start(&["run", "k", "-c", "echo > held; sleep 60"]);
+    place.line("held");
+    let mut shell = place.script(true, "$L run k true; echo > after");
+    until("it waits", || place.in_use("k") == (1, 1));
+    shell.types("\x03");
+    shell.ended();
+    assert!(!place.file("after").exists());
+}
+
+#[test]
+fn at_a_terminal_the_command_reads_and_gets_an_interrupt_that_was_sent_by_kill() {
+    let place = Place::new();
+    let job = "read line; echo $line > typed; echo $PPID > wrapper; exec sleep 60";
+    let mut shell = place.script(true, &format!("$L run k -c '{job}'; echo $? > status"));
+    shell.types("yes\n");
+    signal(&place.line("wrapper"), "INT");
+    assert_eq!((&*place.line("typed"), &*place.line("status")), ("yes", "130"));
+}
+
+fn children(parent: &str) -> Vec<String> {
+    let all = fs::read_dir("/proc").unwrap().flatten();
+    let all = all.filter_map(|entry| fs::read_to_string(entry.path().join("status")).ok());
+    all.filter(|status| status.contains(&format!("\nPPid:\t{parent}\n"))).collect()
+}
