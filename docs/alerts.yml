@@ -4,8 +4,10 @@ groups:
   - name: leasehold
     rules:
       - alert: LeaseholdLocksUnavailable
-        expr: sum by (job) (increase(leasehold_failures_total{operation="acquire", kind="unavailable"}[1m])) > 0 or sum by (job) (increase(leasehold_reconnects_total{outcome="failed"}[1m])) > 0
-        for: 1m
+        # At a scrape interval of a minute, `[1m]` has one sample and so no increase; `irate` compares the last two.
+        # A short restart can then show in two samples in a row, but not in three.
+        expr: sum by (job) (increase(leasehold_failures_total{operation="acquire", kind="unavailable"}[1m]) > 0 or irate(leasehold_failures_total{operation="acquire", kind="unavailable"}[3m]) > 0) or sum by (job) (increase(leasehold_reconnects_total{outcome="failed"}[1m]) > 0 or irate(leasehold_reconnects_total{outcome="failed"}[3m]) > 0)
+        for: 2m
         labels:
           severity: critical
         annotations:

@@ -91,7 +91,7 @@ impl Event {
         prometheus.wait_for(self.name);
         let began = service.lines.now();
         (self.begins)(&mut service);
-        // This is longer than an alert rule waits.
+        // No alert rule waits longer.
         pause(MINUTE * 2);
         let all_fired = || {
             let fired = prometheus.fired(self.name);
