@@ -4,7 +4,7 @@
 //! clock is two seconds late finds the lock free, and does the job again. The long ttl does not help, since the lock was released.
 //!
 //! Two things help. The key names the *period*, not only the job, so that late and early pods mean the same run. And the minimum hold keeps
-//! the key taken after the job is done (or its pod has died), for longer than clocks differ. A pod that is even later needs a record of
+//! the key taken after the job is done (but not after a crash), for longer than clocks differ. A pod that is even later needs a record of
 //! what was done, since a lock is only remembered while it is held.
 //!
 //! If the pod dies halfway, the run of that period is lost, since the others have skipped it. If every run must happen, let the pods wait

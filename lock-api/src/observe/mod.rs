@@ -21,6 +21,7 @@
 //! | `WARN` | `over before it was released` | the backend had ended a lease that was still valid by its holder's clock |
 //! | `WARN` | `release unconfirmed` | the release of a lease had no answer, and is not tried again: the ttl ends the lease |
 //! | `WARN` | `left locked` | an executor ended, often with `main`, before dropped guards were released |
+//! | `WARN` | `dropped as the owner` | an election that had claimed the ownership was dropped without resigning it |
 //! | `TRACE` | `renewed` | the keep-alive extended a lease |
 
 mod attempt;
@@ -127,6 +128,15 @@ pub(crate) fn left_behind(releases: usize) {
         releases,
         "left locked: the executor ended before dropped guards were released. Their keys come free when the locker is used again, \
          or with their ttl. Await `Guard::release`, or `Locker::shutdown` at the end of `main`"
+    );
+}
+
+/// Logs that the last clone of an election was dropped while it was the owner.
+pub(crate) fn dropped_as_owner(key: &LockKey) {
+    tracing::warn!(
+        %key,
+        "dropped as the owner: the election is gone, so another process can claim it now. Keep the election in a variable while \
+         you work, and end with `resign_ownership`"
     );
 }
 

@@ -173,6 +173,19 @@ fn a_guard_that_lives_when_main_returns_leaves_a_warning() {
     assert!(left.contains("`Locker::shutdown`") && left.contains("releases=1"), "{left}");
 }
 
+#[tokio::test]
+async fn a_claim_by_a_temporary_election_leaves_a_warning() {
+    let (log, _listening) = listening();
+    let (locker, _, _clock) = manual();
+    let kept = locker.election("kept");
+    assert!(kept.clone().claim().await.unwrap());
+    assert!(!locker.election("kept").claim().await.unwrap());
+    assert!(kept.resign_ownership().await.unwrap());
+    drop(kept);
+    assert!(locker.election("temporary").claim().await.unwrap());
+    assert!(log.one("WARN dropped as the owner").ends_with("key=temporary"));
+}
+
 /// Everything that a lease can go through, at every level: its id is in none of it, not even its beginning.
 #[tokio::test]
 async fn no_lease_id_is_ever_written() {

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync;
 
 use super::{Election, Leadership};
-use crate::{Holder, LockBackend, Release, Result};
+use crate::{Holder, LockBackend, Release, Result, observe};
 
 /// The ownership that an [`Election`] and its clones hold, if they do.
 pub(super) struct Owner<B: LockBackend + ?Sized> {
@@ -17,6 +17,10 @@ pub(super) struct Owner<B: LockBackend + ?Sized> {
 impl<B: LockBackend + ?Sized> Election<B> {
     /// Claims the ownership without waiting, and keeps it until [`resign_ownership`](Self::resign_ownership), or until this election and all
     /// its clones are dropped. Returns whether this election is the owner now, also if it was before.
+    ///
+    /// Keep the election in a variable. `locker.election(key).claim().await?` drops it, and with it
+    /// the ownership, before the work begins: every process would do the work. A warning is logged
+    /// when an election is dropped as the owner.
     ///
     /// Call `resign_ownership` before [`Locker::shutdown`](crate::Locker::shutdown), which otherwise waits for the ownership until its
     /// timeout.
@@ -142,5 +146,13 @@ impl<B: LockBackend + ?Sized> Owner<B> {
 impl<B: LockBackend + ?Sized> Default for Owner<B> {
     fn default() -> Self {
         Self { changing: sync::Mutex::default(), leadership: Mutex::new(None) }
+    }
+}
+
+impl<B: LockBackend + ?Sized> Drop for Owner<B> {
+    fn drop(&mut self) {
+        if let Some(leadership) = self.leadership().as_ref().filter(|it| it.is_leader()) {
+            observe::dropped_as_owner(leadership.key());
+        }
     }
 }
