@@ -81,7 +81,17 @@ impl<B: LockBackend + ?Sized> Core<B> {
         // The lease may have been extended by the longest ttl, and a request that was sent may take effect late.
         let until = self.runtime.now() + self.config.max_ttl().get() + timeout;
         let (backend, keys, id) = (Arc::clone(&self.backend), lease.keys().into(), lease.id());
-        self.reaper.hand_over(Job { backend, keys, id, timeout, until, valid_until, tried });
+        let errand = self.runtime.errand();
+        self.reaper.hand_over(Job {
+            backend,
+            keys,
+            id,
+            timeout,
+            until,
+            valid_until,
+            tried,
+            errand,
+        });
         self.resume();
     }
 
@@ -115,6 +125,8 @@ impl<B: LockBackend + ?Sized> Drop for Core<B> {
     /// A mock backend checks its calls when it is dropped. So the last releases are sent here, and the mock is dropped here, unless the
     /// test keeps it. Any other backend is dropped with the locker too, unless releases are left to send.
     fn drop(&mut self) {
+        // This may be the end of `main`, and not every system lets the main thread wait after that.
+        self.runtime.wait_for_errands();
         if !self.runtime.is_for_mocks() {
             return;
         }

@@ -18,7 +18,7 @@ use crate::{
 /// | [`finish`](Self::finish) | when the work is done: fails if the lease ended before the work did |
 /// | [`release`](Self::release) | waits until the key is released |
 /// | [`detach`](Self::detach) | keeps the key locked, for another process to resume |
-/// | drop the guard | does not wait. At the end of `main` the key can stay locked for its ttl: the executor ends before the release is sent |
+/// | drop the guard | does not wait. With a [background](crate::Runtime::background) runtime, as on Redis, the end of `main` waits a moment for the release |
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {

@@ -133,7 +133,7 @@ impl<B: LockBackend + ?Sized> Lease<B> {
 
     /// A token that is cancelled when the lease is lost, for code that takes one. A release does not cancel it.
     ///
-    /// A task of the locker cancels it, on the executor that used the locker first. If that executor can end while this lease is held (many
+    /// A task of the locker cancels it. If that is on an executor of yours which can end while this lease is held (many
     /// tests that share one locker), wait for [`lost`](Self::lost) instead.
     #[must_use]
     pub fn lost_token(&self) -> CancellationToken {

@@ -63,7 +63,7 @@ use crate::{Capabilities, Config, IntoLockKey, LockBackend, Result, Runtime};
 ///
 /// # Panics
 /// Outside of a tokio runtime, because its operations start tasks and set timers, unless the backend has a [`Runtime`] for another
-/// executor.
+/// executor, or the [background](Runtime::background) one, as Redis has by default.
 pub struct Locker<B: LockBackend + ?Sized = dyn LockBackend> {
     core: Arc<Core<B>>,
 }

@@ -97,8 +97,9 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
 
     /// Renews the lease until its guard is gone.
     ///
-    /// A task of the locker renews it, on the executor that used the locker first. Nothing is renewed while that executor does not run: a
-    /// `current_thread` runtime outside `block_on`, or a runtime whose threads are all blocked.
+    /// A task of the locker renews it. With a server, that task is on a [thread of its own](Runtime::background), so work that blocks
+    /// keeps its lease, and so does work that hangs: bound that with [`max_lifetime`](Self::max_lifetime). In memory, and with
+    /// [`Runtime::tokio`], the task is on the executor that used the locker first, where one blocked thread can stop all renewals.
     pub const fn keep_alive(mut self) -> Self {
         self.options.keep_alive = Some(true);
         self

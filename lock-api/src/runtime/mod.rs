@@ -1,6 +1,8 @@
 //! Time, randomness and background tasks, in one handle.
 
+mod background;
 mod entropy;
+mod errands;
 mod exclusive;
 mod spawn;
 mod system;
@@ -8,24 +10,30 @@ mod system;
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use tracing::Instrument as _;
 
 pub use entropy::{Entropy, SeededEntropy};
+pub(crate) use errands::Errand;
 pub(crate) use exclusive::Exclusive;
 pub use spawn::{Spawn, TokioSpawn};
 pub use system::{OsEntropy, SystemClock, wall_clock};
 
+use self::{background::Background, system::BackgroundClock};
 use crate::{Clock, LeaseId, Sleep, Timestamp, VirtualClock};
 
 /// Clock, randomness and task spawner, given to everything that needs one of them.
 ///
 /// [`Runtime::default`] is tokio's: its clock follows tokio's time, so a test with
 /// `start_paused = true` drives leases, waits and renewals. [`Runtime::manual`] uses a
-/// [`VirtualClock`] and a seed instead. Cloning is cheap; clones are the same runtime.
+/// [`VirtualClock`] and a seed instead. [`Runtime::background`] has a thread of its own, and is
+/// the default of backends with a server. Cloning is cheap; clones are the same runtime.
 #[derive(Clone)]
 pub struct Runtime {
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     spawner: Arc<dyn Spawn>,
+    /// The spawner again, if it is the background thread.
+    background: Option<Arc<Background>>,
     for_mocks: bool,
 }
 
@@ -33,7 +41,7 @@ impl Runtime {
     /// A runtime of these parts.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>, spawner: Arc<dyn Spawn>) -> Self {
-        Self { clock, entropy, spawner, for_mocks: false }
+        Self { clock, entropy, spawner, background: None, for_mocks: false }
     }
 
     /// Tokio's clock, tokio's tasks, and randomness fit for secrets, with a seed from the operating system.
@@ -46,6 +54,30 @@ impl Runtime {
         // would repeat its numbers.
         let entropy = SeededEntropy::drawn_from(&OsEntropy);
         Self::new(Arc::new(SystemClock::new()), Arc::new(entropy), Arc::new(TokioSpawn))
+    }
+
+    /// The real clock, randomness as that of [`tokio`](Self::tokio), and a thread of Leasehold's own
+    /// for tasks and timers. So leases are renewed and released whatever the caller's executor does,
+    /// and any executor can await a lock.
+    ///
+    /// A process has one such thread, which starts when it is first needed and never ends. It does
+    /// not follow tokio's paused time, and does not see a tracing subscriber or a metrics recorder
+    /// that is set for another thread only. If your process forks, create this after the fork.
+    ///
+    /// A thread that has dropped guards waits for their releases when it ends, or when it drops the
+    /// last clone of their locker outside of a tokio task: for a second at most.
+    ///
+    /// # Panics
+    /// At its first use, if the operating system refuses to start a thread.
+    #[must_use]
+    pub fn background() -> Self {
+        let thread = Arc::new(Background::default());
+        Self {
+            clock: Arc::new(BackgroundClock::new(Arc::clone(&thread))),
+            spawner: Arc::<Background>::clone(&thread),
+            background: Some(thread),
+            ..Self::tokio()
+        }
     }
 
     /// A clock that is advanced by hand, and randomness from a seed: two runs with the same seed are the same. Tasks are tokio's; see
@@ -61,7 +93,7 @@ impl Runtime {
     /// you need a [`Clock`] for that executor, too: see [`new`](Self::new).
     #[must_use]
     pub fn with_spawner(mut self, spawner: Arc<dyn Spawn>) -> Self {
-        self.spawner = spawner;
+        (self.spawner, self.background) = (spawner, None);
         self
     }
 
@@ -115,6 +147,45 @@ impl Runtime {
     /// Runs `task` in the background until it ends.
     pub fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.spawner.spawn(task);
+    }
+
+    /// Runs `task` and returns its output: on the thread of a [`background`](Self::background)
+    /// runtime, and with any other runtime as a part of the caller.
+    ///
+    /// A backend with a server runs each operation through this. The operation can then use tokio's
+    /// sockets and timers under any executor, and a caller whose thread is blocked holds up nobody
+    /// who shares a connection or a mutex with it. Tasks start in the order of their first polls.
+    ///
+    /// # Cancellation safety
+    /// As if `task` were awaited directly: it is dropped before the drop of this future returns. But
+    /// it may have ended by then, and then its output is dropped, possibly on the other thread.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        match self.other_thread() {
+            Some(thread) => thread.run(Box::pin(task.in_current_span())).await,
+            None => Box::pin(task).await,
+        }
+    }
+
+    /// The background thread, if this runtime has it and the caller is not on it.
+    fn other_thread(&self) -> Option<&Background> {
+        self.background.as_deref().filter(|_| !background::is_here())
+    }
+
+    /// Makes the calling thread wait at its end until the returned value is dropped, if tasks run on
+    /// a thread that would end with the process.
+    pub(crate) fn errand(&self) -> Option<Errand> {
+        self.other_thread().and_then(|_| Errand::begin())
+    }
+
+    /// Blocks until the errands of the calling thread are done, for a moment at most. Within a tokio
+    /// task this does nothing: its thread has other work, and waits when it ends.
+    pub(crate) fn wait_for_errands(&self) {
+        if self.other_thread().is_some() && tokio::task::try_id().is_none() {
+            errands::wait();
+        }
     }
 
     /// Whether a task can be started from this thread now; see [`Spawn::can_spawn`].

@@ -53,7 +53,7 @@ pub(super) fn here() -> Handle {
     Handle::try_current().unwrap_or_else(|_| {
         panic!(
             "Leasehold needs a tokio runtime, and this thread is on none: call it within `#[tokio::main]`, `#[tokio::test]` or \
-             `Runtime::block_on` of tokio (other executors: `leasehold::Runtime::new`)"
+             `Runtime::block_on` of tokio (other executors: `leasehold::Runtime::background` or `new`)"
         )
     })
 }

@@ -7,14 +7,17 @@
 use std::{
     future::{Future as _, poll_fn},
     pin::pin,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     task::Poll,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use rand::{Rng, rand_core::UnwrapErr, rngs::SysRng};
 
-use super::Entropy;
+use super::{Background, Entropy};
 use crate::{Clock, Sleep, Timestamp};
 
 /// The longest single sleep. After the machine was suspended, no wait ends later than this.
@@ -32,7 +35,7 @@ const SLICE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct SystemClock {
     origin: tokio::time::Instant,
-    suspension: std::sync::Arc<Suspension>,
+    suspension: Arc<Suspension>,
 }
 
 impl SystemClock {
@@ -40,7 +43,7 @@ impl SystemClock {
     #[must_use]
     pub fn new() -> Self {
         // In this order: a pause between these two lines only makes later readings compare the clocks more often.
-        let suspension = std::sync::Arc::new(Suspension::from_now());
+        let suspension = Arc::new(Suspension::from_now());
         Self { origin: tokio::time::Instant::now(), suspension }
     }
 }
@@ -53,14 +56,14 @@ impl Default for SystemClock {
 
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
-        now(self.origin, &self.suspension)
+        self.suspension.now(|| self.origin.elapsed())
     }
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
-        let (origin, suspension) = (self.origin, std::sync::Arc::clone(&self.suspension));
+        let (origin, suspension) = (self.origin, Arc::clone(&self.suspension));
         Box::pin(async move {
             loop {
-                let left = deadline.since(now(origin, &suspension));
+                let left = deadline.since(suspension.now(|| origin.elapsed()));
                 if left.is_zero() {
                     return;
                 }
@@ -87,12 +90,49 @@ async fn sleep_here(duration: Duration) {
     .await;
 }
 
-fn now(origin: tokio::time::Instant, suspension: &Suspension) -> Timestamp {
-    // Read before tokio's clock, for the reason given at `boot_ahead_of_monotonic`. Tokio's clock is the monotonic one unless a test has
-    // paused it.
-    let boot = boot_time();
-    let elapsed = origin.elapsed();
-    Timestamp::ORIGIN + (elapsed + suspension.total(boot, elapsed, boot_ahead_of_monotonic))
+/// As [`SystemClock`], but with the timers of the background thread. It ignores tokio's paused time,
+/// which only some threads would see.
+#[derive(Clone, Debug)]
+pub(super) struct BackgroundClock(Arc<Readings>);
+
+#[derive(Debug)]
+struct Readings {
+    suspension: Suspension,
+    origin: Instant,
+    thread: Arc<Background>,
+}
+
+impl BackgroundClock {
+    pub(super) fn new(thread: Arc<Background>) -> Self {
+        Self(Arc::new(Readings {
+            suspension: Suspension::from_now(),
+            origin: Instant::now(),
+            thread,
+        }))
+    }
+}
+
+impl Clock for BackgroundClock {
+    fn now(&self) -> Timestamp {
+        self.0.suspension.now(|| self.0.origin.elapsed())
+    }
+
+    fn sleep_until(&self, deadline: Timestamp) -> Sleep {
+        let clock = self.clone();
+        Box::pin(async move {
+            loop {
+                let left = deadline.since(clock.now());
+                if left.is_zero() {
+                    return;
+                }
+                let sleep = {
+                    let _entered = clock.0.thread.executor().enter();
+                    tokio::time::sleep(left.min(SLICE))
+                };
+                sleep.await;
+            }
+        })
+    }
 }
 
 /// The machine's wall clock, since the beginning of 1970: for reports that compare it with a server's. No decision depends on it, because
@@ -121,6 +161,14 @@ impl Suspension {
             ahead_at_first: boot_ahead_of_monotonic(),
             total_ns: AtomicU64::new(0),
         }
+    }
+
+    /// The present instant: what has `elapsed` on a monotonic clock, plus the suspended time.
+    fn now(&self, elapsed: impl FnOnce() -> Duration) -> Timestamp {
+        // Read first, for the reason given at `boot_ahead_of_monotonic`.
+        let boot = boot_time();
+        let elapsed = elapsed();
+        Timestamp::ORIGIN + (elapsed + self.total(boot, elapsed, boot_ahead_of_monotonic))
     }
 
     /// The total, when the boot-time clock shows `boot` and `elapsed` has passed on tokio's clock. If `elapsed` and the known total explain

@@ -13,7 +13,9 @@ use std::{
 use tokio::sync::Notify;
 
 use super::count::Count;
-use crate::{LeaseId, LockKey, Release, Runtime, Timestamp, lease::again::Again, observe};
+use crate::{
+    LeaseId, LockKey, Release, Runtime, Timestamp, lease::again::Again, observe, runtime::Errand,
+};
 
 /// The releases that are to be sent, or wait for their answer.
 #[derive(Debug)]
@@ -50,6 +52,8 @@ pub(crate) struct Job<B: ?Sized> {
     pub(crate) valid_until: Timestamp,
     /// Whether an earlier try may have released the lease.
     pub(crate) tried: bool,
+    /// Keeps the process from ending before the first try has.
+    pub(crate) errand: Option<Errand>,
 }
 
 impl<B: ?Sized> Releases<B> {
@@ -202,7 +206,7 @@ impl<B: ?Sized> Sending<'_, B> {
     /// Plans another try of this release, which failed.
     pub(super) fn again(mut self, now: Timestamp) {
         if let Some(mut job) = self.job.take() {
-            job.tried = true;
+            (job.tried, job.errand) = (true, None);
             self.releases.queue().again.push(job, now);
         }
     }

@@ -1,0 +1,66 @@
+//! Lets a thread wait at its end for what it has left to the background thread. The process ends
+//! with `main`, and would cut off the releases of the guards that `main` has just dropped.
+
+use std::{
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// How long a thread waits for its errands at most.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+thread_local! {
+    static OF_THIS_THREAD: AwaitedOnDrop = AwaitedOnDrop(Arc::default());
+}
+
+/// Work that a thread has left to the background thread. It is open until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Errand(Arc<Errands>);
+
+#[derive(Debug, Default)]
+struct Errands {
+    open: Mutex<usize>,
+    none_open: Condvar,
+}
+
+struct AwaitedOnDrop(Arc<Errands>);
+
+impl Errand {
+    /// An errand of the calling thread; `None` if that is ending.
+    pub(super) fn begin() -> Option<Self> {
+        let errands = OF_THIS_THREAD.try_with(|own| Arc::clone(&own.0)).ok()?;
+        *errands.open() += 1;
+        Some(Self(errands))
+    }
+}
+
+/// Blocks until the calling thread has no open errand, for a moment at most.
+pub(super) fn wait() {
+    let _has_waited_at_its_end = OF_THIS_THREAD.try_with(|own| own.0.wait());
+}
+
+impl Errands {
+    fn open(&self) -> MutexGuard<'_, usize> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wait(&self) {
+        drop(self.none_open.wait_timeout_while(self.open(), PATIENCE, |open| *open > 0));
+    }
+}
+
+impl Drop for Errand {
+    fn drop(&mut self) {
+        let mut open = self.0.open();
+        *open -= 1;
+        if *open == 0 {
+            self.0.none_open.notify_one();
+        }
+    }
+}
+
+impl Drop for AwaitedOnDrop {
+    fn drop(&mut self) {
+        self.0.wait();
+    }
+}

@@ -1,0 +1,73 @@
+//! Tasks and timers on the background thread, whatever the caller's executor does.
+
+use std::{
+    future::pending,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{Arc, mpsc},
+    thread,
+};
+
+use futures::{FutureExt as _, executor::block_on};
+use leasehold::{Locker, Runtime};
+use leasehold_memory::MemoryBackend;
+
+use crate::support::{Faulty, ms, secs};
+
+#[test]
+fn a_lease_is_renewed_and_waited_for_without_tokio() {
+    let locker = Locker::new(MemoryBackend::with_runtime(Runtime::background()));
+    let guard = block_on(locker.lock("k").ttl(secs(1)).keep_alive()).unwrap();
+    assert!(block_on(locker.lock("k").wait(ms(1_500))).unwrap_err().is_contended());
+    block_on(guard.finish()).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_clock_ignores_the_paused_time_of_its_caller() {
+    let runtime = Runtime::background();
+    tokio::time::advance(secs(3_600)).await;
+    assert!(runtime.now() < leasehold::Timestamp::ORIGIN + secs(600));
+}
+
+#[test]
+fn a_task_runs_on_the_thread_and_its_panic_reaches_the_caller() {
+    let (runtime, name) = (Runtime::background(), || thread::current().name().map(str::to_owned));
+    let failing = || block_on(runtime.run(async { panic!("as the test wants it") }));
+    let panic = catch_unwind(AssertUnwindSafe(failing)).unwrap_err();
+    assert_eq!(panic.downcast_ref(), Some(&"as the test wants it"));
+    assert_eq!(block_on(runtime.run(async move { name() })).unwrap(), "leasehold");
+    assert_eq!(block_on(Runtime::tokio().run(async move { name() })), name());
+}
+
+#[test]
+fn a_task_is_dropped_when_the_drop_of_its_caller_returns() {
+    let (runtime, held, (started, has_started)) =
+        (Runtime::background(), Arc::new(()), mpsc::channel());
+    let own = Arc::clone(&held);
+    let mut call = Box::pin(runtime.run(async move {
+        started.send(()).unwrap();
+        pending::<()>().await;
+        drop(own);
+    }));
+    assert!((&mut call).now_or_never().is_none());
+    has_started.recv().unwrap();
+    drop(call);
+    assert_eq!(Arc::strong_count(&held), 1);
+}
+
+#[test]
+fn the_end_of_a_thread_or_of_the_locker_waits_for_the_guards_that_were_dropped() {
+    let memory = MemoryBackend::with_runtime(Runtime::background());
+    let is_locked = || block_on(Locker::new(memory.clone()).is_locked("k")).unwrap();
+    let backend = Faulty::new(memory.clone());
+    // Each operation takes a while.
+    backend.faults.rounds.store(500, std::sync::atomic::Ordering::SeqCst);
+    let locker = Locker::new(backend);
+
+    let guard = block_on(locker.acquire("k")).unwrap();
+    thread::spawn(move || drop(guard)).join().unwrap();
+    assert!(!is_locked());
+
+    drop(block_on(locker.acquire("k")).unwrap());
+    drop(locker);
+    assert!(!is_locked());
+}
