@@ -33,13 +33,13 @@ pub struct Guard<B: LockBackend + ?Sized = dyn LockBackend> {
     lease: Lease<B>,
     /// Whether dropping this guard must release the lease.
     needs_release: bool,
-    /// Whether a release may have been sent already.
-    release_tried: bool,
+    /// If a release may have been sent already: the `valid_until` that the lease had then.
+    release_tried: Option<Timestamp>,
 }
 
 impl<B: LockBackend + ?Sized> Guard<B> {
     pub(super) fn new(core: Arc<Core<B>>, record: Arc<Record>) -> Self {
-        Self { lease: Lease::new(core, record), needs_release: true, release_tried: false }
+        Self { lease: Lease::new(core, record), needs_release: true, release_tried: None }
     }
 
     /// The view to hand to the code that works under the lease.
@@ -132,7 +132,7 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         // Declared after `pending`, and so dropped first: the reaper gets an unfinished release before `pending` stops counting it.
         let mut guard = self;
         let valid_until = guard.stop();
-        guard.release_tried = true;
+        guard.release_tried = Some(valid_until);
         let (record, timeout) = (&guard.lease.record, core.config().op_timeout());
         let (keys, id) = (record.keys(), record.id());
         let released = release_all(core.backend(), core.runtime(), keys, id, timeout).await;
@@ -177,8 +177,12 @@ impl<B: LockBackend + ?Sized> Drop for Guard<B> {
     fn drop(&mut self) {
         if self.needs_release {
             let _pending = self.lease.core.reaper.count_as_pending();
-            let valid_until = self.stop();
-            self.lease.core.release_later(&self.lease.record, valid_until, self.release_tried);
+            let valid_until = self.release_tried.unwrap_or_else(|| self.stop());
+            self.lease.core.release_later(
+                &self.lease.record,
+                valid_until,
+                self.release_tried.is_some(),
+            );
         }
     }
 }

@@ -238,3 +238,18 @@ async fn with_nothing_held_a_shutdown_does_not_wait_for_a_server_that_is_away() 
     assert!(report.taken_away.is_empty());
     assert_eq!(candidate.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
 }
+
+#[tokio::test]
+async fn a_shutdown_waits_for_a_release_that_failed_in_its_guard() {
+    let (locker, faults, clock) = manual();
+    let guard = locker.acquire("k").await.unwrap();
+    faults.refuse(Some("LOADING"));
+    guard.finish().await.unwrap();
+    let own = locker.clone();
+    let shutdown = tokio::spawn(async move { own.shutdown(secs(20)).await });
+    clock.advance(secs(5)).await;
+    faults.refuse(None);
+    clock.advance(secs(5)).await;
+    assert!(shutdown.await.unwrap().is_clean());
+    assert!(!locker.is_locked("k").await.unwrap());
+}
