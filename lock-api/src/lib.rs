@@ -26,6 +26,7 @@ pub mod observe;
 mod outcome;
 mod request;
 pub mod runtime;
+pub mod setting;
 mod summary;
 mod time;
 mod value;

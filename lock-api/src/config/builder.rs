@@ -18,31 +18,38 @@ use crate::{Backoff, DriftAllowance, Error, Holder, Result};
 )]
 #[must_use]
 pub struct ConfigBuilder {
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub(super) ttl: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub(super) max_ttl: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub(super) wait: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub(super) op_timeout: Option<Duration>,
     pub(super) drift_rate_ppm: Option<u32>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub(super) drift_fixed: Option<Duration>,
     pub(super) keep_alive: Option<bool>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub(super) renew_interval: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub(super) renew_timeout: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub(super) expiring_before: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub(super) max_lifetime: Option<Duration>,
     pub(super) label: Option<String>,
     pub(super) backoff: Option<Backoff>,
     /// The prefix of the environment variables that were read.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(super) environment: Origin,
+}
+
+#[cfg(feature = "serde")]
+mod duration {
+    pub(super) use humantime_serde::serialize;
+
+    pub(super) use crate::setting::deserialize_duration as deserialize;
 }
 
 /// The prefix of the variables that were read, for errors. Builders with the same settings are equal, wherever the settings came from.

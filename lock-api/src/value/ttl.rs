@@ -104,10 +104,7 @@ impl FromStr for Ttl {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        match humantime::parse_duration(text.trim()) {
-            Ok(ttl) => Self::new(ttl),
-            Err(_) => Err(Error::invalid("ttl", text, "a duration such as `30s`")),
-        }
+        Self::new(crate::setting::parse(text).map_err(|bound| Error::invalid("ttl", text, bound))?)
     }
 }
 

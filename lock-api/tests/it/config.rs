@@ -119,6 +119,40 @@ fn variables_fill_what_they_name_and_leave_the_rest() {
 }
 
 #[test]
+fn values_are_read_as_people_type_and_save_them() {
+    for ttl in ["45", "45.0", "45S", " 45s\r", "\"45 s\"", "'45'\n", "\u{feff}45sec", "45000MS"] {
+        assert_eq!(from(&[("TTL", ttl)]).unwrap().ttl().get(), secs(45), "{ttl:?}");
+    }
+    for (on, off) in
+        [("True", "False"), ("TRUE", "FALSE"), ("1", "0"), ("yes", "no"), ("On", "off")]
+    {
+        assert!(from(&[("KEEP_ALIVE", on)]).unwrap().keep_alive(), "{on}");
+        assert!(!from(&[("KEEP_ALIVE", off)]).unwrap().keep_alive(), "{off}");
+    }
+    assert_eq!(from(&[("LABEL", "w-7\r")]).unwrap().holder().label(), Some("w-7"));
+    let empty = from(&[("WAIT", ""), ("KEEP_ALIVE", "\r"), ("LABEL", "\"\"")]);
+    assert_eq!(empty.unwrap(), from(&[]).unwrap());
+}
+
+#[test]
+fn a_duration_that_can_be_misread_is_refused_with_the_cause() {
+    for (text, cause) in [("10M", "`m` for minutes"), ("1h 5 M", "`M`"), ("1,5", "comma")] {
+        let error = from(&[("MAX_LIFETIME", text)]).unwrap_err().to_string();
+        assert!(error.contains("invalid max_lifetime") && error.contains(cause), "{error}");
+    }
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn a_file_has_the_same_durations_as_the_environment() {
+    let read = |text| serde_json::from_str::<Config>(text);
+    let file = read(r#"{"ttl": "45", "wait": "3 S", "max_lifetime": "10MIN", "max_ttl": null}"#);
+    assert_eq!(file.unwrap(), from(&[("TTL", "45s"), ("MAX_LIFETIME", "10m")]).unwrap());
+    assert!(read(r#"{"max_lifetime": "10M"}"#).unwrap_err().to_string().contains("minutes"));
+    assert!(read(r#"{"wait": 5000}"#).unwrap_err().to_string().contains("with its unit"));
+}
+
+#[test]
 fn a_variable_that_cannot_be_read_is_named_and_not_shown() {
     for (name, bound) in [
         ("TTL", "a duration such as `30s`"),
@@ -155,10 +189,6 @@ fn what_is_wrong_with_a_variable_is_said_under_its_whole_name() {
     if env::var_os("EMPTY_TTL").is_some() {
         for (prefix, expected) in [
             (
-                "EMPTY_",
-                "invalid ttl: must be a duration such as `30s`, or not set, value=``, variable=`EMPTY_TTL`",
-            ),
-            (
                 "NO_TEXT_",
                 "invalid max_ttl: must be a duration such as `30s`, value=`9 bytes, not shown`, variable=`NO_TEXT_MAX_TTL`",
             ),
@@ -169,6 +199,7 @@ fn what_is_wrong_with_a_variable_is_said_under_its_whole_name() {
         ] {
             assert_eq!(said(prefix), expected);
         }
+        assert_eq!(Config::builder().env("EMPTY_").unwrap(), Config::builder());
         // What the program itself has set is named as it is there.
         let own = Config::builder().env("LONG_").unwrap().ttl(secs(30)).wait(secs(1));
         let error = own.op_timeout(Duration::ZERO).build().unwrap_err();
