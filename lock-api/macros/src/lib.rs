@@ -51,7 +51,7 @@ use crate::options::Options;
 /// | `key = "payment:{order.id}"` | must be given | a template, or an expression for the key |
 /// | `mode = read` | `write` | beside other readers; or `semaphore(4)`, one of four permits; or an expression of type `Mode` |
 /// | `ttl = "30s"` | the locker's | how long the lease lasts |
-/// | `wait = "5s"` | the locker's; none with `skip` or `min_hold` | how long to wait for the lock at the most; `"0s"` is one try |
+/// | `wait = "5s"` | the locker's; none with `skip`, or with `min_hold` on an exclusive lock | how long to wait for the lock at the most; `"0s"` is one try |
 /// | `keep_alive`, `keep_alive = false` | the locker's | whether the lease is renewed while the body runs |
 /// | `min_hold = "20s"` | none | how long the key stays taken at the least, also if the body ends sooner; it may be longer than the ttl |
 /// | `max_lifetime = "10m"` | the locker's | after this the lease is not renewed any more |

@@ -46,9 +46,10 @@ impl Options {
         self.ttl.unwrap_or_else(|| config.ttl().get())
     }
 
-    /// How long to wait at the most. A request with a minimum hold does not wait by default, because its job must run only once.
+    /// How long to wait at the most. An exclusive request with a minimum hold does not wait by
+    /// default, because its job must run only once. Permits with a minimum hold are a rate limit.
     pub(super) fn effective_wait(&self, config: &Config) -> Duration {
-        let waits = self.min_hold.is_zero() || self.resumes.is_some();
+        let waits = self.min_hold.is_zero() || !self.mode.is_exclusive() || self.resumes.is_some();
         self.wait.unwrap_or(if waits { config.wait() } else { Duration::ZERO })
     }
 

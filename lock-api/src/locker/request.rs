@@ -34,10 +34,10 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
     }
 
     /// How long to wait at the most; zero is fail-fast, `Duration::MAX` is for ever. By default the configuration's `wait`
-    /// applies, but a request with a [`min_hold`](Self::min_hold) is tried once.
+    /// applies, but an exclusive request with a [`min_hold`](Self::min_hold) is tried once.
     ///
-    /// On Redis the request also waits while the server can't be reached. After an error that [`is_retryable`](crate::Error::is_retryable),
-    /// another try may succeed.
+    /// The request also waits while the server can't be reached. After an error that
+    /// [`is_retryable`](crate::Error::is_retryable), another try may succeed.
     pub const fn wait(mut self, wait: Duration) -> Self {
         self.options.wait = Some(wait);
         self
@@ -75,8 +75,10 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
     /// twice in a period, even if the clocks of their hosts differ. The minimum hold may be longer than the ttl and `max_ttl`, and is 30
     /// days at most. If the holder crashes, the key comes free after its ttl, and another process can do the job.
     ///
-    /// Such a request fails at once if the key is held, unless [`wait`](Self::wait) is set: a process that waited for the end of the hold
-    /// would do the job again.
+    /// An exclusive request with a minimum hold fails at once if the key is held, unless
+    /// [`wait`](Self::wait) is set: a process that waited for the end of the hold would do the job
+    /// again. Permits and read locks wait as usual. So a semaphore of 5 whose permits have a
+    /// minimum hold of a second is a rate limit of 5 a second.
     pub const fn min_hold(mut self, min_hold: Duration) -> Self {
         self.options.min_hold = min_hold;
         self

@@ -242,3 +242,30 @@ async fn a_limit_is_raised_under_load_by_processes_that_take_a_permit_under_both
         clock.settle().await;
     }
 }
+
+#[tokio::test]
+async fn permits_with_a_minimum_hold_are_a_rate_limit() {
+    let (locker, _faults, clock) = manual();
+    let (limiter, began) = (locker.semaphore("api", 2), locker.runtime().now());
+    let calls = tokio::spawn(async move {
+        let mut times = Vec::new();
+        for _ in 0..5 {
+            limiter.permits(1).min_hold(secs(1)).await.unwrap().finish().await.unwrap();
+            times.push(locker.runtime().now().since(began).as_secs());
+        }
+        times
+    });
+    clock.advance(secs(3)).await;
+    assert_eq!(calls.await.unwrap(), [0, 0, 1, 1, 2]);
+}
+
+#[tokio::test]
+async fn with_a_minimum_hold_a_reader_waits_and_a_writer_does_not() {
+    let (locker, _faults, clock) = manual();
+    let writer = locker.write("k").await.unwrap();
+    assert!(locker.write("k").min_hold(secs(1)).await.unwrap_err().is_contended());
+    let reader = tokio::spawn(locker.read("k").min_hold(secs(1)).acquire());
+    clock.advance(secs(1)).await;
+    writer.finish().await.unwrap();
+    assert!(reader.await.unwrap().unwrap().is_valid());
+}

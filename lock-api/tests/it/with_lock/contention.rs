@@ -176,3 +176,18 @@ async fn nightly(locker: &Locker, ran: &AtomicBool) -> leasehold::Result<()> {
     ran.store(true, Ordering::SeqCst);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_permit_with_a_minimum_hold_is_waited_for() {
+    #[with_lock(locker = locker, key = "api", mode = semaphore(1), min_hold = "1s")]
+    async fn call(locker: &Locker) -> Result<Timestamp, Error> {
+        Ok(locker.runtime().now())
+    }
+
+    let (memory, clock) = MemoryBackend::manual(1);
+    let locker = Locker::new(memory);
+    let first = call(&locker).await.unwrap();
+    let second = tokio::spawn(async move { call(&locker).await });
+    clock.advance(secs(2)).await;
+    assert_eq!(second.await.unwrap().unwrap().since(first), secs(1));
+}
