@@ -120,11 +120,6 @@ impl AcquireRequest {
         self
     }
 
-    /// The same request under another id.
-    pub(crate) fn with_id(&self, id: LeaseId) -> Self {
-        Self { id, ..self.clone() }
-    }
-
     /// The same request for other keys: for wrappers that rename keys.
     ///
     /// # Errors

@@ -242,6 +242,10 @@ impl LockBackend for MemoryBackend {
     fn handover(&self) -> Option<&dyn HandoverBackend> {
         Some(self)
     }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        None
+    }
 }
 
 #[async_trait]

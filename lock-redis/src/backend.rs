@@ -234,6 +234,10 @@ impl LockBackend for RedisBackend {
     fn handover(&self) -> Option<&dyn leasehold::HandoverBackend> {
         None
     }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        None
+    }
 }
 
 #[async_trait]

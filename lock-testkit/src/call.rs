@@ -144,6 +144,10 @@ macro_rules! backend_by_call {
                 fn handover(&self) -> Option<&dyn HandoverBackend> {
                     None
                 }
+
+                fn inner_backend(&self) -> Option<&dyn LockBackend> {
+                    Some(&self.inner)
+                }
             }
             fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
                 if let Some(admin) = self.inner.admin() {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "serde")]
+use crate::setting::written::WrittenDuration;
 use crate::{Error, Result, runtime::Entropy};
 
 /// Jittered exponential backoff: how often to try, and how long to wait in between.
@@ -50,7 +52,18 @@ impl Backoff {
             let bound = format!("at least the first wait of {first:?}");
             return Err(Error::invalid("backoff.cap", format_args!("{cap:?}"), bound));
         }
-        Ok(Self { first, cap, ..Self::default() })
+        Ok(Self::doubling(first, cap))
+    }
+
+    /// As [`new`](Self::new), for a constant.
+    ///
+    /// # Panics
+    /// Where `new` fails. In a constant, that is an error at compile time.
+    #[must_use]
+    pub const fn doubling(first: Duration, cap: Duration) -> Self {
+        assert!(first.as_millis() >= 1, "the first wait must be at least 1ms");
+        assert!(cap.as_nanos() >= first.as_nanos(), "the cap must be at least the first wait");
+        Self { first, cap, multiplier: 2.0, jitter: 0.5, attempts: None }
     }
 
     /// Each wait is this many times the one before.
@@ -92,20 +105,34 @@ impl Backoff {
     /// The waits, one after the other. The iterator ends with the last attempt.
     #[must_use]
     pub fn delays<'a>(&self, entropy: &'a dyn Entropy) -> BackoffDelays<'a> {
-        BackoffDelays { policy: *self, next: self.first.as_secs_f64(), waits: 0, entropy }
+        BackoffDelays { policy: *self, waits: 0, entropy }
+    }
+
+    /// The `n`-th wait, counted from 0, for those who count their failures themselves. The limit of
+    /// attempts does not apply.
+    #[must_use]
+    pub fn delay(&self, n: u32, entropy: &dyn Entropy) -> Duration {
+        self.delay_less(n, entropy.unit())
+    }
+
+    /// The `n`-th wait without jitter.
+    pub(crate) fn longest_delay(&self, n: u32) -> Duration {
+        self.delay_less(n, 0.0)
+    }
+
+    /// The `n`-th wait, less this `share` of its jitter.
+    fn delay_less(&self, n: u32, share: f64) -> Duration {
+        let growth = self.multiplier.powi(n.try_into().unwrap_or(i32::MAX));
+        let whole = (self.first.as_secs_f64() * growth).min(self.cap.as_secs_f64());
+        let wait = Duration::try_from_secs_f64(whole - whole * self.jitter * share);
+        wait.unwrap_or(self.cap).max(Duration::from_millis(1))
     }
 }
 
 impl Default for Backoff {
     /// 10 ms to 250 ms, doubling, half of each wait random, no limit of attempts.
     fn default() -> Self {
-        Self {
-            first: Duration::from_millis(10),
-            cap: Duration::from_millis(250),
-            multiplier: 2.0,
-            jitter: 0.5,
-            attempts: None,
-        }
+        Self::doubling(Duration::from_millis(10), Duration::from_millis(250))
     }
 }
 
@@ -114,10 +141,8 @@ impl Default for Backoff {
 #[derive(serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Written {
-    #[serde(with = "humantime_serde")]
-    first: Duration,
-    #[serde(with = "humantime_serde")]
-    cap: Duration,
+    first: WrittenDuration,
+    cap: WrittenDuration,
     multiplier: f64,
     jitter: f64,
     attempts: Option<u32>,
@@ -127,6 +152,7 @@ struct Written {
 impl Default for Written {
     fn default() -> Self {
         let Backoff { first, cap, multiplier, jitter, attempts } = Backoff::default();
+        let (first, cap) = (WrittenDuration(first), WrittenDuration(cap));
         Self { first, cap, multiplier, jitter, attempts }
     }
 }
@@ -137,7 +163,8 @@ impl TryFrom<Written> for Backoff {
 
     fn try_from(written: Written) -> Result<Self> {
         let Written { first, cap, multiplier, jitter, attempts } = written;
-        let checked = Self::new(first, cap)?.with_multiplier(multiplier)?.with_jitter(jitter)?;
+        let checked =
+            Self::new(first.0, cap.0)?.with_multiplier(multiplier)?.with_jitter(jitter)?;
         attempts.map_or(Ok(checked), |attempts| checked.with_attempts(attempts))
     }
 }
@@ -146,7 +173,6 @@ impl TryFrom<Written> for Backoff {
 #[derive(Clone, Debug)]
 pub struct BackoffDelays<'a> {
     policy: Backoff,
-    next: f64,
     waits: u32,
     entropy: &'a dyn Entropy,
 }
@@ -159,10 +185,6 @@ impl Iterator for BackoffDelays<'_> {
         if self.policy.attempts.is_some_and(|attempts| self.waits >= attempts) {
             return None;
         }
-        let whole = self.next.min(self.policy.cap.as_secs_f64());
-        self.next = whole * self.policy.multiplier;
-        let random = whole * self.policy.jitter * self.entropy.unit();
-        let wait = Duration::try_from_secs_f64(whole - random).unwrap_or(self.policy.cap);
-        Some(wait.max(Duration::from_millis(1)))
+        Some(self.policy.delay(self.waits - 1, self.entropy))
     }
 }

@@ -77,6 +77,10 @@ macro_rules! forward {
             fn handover(&self) -> Option<&dyn HandoverBackend> {
                 (**self).handover()
             }
+
+            fn inner_backend(&self) -> Option<&dyn LockBackend> {
+                (**self).inner_backend()
+            }
         }
     };
 }

@@ -26,6 +26,7 @@ pub use handover::{HandoverBackend, ResumeRequest};
 pub(crate) use handover::{check_movable, handover_of, not_exclusive};
 pub use listing::{Cursor, KeyPage, ListRequest, ListedKey};
 pub use poll::{poll_acquire, poll_acquire_with, poll_acquire_woken};
+pub(crate) use poll::{try_until, wait_by_trying};
 pub use revocations::{RevocationListener, RevocationListeners};
 pub use voting::VotingBackend;
 
@@ -166,6 +167,13 @@ pub trait LockBackend: Any + Debug + Send + Sync {
 
     /// Moving a lease to another process, if the backend can. By default it can't.
     fn handover(&self) -> Option<&dyn HandoverBackend> {
+        None
+    }
+
+    /// The backend that this one wraps, if it is a wrapper around a single one. By default it is
+    /// not. This is how [`QuorumBackend::nodes`](crate::wrap::QuorumBackend::nodes) reaches a
+    /// server behind wrappers, for a health check.
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
         None
     }
 }

@@ -4,7 +4,8 @@ use std::{future::pending, pin::pin};
 
 use super::{Backoff, LockBackend};
 use crate::{
-    Acquire, AcquireRequest, Effect, Error, Held, HeldReason, Result, Timestamp, TryAcquire,
+    Acquire, AcquireRequest, Effect, Error, ErrorKind, Held, HeldReason, Result, Runtime,
+    Timestamp, TryAcquire,
     time::{timeout, timeout_at},
 };
 
@@ -12,9 +13,9 @@ use crate::{
 /// Waiters are not served in order, so guarantee G6 does not hold.
 ///
 /// # Errors
-/// Those of [`try_acquire`](LockBackend::try_acquire). An error ends the wait at once if it is that of the first try, or if another try
-/// can't help. Otherwise the wait goes on, and an error is returned only if the last try fails. A try without an answer within the ttl has
-/// failed.
+/// Those of [`try_acquire`](LockBackend::try_acquire). An error ends the wait at once if another
+/// try can't help. After one that [`is_retryable`](Error::is_retryable) the wait goes on, and an
+/// error is returned only if the last try fails. A try without an answer within the ttl has failed.
 ///
 /// # Cancellation safety
 /// Nothing stays behind but what a dropped `try_acquire` leaves.
@@ -54,52 +55,89 @@ pub async fn poll_acquire_woken<W: Future<Output = ()>>(
     policy: &Backoff,
     woken: impl Fn() -> W,
 ) -> Result<Acquire> {
-    let runtime = backend.runtime();
-    let mut delays = policy.delays(runtime.entropy());
-    let (mut before, mut unsure) = (None, false);
+    // A try ends after the ttl: a lease whose grant arrives later is over, and a lost answer must
+    // not hold up the wait.
+    let ttl = request.ttl().get();
+    let try_once = || async {
+        let tried = timeout(backend.runtime().clock(), ttl, backend.try_acquire(request)).await;
+        tried.unwrap_or_else(|| Err(Error::no_answer("acquire", ttl)))
+    };
+    wait_by_trying(backend, request, deadline, policy, woken, try_once).await
+}
+
+/// As [`poll_acquire_woken`], with any way to try.
+pub(crate) async fn wait_by_trying<
+    W: Future<Output = ()>,
+    T: Future<Output = Result<TryAcquire>>,
+>(
+    backend: &(impl LockBackend + ?Sized),
+    request: &AcquireRequest,
+    deadline: Timestamp,
+    policy: &Backoff,
+    woken: impl Fn() -> W,
+    try_once: impl Fn() -> T,
+) -> Result<Acquire> {
+    let Tries { last, unsure } =
+        try_until(backend.runtime(), deadline, policy, woken, try_once).await;
+    let last = match (last, &unsure) {
+        (Ok(TryAcquire::Granted(grant)), _) => return Ok(Acquire::Granted(grant)),
+        (Ok(TryAcquire::Held(held)), _) => Ok(held),
+        (Err(error), None) => return Err(error),
+        // The try without an answer may have used the id up.
+        (Err(error), Some(cause)) if error.kind() == ErrorKind::IdReused => {
+            return Err(cause.clone());
+        }
+        (Err(error), Some(_)) if !error.is_retryable() => {
+            return Err(error.with_effect(Effect::Unknown));
+        }
+        (Err(error), Some(_)) => Err(error),
+    };
+    match give_up(backend, request).await {
+        Err(error) if unsure.is_some() => {
+            Err(last.err().unwrap_or(error).with_effect(Effect::Unknown))
+        }
+        _ => last.map(Acquire::TimedOut),
+    }
+}
+
+/// What came of a series of tries.
+pub(crate) struct Tries {
+    pub(crate) last: Result<TryAcquire>,
+    /// The error of the latest try that may still take effect.
+    unsure: Option<Error>,
+}
+
+/// Tries until the key is granted, another try can't help, or the deadline or the attempts are
+/// over. There is at least one try.
+pub(crate) async fn try_until<W: Future<Output = ()>, T: Future<Output = Result<TryAcquire>>>(
+    runtime: &Runtime,
+    deadline: Timestamp,
+    policy: &Backoff,
+    woken: impl Fn() -> W,
+    try_once: impl Fn() -> T,
+) -> Tries {
+    let (mut delays, mut unsure) = (policy.delays(runtime.entropy()), None);
     loop {
         let woken = pin!(woken());
-        let trying = backend.try_acquire(request);
-        // The try ends after the ttl: a lease whose grant arrives later is over, and a lost answer must not hold up the wait.
-        let ttl = request.ttl().get();
-        let tried = timeout(runtime.clock(), ttl, trying).await;
-        let tried = match tried.unwrap_or_else(|| Err(Error::no_answer("acquire", ttl))) {
-            Ok(TryAcquire::Granted(grant)) => return Ok(Acquire::Granted(grant)),
-            Ok(TryAcquire::Held(held)) => Ok(held),
+        let last = try_once().await;
+        let held = match &last {
+            Ok(TryAcquire::Granted(_)) => return Tries { last, unsure },
+            Ok(TryAcquire::Held(held)) => Some(held),
+            Err(error) if !error.is_retryable() => return Tries { last, unsure },
             Err(error) => {
-                // Once a first try was answered, the wait goes on while the backend can't be reached.
-                let outlived = before.is_some() && error.is_retryable();
-                unsure |= error.effect() == Effect::Unknown;
-                let error = unless_unsure(before, error);
-                if !outlived {
-                    return Err(if unsure { error.with_effect(Effect::Unknown) } else { error });
+                if error.effect() == Effect::Unknown {
+                    unsure = Some(error.clone());
                 }
-                Err(error)
+                None
             }
         };
         let now = runtime.now();
         let Some(delay) = delays.next().filter(|_| now < deadline) else {
-            let given_up = give_up(backend, request).await;
-            return match (tried, given_up) {
-                // One of the tries may still take effect.
-                (tried, Err(error)) if unsure => {
-                    Err(tried.err().unwrap_or(error).with_effect(Effect::Unknown))
-                }
-                (tried, _) => tried.map(Acquire::TimedOut),
-            };
+            return Tries { last, unsure };
         };
         let planned = now + delay;
-        let wake = tried.as_ref().map_or(planned, |held| wake_at(held, planned, now));
-        before = Some(tried);
+        let wake = held.map_or(planned, |held| wake_at(held, planned, now));
         let _whichever_comes_first = timeout_at(runtime.clock(), wake.min(deadline), woken).await;
-    }
-}
-
-/// Returns the error before this one if its try may still take effect; otherwise `error`.
-fn unless_unsure(before: Option<Result<Held>>, error: Error) -> Error {
-    match before {
-        Some(Err(earlier)) if earlier.effect() == Effect::Unknown => earlier,
-        _ => error,
     }
 }
 

@@ -2,10 +2,9 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use crate::Timestamp;
+use crate::{Backoff, Timestamp};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(2));
 
 /// Jobs that wait for their next try. They share one pause, because the cause is not a single job: the backend can't be reached. The pauses
 /// grow until it answers again.
@@ -14,14 +13,15 @@ pub(super) struct Again<T> {
     jobs: VecDeque<T>,
     /// When the jobs are tried again.
     at: Timestamp,
-    pause: Duration,
+    /// How many pauses there were since the backend last answered.
+    pauses: u32,
 }
 
 impl<T> Again<T> {
     pub(super) fn push(&mut self, job: T, now: Timestamp) {
         if now >= self.at {
-            self.at = now + self.pause;
-            self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+            self.at = now + PAUSES.longest_delay(self.pauses);
+            self.pauses = self.pauses.saturating_add(1);
         }
         self.jobs.push_back(job);
     }
@@ -30,7 +30,7 @@ impl<T> Again<T> {
     pub(super) fn answered(&mut self) {
         // Not if other jobs still wait: then a part of the backend can't be reached.
         if self.jobs.is_empty() {
-            self.pause = FIRST_PAUSE;
+            self.pauses = 0;
         }
     }
 
@@ -55,7 +55,7 @@ impl<T> Again<T> {
 
 impl<T> Default for Again<T> {
     fn default() -> Self {
-        Self { jobs: VecDeque::new(), at: Timestamp::ORIGIN, pause: FIRST_PAUSE }
+        Self { jobs: VecDeque::new(), at: Timestamp::ORIGIN, pauses: 0 }
     }
 }
 
@@ -64,6 +64,8 @@ mod tests {
     use super::*;
 
     const TRIES: u32 = 9;
+    const FIRST_PAUSE: Duration = Duration::from_millis(50);
+    const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
     #[test]
     fn what_fails_together_is_tried_again_together_and_ever_more_slowly() {

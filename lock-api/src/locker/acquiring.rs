@@ -141,7 +141,10 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         let (core, request) = (self.core, self.record.request());
         let acquiring = pin!(async {
             match backoff {
-                Some(policy) => poll_acquire_with(core.backend(), request, deadline, policy).await,
+                // Boxed, since it is large and rarely needed.
+                Some(policy) => {
+                    Box::pin(poll_acquire_with(core.backend(), request, deadline, policy)).await
+                }
                 None => core.backend().acquire(request, deadline).await,
             }
         });

@@ -127,6 +127,10 @@ impl<B: LockBackend> LockBackend for Prefix<B> {
     fn handover(&self) -> Option<&dyn HandoverBackend> {
         self.inner.handover().map(|_| self as &dyn HandoverBackend)
     }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        Some(&self.inner)
+    }
 }
 
 #[async_trait]

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use leasehold::{Backoff, Effect, ErrorKind, Locker, wrap::Timeout};
+use leasehold::{Backoff, Effect, ErrorKind, Guard, Locker, Result, wrap::Timeout};
 use leasehold_memory::MemoryBackend;
+use tokio::task::JoinHandle;
 
 use crate::support::{Faults, Faulty, manual, ms, secs};
 
@@ -61,13 +62,16 @@ async fn a_polled_wait_outlives_a_backend_that_is_away_for_a_moment() {
     clock.advance(secs(3)).await;
     let error = hasty.await.unwrap().unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
-    let error = wait(locker.clone(), secs(20));
+    let latecomer = wait(locker.clone(), secs(20));
     clock.advance(secs(1)).await;
-    assert!(error.is_finished(), "one that was never answered says so at once");
+    assert!(!latecomer.is_finished(), "a wait that begins in the outage goes on, too");
     faults.freeze(false);
     held.release().await.unwrap();
+    let finish = async |waiter: JoinHandle<Result<Guard>>| waiter.await.unwrap()?.finish().await;
+    let both = tokio::spawn(async move { tokio::try_join!(finish(patient), finish(latecomer)) });
     clock.advance(secs(1)).await;
-    assert!(patient.await.unwrap().unwrap().is_valid());
+    assert!(both.is_finished());
+    both.await.unwrap().unwrap();
 }
 
 /// The answer to a reader's first try is lost; by its second it still has the token of the first, and others have greater ones.

@@ -8,7 +8,9 @@ mod faults;
 mod in_turn;
 mod joining;
 mod looks;
+mod minority;
 mod node;
+mod progress;
 #[path = "../../../lock-testkit/src/searches.rs"]
 mod searches;
 mod support;

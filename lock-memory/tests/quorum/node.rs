@@ -25,7 +25,7 @@ pub(crate) enum Away {
 
 /// A server. Calls to it go on when their caller has dropped them, as a message that was sent does.
 #[derive(Clone, Debug)]
-pub(crate) struct Node(Arc<Server>);
+pub(crate) struct Node(Arc<Server>, Duration);
 
 #[derive(Debug)]
 struct Server {
@@ -49,6 +49,9 @@ struct State {
     closed_until: Timestamp,
     /// Whether it forgets to write a token back.
     forgets_tokens: bool,
+    /// Whether it grants an id whose release came first.
+    forgets_released_ids: bool,
+    calls: usize,
 }
 
 /// A clock that runs ahead of another one, and faster.
@@ -82,8 +85,13 @@ impl Node {
             delay: Duration::ZERO,
             closed_until: Timestamp::ORIGIN,
             forgets_tokens: false,
+            forgets_released_ids: false,
+            calls: 0,
         };
-        Self(Arc::new(Server { runtime, own, state: Mutex::new(state), turned: Notify::new() }))
+        Self(
+            Arc::new(Server { runtime, own, state: Mutex::new(state), turned: Notify::new() }),
+            Duration::ZERO,
+        )
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -113,8 +121,22 @@ impl Node {
         self.state().delay = delay;
     }
 
+    /// The same server for a client whose messages take this much longer.
+    pub(crate) fn farther_by(&self, delay: Duration) -> Self {
+        Self(Arc::clone(&self.0), delay)
+    }
+
     pub(crate) fn forget_tokens(&self) {
         self.state().forgets_tokens = true;
+    }
+
+    pub(crate) fn forget_released_ids(&self) {
+        self.state().forgets_released_ids = true;
+    }
+
+    /// How many calls were made, whether they reached it or not.
+    pub(crate) fn calls(&self) -> usize {
+        self.state().calls
     }
 
     /// Starts again without its data, and grants nothing for this long.
@@ -145,10 +167,11 @@ impl Node {
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send,
     {
+        self.state().calls += 1;
         let (server, sent) = (self.clone(), self.state().life);
         let arriving = tokio::spawn(async move {
             let lost = || Error::new(ErrorKind::Unavailable, Effect::Unknown, "it was restarted");
-            let delay = server.state().delay;
+            let delay = server.state().delay + server.1;
             if !delay.is_zero() {
                 server.0.runtime.sleep(delay / 2).await;
             }
@@ -200,7 +223,14 @@ impl LockBackend for Node {
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
         let key = key.clone();
-        self.call(async move |_, data| data.release(&key, id).await).await
+        self.call(async move |server, data| {
+            let forgets = server.state().forgets_released_ids;
+            if forgets && !data.inspect(&key).await?.is_locked() {
+                return Ok(Release::NotHeld);
+            }
+            data.release(&key, id).await
+        })
+        .await
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {

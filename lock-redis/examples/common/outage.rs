@@ -85,4 +85,8 @@ impl LockBackend for Outage {
     fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        Some(&*self.inner)
+    }
 }

@@ -185,6 +185,10 @@ impl LockBackend for PlainRedis {
     fn handover(&self) -> Option<&dyn leasehold::HandoverBackend> {
         None
     }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        None
+    }
 }
 
 #[async_trait]

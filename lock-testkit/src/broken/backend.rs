@@ -261,6 +261,10 @@ backend_by_call! {
         fn handover(&self) -> Option<&dyn HandoverBackend> {
             None
         }
+
+        fn inner_backend(&self) -> Option<&dyn LockBackend> {
+            None
+        }
     }
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
         self.0.listeners.add(listener);

@@ -319,6 +319,10 @@ impl LockBackend for ScriptedBackend {
     fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        None
+    }
 }
 
 impl Drop for ScriptedBackend {

@@ -48,32 +48,25 @@ impl<T: Send + 'static> Asked<T> {
         .await
     }
 
+    /// The nodes that have not answered yet.
+    pub(super) fn pending(&self) -> impl Iterator<Item = usize> {
+        self.0.iter().map(|(node, _)| *node)
+    }
+
     /// The questions that have no answer yet.
     pub(super) fn rest(self) -> Vec<Question<T>> {
         self.0
     }
 
-    /// Waits for the other answers in the background, for `within` at the most, and passes each to `on_answer`. Without an executor this
-    /// does nothing: questions that were sent may still take effect.
-    pub(super) fn in_background(
-        mut self,
-        runtime: &Runtime,
-        within: Duration,
-        on_answer: impl Fn(usize, Result<T>) + Send + 'static,
-    ) {
+    /// Lets the other questions go on in the background, for `within` at the most. Without an
+    /// executor they are dropped: those that were sent may still take effect.
+    pub(super) fn in_background(mut self, runtime: &Runtime, within: Duration) {
         if self.0.is_empty() || !runtime.can_spawn() {
             return;
         }
-        let background = runtime.clone();
+        let (background, deadline) = (runtime.clone(), runtime.now() + within);
         runtime.spawn(Box::pin(async move {
-            let deadline = background.now() + within;
-            loop {
-                let answers = self.answers(&background, deadline).await;
-                if answers.is_empty() {
-                    return;
-                }
-                answers.into_iter().for_each(|(node, answer)| on_answer(node, answer));
-            }
+            while !self.answers(&background, deadline).await.is_empty() {}
         }));
     }
 }

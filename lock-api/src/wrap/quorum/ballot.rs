@@ -2,18 +2,18 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
+use futures::future::FutureExt as _;
 
 use super::{
     Quorum,
     asked::Asked,
-    leases::{Lease, Place},
+    leases::{Lease, Place, given_up},
     patience,
     tally::Tally,
+    vote::Vote,
 };
 use crate::{
-    AcquireRequest, Effect, Error, ErrorKind, FencingToken, Grant, Held, HeldReason, LockBackend,
-    Raise, Result, TryAcquire,
+    AcquireRequest, Effect, FencingToken, Grant, Held, HeldReason, Raise, Result, TryAcquire, Ttl,
 };
 
 /// How many holders a [`Held`] names.
@@ -21,30 +21,26 @@ const NAMED_HOLDERS: usize = 5;
 
 /// One try to get a lease.
 pub(super) struct Ballot<'a> {
-    quorum: &'a Arc<Quorum>,
+    quorum: &'a Quorum,
     /// The acquisition that this try belongs to: its id, and its key.
     pub(super) place: &'a Place,
-    /// The request to each node: the key under a new id, because a node never grants an id again whose vote was given back.
-    pub(super) vote: AcquireRequest,
+    pub(super) vote: Arc<Vote>,
+    pub(super) ttl: Ttl,
 }
 
 impl<'a> Ballot<'a> {
-    pub(super) fn new(quorum: &'a Arc<Quorum>, place: &'a Place, request: &AcquireRequest) -> Self {
-        let id = quorum.runtime.lease_id();
-        let vote = AcquireRequest::new(request.key().clone(), id, request.ttl());
-        quorum.leases.asks(place, id, request.ttl().get());
-        Self { quorum, place, vote: vote.with_holder(request.holder().clone()) }
+    pub(super) fn new(quorum: &'a Quorum, place: &'a Place, request: &AcquireRequest) -> Self {
+        let vote = Arc::new(Vote::new(quorum.runtime.lease_id(), request, quorum.runtime.now()));
+        quorum.leases.asks(place, Arc::clone(&vote));
+        Self { quorum, place, vote, ttl: request.ttl() }
     }
 
-    /// Asks all nodes for their votes, then writes the token back to them. The lease is granted if a majority voted, and a majority has the
-    /// token.
+    /// Asks all nodes for their votes, then writes the token back to them. The lease is granted if
+    /// a majority voted, and a majority has the token.
     pub(super) async fn hold(self) -> Result<TryAcquire> {
-        let Self { quorum, place, vote } = &self;
-        let (since, ttl) = (quorum.runtime.now(), vote.ttl());
-        let mut asked = quorum.ask(|node| {
-            let vote = vote.clone();
-            async move { node.try_acquire(&vote).await }
-        });
+        let Self { quorum, ref vote, ttl, .. } = self;
+        let since = quorum.runtime.now();
+        let mut asked = quorum.ask(|node| node.vote(Arc::clone(vote), ttl));
         let mut votes = Tally::default();
         let granted = |answer| match answer {
             TryAcquire::Granted(grant) => Ok(grant.token),
@@ -53,64 +49,54 @@ impl<'a> Ballot<'a> {
         // If the votes are split between several requests, none of these may keep its votes for long.
         let answered = quorum.hear(&mut votes, &mut asked, patience(ttl), granted).await;
         if votes.yes.len() < quorum.needed {
+            // The other answers still show whether there is anything to release.
+            asked.in_background(&quorum.runtime, ttl.get());
             return self.too_few_votes(votes, answered).await;
         }
 
         let greatest = votes.yes.iter().map(|(_, token)| *token).max();
         let token = greatest.unwrap_or(FencingToken::LEAST);
-        let early =
-            votes.yes.iter().map(|(node, own)| (*node, self.raise(*node, Some(*own), token)));
+        let at = |number: usize| (Arc::clone(&quorum.nodes[number]), Arc::clone(vote));
+        let early = votes.yes.iter().map(|(number, own)| {
+            let (node, vote) = at(*number);
+            (*number, node.raise(vote, Some(*own), token).boxed())
+        });
         // Nodes that vote late get the token, too.
-        let late = asked.rest().into_iter().map(|(node, answer)| {
-            let (voter, vote) = (Arc::clone(&quorum.nodes[node]), vote.clone());
-            let question: BoxFuture<'static, _> = Box::pin(async move {
+        let late = asked.rest().into_iter().map(|(number, answer)| {
+            let (node, vote) = at(number);
+            let question = async move {
                 match answer.await? {
-                    TryAcquire::Granted(grant) => {
-                        raise(&*voter, &vote, Some(grant.token), token).await
-                    }
+                    TryAcquire::Granted(grant) => node.raise(vote, Some(grant.token), token).await,
                     TryAcquire::Held(_) => Ok(Raise::Lost),
                 }
-            });
-            (node, question)
+            };
+            (number, question.boxed())
         });
         let mut raising = Asked::new(early.chain(late));
-        let mut raised = Tally::default();
+        let mut raised = Tally { failed: votes.failed, ..Tally::default() };
+        raised.no.extend(votes.no.iter().map(|(node, _)| (*node, ())));
         quorum.count(&mut raised, &mut raising, patience(ttl), raised_or_lost).await;
+        raising.in_background(&quorum.runtime, ttl.get());
         if raised.yes.len() < quorum.needed {
-            let effect = self.give_back(|_| true, |_| true).await;
+            let effect = self.give_back(|node| raised.said_yes(node)).await;
             return Err(quorum.unanswered(raised, effect));
         }
-        let lease = Lease {
-            vote: vote.id(),
-            token,
-            holder: vote.holder().clone(),
-            raised: raised.yes.iter().map(|(node, ())| *node).collect(),
-        };
-        if let Err(given_up) = self.win(lease) {
-            let effect = self.give_back(|_| true, |_| true).await;
-            return Err(given_up.with_effect(effect));
+        if self.win(token, raised.yes.iter().map(|(node, ())| *node)).is_none() {
+            return Err(given_up(self.give_back(|node| raised.said_yes(node)).await));
         }
-        quorum.note_raised(raising, place, ttl);
         Ok(TryAcquire::Granted(Grant { token, ttl, since }))
     }
 
-    /// Notes that the acquisition has this lease from now on. Fails if it was given up in the meantime.
-    pub(super) fn win(&self, lease: Lease) -> Result<()> {
-        if self.quorum.leases.won(self.place, lease) {
-            return Ok(());
-        }
-        let message = "the lease id was given up while it was asked for";
-        Err(Error::new(ErrorKind::IdReused, Effect::Unknown, message))
-    }
-
-    pub(super) fn raise(
+    /// Notes that the acquisition has a lease from now on, by the votes of these nodes. `None` if
+    /// it was given up in the meantime.
+    pub(super) fn win(
         &self,
-        node: usize,
-        own: Option<FencingToken>,
         token: FencingToken,
-    ) -> BoxFuture<'static, Result<Raise>> {
-        let (voter, vote) = (Arc::clone(&self.quorum.nodes[node]), self.vote.clone());
-        Box::pin(async move { raise(&*voter, &vote, own, token).await })
+        voters: impl Iterator<Item = usize>,
+    ) -> Option<Lease> {
+        voters.for_each(|node| self.vote.set_confirmed_at(node, true));
+        let lease = Lease { vote: Arc::clone(&self.vote), token };
+        self.quorum.leases.won(self.place, lease.clone()).then_some(lease)
     }
 
     /// Gives the votes back, because they are too few, and returns who has the others.
@@ -119,15 +105,7 @@ impl<'a> Ballot<'a> {
         votes: Tally<FencingToken, Held>,
         answered: bool,
     ) -> Result<TryAcquire> {
-        let refused = |node| {
-            votes.no.iter().any(|(no, _)| *no == node)
-                || votes
-                    .failed
-                    .iter()
-                    .any(|(failed, error)| *failed == node && error.effect() == Effect::None)
-        };
-        let voted = |node| votes.yes.iter().any(|(yes, _)| *yes == node);
-        let effect = self.give_back(|node| !refused(node), voted).await;
+        let effect = self.give_back(|node| votes.said_yes(node)).await;
         if !answered {
             return Err(self.quorum.unanswered(votes, effect));
         }
@@ -136,48 +114,26 @@ impl<'a> Ballot<'a> {
         Ok(TryAcquire::Held(in_the_way(held, missing)))
     }
 
-    /// Gives the votes back at all nodes that `may` have given one, and waits for those that `did`.
-    pub(super) async fn give_back(
-        &self,
-        may: impl Fn(usize) -> bool,
-        did: impl Fn(usize) -> bool,
-    ) -> Effect {
-        let Self { quorum, place, vote } = self;
-        let mut releasing = quorum.give_back(vote, &may);
-        let mut open: Vec<_> = (0..quorum.nodes.len()).filter(|node| may(*node)).collect();
+    /// Gives the votes back, and waits for the nodes that are `awaited`. The effect of the try is
+    /// unknown unless every node that may have voted has answered by then.
+    pub(super) async fn give_back(&self, awaited: impl Fn(usize) -> bool) -> Effect {
+        let Self { quorum, place, vote, ttl } = self;
+        let (mut releasing, mut failed) = (quorum.withdraw(&[Arc::clone(vote)]), false);
         let now = quorum.runtime.now();
         loop {
-            let awaited = open.iter().any(|node| did(*node));
             // The releases are sent even if no answer is awaited.
-            let deadline = if awaited { now + patience(vote.ttl()) } else { now };
+            let waits = releasing.pending().any(&awaited);
+            let deadline = if waits { now + patience(*ttl) } else { now };
             let answers = releasing.answers(&quorum.runtime, deadline).await;
             if answers.is_empty() {
                 break;
             }
-            let done = |node| answers.iter().any(|(it, answer)| *it == node && answer.is_ok());
-            open.retain(|node| !done(*node));
+            failed |= answers.iter().any(|(_, answer)| answer.is_err());
         }
-        // The vote counts as returned now. For nodes that have not answered, the release is repeated below.
-        quorum.leases.returned(place, vote.id());
-        if open.is_empty() {
-            return Effect::None;
-        }
-        let until = quorum.runtime.now() + vote.ttl().get();
-        quorum.keep_releasing(open, releasing, place, &[vote.id()], until);
-        Effect::Unknown
-    }
-}
-
-/// Has the node grant greater tokens than this from now on, unless it does so already.
-pub(super) async fn raise(
-    node: &dyn LockBackend,
-    vote: &AcquireRequest,
-    own: Option<FencingToken>,
-    token: FencingToken,
-) -> Result<Raise> {
-    match node.voter() {
-        Some(voter) if own < Some(token) => voter.raise(vote.key(), vote.id(), token).await,
-        Some(_) | None => Ok(Raise::Raised),
+        let is_done = !failed && releasing.pending().next().is_none();
+        quorum.finish_releasing(releasing);
+        quorum.leases.returned(place, vote);
+        if is_done { Effect::None } else { Effect::Unknown }
     }
 }
 

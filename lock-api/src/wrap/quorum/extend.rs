@@ -1,232 +1,115 @@
-//! Extends a lease at a majority of the nodes, and releases it at all of them.
+//! Extends a lease at a majority of the nodes, and asks the others to vote for it again.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc};
 
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::{FutureExt as _, ok};
 
 use super::{
-    LONGEST_PATIENCE, Quorum,
+    POLLING, Quorum,
     asked::{Asked, Question},
-    ballot::raise,
-    leases::{Lease, Place, State},
+    ballot::raised_or_lost,
+    leases::{Lease, Place},
+    node::Node,
     patience,
     tally::Tally,
+    vote::Vote,
 };
-use crate::{
-    AcquireRequest, Effect, Extension, LeaseId, LockBackend, Raise, Release, Result, Timestamp,
-    TryAcquire, Ttl, time::timeout_at,
-};
-
-/// The pauses before a node that can't be reached is asked again to release a vote.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+use crate::{Effect, Extension, Raise, Result, Timestamp, TryAcquire, Ttl, backend::try_until};
 
 impl Quorum {
-    /// Extends the lease if a majority of the nodes does. Then the other nodes are asked for their votes again, which count from the next
-    /// extension on. So a lease survives if nodes lose it one after the other, but a lease that is over never comes back.
-    pub(super) async fn extend(
-        self: &Arc<Self>,
-        place: &Place,
-        lease: &Lease,
-        ttl: Ttl,
-    ) -> Result<Extension> {
-        let vote = AcquireRequest::new(place.1.clone(), lease.vote, ttl);
-        let vote = vote.with_holder(lease.holder.clone());
-        let mut asked = self.ask(|node| {
-            let vote = vote.clone();
-            async move { node.extend(vote.key(), vote.id(), vote.ttl()).await }
-        });
+    /// Extends the lease if a majority of the nodes does, and ends it if a majority has lost it.
+    ///
+    /// A minority that does not have the lease is asked for its votes again: in the background if
+    /// the others are enough, and otherwise at once, as long as the lease is valid. So a lease
+    /// outlives nodes that are away in turn, but one that is over never comes back.
+    pub(super) async fn extend(&self, place: &Place, lease: &Lease, ttl: Ttl) -> Result<Extension> {
+        let (vote, since) = (&lease.vote, self.runtime.now());
+        let mut asked = self.ask(|node| extend_at(node, Arc::clone(vote), ttl));
         let mut tally = Tally::default();
         let sort = |answer| match answer {
             Extension::Extended => Ok(()),
             Extension::Lost => Err(()),
         };
         self.count(&mut tally, &mut asked, patience(ttl), sort).await;
-        if tally.yes.len() >= self.needed {
-            self.leases.extended(place, ttl.get());
-            self.restore_votes(place, lease, &vote, &tally, asked.rest());
-            return Ok(Extension::Extended);
-        }
         if tally.no.len() > self.dispensable() {
-            self.leases.returned(place, lease.vote);
-            let until = self.runtime.now() + ttl.get();
-            let asked = self.give_back(&vote, |_| true);
-            self.keep_releasing(0..self.nodes.len(), asked, place, &[lease.vote], until);
+            self.leases.returned(place, vote);
+            self.finish_releasing(self.withdraw(&[Arc::clone(vote)]));
             return Ok(Extension::Lost);
         }
-        Err(self.unanswered(tally, Effect::Unknown))
+        let now = self.runtime.now();
+        if tally.yes.len() >= self.needed {
+            vote.certainly_lasts(since, ttl);
+            let regaining = self.regain(lease, ttl, &tally, asked.rest(), now);
+            regaining.in_background(&self.runtime, ttl.get());
+            return Ok(Extension::Extended);
+        }
+        let deadline = vote.valid_until().min(now + patience(ttl));
+        if tally.yes.len() + tally.no.len() < self.needed || now >= deadline {
+            return Err(self.unanswered(tally, Effect::Unknown));
+        }
+
+        let mut regaining = self.regain(lease, ttl, &tally, asked.rest(), deadline);
+        let mut regained = Tally { failed: tally.failed, ..Tally::default() };
+        self.count(&mut regained, &mut regaining, deadline.since(now), raised_or_lost).await;
+        regaining.in_background(&self.runtime, ttl.get());
+        if regained.yes.len() < self.needed || self.runtime.now() >= vote.valid_until() {
+            return Err(self.unanswered(regained, Effect::Unknown));
+        }
+        vote.certainly_lasts(since, ttl);
+        Ok(Extension::Extended)
     }
 
-    /// Asks every node, in the background, to vote for the lease again if it no longer does, and writes the token to it.
-    fn restore_votes(
-        self: &Arc<Self>,
-        place: &Place,
+    /// Makes sure that each node which answers the extension, in `tally` or later in `rest`, votes
+    /// for the lease and has its token.
+    fn regain(
+        &self,
         lease: &Lease,
-        vote: &AcquireRequest,
+        ttl: Ttl,
         tally: &Tally<()>,
         rest: Vec<Question<Extension>>,
-    ) {
-        let ready =
-            |answer: Extension| -> BoxFuture<'static, _> { Box::pin(async move { Ok(answer) }) };
-        let extended = tally.yes.iter().filter(|(node, ())| !lease.raised.has(*node));
-        let extended = extended.map(|(node, ())| (*node, ready(Extension::Extended)));
-        let lost = tally.no.iter().map(|(node, ())| (*node, ready(Extension::Lost)));
-        let questions = extended.chain(lost).chain(rest).map(|(node, answer)| {
-            let (quorum, place, lease, vote) =
-                (Arc::clone(self), place.clone(), lease.clone(), vote.clone());
-            let question: BoxFuture<'static, _> = Box::pin(async move {
-                let answer = answer.await?;
-                quorum.win_over(node, answer, &place, &lease, &vote).await
-            });
-            (node, question)
-        });
-        self.note_raised(Asked::new(questions), place, vote.ttl());
+        deadline: Timestamp,
+    ) -> Asked<Raise> {
+        let extended = tally.yes.iter().map(|(node, ())| (*node, ok(Extension::Extended).boxed()));
+        let lost = tally.no.iter().map(|(node, ())| (*node, ok(Extension::Lost).boxed()));
+        Asked::new(extended.chain(lost).chain(rest).map(|(number, answer)| {
+            let (node, lease) = (Arc::clone(&self.nodes[number]), lease.clone());
+            let question =
+                async move { regain_at(node, answer.await?, lease, ttl, deadline).await };
+            (number, question.boxed())
+        }))
     }
+}
 
-    /// Asks a node for its vote again if its `answer` says that it has lost the lease, then writes the token to it.
-    async fn win_over(
-        &self,
-        node: usize,
-        answer: Extension,
-        place: &Place,
-        lease: &Lease,
-        vote: &AcquireRequest,
-    ) -> Result<Raise> {
-        let voter = &*self.nodes[node];
-        let own = match answer {
-            Extension::Extended if lease.raised.has(node) => return Ok(Raise::Raised),
-            Extension::Extended => None,
-            Extension::Lost => {
-                if !matches!(self.leases.state(place), State::Held(now) if now.vote == lease.vote) {
-                    return Ok(Raise::Lost);
-                }
-                match voter.try_acquire(vote).await? {
-                    TryAcquire::Granted(grant) => Some(grant.token),
-                    TryAcquire::Held(_) => return Ok(Raise::Lost),
-                }
+/// Extends the vote at one node. A vote that came too late does not count: before it, another
+/// holder may have had a majority.
+async fn extend_at(node: Arc<Node>, vote: Arc<Vote>, ttl: Ttl) -> Result<Extension> {
+    let answer = Arc::clone(&node).extend(Arc::clone(&vote), ttl).await?;
+    if answer == Extension::Lost {
+        vote.set_confirmed_at(node.number(), false);
+    }
+    let counts = vote.is_confirmed_at(node.number()) || node.runtime.now() < vote.valid_until();
+    Ok(if counts { answer } else { Extension::Lost })
+}
+
+/// Asks a node for its vote if its `answer` says that it has none, then writes the token to it. It
+/// is asked until the deadline, because waiters take its vote for a moment with each of their tries.
+async fn regain_at(
+    node: Arc<Node>,
+    answer: Extension,
+    Lease { vote, token }: Lease,
+    ttl: Ttl,
+    deadline: Timestamp,
+) -> Result<Raise> {
+    let own = match answer {
+        Extension::Extended if vote.is_confirmed_at(node.number()) => return Ok(Raise::Raised),
+        Extension::Extended => None,
+        Extension::Lost => {
+            let ask = || Arc::clone(&node).vote(Arc::clone(&vote), ttl);
+            match try_until(&node.runtime, deadline, &POLLING, pending::<()>, ask).await.last? {
+                TryAcquire::Granted(grant) => Some(grant.token),
+                TryAcquire::Held(_) => return Ok(Raise::Lost),
             }
-        };
-        raise(voter, vote, own, lease.token).await
-    }
-
-    /// Notes, in the background, each node that answers that it has the token of this lease.
-    pub(super) fn note_raised(self: &Arc<Self>, raising: Asked<Raise>, place: &Place, ttl: Ttl) {
-        let (quorum, place) = (Arc::clone(self), place.clone());
-        raising.in_background(&self.runtime, ttl.get(), move |node, answer| {
-            if matches!(answer, Ok(Raise::Raised)) {
-                quorum.leases.raised(&place, node);
-            }
-        });
-    }
-
-    /// Has these nodes release votes in the background, and asks each node again until it answers or the votes have run out. Otherwise a
-    /// node that could not be reached for a moment would refuse the key to everybody until then. `asked` has the releases that were sent
-    /// before, and may still be answered. Without an executor nothing is repeated.
-    pub(super) fn keep_releasing(
-        self: &Arc<Self>,
-        nodes: impl IntoIterator<Item = usize>,
-        asked: Asked<Release>,
-        place: &Place,
-        votes: &[LeaseId],
-        until: Timestamp,
-    ) {
-        let mut asked = asked.rest();
-        if !self.runtime.can_spawn() {
-            return;
         }
-        for node in nodes {
-            let question = asked.iter().position(|(of, _)| *of == node);
-            let question = question.map(|at| asked.swap_remove(at).1);
-            let (quorum, place, votes) = (Arc::clone(self), place.clone(), votes.to_vec());
-            self.runtime.spawn(Box::pin(async move {
-                let releasing = quorum.release_at(node, question, &place, &votes);
-                // This ends when the votes have run out.
-                let _over = timeout_at(quorum.runtime.clock(), until, releasing).await;
-            }));
-        }
-    }
-
-    /// Has one node release the votes, and repeats that until it answers. `asked` is a release that was sent to it before.
-    async fn release_at(
-        &self,
-        node: usize,
-        asked: Option<BoxFuture<'static, Result<Release>>>,
-        place: &Place,
-        votes: &[LeaseId],
-    ) {
-        let again = || async {
-            let each = votes.iter().map(|vote| self.nodes[node].release(&place.1, *vote));
-            let released = try_join_all(each).await?;
-            let some = released.contains(&Release::Released);
-            Ok(if some { Release::Released } else { Release::NotHeld })
-        };
-        let mut answer = match asked {
-            Some(asked) => asked.await,
-            None => again().await,
-        };
-        let mut pause = FIRST_PAUSE;
-        while matches!(&answer, Err(error) if error.is_retryable()) {
-            self.runtime.sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
-            answer = again().await;
-        }
-        if matches!(answer, Ok(Release::Released)) {
-            self.leases.released(place, node);
-        }
-    }
-
-    /// Takes a vote back at those nodes that `may` have given it.
-    pub(super) fn give_back(
-        &self,
-        vote: &AcquireRequest,
-        may: impl Fn(usize) -> bool,
-    ) -> Asked<Release> {
-        self.ask_some(may, |node| {
-            let (key, id) = (vote.key().clone(), vote.id());
-            async move { node.release(&key, id).await }
-        })
-    }
-
-    /// Gives the acquisition up, with all votes that it has or may have.
-    pub(super) async fn release(self: &Arc<Self>, place: &Place) -> Result<Release> {
-        let (votes, before, until) = self.leases.give_up(place);
-        if votes.is_empty() {
-            return Ok(Release::NotHeld);
-        }
-        let mut releasing = self.ask_some(
-            |node| !before.has(node),
-            |node| {
-                let (votes, key) = (votes.clone(), place.1.clone());
-                async move {
-                    let each = votes.iter().map(|vote| node.release(&key, *vote));
-                    let released = try_join_all(each).await?;
-                    let some = released.contains(&Release::Released);
-                    Ok(if some { Release::Released } else { Release::NotHeld })
-                }
-            },
-        );
-        // These nodes released their votes in an earlier call, which may have had too few answers.
-        let yes = (0..self.nodes.len()).filter(|node| before.has(*node)).map(|node| (node, ()));
-        let mut tally = Tally { yes: yes.collect(), ..Tally::default() };
-        let was_held = |answer| match answer {
-            Release::Released => Ok(()),
-            Release::NotHeld => Err(()),
-        };
-        let heard = self.hear(&mut tally, &mut releasing, LONGEST_PATIENCE, was_held).await;
-        tally.yes.iter().for_each(|(node, ())| self.leases.released(place, *node));
-        let open: Vec<_> = (0..self.nodes.len()).filter(|node| tally.is_silent(*node)).collect();
-        let answer = if !heard {
-            Err(self.unanswered(tally, Effect::Unknown))
-        } else if tally.no.len() > self.dispensable() {
-            Ok(Release::NotHeld)
-        } else {
-            // Nodes that did not answer may have had the other votes.
-            Ok(Release::Released)
-        };
-        if answer.is_ok() {
-            self.leases.settled(place);
-        }
-        self.keep_releasing(open, releasing, place, &votes, until);
-        answer
-    }
+    };
+    node.raise(vote, own, token).await
 }

@@ -5,14 +5,14 @@ use std::{pin::pin, sync::Arc};
 use futures::future::{Either, join_all, select};
 
 use super::{
-    Quorum, QuorumBackend,
+    MOST_NODES, Quorum, QuorumBackend,
     ballot::Ballot,
-    leases::{Lease, Place},
+    leases::{Place, given_up},
     patience,
 };
 use crate::{
-    Acquire, AcquireRequest, Error, ErrorKind, Extension, FencingToken, Grant, Held, LockBackend,
-    Result, Timestamp, TryAcquire, time::timeout,
+    AcquireRequest, Effect, Error, ErrorKind, Extension, FencingToken, Grant, LockBackend, Result,
+    Timestamp, TryAcquire, time::timeout,
 };
 
 impl QuorumBackend {
@@ -41,7 +41,7 @@ impl QuorumBackend {
     pub fn all<B: LockBackend>(nodes: impl IntoIterator<Item = B>) -> Result<Self> {
         let nodes: Vec<_> =
             nodes.into_iter().map(|node| Arc::new(node) as Arc<dyn LockBackend>).collect();
-        if !(2..=9).contains(&nodes.len()) {
+        if !(2..=MOST_NODES).contains(&nodes.len()) {
             return Err(Error::invalid("nodes", nodes.len(), "2 to 9"));
         }
         let needed = nodes.len();
@@ -49,54 +49,36 @@ impl QuorumBackend {
     }
 }
 
-/// The result of asking one node, or all.
-enum Came<T> {
-    Granted(T),
-    Held(Held),
-    /// The vote of an earlier node ran out while the next one was asked.
-    Lost,
-}
-
 impl Quorum {
-    /// Tries once, or waits until the deadline.
-    pub(super) async fn acquire_in_turn(
-        self: &Arc<Self>,
+    /// One try. If there is a deadline, it waits at each node.
+    pub(super) async fn try_in_turn(
+        &self,
         place: &Place,
         request: &AcquireRequest,
         deadline: Option<Timestamp>,
-    ) -> Result<Acquire> {
-        loop {
-            let ballot = Ballot::new(self, place, request);
-            let came = self.ask_in_turn(&ballot, deadline).await;
-            if let Ok(Came::Granted(grant)) = came {
-                return Ok(Acquire::Granted(grant));
-            }
-            let effect = ballot.give_back(|_| true, |_| true).await;
-            match came.map_err(|error| error.with_effect(effect))? {
-                Came::Held(held) => return Ok(Acquire::TimedOut(held)),
-                _ if deadline.is_some_and(|deadline| self.runtime.now() < deadline) => {}
-                _ => {
-                    let message = "a lease was lost while the next one was waited for";
-                    return Err(Error::new(ErrorKind::Unavailable, effect, message));
-                }
-            }
+    ) -> Result<TryAcquire> {
+        let ballot = Ballot::new(self, place, request);
+        let answer = self.ask_in_turn(&ballot, deadline).await;
+        if matches!(answer, Ok(TryAcquire::Granted(_))) {
+            return answer;
         }
+        let effect = ballot.give_back(|_| true).await;
+        answer.map_err(|error| error.with_effect(effect))
     }
 
     async fn ask_in_turn(
-        self: &Arc<Self>,
+        &self,
         ballot: &Ballot<'_>,
         deadline: Option<Timestamp>,
-    ) -> Result<Came<Grant>> {
+    ) -> Result<TryAcquire> {
         let mut token = FencingToken::LEAST;
         for node in 0..self.nodes.len() {
             match self.ask_next(node, ballot, deadline).await? {
-                Came::Granted(own) => token = token.max(own),
-                Came::Held(held) => return Ok(Came::Held(held)),
-                Came::Lost => return Ok(Came::Lost),
+                TryAcquire::Granted(own) => token = token.max(own.token),
+                held @ TryAcquire::Held(_) => return Ok(held),
             }
         }
-        self.complete(ballot, token).await
+        self.complete(ballot, token).await.map(TryAcquire::Granted)
     }
 
     /// Asks this node. While it waits, it extends the votes of the nodes before.
@@ -105,39 +87,28 @@ impl Quorum {
         number: usize,
         ballot: &Ballot<'_>,
         deadline: Option<Timestamp>,
-    ) -> Result<Came<FencingToken>> {
-        let (node, vote) = (&self.nodes[number], &ballot.vote);
+    ) -> Result<TryAcquire> {
+        let (node, vote) = (Arc::clone(&self.nodes[number]), Arc::clone(&ballot.vote));
         let Some(deadline) = deadline else {
-            let patience = patience(vote.ttl());
-            let tried = timeout(self.runtime.clock(), patience, node.try_acquire(vote)).await;
-            return Ok(
-                match tried.unwrap_or_else(|| Err(Error::no_answer("acquire", patience)))? {
-                    TryAcquire::Granted(grant) => Came::Granted(grant.token),
-                    TryAcquire::Held(held) => Came::Held(held),
-                },
-            );
+            let patience = patience(ballot.ttl);
+            let tried = timeout(self.runtime.clock(), patience, node.vote(vote, ballot.ttl)).await;
+            return tried.unwrap_or_else(|| Err(Error::no_answer("acquire", patience)));
         };
-        // Each node may have its own clock.
-        let left = deadline.since(self.runtime.now());
-        let waiting = node.acquire(vote, node.runtime().now() + left);
+        let waiting = pin!(node.wait_for_vote(vote, ballot.ttl, deadline));
         match select(waiting, pin!(self.keep(number, ballot))).await {
-            Either::Left((answer, _)) => Ok(match answer? {
-                Acquire::Granted(grant) => Came::Granted(grant.token),
-                Acquire::TimedOut(held) => Came::Held(held),
-            }),
-            Either::Right(((), _)) => Ok(Came::Lost),
+            Either::Left((answer, _)) => answer,
+            Either::Right(((), _)) => Err(lost_meanwhile()),
         }
     }
 
     /// Extends the votes of the first `nodes` nodes again and again. Returns when one of them is lost.
-    async fn keep(&self, nodes: usize, ballot: &Ballot<'_>) {
-        let vote = &ballot.vote;
+    async fn keep(&self, nodes: usize, Ballot { vote, ttl, .. }: &Ballot<'_>) {
         loop {
-            self.runtime.sleep(vote.ttl().get() / 3).await;
-            self.leases.extended(ballot.place, vote.ttl().get());
-            let extend = self.nodes[..nodes]
-                .iter()
-                .map(|node| node.extend(vote.key(), vote.id(), vote.ttl()));
+            self.runtime.sleep(ttl.get() / 3).await;
+            // The node that is waited for may grant the vote at any time.
+            vote.may_last(self.runtime.now(), *ttl);
+            let extend = self.nodes[..nodes].iter();
+            let extend = extend.map(|node| Arc::clone(node).extend(Arc::clone(vote), *ttl));
             if join_all(extend).await.iter().any(|answer| matches!(answer, Ok(Extension::Lost))) {
                 return;
             }
@@ -145,21 +116,22 @@ impl Quorum {
     }
 
     /// All nodes have voted: writes the token to each, and extends the lease, which counts from now on.
-    async fn complete(
-        self: &Arc<Self>,
-        ballot: &Ballot<'_>,
-        token: FencingToken,
-    ) -> Result<Came<Grant>> {
-        let (nodes, vote) = (0..self.nodes.len(), &ballot.vote);
-        let done = join_all(nodes.clone().map(|node| ballot.raise(node, None, token))).await;
-        done.into_iter().collect::<Result<Vec<_>>>()?;
-        let holder = vote.holder().clone();
-        let lease = Lease { vote: vote.id(), token, holder, raised: nodes.collect() };
-        ballot.win(lease.clone())?;
+    async fn complete(&self, ballot: &Ballot<'_>, token: FencingToken) -> Result<Grant> {
+        let Ballot { place, ref vote, ttl, .. } = *ballot;
+        let raise =
+            self.nodes.iter().map(|node| Arc::clone(node).raise(Arc::clone(vote), None, token));
+        join_all(raise).await.into_iter().collect::<Result<Vec<_>>>()?;
+        let lease = ballot.win(token, 0..self.nodes.len());
+        let lease = lease.ok_or_else(|| given_up(Effect::Unknown))?;
         let since = self.runtime.now();
-        Ok(match self.extend(ballot.place, &lease, vote.ttl()).await? {
-            Extension::Extended => Came::Granted(Grant { token, ttl: vote.ttl(), since }),
-            Extension::Lost => Came::Lost,
-        })
+        match self.extend(place, &lease, ttl).await? {
+            Extension::Extended => Ok(Grant { token, ttl, since }),
+            Extension::Lost => Err(lost_meanwhile()),
+        }
     }
+}
+
+fn lost_meanwhile() -> Error {
+    let message = "a lease was lost while the next one was waited for";
+    Error::new(ErrorKind::Unavailable, Effect::Unknown, message)
 }

@@ -235,6 +235,10 @@ impl LockBackend for Absent {
     fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        self.come.get().map(|come| &**come)
+    }
 }
 
 #[async_trait]

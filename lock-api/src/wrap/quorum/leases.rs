@@ -2,21 +2,20 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use foldhash::fast::RandomState;
 
-use crate::{FencingToken, Holder, LeaseId, LockKey, Runtime, Timestamp};
+use super::vote::Vote;
+use crate::{Effect, Error, ErrorKind, FencingToken, LeaseId, LockKey, Runtime, Timestamp};
 
-/// How long an id is remembered after it was given up, or after its lease ran out: longer than an operation can be under way.
+/// How long an id is remembered after it was given up, or after its votes ran out: longer than an
+/// operation can be under way.
 const REMEMBERED: Duration = Duration::from_secs(10);
 
-/// What is known of each acquisition: an id on a key.
-///
-/// The nodes know only votes. Each try of an acquisition has votes under another id, because a node never grants an id again whose vote was
-/// given back.
+/// What is known of each acquisition: an id on a key. The nodes know only its [`Vote`]s.
 #[derive(Debug)]
 pub(super) struct Leases {
     known: Mutex<Known>,
@@ -35,46 +34,25 @@ struct Known {
 
 #[derive(Debug, Default)]
 struct Acquisition {
-    /// The ids under which nodes may have votes.
-    votes: Vec<LeaseId>,
+    /// The votes that a release of the acquisition has to take back.
+    votes: Vec<Arc<Vote>>,
     lease: Option<Lease>,
-    given_up: bool,
-    /// The nodes that have released every vote.
-    released: Nodes,
-    /// Until when the acquisition must be remembered.
-    until: Timestamp,
+    /// When it was last given up, if it was.
+    given_up: Option<Timestamp>,
 }
 
-/// A lease: a majority of votes under one id.
+impl Acquisition {
+    fn matters(&self, now: Timestamp) -> bool {
+        let mut ends = self.votes.iter().map(|vote| vote.expires()).chain(self.given_up);
+        ends.any(|end| now < end + REMEMBERED)
+    }
+}
+
+/// A lease: a vote that a majority gave.
 #[derive(Clone, Debug)]
 pub(super) struct Lease {
-    pub(super) vote: LeaseId,
+    pub(super) vote: Arc<Vote>,
     pub(super) token: FencingToken,
-    pub(super) holder: Holder,
-    /// The nodes that grant greater tokens from now on.
-    pub(super) raised: Nodes,
-}
-
-/// Some of the nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Nodes(u16);
-
-impl Nodes {
-    pub(super) const fn add(&mut self, node: usize) {
-        self.0 |= 1 << node;
-    }
-
-    pub(super) const fn has(self, node: usize) -> bool {
-        self.0 & (1 << node) != 0
-    }
-}
-
-impl FromIterator<usize> for Nodes {
-    fn from_iter<I: IntoIterator<Item = usize>>(nodes: I) -> Self {
-        let mut some = Self::default();
-        nodes.into_iter().for_each(|node| some.add(node));
-        some
-    }
 }
 
 /// The state of an acquisition.
@@ -85,6 +63,11 @@ pub(super) enum State {
     GivenUp,
 }
 
+/// The error for an acquisition that was given up.
+pub(super) fn given_up(effect: Effect) -> Error {
+    Error::new(ErrorKind::IdReused, effect, "the lease id was released or given up before")
+}
+
 impl Leases {
     pub(super) fn new(runtime: Runtime) -> Self {
         Self { known: Mutex::default(), runtime }
@@ -92,80 +75,50 @@ impl Leases {
 
     pub(super) fn state(&self, place: &Place) -> State {
         match self.known().acquisitions.get(place) {
-            Some(known) if known.given_up => State::GivenUp,
+            Some(Acquisition { given_up: Some(_), .. }) => State::GivenUp,
             Some(Acquisition { lease: Some(lease), .. }) => State::Held(lease.clone()),
             Some(_) | None => State::Open,
         }
     }
 
-    /// Notes that votes are about to be requested under the id `vote`. They run out after `ttl`.
-    pub(super) fn asks(&self, place: &Place, vote: LeaseId, ttl: Duration) {
-        let mut known = self.known();
-        let acquisition = known.acquisitions.entry(place.clone()).or_default();
-        acquisition.votes.push(vote);
-        acquisition.until = acquisition.until.max(self.runtime.now() + ttl + REMEMBERED);
+    /// Notes that this vote is about to be requested.
+    pub(super) fn asks(&self, place: &Place, vote: Arc<Vote>) {
+        self.known().acquisitions.entry(place.clone()).or_default().votes.push(vote);
     }
 
-    /// Notes that no node has this vote any more.
-    pub(super) fn returned(&self, place: &Place, vote: LeaseId) {
+    /// Notes that this vote was withdrawn, and no longer belongs to the acquisition.
+    pub(super) fn returned(&self, place: &Place, vote: &Vote) {
         let mut known = self.known();
         let Some(acquisition) = known.acquisitions.get_mut(place) else { return };
-        acquisition.votes.retain(|other| *other != vote);
-        acquisition.lease.take_if(|lease| lease.vote == vote);
-        if acquisition.votes.is_empty() && !acquisition.given_up {
+        acquisition.votes.retain(|other| other.id != vote.id);
+        acquisition.lease.take_if(|lease| lease.vote.id == vote.id);
+        if acquisition.votes.is_empty() && acquisition.given_up.is_none() {
             known.acquisitions.remove(place);
         }
     }
 
-    /// Notes that a majority voted for the lease. Returns false if the acquisition was given up in the meantime.
+    /// Notes that a majority voted for the lease. Returns false if the acquisition was given up in
+    /// the meantime.
     pub(super) fn won(&self, place: &Place, lease: Lease) -> bool {
         let mut known = self.known();
         let acquisition = known.acquisitions.get_mut(place);
-        let acquisition = acquisition.filter(|acquisition| !acquisition.given_up);
+        let acquisition = acquisition.filter(|acquisition| acquisition.given_up.is_none());
         acquisition.map(|acquisition| acquisition.lease = Some(lease)).is_some()
     }
 
-    /// Notes that the lease may last for `ttl` from now.
-    pub(super) fn extended(&self, place: &Place, ttl: Duration) {
-        if let Some(acquisition) = self.known().acquisitions.get_mut(place) {
-            acquisition.until = acquisition.until.max(self.runtime.now() + ttl + REMEMBERED);
-        }
-    }
-
-    /// Notes that this node votes for the lease, and grants greater tokens from now on.
-    pub(super) fn raised(&self, place: &Place, node: usize) {
-        let mut known = self.known();
-        let acquisition = known.acquisitions.get_mut(place);
-        if let Some(lease) = acquisition.and_then(|acquisition| acquisition.lease.as_mut()) {
-            lease.raised.add(node);
-        }
-    }
-
-    /// Gives the acquisition up for good. Returns the ids under which nodes may have votes, the nodes that have released theirs before, and
-    /// until when the other votes may last.
-    pub(super) fn give_up(&self, place: &Place) -> (Vec<LeaseId>, Nodes, Timestamp) {
+    /// Gives the acquisition up for good. Returns the votes that nodes may have.
+    pub(super) fn give_up(&self, place: &Place) -> Vec<Arc<Vote>> {
         let mut known = self.known();
         let acquisition = known.acquisitions.entry(place.clone()).or_default();
-        acquisition.given_up = true;
-        acquisition.until = acquisition.until.max(self.runtime.now() + REMEMBERED);
-        (acquisition.votes.clone(), acquisition.released, acquisition.until)
+        acquisition.given_up = Some(self.runtime.now());
+        acquisition.votes.clone()
     }
 
-    /// Notes that a node has released its votes for an acquisition that was given up.
-    pub(super) fn released(&self, place: &Place, node: usize) {
-        if let Some(acquisition) = self.known().acquisitions.get_mut(place) {
-            acquisition.released.add(node);
-        }
-    }
-
-    /// Notes that nothing is left to do for an acquisition that was given up: its votes are released, or will run out.
+    /// Notes that a majority has answered the release of an acquisition.
     pub(super) fn settled(&self, place: &Place) {
         if let Some(acquisition) = self.known().acquisitions.get_mut(place) {
-            *acquisition = Acquisition {
-                given_up: true,
-                until: self.runtime.now() + REMEMBERED,
-                ..Acquisition::default()
-            };
+            let given_up = Some(self.runtime.now());
+            *acquisition = Acquisition { given_up, ..Acquisition::default() };
         }
     }
 
@@ -174,7 +127,7 @@ impl Leases {
         let now = self.runtime.now();
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if now >= known.sweep {
-            known.acquisitions.retain(|_, acquisition| acquisition.until > now);
+            known.acquisitions.retain(|_, acquisition| acquisition.matters(now));
             known.sweep = now + REMEMBERED / 4;
         }
         known

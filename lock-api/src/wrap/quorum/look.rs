@@ -6,10 +6,7 @@ use crate::{Effect, KeySummary, LeaseInfo, LockKey, Result};
 impl Quorum {
     /// Who has the key. It is free if it is free at enough nodes for somebody to get it.
     pub(super) async fn look(&self, key: &LockKey) -> Result<KeySummary> {
-        let mut asked = self.ask(|node| {
-            let key = key.clone();
-            async move { node.summary(&key).await }
-        });
+        let mut asked = self.ask(|node| node.summary(key.clone()));
         let mut tally = Tally::default();
         let is_free = |shown: KeySummary| if shown.is_locked() { Err(shown) } else { Ok(()) };
         if !self.hear(&mut tally, &mut asked, LONGEST_PATIENCE, is_free).await {

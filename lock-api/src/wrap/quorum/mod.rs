@@ -1,32 +1,41 @@
 //! Independent servers of which a majority decides.
 
 mod asked;
+mod backlog;
 mod ballot;
-mod hold;
+mod extend;
 mod in_turn;
 mod join;
 mod leases;
 mod look;
+mod node;
 mod nodes;
-mod seat;
+mod release;
 mod tally;
+mod vote;
+mod wait;
 
 use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use futures::FutureExt as _;
 
 use self::{
     asked::Asked,
     ballot::Ballot,
-    leases::{Leases, State},
-    seat::Seat,
+    leases::{Leases, State, given_up},
+    node::Node,
 };
 use crate::{
     Acquire, AcquireRequest, AdminBackend, Backoff, BatchBackend, Capabilities, DowngradeBackend,
-    Effect, Error, ErrorKind, Extension, Grant, HandoverBackend, KeyState, KeySummary, LeaseId,
-    LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
-    poll_acquire_with,
+    Effect, Error, Extension, Grant, HandoverBackend, KeyState, KeySummary, LeaseId, LockBackend,
+    LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
 };
+
+const MOST_NODES: usize = 9;
+
+/// The pauses between the tries of a waiter.
+const POLLING: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::from_millis(100));
 
 /// One lock over several independent servers: the client with the votes of a majority holds it, so the lock survives the loss of a
 /// minority.
@@ -43,17 +52,19 @@ use crate::{
 /// # Ok(()) }
 /// ```
 ///
-/// All nodes are asked at once. While a majority answers, no call waits for a node that is slow or can't be reached. A node that does not
-/// answer is given up after a tenth of the ttl, 50 ms at the least and 500 ms at the most. Errors name the nodes by their numbers, counted
-/// from 1 in the order given. Cloning is cheap, and clones are the same backend.
+/// All nodes are asked at once. While a majority agrees, no call waits for a node that is slow or
+/// can't be reached. A node that does not answer is given up after a tenth of the ttl, 50 ms at the
+/// least and 500 ms at the most. Errors name the nodes by their numbers, counted from 1 in the
+/// order given. Cloning is cheap, and clones are the same backend.
 ///
 /// # Guarantees
-/// Exclusive leases on single keys, as [`LockBackend`] says, with tokens that grow. A lease also survives if nodes restart without their
-/// data, one after the other: its next extension asks such a node for its vote again.
+/// Exclusive leases on single keys, as [`LockBackend`] says, with tokens that grow. A lease also
+/// survives if nodes are away or restart without their data, one after the other: each extension
+/// asks the nodes that don't have the lease for their votes.
 ///
 /// # Not guaranteed
 /// Order: a waiter tries again with jittered backoff ([`poll_acquire`](crate::poll_acquire)). Permits, several keys in one request, minimum
-/// holds, revocation and listing are [`Unsupported`](ErrorKind::Unsupported).
+/// holds, revocation and listing are [`Unsupported`](crate::ErrorKind::Unsupported).
 ///
 /// # Assumes
 /// - A node that lost its data grants nothing until the leases that it had are over. `RedisBackend` waits for the processes that it knows
@@ -71,7 +82,7 @@ pub struct QuorumBackend(Arc<Quorum>);
 
 /// What all clones of a quorum share.
 struct Quorum {
-    nodes: Vec<Arc<dyn LockBackend>>,
+    nodes: Vec<Arc<Node>>,
     /// How many votes make a lease.
     needed: usize,
     /// Whether the nodes are asked one after the other.
@@ -87,8 +98,8 @@ impl QuorumBackend {
     /// reach when a program starts, use [`connect`](Self::connect).
     ///
     /// # Errors
-    /// - [`Invalid`](ErrorKind::Invalid) unless there are 3, 5, 7 or 9.
-    /// - [`Unsupported`](ErrorKind::Unsupported) for a backend that can't [vote](LockBackend::voter).
+    /// - [`Invalid`](crate::ErrorKind::Invalid) unless there are 3, 5, 7 or 9.
+    /// - [`Unsupported`](crate::ErrorKind::Unsupported) for a backend that can't [vote](LockBackend::voter).
     pub fn new<B: LockBackend>(nodes: impl IntoIterator<Item = B>) -> Result<Self> {
         let erased = nodes.into_iter().map(|node| Arc::new(node) as Arc<dyn LockBackend>);
         Self::of(erased.collect())
@@ -106,8 +117,8 @@ impl QuorumBackend {
     fn with(nodes: Vec<Arc<dyn LockBackend>>, needed: usize, in_turn: bool) -> Self {
         let runtime = nodes[0].runtime().clone();
         let leases = Leases::new(runtime.clone());
-        let seats = (0..).zip(nodes).map(|(number, server)| Seat { server, number });
-        let nodes = seats.map(|seat| Arc::new(seat) as Arc<dyn LockBackend>).collect();
+        let node = |(number, server)| Arc::new(Node::new(server, number, runtime.clone()));
+        let nodes = (0..).zip(nodes).map(node).collect();
         Self(Arc::new(Quorum { nodes, needed, in_turn, runtime, leases }))
     }
 
@@ -116,33 +127,25 @@ impl QuorumBackend {
         &self,
         request: &AcquireRequest,
         deadline: Option<Timestamp>,
-    ) -> Result<Acquire> {
+    ) -> Result<TryAcquire> {
         let Self(quorum) = self;
         check(request)?;
         let place = (request.id(), request.key().clone());
         loop {
             match quorum.leases.state(&place) {
-                State::GivenUp => {
-                    let message = "the lease id was released or given up before";
-                    return Err(Error::new(ErrorKind::IdReused, Effect::None, message));
-                }
+                State::GivenUp => return Err(given_up(Effect::None)),
                 // The same id again gets the same token, and the lease ends no sooner than before.
                 State::Held(lease) => {
                     let since = quorum.runtime.now();
                     if quorum.extend(&place, &lease, request.ttl()).await? == Extension::Extended {
                         let grant = Grant { token: lease.token, ttl: request.ttl(), since };
-                        return Ok(Acquire::Granted(grant));
+                        return Ok(TryAcquire::Granted(grant));
                     }
                 }
                 State::Open if quorum.in_turn => {
-                    return quorum.acquire_in_turn(&place, request, deadline).await;
+                    return quorum.try_in_turn(&place, request, deadline).await;
                 }
-                State::Open => {
-                    return Ok(match Ballot::new(quorum, &place, request).hold().await? {
-                        TryAcquire::Granted(grant) => Acquire::Granted(grant),
-                        TryAcquire::Held(held) => Acquire::TimedOut(held),
-                    });
-                }
+                State::Open => return Ballot::new(quorum, &place, request).hold().await,
             }
         }
     }
@@ -150,26 +153,12 @@ impl QuorumBackend {
 
 impl Quorum {
     /// Asks all nodes at once.
-    fn ask<T, F>(&self, question: impl Fn(Arc<dyn LockBackend>) -> F) -> Asked<T>
+    fn ask<T, F>(&self, question: impl Fn(Arc<Node>) -> F) -> Asked<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        self.ask_some(|_| true, question)
-    }
-
-    /// Asks at once those nodes that are `wanted`.
-    fn ask_some<T, F>(
-        &self,
-        wanted: impl Fn(usize) -> bool,
-        question: impl Fn(Arc<dyn LockBackend>) -> F,
-    ) -> Asked<T>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T>> + Send + 'static,
-    {
-        let nodes = self.nodes.iter().enumerate().filter(|(number, _)| wanted(*number));
-        Asked::new(nodes.map(|(number, node)| (number, Box::pin(question(Arc::clone(node))) as _)))
+        Asked::new(self.nodes.iter().map(|node| question(Arc::clone(node)).boxed()).enumerate())
     }
 
     /// How many nodes can refuse while the others are still enough.
@@ -213,24 +202,11 @@ fn check(request: &AcquireRequest) -> Result<()> {
 impl LockBackend for QuorumBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         let asked = self.ask_for(request, None).await;
-        let asked =
-            asked.map_err(|error| error.with_operation("try_acquire").with_key(request.key()));
-        Ok(match asked? {
-            Acquire::Granted(grant) => TryAcquire::Granted(grant),
-            Acquire::TimedOut(held) => TryAcquire::Held(held),
-        })
+        asked.map_err(|error| error.with_operation("try_acquire").with_key(request.key()))
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        if !self.0.in_turn {
-            let policy = Backoff::new(Duration::from_millis(5), Duration::from_millis(100))?;
-            return poll_acquire_with(self, request, deadline, &policy).await;
-        }
-        let asked = self.ask_for(request, Some(deadline)).await;
-        if matches!(asked, Ok(Acquire::TimedOut(_))) {
-            // An id whose wait is over is never granted again.
-            self.0.leases.give_up(&(request.id(), request.key().clone()));
-        }
+        let asked = self.wait(request, deadline).await;
         asked.map_err(|error| error.with_operation("acquire").with_key(request.key()))
     }
 
@@ -260,7 +236,7 @@ impl LockBackend for QuorumBackend {
     }
 
     fn capabilities(&self) -> Capabilities {
-        let nodes: Vec<_> = self.0.nodes.iter().map(|node| node.capabilities()).collect();
+        let nodes: Vec<_> = self.0.nodes.iter().map(|node| node.server.capabilities()).collect();
         let resolution = nodes.iter().map(Capabilities::expiry_resolution).max();
         let plain = Capabilities::new(resolution.unwrap_or_default());
         let longest = nodes.iter().filter_map(Capabilities::longest_ttl).min();
@@ -286,7 +262,7 @@ impl LockBackend for QuorumBackend {
     async fn sign_off(&self) {
         let quorum = &self.0;
         let mut leaving = quorum.ask(|node| async move {
-            node.sign_off().await;
+            node.server.sign_off().await;
             Ok(())
         });
         let deadline = quorum.runtime.now() + LONGEST_PATIENCE;
@@ -300,12 +276,16 @@ impl LockBackend for QuorumBackend {
     fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        None
+    }
 }
 
 impl fmt::Debug for QuorumBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Quorum { nodes, needed, .. } = &*self.0;
         let mut quorum = f.debug_struct("QuorumBackend");
-        quorum.field("nodes", nodes).field("needed", needed).finish_non_exhaustive()
+        quorum.field("nodes", &nodes.len()).field("needed", needed).finish_non_exhaustive()
     }
 }

@@ -1,102 +1,156 @@
-//! A server as a node of a quorum.
+//! A server as a node of a quorum: the calls about a vote, and how long their answers take.
 
-use std::sync::Arc;
-
-use async_trait::async_trait;
-
-use crate::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, DowngradeBackend, Error,
-    Extension, FencingToken, HandoverBackend, KeyState, KeySummary, LeaseId, LockBackend, LockKey,
-    Raise, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
-/// A server and its number, which is mixed into each lease id. So a server that was given twice, under two names perhaps, refuses its
-/// second vote instead of repeating the first.
-#[derive(Debug)]
-pub(super) struct Seat {
+use super::{LONGEST_PATIENCE, backlog::Backlog, leases::given_up, vote::Vote};
+use crate::{
+    Acquire, AcquireRequest, Effect, Error, Extension, FencingToken, KeySummary, LeaseId,
+    LockBackend, LockKey, Raise, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
+    time::timeout,
+};
+
+/// How long a node has to answer a release, before that is sent again.
+pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A server and its number. Calls own their arguments, so that they can go on in the background.
+pub(super) struct Node {
     pub(super) server: Arc<dyn LockBackend>,
-    pub(super) number: u8,
+    number: u8,
+    /// That of the quorum. The server may have another clock.
+    pub(super) runtime: Runtime,
+    pub(super) backlog: Backlog,
+    round_trip: Mutex<Duration>,
 }
 
-impl Seat {
-    const fn id(&self, id: LeaseId) -> LeaseId {
-        let mut bytes = id.expose_bytes();
+impl Node {
+    pub(super) fn new(server: Arc<dyn LockBackend>, number: u8, runtime: Runtime) -> Self {
+        let round_trip = Mutex::new(LONGEST_PATIENCE);
+        Self { server, number, runtime, backlog: Backlog::default(), round_trip }
+    }
+
+    pub(super) fn number(&self) -> usize {
+        self.number.into()
+    }
+
+    /// How long the next answer is expected to take: as long as the last one. Zero if none is
+    /// expected, because the last call failed or was waited for in vain.
+    pub(super) fn round_trip(&self) -> Duration {
+        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_round_trip(&self, round_trip: Duration) {
+        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner) = round_trip;
+    }
+
+    /// Asks once for the vote.
+    pub(super) async fn vote(self: Arc<Self>, vote: Arc<Vote>, ttl: Ttl) -> Result<TryAcquire> {
+        let request = self.request(&vote, ttl);
+        self.track(&vote, ttl, self.timed(self.server.try_acquire(&request))).await
+    }
+
+    /// Waits for the vote in the server's own way.
+    pub(super) async fn wait_for_vote(
+        self: Arc<Self>,
+        vote: Arc<Vote>,
+        ttl: Ttl,
+        deadline: Timestamp,
+    ) -> Result<TryAcquire> {
+        let request = self.request(&vote, ttl);
+        let deadline = self.server.runtime().now() + deadline.since(self.runtime.now());
+        let waiting = async {
+            Ok(match self.server.acquire(&request, deadline).await? {
+                Acquire::Granted(grant) => TryAcquire::Granted(grant),
+                Acquire::TimedOut(held) => TryAcquire::Held(held),
+            })
+        };
+        self.track(&vote, ttl, waiting).await
+    }
+
+    /// Sends a request for the vote, and notes whether it has to be released here.
+    async fn track(
+        self: &Arc<Self>,
+        vote: &Arc<Vote>,
+        ttl: Ttl,
+        request: impl Future<Output = Result<TryAcquire>> + Send,
+    ) -> Result<TryAcquire> {
+        if !vote.request_at(self.number()) {
+            return Err(given_up(Effect::None));
+        }
+        vote.may_last(self.runtime.now(), ttl);
+        let answer = request.await;
+        let may_have_voted = match &answer {
+            Ok(answer) => matches!(answer, TryAcquire::Granted(_)),
+            Err(error) => error.effect() == Effect::Unknown,
+        };
+        if !may_have_voted {
+            vote.no_effect_at(self.number());
+        } else if vote.is_withdrawn() {
+            // The release was sent while this request was under way, and may have overtaken it.
+            vote.may_last(self.runtime.now(), ttl);
+            self.release_later(Arc::clone(vote));
+        }
+        answer
+    }
+
+    /// Has the node grant greater tokens than `token` from now on. `own` is the token of its vote,
+    /// if that is known.
+    pub(super) async fn raise(
+        self: Arc<Self>,
+        vote: Arc<Vote>,
+        own: Option<FencingToken>,
+        token: FencingToken,
+    ) -> Result<Raise> {
+        let raised = match self.server.voter() {
+            Some(voter) if own < Some(token) => {
+                voter.raise(&vote.key, self.id(&vote), token).await?
+            }
+            Some(_) | None => Raise::Raised,
+        };
+        if raised == Raise::Raised && self.runtime.now() < vote.valid_until() {
+            vote.set_confirmed_at(self.number(), true);
+        }
+        Ok(raised)
+    }
+
+    pub(super) async fn extend(self: Arc<Self>, vote: Arc<Vote>, ttl: Ttl) -> Result<Extension> {
+        vote.may_last(self.runtime.now(), ttl);
+        self.timed(self.server.extend(&vote.key, self.id(&vote), ttl)).await
+    }
+
+    pub(super) async fn release(&self, vote: &Vote) -> Result<()> {
+        let releasing = self.timed(self.server.release(&vote.key, self.id(vote)));
+        let answer = timeout(self.runtime.clock(), RELEASE_TIMEOUT, releasing).await;
+        let silent = || Err(Error::no_answer("release", RELEASE_TIMEOUT));
+        if answer.unwrap_or_else(silent)? == Release::Released {
+            vote.set_released_at(self.number());
+        }
+        Ok(())
+    }
+
+    pub(super) async fn summary(self: Arc<Self>, key: LockKey) -> Result<KeySummary> {
+        self.timed(self.server.summary(&key)).await
+    }
+
+    async fn timed<T>(&self, call: impl Future<Output = Result<T>> + Send) -> Result<T> {
+        let sent = self.runtime.now();
+        let answer = call.await;
+        let took = self.runtime.now().since(sent);
+        self.set_round_trip(if answer.is_ok() { took } else { Duration::ZERO });
+        answer
+    }
+
+    fn request(&self, vote: &Vote, ttl: Ttl) -> AcquireRequest {
+        AcquireRequest::new(vote.key.clone(), self.id(vote), ttl).with_holder(vote.holder.clone())
+    }
+
+    /// The id of a vote differs at each node. So a server that was given twice, under two names
+    /// perhaps, refuses its second vote instead of repeating the first.
+    const fn id(&self, vote: &Vote) -> LeaseId {
+        let mut bytes = vote.id.expose_bytes();
         bytes[15] ^= self.number;
         LeaseId::from_bytes(bytes)
-    }
-
-    fn request(&self, request: &AcquireRequest) -> AcquireRequest {
-        request.with_id(self.id(request.id()))
-    }
-}
-
-#[async_trait]
-#[deny(clippy::missing_trait_methods)]
-impl LockBackend for Seat {
-    async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        self.server.try_acquire(&self.request(request)).await
-    }
-
-    async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        self.server.acquire(&self.request(request), deadline).await
-    }
-
-    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        self.server.extend(key, self.id(id), ttl).await
-    }
-
-    async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        self.server.release(key, self.id(id)).await
-    }
-
-    async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        self.server.inspect(key).await
-    }
-
-    async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
-        self.server.summary(key).await
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.server.capabilities()
-    }
-
-    fn runtime(&self) -> &Runtime {
-        self.server.runtime()
-    }
-
-    /// A quorum does not use batches, administration or downgrades, so nothing is forwarded here.
-    fn batch(&self) -> Option<&dyn BatchBackend> {
-        None
-    }
-
-    fn admin(&self) -> Option<&dyn AdminBackend> {
-        None
-    }
-
-    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
-        None
-    }
-
-    async fn sign_off(&self) {
-        self.server.sign_off().await;
-    }
-
-    fn voter(&self) -> Option<&dyn VotingBackend> {
-        self.server.voter().map(|_| self as &dyn VotingBackend)
-    }
-
-    fn handover(&self) -> Option<&dyn HandoverBackend> {
-        None
-    }
-}
-
-#[async_trait]
-impl VotingBackend for Seat {
-    async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
-        match self.server.voter() {
-            Some(voter) => voter.raise(key, self.id(id), token).await,
-            None => Err(Error::unsupported("the server can't vote")),
-        }
     }
 }

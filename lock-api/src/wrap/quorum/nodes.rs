@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{QuorumBackend, join::Absent, seat::Seat};
+use super::{QuorumBackend, join::Absent};
 use crate::{Error, LockBackend, Result};
 
 impl QuorumBackend {
@@ -30,27 +30,29 @@ impl QuorumBackend {
     ///
     /// # Errors
     /// Each node has its own error: why it could not be reached so far, or [`Unsupported`](crate::ErrorKind::Unsupported) if it is no `B`.
-    /// For a node that was given as an `Arc`, the type inside the `Arc` counts.
+    /// A `B` is also found inside an `Arc`, a `Box` or a [wrapper](LockBackend::inner_backend).
     #[must_use]
     pub fn nodes<B: LockBackend>(&self) -> Vec<Result<&B>> {
-        self.0.nodes.iter().map(|node| given(&**node)).collect()
+        self.0.nodes.iter().map(|node| find(&*node.server)).collect()
     }
 }
 
-/// The backend that was given as this node.
-fn given<'a, B: LockBackend>(node: &'a (dyn LockBackend + 'static)) -> Result<&'a B> {
+/// The outermost `B` among this backend and those that it wraps.
+fn find<'a, B: LockBackend>(node: &'a (dyn LockBackend + 'static)) -> Result<&'a B> {
     let any: &dyn Any = node;
-    if let Some(seat) = any.downcast_ref::<Seat>() {
-        return given(&*seat.server);
+    if let Some(found) = any.downcast_ref().or_else(|| behind_pointer(any)) {
+        return Ok(found);
     }
     if let Some(absent) = any.downcast_ref::<Absent>() {
-        return given(absent.reach()?);
+        return find(absent.reach()?);
     }
-    if let Some(erased) = any.downcast_ref::<Arc<dyn LockBackend>>() {
-        return given(&**erased);
+    match behind_pointer::<dyn LockBackend>(any).or_else(|| node.inner_backend()) {
+        Some(inner) => find(inner),
+        None => Err(Error::unsupported(format!("the node is no `{}`", type_name::<B>()))),
     }
-    let shared = || any.downcast_ref::<Arc<B>>().map(|shared| &**shared);
-    any.downcast_ref().or_else(shared).ok_or_else(|| {
-        Error::unsupported(format!("the node is no `{}`: {node:?}", type_name::<B>()))
-    })
+}
+
+fn behind_pointer<B: ?Sized + 'static>(any: &dyn Any) -> Option<&B> {
+    let shared = any.downcast_ref::<Arc<B>>().map(|shared| &**shared);
+    shared.or_else(|| any.downcast_ref::<Box<B>>().map(|boxed| &**boxed))
 }

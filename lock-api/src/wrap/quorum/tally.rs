@@ -20,9 +20,13 @@ impl<Y, N> Default for Tally<Y, N> {
 }
 
 impl<Y, N> Tally<Y, N> {
+    pub(super) fn said_yes(&self, node: usize) -> bool {
+        self.yes.iter().any(|(it, _)| *it == node)
+    }
+
     /// Whether the node has said neither yes nor no.
-    pub(super) fn is_silent(&self, node: usize) -> bool {
-        self.yes.iter().all(|(it, _)| *it != node) && self.no.iter().all(|(it, _)| *it != node)
+    fn is_silent(&self, node: usize) -> bool {
+        !self.said_yes(node) && self.no.iter().all(|(it, _)| *it != node)
     }
 }
 
@@ -30,8 +34,8 @@ impl<Y, N> Tally<Y, N> {
 const LAST_CALL: Duration = Duration::from_millis(5);
 
 impl Quorum {
-    /// Counts answers until enough nodes have said yes, until too few are left for that, or until no answer comes in time. `sort` tells a
-    /// yes from a no.
+    /// Counts answers until enough nodes have said yes or no to decide, or until no more come in
+    /// time. `sort` tells a yes from a no.
     pub(super) async fn count<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
@@ -40,11 +44,15 @@ impl Quorum {
         sort: fn(T) -> Result<Y, N>,
     ) {
         let deadline = self.runtime.now() + patience;
-        while self.is_open(tally) && self.take(tally, asked, deadline, sort).await {}
+        while tally.yes.len() < self.needed
+            && tally.no.len() <= self.dispensable()
+            && self.take(tally, asked, deadline, sort).await
+        {}
     }
 
-    /// As [`count`](Self::count), but a majority whose answers differ is enough, too. After that the other nodes have only as much time
-    /// again as the majority took, so no call waits for nodes that can't be reached. False if no majority answered.
+    /// As [`count`](Self::count), but a majority whose answers differ is enough, too. After that a
+    /// node is waited for only while it can decide and its answer is to be expected: so a slow
+    /// node counts, and one that is away holds nobody up. False if no majority answered.
     pub(super) async fn hear<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
@@ -52,18 +60,21 @@ impl Quorum {
         patience: Duration,
         sort: fn(T) -> Result<Y, N>,
     ) -> bool {
-        let (began, mut last_call) = (self.runtime.now(), None);
-        while self.is_open(tally) {
-            let deadline = last_call.unwrap_or(began + patience);
-            if !self.take(tally, asked, deadline, sort).await {
-                break;
-            }
-            if last_call.is_none() && self.has_answered(tally) {
-                let now = self.runtime.now();
-                last_call = Some((now + now.since(began).max(LAST_CALL)).min(deadline));
+        let began = self.runtime.now();
+        while !self.has_answered(tally) {
+            if !self.take(tally, asked, began + patience, sort).await {
+                return false;
             }
         }
-        self.has_answered(tally)
+        let took = self.runtime.now().since(began);
+        while self.is_open(tally) {
+            let slowest = asked.pending().map(|node| self.nodes[node].round_trip()).max();
+            let last_call = (took + took.max(LAST_CALL)).max(2 * slowest.unwrap_or_default());
+            if !self.take(tally, asked, began + last_call.min(patience), sort).await {
+                break;
+            }
+        }
+        true
     }
 
     /// Whether the other answers can still bring enough votes, which are not there yet.
@@ -86,6 +97,9 @@ impl Quorum {
     ) -> bool {
         let answers = asked.answers(&self.runtime, deadline).await;
         let some = !answers.is_empty();
+        if !some {
+            asked.pending().for_each(|node| self.nodes[node].set_round_trip(Duration::ZERO));
+        }
         for (node, answer) in answers {
             match answer.map(sort) {
                 Ok(Ok(yes)) => tally.yes.push((node, yes)),

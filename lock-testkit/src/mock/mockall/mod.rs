@@ -182,4 +182,8 @@ impl LockBackend for MockLockBackend {
     fn handover(&self) -> Option<&dyn HandoverBackend> {
         None
     }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        None
+    }
 }

@@ -1,0 +1,67 @@
+//! Releases votes at every node that may have given them.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+
+use super::{
+    LONGEST_PATIENCE, Quorum,
+    asked::Asked,
+    leases::Place,
+    node::{Node, RELEASE_TIMEOUT},
+    tally::Tally,
+    vote::Vote,
+};
+use crate::{Effect, Error, Release, Result};
+
+impl Quorum {
+    /// Gives the acquisition up, with all votes that it has or may have.
+    pub(super) async fn release(&self, place: &Place) -> Result<Release> {
+        let votes = self.leases.give_up(place);
+        if votes.is_empty() {
+            return Ok(Release::NotHeld);
+        }
+        let (mut releasing, mut tally) = (self.withdraw(&votes), Tally::default());
+        let was_held = |answer| match answer {
+            Release::Released => Ok(()),
+            Release::NotHeld => Err(()),
+        };
+        let heard = self.hear(&mut tally, &mut releasing, LONGEST_PATIENCE, was_held).await;
+        self.finish_releasing(releasing);
+        if !heard {
+            return Err(self.unanswered(tally, Effect::Unknown));
+        }
+        self.leases.settled(place);
+        // Nodes that did not answer may have had the other votes.
+        Ok(if tally.no.len() > self.dispensable() { Release::NotHeld } else { Release::Released })
+    }
+
+    /// Has all nodes release these votes. What is not answered goes to
+    /// [`finish_releasing`](Self::finish_releasing).
+    pub(super) fn withdraw(&self, votes: &[Arc<Vote>]) -> Asked<Release> {
+        votes.iter().for_each(|vote| vote.withdraw());
+        self.ask(|node| release_at(node, votes.to_vec()))
+    }
+
+    /// Lets releases go on in the background, until each is answered or in its node's backlog.
+    pub(super) fn finish_releasing(&self, releasing: Asked<Release>) {
+        releasing.in_background(&self.runtime, 2 * RELEASE_TIMEOUT);
+    }
+}
+
+/// Releases those votes that the node may have. It had one if it says so now, or did in an earlier
+/// call that too few other nodes answered.
+async fn release_at(node: Arc<Node>, votes: Vec<Arc<Vote>>) -> Result<Release> {
+    let number = node.number();
+    let open = votes.iter().filter(|vote| vote.may_be_at(number) && !vote.is_released_at(number));
+    let each = open.map(|vote| async {
+        let answer = node.release(vote).await;
+        if answer.as_ref().is_err_and(Error::is_retryable) && vote.may_be_at(number) {
+            node.release_later(Arc::clone(vote));
+        }
+        answer
+    });
+    join_all(each).await.into_iter().collect::<Result<()>>()?;
+    let had_one = votes.iter().any(|vote| vote.is_released_at(number));
+    Ok(if had_one { Release::Released } else { Release::NotHeld })
+}

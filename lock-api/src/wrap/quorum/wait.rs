@@ -1,0 +1,50 @@
+//! Waiting for a key.
+
+use std::{
+    future::pending,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use super::{POLLING, QuorumBackend, leases::State};
+use crate::{
+    Acquire, AcquireRequest, Held, HeldReason, Result, Timestamp, TryAcquire,
+    backend::wait_by_trying,
+};
+
+impl QuorumBackend {
+    /// Tries again and again until the deadline.
+    ///
+    /// A waiter that was refused only looks at the key until it is free. Each try that asks takes
+    /// the votes that are free for a round trip, so a crowd that kept asking would leave nobody a
+    /// majority, least of all while a node is down.
+    pub(super) async fn wait(
+        &self,
+        request: &AcquireRequest,
+        deadline: Timestamp,
+    ) -> Result<Acquire> {
+        let was_held = AtomicBool::new(false);
+        let try_once = || async {
+            let seen =
+                if was_held.swap(false, Relaxed) { self.holder(request).await? } else { None };
+            let answer = match seen {
+                Some(held) => TryAcquire::Held(held),
+                None => self.ask_for(request, Some(deadline)).await?,
+            };
+            was_held.store(!self.0.in_turn, Relaxed);
+            Ok(answer)
+        };
+        wait_by_trying(self, request, deadline, &POLLING, pending::<()>, try_once).await
+    }
+
+    /// Who is in the way of the request, if a look at the key shows that.
+    async fn holder(&self, request: &AcquireRequest) -> Result<Option<Held>> {
+        if !matches!(self.0.leases.state(&(request.id(), request.key().clone())), State::Open) {
+            return Ok(None);
+        }
+        Ok(self.0.look(request.key()).await?.exclusive.map(|lease| Held {
+            reason: HeldReason::Lease,
+            retry_after: lease.known_remaining(),
+            holders: vec![lease.holder],
+        }))
+    }
+}
