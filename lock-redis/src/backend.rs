@@ -13,6 +13,7 @@ use leasehold::{
     DowngradeBackend, Effect, Error, ErrorKind, ExtendRequest, Extension, FencingToken, Grant,
     KeyPage, KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise, Release,
     Result, RevocationListener, Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    poll_acquire,
 };
 
 use crate::{
@@ -149,7 +150,7 @@ impl LockBackend for RedisBackend {
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
         if request.keys().len() > 1 {
-            return self.queue.acquire_several(self, request, deadline).await;
+            return poll_acquire(self, request, deadline).await;
         }
         let acquired = self.queue.acquire(request, deadline).await;
         acquired.map_err(about("acquire", request.key()))
@@ -293,9 +294,12 @@ impl VotingBackend for RedisBackend {
 
 impl fmt::Debug for RedisBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RedisBackend")
-            .field("servers", &self.core().nodes)
-            .field("names", &self.core().keyspace)
-            .finish_non_exhaustive()
+        let Core { nodes, keyspace, .. } = self.core();
+        let mut backend = f.debug_struct("RedisBackend");
+        match &*nodes.all() {
+            [one] => backend.field("server", &one.connector().address().to_string()),
+            all => backend.field("servers", &all.len()),
+        };
+        backend.field("prefix", &keyspace.prefix()).finish_non_exhaustive()
     }
 }

@@ -5,13 +5,15 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Runtime, Timestamp};
+use leasehold::{Backoff, Runtime, Timestamp};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// The longest pause after failed attempts. It is short, since the server may be back and callers wait.
 const LONGEST_AFTER_FAILURE: Duration = Duration::from_millis(100);
 /// The longest pause after connections that did not last. With jitter it is below the default `response_timeout`.
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const AFTER_FAILURE: Backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_AFTER_FAILURE);
+const AFTER_CONNECTION: Backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_PAUSE);
 /// After this time without an attempt, the pauses begin again with the shortest.
 const CALM: Duration = Duration::from_secs(5);
 
@@ -25,7 +27,8 @@ pub(super) struct ReconnectBackoff(Mutex<Last>);
 struct Last {
     /// Since when all attempts have failed.
     failing: Option<Timestamp>,
-    pause: Duration,
+    /// How many attempts came closely before it.
+    attempts: u32,
     /// When the pause after the last attempt is over.
     next: Timestamp,
 }
@@ -47,10 +50,10 @@ impl ReconnectBackoff {
     /// Takes note of an attempt. The next one has to wait, longer each time, with jitter.
     pub(super) fn note_attempt(&self, runtime: &Runtime, failed: bool) {
         let (now, mut last) = (runtime.now(), self.last());
-        let calm = now.since(last.next) > CALM;
-        let longest = if failed { LONGEST_AFTER_FAILURE } else { LONGEST_PAUSE };
-        last.pause = if calm { FIRST_PAUSE } else { (last.pause * 2).clamp(FIRST_PAUSE, longest) };
-        last.next = now + last.pause.mul_f64(0.5 + runtime.entropy().unit() / 2.0);
+        let calm = last.next == Timestamp::ORIGIN || now.since(last.next) > CALM;
+        let pauses = if failed { AFTER_FAILURE } else { AFTER_CONNECTION };
+        last.attempts = if calm { 0 } else { last.attempts.saturating_add(1) };
+        last.next = now + pauses.delay(last.attempts, runtime.entropy());
         last.failing = failed.then(|| last.failing.filter(|_| !calm).unwrap_or(now));
     }
 
@@ -83,7 +86,10 @@ mod tests {
             assert!(pauses[8] >= longest / 2 && pauses[8] <= longest, "{pauses:?}");
             clock.jump_to(runtime.now() + CALM * 2);
             backoff.note_attempt(&runtime, failed);
-            assert!(backoff.last().pause == FIRST_PAUSE, "a calm time ends the series");
+            assert!(
+                backoff.last().next.since(runtime.now()) <= FIRST_PAUSE,
+                "a calm time ends the series"
+            );
         }
     }
 }

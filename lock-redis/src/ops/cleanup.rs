@@ -2,14 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::{LeaseId, LockKey, Ttl};
+use leasehold::{Backoff, LeaseId, LockKey, Ttl};
 
 use super::{core::Core, sent_ids::ReleaseKind};
 use crate::node::Resend;
 
 /// The pauses between tries.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
 
 /// Removes an id from the queue, or ends the lease that it was just granted. Returns at once, since it is called from `Drop`: a task does
 /// the work.
@@ -24,13 +23,12 @@ pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
 /// Tries until the server has answered, or until the place in the queue and the lease have ended by themselves.
 async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
     let until = core.runtime.now() + (core.ticket_ttl + ttl.get()).max(core.max_transit);
-    let mut pause = FIRST_PAUSE;
+    let mut pauses = PAUSES.delays(core.runtime.entropy());
     while let Err(error) = core.release(key, id, ReleaseKind::Abandon, Resend::UntilTimeout).await {
         if !error.is_retryable() || core.runtime.now() >= until {
             tracing::debug!(%key, %error, "an id could not be given up; its ttl will end it");
             return;
         }
-        core.runtime.sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        core.runtime.sleep(pauses.next().unwrap_or_default()).await;
     }
 }

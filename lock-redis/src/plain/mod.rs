@@ -2,18 +2,26 @@
 
 mod freed;
 
-use std::{fmt, sync::Weak, time::Duration};
+use std::{
+    fmt,
+    sync::{
+        OnceLock, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use async_trait::async_trait;
+use futures::{FutureExt as _, future::OptionFuture};
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability,
-    DowngradeBackend, Effect, Error, ExtendRequest, Extension, FencingToken, KeyPage, KeyState,
-    KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise, Release, Result,
-    RevocationListener, Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    Acquire, AcquireRequest, AdminBackend, Backoff, BatchBackend, Capabilities, Capability,
+    DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, KeyPage, KeyState, KeySummary,
+    LeaseId, ListRequest, LockBackend, LockKey, Raise, Release, Result, RevocationListener,
+    Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, poll_acquire_woken,
 };
 
 use crate::{backend::RedisBackend, config::RedisConfig, health::Health};
-use freed::Freed;
+use freed::{Freed, Watch};
 
 /// Keys on the server expire at whole milliseconds, and a ttl is rounded up to one.
 const RESOLUTION: Duration = Duration::from_millis(2);
@@ -120,14 +128,14 @@ impl LockBackend for PlainRedis {
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        // Tries once before it subscribes: a free key needs no notification.
-        let unsure = match self.try_acquire(request).await {
-            Ok(TryAcquire::Granted(grant)) => return Ok(Acquire::Granted(grant)),
-            Ok(TryAcquire::Held(_)) => false,
-            Err(error) => error.effect() == Effect::Unknown,
+        let (has_tried, watch) = (AtomicBool::new(false), OnceLock::new());
+        // A free key needs no notification, so only the second try subscribes. It follows at once.
+        let freed = || {
+            let subscribe = || watch.get_or_init(|| self.freed.watch(request.key()));
+            let watch = has_tried.swap(true, Ordering::Relaxed).then(subscribe);
+            OptionFuture::from(watch.map(Watch::until_freed)).map(drop)
         };
-        let freed = self.freed.watch(request.key());
-        self.redis.queue.poll(self, request, deadline, || freed.until_freed(), unsure).await
+        poll_acquire_woken(self, request, deadline, &Backoff::default(), freed).await
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {

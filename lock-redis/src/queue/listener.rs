@@ -10,7 +10,7 @@ use futures::{
     FutureExt as _,
     future::{Either, join_all, select},
 };
-use leasehold::{ErrorKind, Result, observe};
+use leasehold::{Backoff, ErrorKind, Result, observe};
 use redis::{Msg, PushInfo, Value, aio::MultiplexedConnection};
 use tokio::sync::watch;
 
@@ -23,9 +23,8 @@ use crate::{
     ops::{self, Core},
 };
 
-/// The first and the longest pause before connecting again.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// The pauses before connecting again.
+const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(2));
 
 /// The message with which a process tests its own subscription.
 const BEAT: &str = "beat";
@@ -79,10 +78,10 @@ impl Subscription {
 
 impl Listener {
     async fn run(&self, tell: &watch::Sender<bool>) {
-        let (mut pause, mut again, mut told) = (FIRST_PAUSE, false, false);
+        let (mut failures, mut again, mut told) = (0_u32, false, false);
         while let Some(node) = self.node.upgrade() {
             match self.listen(node, tell, again).await {
-                Ok(()) => pause = FIRST_PAUSE,
+                Ok(()) => failures = 0,
                 Err(error) => {
                     observe::backend::reconnected(observe::backend::Link::Subscription, false);
                     if error.kind() == ErrorKind::Unavailable
@@ -97,12 +96,12 @@ impl Listener {
                         );
                     }
                     tracing::debug!(%error, "the subscription can't be made");
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    failures = failures.saturating_add(1);
                 }
             }
             again = true;
             tell.send_replace(false);
-            self.core.runtime.sleep(pause).await;
+            self.core.runtime.sleep(PAUSES.delay(failures, self.core.runtime.entropy())).await;
         }
         (self.on_server_gone)();
     }

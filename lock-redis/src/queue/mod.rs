@@ -4,7 +4,6 @@ mod anchor;
 mod listener;
 mod place;
 mod push;
-mod several;
 mod waiters;
 
 use std::{

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use leasehold::{Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp};
+use leasehold::{Backoff, Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp};
 use redis::ConnectionAddr;
 
 use super::slots::Map;
@@ -21,10 +21,9 @@ use crate::{
     recovery::Process,
 };
 
-/// The first and the longest pause before an operation is sent again. It waits while its slot is
+/// The pauses before an operation is sent again. It waits while its slot is
 /// being migrated, or while no server has the slot.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(2), Duration::from_millis(50));
 
 /// The primaries of a Cluster, and the slot map. Operations follow a key that moves. The module
 /// `discovery` keeps the map up to date.
@@ -131,7 +130,7 @@ impl Cluster {
         send: impl Fn(Link) -> F + Send + Sync,
     ) -> Result<Called<T>> {
         let until = self.runtime().now() + self.config.response_timeout;
-        let (mut repeated, mut pause) = (false, Duration::ZERO);
+        let (mut repeated, mut tries) = (false, 0_u32);
         let failed = |error: Error, repeated: bool| {
             if repeated { error.with_effect(Effect::Unknown) } else { error }
         };
@@ -155,11 +154,10 @@ impl Cluster {
             if follows {
                 self.follow(node.connector().address(), reads).await;
             }
-            if !follows || !pause.is_zero() {
-                let jitter = 0.5 + self.runtime().entropy().unit();
-                self.runtime().sleep(pause.max(FIRST_PAUSE).mul_f64(jitter)).await;
+            if !follows || tries > 0 {
+                self.runtime().sleep(PAUSES.delay(tries, self.runtime().entropy())).await;
             }
-            pause = (pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+            tries = tries.saturating_add(1);
             repeated |= maybe_done;
         }
     }

@@ -36,4 +36,5 @@ mod support;
 mod tls;
 mod unseen;
 mod warnings;
+mod ways_to_wait;
 mod with_lock;

@@ -11,9 +11,11 @@ use std::{
 use leasehold::{
     AcquireRequest, Extension, LockBackend, Locker, Release, Runtime, wrap::QuorumBackend,
 };
-use leasehold_redis::{PlainRedis, RedisBackend};
+use leasehold_redis::{PlainRedis, RedisBackend, RedisQuorum as _};
 
-use crate::support::{RedisServer, exclusive, granted, id, key, runtime, ttl};
+use crate::support::{
+    RedisServer, defaults, eventually, exclusive, granted, id, key, runtime, ttl,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -131,9 +133,8 @@ async fn no_update_is_lost_while_servers_die_stand_still_and_come_back() {
 #[tokio::test]
 async fn a_quorum_on_plain_keys_respects_other_libraries() {
     let servers = servers(3);
-    let connect = async |server: &RedisServer| {
-        PlainRedis::connect(crate::support::builder(server)).await.unwrap()
-    };
+    let connect =
+        async |server: &RedisServer| PlainRedis::connect(defaults(server.url())).await.unwrap();
     let nodes = futures::future::join_all(servers.iter().map(connect)).await;
     let quorum = QuorumBackend::new(nodes).unwrap();
     let lease = exclusive("order:7");
@@ -151,4 +152,56 @@ async fn a_quorum_on_plain_keys_respects_other_libraries() {
     assert!(held.holders.iter().all(leasehold::Holder::is_foreign), "{held}");
     servers[1..].iter().for_each(|server| drop(server.command(&["DEL", "order:7"])));
     assert!(granted(&quorum, &rival).await.token > token);
+}
+
+async fn is_empty(server: &RedisServer, name: &str) -> bool {
+    let backend = defaults(server.url()).connect().await.unwrap();
+    let is_locked = backend.inspect(&key(name)).await.unwrap().is_locked();
+    backend.sign_off().await;
+    !is_locked
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_a_server_down_a_held_key_is_contention_and_a_lease_outlives_the_next_one() {
+    let mut servers = servers(3);
+    servers[0].kill();
+    let connect = async |servers: &[RedisServer]| {
+        let urls = servers.iter().map(RedisServer::url);
+        QuorumBackend::connect(urls.map(|url| move || defaults(url.clone()).connect()))
+            .await
+            .unwrap()
+    };
+    let (quorum, rival) = (connect(&servers).await, Locker::new(connect(&servers).await));
+    let locker = Locker::new(quorum.clone());
+    let guard = locker.lock("k").wait(SECOND * 30).await.unwrap();
+    for _ in 0..50 {
+        assert!(rival.try_acquire("k").await.unwrap().is_none());
+    }
+
+    servers[0].start_again();
+    eventually("it grants again", async || {
+        let first = quorum.health().await.unwrap().nodes.remove(0);
+        first.is_ok_and(|health| health.quarantine.is_zero())
+    })
+    .await;
+    servers[1].kill();
+    guard.extend(SECOND * 30).await.unwrap().or_lost().unwrap();
+    guard.finish().await.unwrap();
+    assert!(is_empty(&servers[0], "k").await && is_empty(&servers[2], "k").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_server_leaves_no_task_for_each_release() {
+    let mut servers = servers(3);
+    let connect = async |server: &RedisServer| RedisBackend::connect(server.url()).await.unwrap();
+    let nodes = futures::future::join_all(servers.iter().map(connect)).await;
+    let locker = Locker::new(QuorumBackend::new(nodes).unwrap());
+    locker.acquire("first").await.unwrap().finish().await.unwrap();
+    servers[0].kill();
+    for turn in 0..300 {
+        locker.acquire(format!("k{turn}")).await.unwrap().finish().await.unwrap();
+    }
+    // The votes would last for 30 s.
+    let metrics = tokio::runtime::Handle::current().metrics();
+    eventually("the tasks have ended", async || metrics.num_alive_tasks() < 50).await;
 }

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use leasehold::{ErrorKind, wrap::QuorumBackend};
+use leasehold::{
+    ErrorKind,
+    wrap::{Prefix, QuorumBackend, Timeout},
+};
 use leasehold_redis::{Check, PlainRedis, RedisBackend, RedisQuorum as _, Severity};
 
-use crate::support::{RedisServer, at, builder, eventually};
+use crate::support::{RedisServer, defaults, eventually};
 
 fn connecting(
     servers: &[RedisServer],
@@ -13,7 +16,9 @@ fn connecting(
 {
     let connect = |server: &RedisServer| {
         let url = server.url();
-        move || -> futures::future::BoxFuture<'static, _> { Box::pin(at(url.clone()).connect()) }
+        move || -> futures::future::BoxFuture<'static, _> {
+            Box::pin(defaults(url.clone()).connect())
+        }
     };
     servers.iter().map(connect).collect()
 }
@@ -92,15 +97,28 @@ async fn a_preflight_names_the_node_of_each_finding() {
 #[tokio::test]
 async fn a_server_that_was_given_twice_is_found() {
     let servers = [(); 2].map(|()| RedisServer::start());
-    let tcp = at(servers[0].tcp_url()).connect().await.unwrap();
-    let [first, second] = [0, 1].map(|number| builder(&servers[number]).connect());
+    let tcp = defaults(servers[0].tcp_url()).connect().await.unwrap();
+    let [first, second] = [0, 1].map(|number| defaults(servers[number].url()).connect());
     let nodes = [first.await.unwrap(), second.await.unwrap(), tcp];
     let found = QuorumBackend::new(nodes).unwrap().preflight().await;
     let twice = found.findings().iter().find(|finding| finding.check == Check::Quorum).unwrap();
     assert!(twice.reason.starts_with("nodes 1 and 3 are the same server"), "{twice}");
     assert_eq!(twice.severity, Severity::Warn);
 
-    let plain = PlainRedis::connect(builder(&servers[0])).await.unwrap();
+    let plain = PlainRedis::connect(defaults(servers[0].url())).await.unwrap();
     let quorum = QuorumBackend::new([plain.clone(), plain.clone(), plain]).unwrap();
     assert!(!quorum.preflight().await.is_fit(), "it has one vote of three");
+}
+
+#[tokio::test]
+async fn servers_are_checked_behind_wrappers() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let connect = async |server: &RedisServer| {
+        let plain = PlainRedis::connect(defaults(server.url())).await.unwrap();
+        Timeout::new(Prefix::new(plain, "shop:").unwrap(), Duration::from_secs(5)).unwrap()
+    };
+    let nodes = futures::future::join_all(servers.iter().map(connect)).await;
+    let quorum = QuorumBackend::new(nodes).unwrap();
+    assert!(quorum.health().await.unwrap().nodes.iter().all(Result::is_ok));
+    quorum.preflight().await.or_refuse().unwrap();
 }
