@@ -1,12 +1,12 @@
 //! Finds the server and its settings, and connects to it.
 
 use std::{
-    env, fs,
+    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use leasehold::{Error, ErrorKind, Runtime, Timestamp};
+use leasehold::{Error, ErrorKind, Runtime, Timestamp, setting};
 use leasehold_redis::{RedisBackend, RedisConfig};
 
 use crate::status::{Failure, UNFIT, USAGE};
@@ -33,9 +33,17 @@ pub(crate) struct Server {
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     url_file: Option<PathBuf>,
 
-    /// For rediss://, the certificate that signs the server's, in PEM form [default: the web's roots]
+    /// For rediss://, the certificate that signs the server's, or the server's own, in PEM form [default: the system's and the web's roots]
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
+
+    /// For rediss://, the client certificate that is shown to the server, in PEM form
+    #[arg(long, value_name = "FILE")]
+    cert: Option<PathBuf>,
+
+    /// The private key of --cert, in PEM form
+    #[arg(long = "key", value_name = "FILE")]
+    client_key: Option<PathBuf>,
 }
 
 impl Server {
@@ -49,11 +57,15 @@ impl Server {
         // One key needs one connection, and many hosts may wait.
         let config = RedisConfig::new("").lanes(1).env(VARIABLES);
         let config = config.map_err(|error| Failure::setting(&error))?;
-        let certificate = self.cacert.as_deref().map(read).transpose()?;
+        let pem = |file: &Option<PathBuf>| file.as_deref().map(path_or_content).transpose();
+        let (root, certificate, key) =
+            (pem(&self.cacert)?, pem(&self.cert)?, pem(&self.client_key)?);
         // These come last, so that the flags win over the variables.
         let config = config.variables(|name| match name {
             "URL" => Some(url.clone()),
-            "ROOT_CERTIFICATE" => certificate.clone(),
+            "ROOT_CERTIFICATE" => root.clone(),
+            "CLIENT_CERTIFICATE" => certificate.clone(),
+            "CLIENT_KEY" => key.clone(),
             _ => None,
         })?;
         checked(&config, |error| Failure::setting(&error))?;
@@ -74,9 +86,9 @@ impl Server {
             return Ok(url.clone());
         }
         if let Some(file) = &self.url_file {
-            return Ok(read(file)?.trim().to_owned());
+            return read(file);
         }
-        env::var(format!("{VARIABLES}URL")).map_err(|_| {
+        setting::read("url", &setting::environment(VARIABLES))?.ok_or_else(|| {
             // No default: with a Redis on each host, each host would run the job.
             let line = "no server: say --url redis://host:port, or set LEASEHOLD_REDIS_URL";
             Failure::new(UNFIT, line)
@@ -87,12 +99,39 @@ impl Server {
 /// Checks all settings. `refuse` turns an error about a setting into a failure.
 fn checked(config: &RedisConfig, refuse: impl Fn(Error) -> Failure) -> Result<(), Failure> {
     config.validate().map_err(|error| match error.kind() {
-        ErrorKind::Unsupported => {
+        ErrorKind::Unsupported if error.to_string().contains("feature `tls`") => {
             let how = "build this command with it, as `cargo install --features tls` does";
             Failure::new(UNFIT, format!("{error}: {how}"))
         }
         _ => refuse(error),
     })
+}
+
+/// The path of a file, which the library reads again when it is renewed, or the content of a pipe.
+fn path_or_content(file: &Path) -> Result<String, Failure> {
+    let content = read(file)?;
+    if content.trim().is_empty() {
+        return Err(Failure::new(UNFIT, format!("{} is empty", file.display())));
+    }
+    Ok(file.to_str().filter(|_| file.is_file()).map_or(content, str::to_owned))
+}
+
+/// The text of an error, with the library's settings named as this command takes them.
+pub(crate) fn in_own_words(error: &Error) -> String {
+    let mut text = error.to_string();
+    for (setting, own) in [
+        ("root_certificate", "--cacert"),
+        ("client_certificate", "--cert"),
+        ("client_key", "--key"),
+        ("sentinel_user", "LEASEHOLD_REDIS_SENTINEL_USER"),
+        ("sentinel_password", "LEASEHOLD_REDIS_SENTINEL_PASSWORD"),
+    ] {
+        text = text.replace(&format!("`{setting}`"), own);
+        if !text.contains("variable=") {
+            text = text.replace(&format!("invalid {setting}"), &format!("invalid {own}"));
+        }
+    }
+    text
 }
 
 fn read(file: &Path) -> Result<String, Failure> {

@@ -112,7 +112,7 @@ impl Failure {
 
     /// A setting from the environment, or from a file, that is refused.
     pub(crate) fn setting(error: &Error) -> Self {
-        Self::new(UNFIT, error.to_string())
+        Self::new(UNFIT, crate::server::in_own_words(error))
     }
 
     /// Prints the line, and ends by the signal or returns the exit status.
@@ -141,7 +141,7 @@ impl From<Error> for Failure {
             | ErrorKind::Unsupported => UNFIT,
             _ => INTERNAL,
         };
-        let mut line = error.to_string();
+        let mut line = crate::server::in_own_words(&error);
         let cause = error.source().map(ToString::to_string);
         if let Some(cause) = cause.filter(|cause| !line.contains(cause)) {
             line.push_str(&format!(": {cause}"));

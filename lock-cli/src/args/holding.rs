@@ -182,18 +182,14 @@ Exit status:
   64   bad usage
   70   an error of leasehold itself
   71   the system refused something, such as a process
-  77   the server refused this user
+  77   a login or a certificate was refused
   78   the server or a setting is not fit
   126  COMMAND can't be run
   127  COMMAND was not found";
 
 /// Seconds, as `flock` and `timeout` take them, or a time with its unit.
 fn time(text: &str) -> Result<Duration, String> {
-    if let Ok(seconds) = text.parse::<f64>() {
-        return Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string());
-    }
-    humantime::parse_duration(text)
-        .map_err(|_| "not a time, such as 1.5 (seconds) or 5m".to_owned())
+    leasehold::setting::parse(text).map_err(|bound| format!("must be {bound}"))
 }
 
 #[cfg(test)]

@@ -36,6 +36,8 @@ fn bad_usage_is_64_and_names_what_is_wrong() {
         (&["run", "-u", "k", "true"], "--unlock"),
         (&["run", "--url", "redis://:secret@127.0.0.1:1", "k", "true"], "LEASEHOLD_REDIS_URL"),
         (&["run", "--url", "nonsense", "k", "true"], "redis://"),
+        (&["run", "--url", "redis://127.0.0.1:1?db=3", "k", "true"], "`/3`"),
+        (&["run", "--ttl", "10M", "k", "true"], "minutes"),
         (&["run", "--ttl", "4", "-k", "2", "k", "true"], "1s"),
         (&["run", "--ttl", "2m", "k", "true"], "LEASEHOLD_REDIS_MAX_TTL"),
         (&["run", "--limit", "0", "k", "true"], "limit"),
@@ -50,17 +52,44 @@ fn bad_usage_is_64_and_names_what_is_wrong() {
 
 #[cfg(feature = "tls")]
 #[test]
-fn a_server_with_an_unknown_certificate_is_refused() {
-    let (place, secured) = (Place::new(), leasehold_test_servers::secured::secured());
-    std::fs::write(place.file("ca.pem"), &secured.authority).unwrap();
-    let run = |flags: &[&str]| {
-        place.run(&[&["run", "-n", "--url", &secured.url], flags, &["k", "true"]].concat())
-    };
-    assert_eq!(run(&["--cacert", "ca.pem"]).status, 0);
-    let unknown = run(&[]);
-    assert_eq!(unknown.status, 69);
-    assert!(unknown.err.contains("UnknownIssuer"), "{}", unknown.err);
-    assert_eq!(run(&["--cacert", "none.pem"]).status, 78);
+fn certificates_are_given_by_flags_and_a_missing_one_is_named_at_once() {
+    use leasehold_test_servers::secured::{Authority, Secured};
+
+    let (place, authority) = (Place::new(), Authority::default());
+    let secured = Secured::start(&authority.issue(&["localhost"]), &authority, &[]);
+    let own = authority.issue(&[]);
+    for (name, pem) in [("ca", &secured.authority), ("crt", &own.certificate), ("key", &own.key)] {
+        std::fs::write(place.file(name), pem).unwrap();
+    }
+    for (flags, status, words) in [
+        ("--cacert ca --cert crt --key key", 0, ""),
+        ("--cert crt --key key", 77, "as --cacert"),
+        ("--cacert ca", 77, "give --cert and --key"),
+        ("--cacert ca --cert crt", 78, "invalid --key"),
+        ("--cacert key", 78, "invalid --cacert"),
+        ("--cacert none", 78, "can't read none"),
+    ] {
+        let flags: Vec<_> = flags.split(' ').collect();
+        let ended = place.run(&[&["run", "--url", &secured.url], &*flags, &["k", "true"]].concat());
+        assert!(ended.status == status && ended.err.contains(words), "{flags:?}: {ended:?}");
+    }
+    let ended = place.run(&["run", "--url", &format!("{}#insecure", secured.url), "k", "true"]);
+    assert!(ended.err.contains("--cacert") && !ended.err.contains("cargo"), "{ended:?}");
+}
+
+#[test]
+fn the_password_of_sentinels_comes_from_a_variable() {
+    let place = Place::new();
+    let start = leasehold_test_servers::secured::SecuredSentinel::start;
+    let sentinel = start(place.server.listen(), "pw", None);
+    let url = format!("redis+sentinel://127.0.0.1:{}/lease", sentinel.port);
+    let run = ["run", "--url", &url, "k", "true"];
+    let (ended, variable) = (place.run(&run), "LEASEHOLD_REDIS_SENTINEL_PASSWORD");
+    assert!(ended.status == 77 && ended.err.contains(variable), "{ended:?}");
+    let running = place.start_with(&run, |command| {
+        command.env(variable, "pw");
+    });
+    assert_eq!(running.ended().status, 0);
 }
 
 #[cfg(not(feature = "tls"))]

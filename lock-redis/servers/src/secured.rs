@@ -1,60 +1,165 @@
-//! A server that speaks TLS, with a certificate of its own authority.
+//! Servers that speak TLS, and their certificates.
 
-use std::path::Path;
+use std::{
+    fs,
+    path::Path,
+    process::{Child, Command, Stdio},
+};
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+use tempfile::TempDir;
 
-use crate::server::{RedisServer, free_port};
+use crate::{
+    resp::Client,
+    server::{RedisServer, binary, free_port, until},
+};
 
-/// Such a server, with its files.
+/// A certificate and its key, in PEM form.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The certificate.
+    pub certificate: String,
+    /// The private key.
+    pub key: String,
+}
+
+impl Identity {
+    /// As from `openssl req -x509`: it calls itself an authority, and names no host.
+    pub fn self_signed(expires_in_year: i32) -> Self {
+        let (mut params, key) = (authority_params(), KeyPair::generate().unwrap());
+        params.not_after = date_time_ymd(expires_in_year, 1, 1);
+        Self { certificate: params.self_signed(&key).unwrap().pem(), key: key.serialize_pem() }
+    }
+}
+
+/// A certificate authority.
+#[derive(Debug)]
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    /// Its certificate, in PEM form.
+    pub certificate: String,
+}
+
+impl Default for Authority {
+    fn default() -> Self {
+        let (params, key) = (authority_params(), KeyPair::generate().unwrap());
+        let certificate = params.self_signed(&key).unwrap().pem();
+        Self { issuer: Issuer::new(params, key), certificate }
+    }
+}
+
+impl Authority {
+    /// A certificate for these hosts.
+    pub fn issue(&self, hosts: &[&str]) -> Identity {
+        let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();
+        let (params, key) = (CertificateParams::new(hosts).unwrap(), KeyPair::generate().unwrap());
+        let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
+        Identity { certificate, key: key.serialize_pem() }
+    }
+}
+
+fn authority_params() -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(DnType::CommonName, format!("authority {}", free_port()));
+    params
+}
+
+/// A server that speaks TLS, with its files.
 #[derive(Debug)]
 pub struct Secured {
-    _server: RedisServer,
-    _files: tempfile::TempDir,
-    /// The url, by the name in its certificate.
+    /// The server, which also listens on a socket without TLS.
+    pub server: RedisServer,
+    _files: TempDir,
+    /// Its port for TLS.
+    pub port: u16,
+    /// The url, by the name `localhost`.
     pub url: String,
-    /// The certificate of its authority, in PEM form.
+    /// The certificate of the authority whose clients it accepts, in PEM form.
     pub authority: String,
 }
 
-/// A server that speaks TLS on a port, for the name `localhost`.
+/// A server for the name `localhost`, which asks for no client certificate.
 pub fn secured() -> Secured {
-    let mut params = CertificateParams::new(Vec::new()).unwrap();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority_key = KeyPair::generate().unwrap();
-    let authority = params.self_signed(&authority_key).unwrap();
-    let issuer = Issuer::new(params, authority_key);
-    let key = KeyPair::generate().unwrap();
-    let own = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
-    let certificate = own.signed_by(&key, &issuer).unwrap();
+    let authority = Authority::default();
+    Secured::start(&authority.issue(&["localhost"]), &authority, &["--tls-auth-clients", "no"])
+}
 
-    let files = tempfile::tempdir().unwrap();
-    let write = |name: &str, pem: &str| {
-        let path = files.path().join(name);
-        std::fs::write(&path, pem).unwrap();
-        path
+impl Secured {
+    /// Starts a server that shows `identity`, and asks its clients for certificates of `authority`.
+    pub fn start(identity: &Identity, authority: &Authority, options: &[&str]) -> Self {
+        let (files, port) = (tempfile::tempdir().unwrap(), free_port());
+        let settings = tls_settings(files.path(), port, identity, authority);
+        let settings = settings.map(|(name, value)| [format!("--{name}"), value]);
+        let all = settings.iter().flatten().map(String::as_str).chain(options.iter().copied());
+        let server = RedisServer::start_with(&all.collect::<Vec<_>>());
+        let (url, authority) =
+            (format!("rediss://localhost:{port}/"), authority.certificate.clone());
+        Self { server, _files: files, port, url, authority }
+    }
+}
+
+/// Writes the files into the folder, and returns the settings that name them.
+fn tls_settings(
+    folder: &Path,
+    port: u16,
+    identity: &Identity,
+    authority: &Authority,
+) -> [(&'static str, String); 4] {
+    let file = |setting: &'static str, pem: &str| {
+        fs::write(folder.join(setting), pem).unwrap();
+        (setting, folder.join(setting).display().to_string())
     };
-    let text = |path: &Path| path.to_str().unwrap().to_owned();
-    let certificate = text(&write("server.crt", &certificate.pem()));
-    let key = text(&write("server.key", &key.serialize_pem()));
-    let root = text(&write("ca.crt", &authority.pem()));
-    let port = free_port().to_string();
-    let server = RedisServer::start_with(&[
-        "--tls-port",
-        &port,
-        "--tls-cert-file",
-        &certificate,
-        "--tls-key-file",
-        &key,
-        "--tls-ca-cert-file",
-        &root,
-        "--tls-auth-clients",
-        "no",
-    ]);
-    Secured {
-        _server: server,
-        _files: files,
-        url: format!("rediss://localhost:{port}/"),
-        authority: authority.pem(),
+    [
+        ("tls-port", port.to_string()),
+        file("tls-cert-file", &identity.certificate),
+        file("tls-key-file", &identity.key),
+        file("tls-ca-cert-file", &authority.certificate),
+    ]
+}
+
+/// One Sentinel that asks for a password. It ends with the value.
+#[derive(Debug)]
+pub struct SecuredSentinel {
+    child: Child,
+    _files: TempDir,
+    /// Its port on the loopback.
+    pub port: u16,
+}
+
+impl SecuredSentinel {
+    /// Watches the primary on this port under the name `lease`. With `tls`, it speaks only TLS.
+    pub fn start(primary: u16, password: &str, tls: Option<(&Identity, &Authority)>) -> Self {
+        let (files, port) = (tempfile::tempdir().unwrap(), free_port());
+        let [file, socket] = ["conf", "s"].map(|name| files.path().join(name));
+        let mut settings = format!(
+            "bind 127.0.0.1\nunixsocket {}\nrequirepass {password}\n\
+             sentinel monitor lease 127.0.0.1 {primary} 1\n",
+            socket.display()
+        );
+        match tls {
+            Some((identity, authority)) => {
+                settings += "port 0\ntls-replication yes\n";
+                for (name, value) in tls_settings(files.path(), port, identity, authority) {
+                    settings += &format!("{name} {value}\n");
+                }
+            }
+            None => settings += &format!("port {port}\n"),
+        }
+        fs::write(&file, settings).unwrap();
+        let mut command = Command::new(binary());
+        command.arg(file).arg("--sentinel").stdin(Stdio::null()).stdout(Stdio::null());
+        let sentinel = Self { child: command.spawn().unwrap(), _files: files, port };
+        until("the Sentinel answers", || {
+            Client::connect(&socket).and_then(|mut client| client.call(&["PING"])).is_ok()
+        });
+        sentinel
+    }
+}
+
+impl Drop for SecuredSentinel {
+    fn drop(&mut self) {
+        let _gone = self.child.kill();
+        let _gone = self.child.wait();
     }
 }

@@ -62,10 +62,23 @@ impl RedisConfig {
 }
 
 impl RedisConfig {
-    /// User and password for the Sentinels, if they ask for them. Those in the url are for the server itself.
+    /// User and password for the Sentinels. Without them, Sentinels that ask for a login get that
+    /// of the server. In a file and in variables, they are `sentinel_user` and `sentinel_password`.
     pub fn sentinel_login(mut self, login: Credentials) -> Self {
-        self.sentinel_login = Some(login);
+        (self.sentinel_user, self.sentinel_password) = (Some(login.user), Some(login.password));
         self
+    }
+
+    /// The login that was given for the Sentinels.
+    pub(crate) fn sentinel_credentials(&self) -> Result<Option<Credentials>> {
+        match (self.sentinel_user.as_deref(), &self.sentinel_password) {
+            (Some(_), None) => {
+                Err(Error::invalid("sentinel_password", "", "set together with `sentinel_user`"))
+            }
+            (user, password) => {
+                Ok(password.as_ref().map(|it| Credentials::new(user.unwrap_or("default"), it)))
+            }
+        }
     }
 }
 

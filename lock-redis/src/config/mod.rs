@@ -1,18 +1,25 @@
 //! Settings, checked before anything is sent.
 
 mod address_map;
+#[cfg(feature = "tls")]
+mod certificates;
 mod credentials;
 mod overrides;
 mod server;
 mod unsafe_settings;
 mod url;
+mod url_options;
 mod validate;
+#[cfg(feature = "tls")]
+mod verifier;
 
 use std::{fmt, time::Duration};
 
 use leasehold::Runtime;
 
 pub(crate) use address_map::AddressMap;
+#[cfg(feature = "tls")]
+pub(crate) use certificates::Certificates;
 pub use credentials::Credentials;
 pub(crate) use credentials::Provider;
 pub(crate) use server::Server;
@@ -45,7 +52,8 @@ const MIN_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 pub struct RedisConfig {
     pub(crate) server: Server,
     pub(crate) credentials: Option<Provider>,
-    pub(crate) sentinel_login: Option<Credentials>,
+    sentinel_user: Option<String>,
+    sentinel_password: Option<String>,
     pub(crate) address_map: AddressMap,
     client_name: Option<String>,
     pub(crate) prefix: String,
@@ -61,7 +69,8 @@ pub struct RedisConfig {
     pub(crate) full_quarantine: bool,
     pub(crate) quarantine_margin: Duration,
     pub(crate) runtime: Runtime,
-    pub(crate) root_certificate: Option<Vec<u8>>,
+    #[cfg(feature = "tls")]
+    pub(crate) certificates: Certificates,
     pub(crate) stores: Stores,
     clock: Option<String>,
     pub(crate) script_path: ScriptPath,
@@ -78,7 +87,10 @@ impl RedisConfig {
     /// | `redis://USER:PASSWORD@HOST:6379/DATABASE` | one server, or any node of a Cluster; `rediss://` with TLS (feature `tls`) |
     /// | `redis://HOST,HOST` | a Cluster of which these nodes are asked first |
     /// | `redis+sentinel://HOST:26379,HOST:26379/NAME` | the primary that Sentinels watch under this name; `rediss+sentinel://` with TLS to both |
-    /// | `unix:///PATH`, `redis+unix:///PATH` | a server's socket |
+    /// | `unix:///PATH`, `redis+unix:///PATH` | a server's socket, with `?db=NUMBER&user=USER&pass=PASSWORD` |
+    ///
+    /// Other options after `?` have no effect. One that would decide database, login or encryption
+    /// for another client, such as `?db=3` or `?ssl=true`, is refused unless the url says the same.
     pub fn new(url: impl Into<String>) -> Self {
         Self::of(Server::Url(url.into()))
     }
@@ -87,7 +99,8 @@ impl RedisConfig {
         Self {
             server,
             credentials: None,
-            sentinel_login: None,
+            sentinel_user: None,
+            sentinel_password: None,
             address_map: AddressMap::default(),
             client_name: None,
             prefix: "lh".to_owned(),
@@ -103,7 +116,8 @@ impl RedisConfig {
             full_quarantine: false,
             quarantine_margin: Duration::from_secs(12),
             runtime: Runtime::default(),
-            root_certificate: None,
+            #[cfg(feature = "tls")]
+            certificates: Certificates::default(),
             stores: Stores::Records,
             clock: None,
             script_path: ScriptPath::Usual,
@@ -248,14 +262,6 @@ impl RedisConfig {
     /// clock while connected to one.
     pub fn runtime(mut self, runtime: Runtime) -> Self {
         self.runtime = runtime;
-        self
-    }
-
-    /// The root certificate that signed the server's certificate, in PEM form, for `rediss://`. Default: the public certificate
-    /// authorities.
-    #[cfg(feature = "tls")]
-    pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.root_certificate = Some(pem.into());
         self
     }
 

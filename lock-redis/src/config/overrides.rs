@@ -1,8 +1,11 @@
 //! Reads settings from environment variables, or from any serde format. They are validated later, like all others.
 
-use std::{str::FromStr, time::Duration};
+use std::time::Duration;
 
-use leasehold::{Error, Result};
+use leasehold::{
+    Result,
+    setting::{self, read},
+};
 
 use super::{RedisConfig, server::Server, unsafe_settings::UnsafeSettings};
 
@@ -11,30 +14,36 @@ use super::{RedisConfig, server::Server, unsafe_settings::UnsafeSettings};
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(default, deny_unknown_fields))]
 struct Given {
     url: Option<String>,
+    sentinel_user: Option<String>,
+    sentinel_password: Option<String>,
     client_name: Option<String>,
     prefix: Option<String>,
     lanes: Option<usize>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     response_timeout: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     connection_timeout: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     user_timeout: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     tombstone_ttl: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     retention: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     ticket_ttl: Option<Duration>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     max_ttl: Option<Duration>,
     quarantine: Option<bool>,
     full_quarantine: Option<bool>,
-    #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "setting::deserialize_duration"))]
     quarantine_margin: Option<Duration>,
     unsafe_settings: Option<UnsafeSettings>,
     #[cfg(feature = "tls")]
     root_certificate: Option<String>,
+    #[cfg(feature = "tls")]
+    client_certificate: Option<String>,
+    #[cfg(feature = "tls")]
+    client_key: Option<String>,
 }
 
 impl Given {
@@ -45,6 +54,8 @@ impl Given {
             }
         }
         set(&mut config.server, self.url.map(Server::Url));
+        set(&mut config.sentinel_user, self.sentinel_user.map(Some));
+        set(&mut config.sentinel_password, self.sentinel_password.map(Some));
         set(&mut config.client_name, self.client_name.map(Some));
         set(&mut config.prefix, self.prefix);
         set(&mut config.lanes, self.lanes);
@@ -60,56 +71,45 @@ impl Given {
         set(&mut config.quarantine_margin, self.quarantine_margin);
         set(&mut config.unsafe_settings, self.unsafe_settings);
         #[cfg(feature = "tls")]
-        set(&mut config.root_certificate, self.root_certificate.map(|pem| Some(pem.into_bytes())));
+        {
+            let pem = |given: Option<String>| given.map(|pem| Some(pem.into_bytes()));
+            set(&mut config.certificates.root, pem(self.root_certificate));
+            set(&mut config.certificates.client, pem(self.client_certificate));
+            set(&mut config.certificates.key, pem(self.client_key));
+        }
         config
     }
 
     fn from_variables(lookup: &impl Fn(&str) -> Option<String>) -> Result<Self> {
-        let text = |field: &str| lookup(&field.to_uppercase());
-        let duration = |field| {
-            read(field, text(field), "a duration such as `30s`", |text| {
-                humantime::parse_duration(text).ok()
-            })
-        };
-        let switch =
-            |field| read(field, text(field), "true or false", |text| bool::from_str(text).ok());
+        // Quotes and spaces may belong to a password.
+        let password = lookup("SENTINEL_PASSWORD");
+        let password = password.map(|it| it.trim_end_matches(['\r', '\n']).to_owned());
         Ok(Self {
-            url: text("url"),
-            client_name: text("client_name"),
-            prefix: text("prefix"),
-            lanes: read("lanes", text("lanes"), "a whole number", |text| text.parse().ok())?,
-            response_timeout: duration("response_timeout")?,
-            connection_timeout: duration("connection_timeout")?,
-            user_timeout: duration("user_timeout")?,
-            tombstone_ttl: duration("tombstone_ttl")?,
-            retention: duration("retention")?,
-            ticket_ttl: duration("ticket_ttl")?,
-            max_ttl: duration("max_ttl")?,
-            quarantine: switch("quarantine")?,
-            full_quarantine: switch("full_quarantine")?,
-            quarantine_margin: duration("quarantine_margin")?,
-            unsafe_settings: read(
-                "unsafe_settings",
-                text("unsafe_settings"),
-                UnsafeSettings::NAMES,
-                UnsafeSettings::named,
-            )?,
+            url: read("url", lookup)?,
+            sentinel_user: read("sentinel_user", lookup)?,
+            sentinel_password: password.filter(|it| !it.is_empty()),
+            client_name: read("client_name", lookup)?,
+            prefix: read("prefix", lookup)?,
+            lanes: read("lanes", lookup)?,
+            response_timeout: read("response_timeout", lookup)?,
+            connection_timeout: read("connection_timeout", lookup)?,
+            user_timeout: read("user_timeout", lookup)?,
+            tombstone_ttl: read("tombstone_ttl", lookup)?,
+            retention: read("retention", lookup)?,
+            ticket_ttl: read("ticket_ttl", lookup)?,
+            max_ttl: read("max_ttl", lookup)?,
+            quarantine: read("quarantine", lookup)?,
+            full_quarantine: read("full_quarantine", lookup)?,
+            quarantine_margin: read("quarantine_margin", lookup)?,
+            unsafe_settings: read("unsafe_settings", lookup)?,
             #[cfg(feature = "tls")]
-            root_certificate: text("root_certificate"),
+            root_certificate: read("root_certificate", lookup)?,
+            #[cfg(feature = "tls")]
+            client_certificate: read("client_certificate", lookup)?,
+            #[cfg(feature = "tls")]
+            client_key: read("client_key", lookup)?,
         })
     }
-}
-
-/// Reads a variable, if it is set.
-fn read<T>(
-    field: &'static str,
-    text: Option<String>,
-    bound: &str,
-    parse: impl Fn(&str) -> Option<T>,
-) -> Result<Option<T>> {
-    let read =
-        |text: String| parse(text.trim()).ok_or_else(|| Error::unreadable(field, &text, bound));
-    text.map(read).transpose()
 }
 
 impl RedisConfig {
@@ -117,7 +117,8 @@ impl RedisConfig {
     /// `<prefix>QUARANTINE=false`.
     ///
     /// A variable has the name of the setting in capitals. `QUARANTINE=false` means [`without_quarantine`](Self::without_quarantine), and
-    /// [`UNSAFE_SETTINGS`](Self::unsafe_settings) is one of `refuse`, `warn`, `ignore`. A setting without a variable keeps its value.
+    /// [`UNSAFE_SETTINGS`](Self::unsafe_settings) is one of `refuse`, `warn`, `ignore`. A setting whose variable is unset or
+    /// empty keeps its value. [`leasehold::setting`] says how values are written.
     /// Nothing is checked before [`connect`](Self::connect) or [`validate`](Self::validate).
     ///
     /// ```
@@ -131,10 +132,7 @@ impl RedisConfig {
     /// # Errors
     /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be read. The error names the setting, but does not repeat the value.
     pub fn env(self, prefix: &str) -> Result<Self> {
-        let filled = self.variables(|name| {
-            // A value that is not UTF-8 must not count as unset. It is refused like other text that makes no sense.
-            Some(std::env::var_os(format!("{prefix}{name}"))?.to_string_lossy().into_owned())
-        });
+        let filled = self.variables(setting::environment(prefix));
         let mut filled = filled.map_err(|error| error.with_variable_under(prefix))?;
         filled.environment = Some(prefix.to_owned());
         Ok(filled)

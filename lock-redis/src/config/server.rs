@@ -74,6 +74,9 @@ impl<U: Into<String>> From<U> for RedisConfig {
 impl RedisConfig {
     /// The defaults, for a server that the program already uses with the `redis` crate (version 1; feature `redis-1`). Pass what
     /// `client.get_connection_info()` returns. Its protocol version and TCP settings are not used.
+    ///
+    /// If it has certificates, the `redis` crate makes the connections with them. They can't be
+    /// read from outside, so `root_certificate` or `client_certificate` replaces all of them.
     pub fn from_connection_info(info: ConnectionInfo) -> Self {
         Self::of(Server::Info(Box::new(info)))
     }

@@ -1,8 +1,9 @@
 //! What to do about a server that is not fit for locks.
 
+use leasehold::setting::Setting;
+
 /// What to do about a server whose settings are not fit for locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(rename_all = "lowercase"))]
 pub enum UnsafeSettings {
     /// Do not connect.
     #[default]
@@ -13,16 +14,22 @@ pub enum UnsafeSettings {
     Ignore,
 }
 
-impl UnsafeSettings {
-    pub(crate) const NAMES: &str = "refuse, warn or ignore";
-
-    /// Reads one of [`NAMES`](Self::NAMES).
-    pub(crate) fn named(name: &str) -> Option<Self> {
-        match name {
-            "refuse" => Some(Self::Refuse),
-            "warn" => Some(Self::Warn),
-            "ignore" => Some(Self::Ignore),
-            _ => None,
+impl Setting for UnsafeSettings {
+    fn from_text(text: &str) -> Result<Self, &'static str> {
+        match &*text.to_ascii_lowercase() {
+            "refuse" => Ok(Self::Refuse),
+            "warn" => Ok(Self::Warn),
+            "ignore" => Ok(Self::Ignore),
+            _ => Err("refuse, warn or ignore"),
         }
+    }
+}
+
+/// Reads `refuse`, `warn` or `ignore`, in any case (feature `serde`).
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for UnsafeSettings {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let refuse = |bound| serde::de::Error::custom(format_args!("must be {bound}"));
+        leasehold::setting::parse(&String::deserialize(deserializer)?).map_err(refuse)
     }
 }

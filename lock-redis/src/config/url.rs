@@ -1,8 +1,10 @@
 //! Reads a url. Its password is never shown.
 
-use leasehold::{Error, Result};
+use leasehold::{Error, Result, setting};
 use percent_encoding::percent_decode_str;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
+
+use super::url_options;
 
 /// The default port of a Sentinel.
 const SENTINEL_PORT: u16 = 26_379;
@@ -10,6 +12,9 @@ const SENTINEL_PORT: u16 = 26_379;
 /// What the error asks for if a special character in the password cuts the url in two.
 const ENCODE: &str =
     "a url with user and password percent-encoded (`#` as %23, `/` as %2F, `?` as %3F, `%` as %25)";
+
+/// The same, for options as StackExchange.Redis takes them.
+const BEHIND_HOSTS: &str = "a url without `,name=value` behind its hosts: write redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss://… for TLS";
 
 /// What a url names.
 #[derive(Debug)]
@@ -31,9 +36,31 @@ impl Endpoints {
 
     /// Reads a url. An error does not repeat the url, which may have a password.
     pub(crate) fn read(url: &str) -> Result<Self> {
-        let Some((scheme, rest)) = url.split_once("+sentinel://") else {
-            return Self::read_hosts(url);
+        let given = setting::trim(url);
+        let (scheme, rest) = given.split_at(given.find("://").unwrap_or(0));
+        let url = scheme.to_ascii_lowercase() + rest;
+        let read = match url.split_once("+sentinel://") {
+            Some((scheme, rest)) => Self::read_sentinels(scheme, rest),
+            None => Self::read_hosts(&url),
         };
+        let read = read.map_err(|error| {
+            pasting_mistake(given).map_or(error, |bound| Error::invalid("url", "…", bound))
+        })?;
+        url_options::check(
+            url.split_once(['?', '#']).map_or("", |(_, options)| options),
+            &read.info,
+        )?;
+        Ok(read)
+    }
+
+    /// Whether connections have TLS.
+    #[cfg(feature = "tls")]
+    pub(crate) fn is_tls(&self) -> bool {
+        matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
+    }
+
+    /// Reads what is before and behind `+sentinel://`.
+    fn read_sentinels(scheme: &str, rest: &str) -> Result<Self> {
         let refused = || {
             let bound = "redis+sentinel://HOST:26379,HOST:26379/NAME, with the name of the primary that the Sentinels watch";
             Error::invalid("url", shown(&format!("{scheme}+sentinel")), bound)
@@ -42,6 +69,7 @@ impl Endpoints {
             return Err(refused());
         }
         let (hosts, path) = rest.split_once('/').ok_or_else(refused)?;
+        let (path, options) = path.split_at(path.find(['?', '#']).unwrap_or(path.len()));
         let (name, database) = path.split_once('/').unwrap_or((path, ""));
         let (login, hosts) =
             hosts.rsplit_once('@').map_or(("", hosts), |(login, rest)| (login, rest));
@@ -51,10 +79,15 @@ impl Endpoints {
         };
         let hosts: Vec<_> = hosts.split(',').map(with_port).collect();
         let at = if login.is_empty() { "" } else { "@" };
-        let read =
-            Self::read_hosts(&format!("{scheme}://{login}{at}{}/{database}", hosts.join(",")))?;
+        let read = Self::read_hosts(&format!(
+            "{scheme}://{login}{at}{}/{database}{options}",
+            hosts.join(",")
+        ))?;
         let name = percent_decode_str(name).decode_utf8().map_err(|_no_text| refused())?;
-        if name.is_empty() || name.contains(['?', '#']) {
+        if name.is_empty()
+            || name.contains(['?', '#', '"', '\n'])
+            || name.contains(',') && name.contains('=')
+        {
             return Err(refused());
         }
         Ok(Self { primary: Some(name.into_owned()), ..read })
@@ -67,7 +100,16 @@ impl Endpoints {
         let (authority, path) = rest.split_at(end);
         let start = authority.rfind('@').map_or(0, |at| at + 1);
         let (login, hosts) = authority.split_at(start);
-        if scheme.ends_with("unix") || !hosts.contains(',') {
+        let is_socket = scheme.ends_with("unix");
+        if is_socket && !login.is_empty() {
+            let bound =
+                "a socket with its login behind it, as unix:///PATH?user=USER&pass=PASSWORD";
+            return Err(Error::invalid("url", shown(scheme), bound));
+        }
+        if hosts.contains('=') || login.to_ascii_lowercase().contains(",password=") {
+            return Err(Error::invalid("url", shown(scheme), BEHIND_HOSTS));
+        }
+        if is_socket || !hosts.contains(',') {
             let info = parse(url)?;
             return Ok(Self { hosts: vec![info.addr().clone()], info, primary: None });
         }
@@ -96,11 +138,37 @@ fn parse(url: &str) -> Result<ConnectionInfo> {
             return Err(Error::invalid("url", shown(scheme), bound));
         }
     }
-    url.into_connection_info().or_else(|error| {
+    // The `redis` crate reads `rediss://` only with a TLS of its own, which is not used.
+    let is_tls = matches!(scheme, "rediss" | "valkeys");
+    let plain = if is_tls { url.replacen(scheme, "redis", 1) } else { url.to_owned() };
+    let info = plain.into_connection_info().or_else(|error| {
         let why = error.to_string();
         let why = why.split(" - ").next().unwrap_or_default();
         refused(&format!("a Redis url ({why})"))
+    })?;
+    Ok(match info.addr().clone() {
+        ConnectionAddr::Tcp(host, port) if is_tls => {
+            info.set_addr(ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None })
+        }
+        _ => info,
     })
+}
+
+/// What a text that is no url must be, if it is one with something around it.
+fn pasting_mistake(url: &str) -> Option<&'static str> {
+    const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
+    let scheme = url.split_once("://").map_or("", |(scheme, _)| scheme);
+    if url.is_empty() {
+        Some("a url such as redis://HOST:6379, and not empty")
+    } else if url.contains('\n') {
+        Some("a url on one line, with nothing on other lines")
+    } else if scheme.contains(['=', ' ']) {
+        Some("a url with nothing before its scheme, such as a name and `=`")
+    } else if url.starts_with(QUOTES) || url.ends_with(QUOTES) {
+        Some("a url without the quote at its beginning or end")
+    } else {
+        None
+    }
 }
 
 /// Whether a `/`, `?` or `#` in the password ends the part that names the server: the user or a piece of the password would be
@@ -116,7 +184,7 @@ fn check_tls(url: &str) -> Result<()> {
     }
     if url.contains('#') {
         return Err(Error::unsupported(
-            "#insecure accepts any certificate and is not offered: give a root certificate",
+            "#insecure accepts any certificate and is not offered: to trust a self-signed one, give it as `root_certificate`",
         ));
     }
     Ok(())

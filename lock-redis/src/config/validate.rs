@@ -47,7 +47,13 @@ impl RedisConfig {
             Ttl::MAX.get(),
         )?;
         self.client_name.as_deref().map_or(Ok(()), server::check_name)?;
-        self.server.endpoints().map(drop)
+        self.sentinel_credentials()?;
+        let endpoints = self.server.endpoints();
+        #[cfg(feature = "tls")]
+        if let Ok(endpoints) = &endpoints {
+            self.certificates.check(endpoints.is_tls())?;
+        }
+        endpoints.map(drop)
     }
 
     /// The name of this backend's connections.

@@ -1,14 +1,19 @@
-//! Creates clients of the `redis` crate, with settings for their sockets and certificates.
+//! Makes one connection, with the settings for its socket and its certificates.
 
 use std::time::Duration;
 
-use leasehold::{Effect, Error, ErrorKind, Result};
+use leasehold::Result;
 #[cfg(feature = "tls")]
 use redis::ConnectionAddr;
 use redis::{
-    Client, ConnectionInfo,
+    AsyncConnectionConfig, Client, ConnectionInfo, RedisResult,
+    aio::MultiplexedConnection,
     io::tcp::{TcpSettings, socket2::TcpKeepalive},
 };
+
+#[cfg(feature = "tls")]
+use super::tls::Tls;
+use crate::config::RedisConfig;
 
 /// TCP settings by which the kernel notices a dead peer: by unacknowledged data, or by probes on an idle connection. Unacknowledged data must not
 /// arrive much later. So the kernel drops it after `user_timeout`, or, where it has no such setting, when the connection is closed.
@@ -24,34 +29,47 @@ pub(super) fn tcp(user_timeout: Duration) -> TcpSettings {
     tcp
 }
 
-#[cfg(feature = "tls")]
-const PEM: &[u8] = b"-----BEGIN CERTIFICATE-----";
+/// Connects with this crate's TLS, or else by the `redis` crate.
+pub(super) struct Transport {
+    #[cfg(feature = "tls")]
+    tls: Option<Tls>,
+}
 
-#[cfg(feature = "tls")]
-pub(super) fn client(info: ConnectionInfo, root_certificate: Option<&[u8]>) -> Result<Client> {
-    // A process has one provider. It is no error if the program has installed it before.
-    let _installed = rustls::crypto::ring::default_provider().install_default();
-    let tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
-    let not_pem = || Error::invalid("root_certificate", "…", "a certificate in PEM form");
-    match root_certificate.filter(|_| tls) {
-        None => open(info),
-        // Text without a certificate would leave no root certificate at all.
-        Some(pem) if !pem.windows(PEM.len()).any(|part| part == PEM) => Err(not_pem()),
-        Some(pem) => Client::build_with_tls(
-            info,
-            redis::TlsCertificates { client_tls: None, root_cert: Some(pem.to_vec()) },
-        )
-        .map_err(|error| not_pem().with_source(error)),
+impl Transport {
+    #[cfg(feature = "tls")]
+    pub(super) fn new(config: &RedisConfig) -> Result<Self> {
+        let certificates = &config.certificates;
+        let is_ours = match config.server.endpoints()?.info.addr() {
+            ConnectionAddr::TcpTls { insecure: false, tls_params: None, .. } => true,
+            // Only the `redis` crate can read the certificates in its connection settings.
+            ConnectionAddr::TcpTls { .. } => !certificates.is_empty(),
+            _ => {
+                if !certificates.is_empty() {
+                    tracing::warn!(
+                        "root_certificate is not used: the url has no TLS (`rediss://`)"
+                    );
+                }
+                false
+            }
+        };
+        Ok(Self { tls: is_ours.then(|| Tls::new(certificates)).transpose()? })
     }
-}
 
-#[cfg(not(feature = "tls"))]
-pub(super) fn client(info: ConnectionInfo, _root_certificate: Option<&[u8]>) -> Result<Client> {
-    open(info)
-}
+    #[cfg(not(feature = "tls"))]
+    pub(super) const fn new(_config: &RedisConfig) -> Result<Self> {
+        Ok(Self {})
+    }
 
-fn open(info: ConnectionInfo) -> Result<Client> {
-    Client::open(info).map_err(|error| {
-        Error::new(ErrorKind::Invalid, Effect::None, "the url can't be used").with_source(error)
-    })
+    /// Connects and logs in. The caller bounds how long that takes.
+    pub(super) async fn connect(
+        &self,
+        info: ConnectionInfo,
+        config: &AsyncConnectionConfig,
+    ) -> RedisResult<MultiplexedConnection> {
+        #[cfg(feature = "tls")]
+        if let (Some(tls), ConnectionAddr::TcpTls { host, port, .. }) = (&self.tls, info.addr()) {
+            return Box::pin(tls.connect((host, *port), &info, config)).await;
+        }
+        Client::open(info)?.get_multiplexed_async_connection_with_config(config).await
+    }
 }

@@ -1,16 +1,19 @@
 //! Opens sockets to the servers of a backend, with its login, certificates and timeouts.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
-use leasehold::{Result, Runtime, timeout_at};
+use leasehold::{Effect, Error, ErrorKind, Result, Runtime, timeout_at};
 use redis::{
-    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, IntoConnectionInfo as _, ProtocolVersion,
-    PushInfo, Value,
+    AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ProtocolVersion, PushInfo,
+    RedisConnectionInfo, Value,
     aio::{AsyncPushSender, MultiplexedConnection},
 };
 use tokio::sync::mpsc;
 
-use super::client::{client, tcp};
+use super::client::{Transport, tcp};
 use crate::{
     config::{Credentials, Provider, RedisConfig},
     error::{self, unavailable},
@@ -25,11 +28,13 @@ pub(crate) type Messages = mpsc::UnboundedReceiver<PushInfo>;
 
 /// The settings that all connections of a backend have in common.
 pub(crate) struct Dialer {
-    /// The client for the first address in the url.
-    client: Client,
+    /// The settings in the url, with its first address.
+    info: ConnectionInfo,
+    transport: Transport,
     credentials: Option<Provider>,
     sentinel_login: Option<Credentials>,
-    root_certificate: Option<Vec<u8>>,
+    /// Whether a Sentinel last accepted the server's login, after it had asked for one.
+    sentinels_share_login: AtomicBool,
     name: String,
     pub(crate) response_timeout: Duration,
     pub(crate) connection_timeout: Duration,
@@ -46,10 +51,11 @@ impl Dialer {
         // Only this version of the protocol lets a client notice that its connection was closed.
         let info = info.set_redis_settings(settings.set_protocol(ProtocolVersion::RESP3));
         Ok(Self {
-            client: client(info, config.root_certificate.as_deref())?,
+            info,
+            transport: Transport::new(config)?,
             credentials: config.credentials.clone(),
-            sentinel_login: config.sentinel_login.clone(),
-            root_certificate: config.root_certificate.clone(),
+            sentinel_login: config.sentinel_credentials()?,
+            sentinels_share_login: AtomicBool::new(false),
             name: config.name(),
             response_timeout: config.response_timeout,
             connection_timeout: config.connection_timeout,
@@ -59,7 +65,7 @@ impl Dialer {
 
     /// The user that connects.
     pub(crate) fn user(&self) -> &str {
-        self.client.get_connection_info().redis_settings().username().unwrap_or("default")
+        self.info.redis_settings().username().unwrap_or("default")
     }
 
     /// Makes a connection, and reads what the server says of itself.
@@ -69,45 +75,51 @@ impl Dialer {
         pushes: impl AsyncPushSender,
     ) -> Result<(MultiplexedConnection, ServerInfo)> {
         let config = self.connection_config().set_push_sender(pushes);
-        let client = self.client(address).await?;
-        let connecting = client.get_multiplexed_async_connection_with_config(&config).await;
-        let mut socket = connecting.map_err(|error| {
-            if !error.is_timeout() {
-                return error::connecting(error);
-            }
-            let timeout = self.connection_timeout;
-            unavailable(format!("no connection within the connection_timeout of {timeout:?}"))
-                .with_source(error)
-        })?;
+        let mut socket = self.connect(address, self.server_login().await?, config).await?;
         let info = ServerInfo::read(&mut socket, Some(&self.name)).await?;
         Ok((socket, info))
     }
 
     /// Asks a server, on a new connection.
     pub(crate) async fn ask(&self, at: &ConnectionAddr, commands: &[Cmd]) -> Result<Vec<Value>> {
-        self.ask_as(&self.client(at).await?, commands).await
+        self.ask_as(at, self.server_login().await?, commands).await
     }
 
-    /// Asks a Sentinel. It has a login of its own, or none.
+    /// Asks a Sentinel. Unless it has a login of its own, it gets that of the server, but only if
+    /// it refuses to answer without one.
     pub(crate) async fn ask_sentinel(
         &self,
         at: &ConnectionAddr,
         commands: &[Cmd],
     ) -> Result<Vec<Value>> {
-        let info = at.clone().into_connection_info().map_err(error::connecting)?;
-        let settings = info.redis_settings().clone().set_skip_set_lib_name();
-        let settings = match &self.sentinel_login {
-            Some(login) => login.put_into(settings),
-            None => settings,
-        };
-        let client = client(info.set_redis_settings(settings), self.root_certificate())?;
-        self.ask_as(&client, commands).await
+        let shares = self.sentinels_share_login.load(Ordering::Relaxed);
+        let mut answer = self.ask_as(at, self.sentinel_login(shares).await?, commands).await;
+        if self.sentinel_login.is_none() && answer.as_ref().is_err_and(error::refuses_login) {
+            answer = self.ask_as(at, self.sentinel_login(!shares).await?, commands).await;
+            if answer.is_ok() {
+                self.sentinels_share_login.store(!shares, Ordering::Relaxed);
+            }
+        }
+        answer.map_err(|error| {
+            if !error::refuses_login(&error) {
+                return error;
+            }
+            let message = match self.sentinel_login {
+                Some(_) => "they refuse the login in `sentinel_user` and `sentinel_password`",
+                None => "they ask for a login, and not that of the server: give `sentinel_password`, and `sentinel_user` unless it is `default`",
+            };
+            let denied = Error::new(ErrorKind::Denied, Effect::None, message);
+            error.code().into_iter().fold(denied, Error::with_code)
+        })
     }
 
-    async fn ask_as(&self, client: &Client, commands: &[Cmd]) -> Result<Vec<Value>> {
-        let config = self.connection_config();
-        let connecting = client.get_multiplexed_async_connection_with_config(&config).await;
-        let mut socket = connecting.map_err(error::connecting)?;
+    async fn ask_as(
+        &self,
+        at: &ConnectionAddr,
+        login: RedisConnectionInfo,
+        commands: &[Cmd],
+    ) -> Result<Vec<Value>> {
+        let mut socket = self.connect(at, login, self.connection_config()).await?;
         let mut answers = Vec::new();
         for command in commands {
             answers.push(command.query_async(&mut socket).await.map_err(error::command)?);
@@ -117,31 +129,68 @@ impl Dialer {
 
     fn connection_config(&self) -> AsyncConnectionConfig {
         AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(self.connection_timeout))
+            .set_connection_timeout(None)
             .set_response_timeout(Some(self.response_timeout))
             .set_pipeline_buffer_size(BUFFERED_COMMANDS)
     }
 
-    /// A client for this address, with the current credentials.
-    async fn client(&self, address: &ConnectionAddr) -> Result<Client> {
-        let given = self.client.get_connection_info();
-        let Some(provider) = &self.credentials else {
-            if given.addr() == address {
-                return Ok(self.client.clone());
+    /// Connects and logs in, within the `connection_timeout`.
+    async fn connect(
+        &self,
+        at: &ConnectionAddr,
+        login: RedisConnectionInfo,
+        config: AsyncConnectionConfig,
+    ) -> Result<MultiplexedConnection> {
+        // The `redis` crate leaves out a user who has no password, and stays the default user.
+        let user = login.username().filter(|user| *user != "default" && login.password().is_none());
+        let auth = user.map(|user| redis::cmd("AUTH").arg(user).arg("").clone());
+        let info = self.info.clone().set_addr(at.clone()).set_redis_settings(login);
+        let connecting = Box::pin(async {
+            let mut socket = self.transport.connect(info, &config).await?;
+            if let Some(auth) = auth {
+                auth.exec_async(&mut socket).await?;
             }
-            return client(given.clone().set_addr(address.clone()), self.root_certificate());
+            Ok(socket)
+        });
+        let timeout = self.connection_timeout;
+        let connected = timeout_at(self.runtime.clock(), self.runtime.now() + timeout, connecting);
+        let Some(connected) = connected.await else {
+            let hint = if self.is_tls() { "; a port without TLS needs `redis://`" } else { "" };
+            let message =
+                format!("no connection within the connection_timeout of {timeout:?}{hint}");
+            return Err(unavailable(message));
         };
+        connected.map_err(error::connecting)
+    }
+
+    /// The settings for a server, with the current credentials.
+    async fn server_login(&self) -> Result<RedisConnectionInfo> {
+        let given = self.info.redis_settings().clone();
+        let Some(provider) = &self.credentials else { return Ok(given) };
         let until = self.runtime.now() + self.connection_timeout;
         let credentials = timeout_at(self.runtime.clock(), until, provider.ask()).await;
         let credentials = credentials.unwrap_or_else(|| {
             Err(unavailable("the provider of credentials took longer than the connection_timeout"))
         })?;
-        let info = given.clone().set_addr(address.clone());
-        let settings = credentials.put_into(info.redis_settings().clone());
-        client(info.set_redis_settings(settings), self.root_certificate())
+        Ok(credentials.put_into(given))
     }
 
-    fn root_certificate(&self) -> Option<&[u8]> {
-        self.root_certificate.as_deref()
+    /// The settings for a Sentinel: with its own login, or that of the server if it `shares` it.
+    async fn sentinel_login(&self, shares: bool) -> Result<RedisConnectionInfo> {
+        if shares {
+            return Ok(self.server_login().await?.set_db(0));
+        }
+        // RESP3 begins with a command, whose answer shows if a client certificate was refused.
+        let protocol = if self.is_tls() { ProtocolVersion::RESP3 } else { ProtocolVersion::RESP2 };
+        let settings =
+            RedisConnectionInfo::default().set_skip_set_lib_name().set_protocol(protocol);
+        Ok(match &self.sentinel_login {
+            Some(login) => login.put_into(settings),
+            None => settings,
+        })
+    }
+
+    fn is_tls(&self) -> bool {
+        matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
     }
 }

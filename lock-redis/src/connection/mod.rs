@@ -7,6 +7,8 @@ mod dialer;
 mod epoch;
 mod multiplexed;
 mod scan;
+#[cfg(feature = "tls")]
+mod tls;
 
 pub(crate) use address::{Address, Ended, Moved};
 pub(crate) use clock::{DRIFT_PPM, ServerClock, Step, micros};

@@ -1,6 +1,7 @@
 //! Turns errors of the server and of the client library into Leasehold's errors.
 
 mod refusal;
+mod tls;
 
 use std::{borrow::Cow, error::Error as _};
 
@@ -19,6 +20,9 @@ pub(crate) fn unavailable(message: impl Into<Cow<'static, str>>) -> Error {
 
 /// The error for a failure to connect: nothing of the operation was sent.
 pub(crate) fn connecting(error: RedisError) -> Error {
+    if let Some(lasting) = tls::read(&text_of(&error)) {
+        return lasting.with_source(error);
+    }
     if let Some((code, refused)) = refusal::read(&text_of(&error)) {
         return refused.with_effect(Effect::None).with_code(code).with_source(redact(error));
     }
@@ -42,6 +46,13 @@ pub(crate) fn connecting(error: RedisError) -> Error {
         (kind, sanitize(&text_of(&error)).into())
     };
     Error::new(kind, Effect::None, message).with_source(redact(error))
+}
+
+/// Whether a server wants a login, or another one.
+pub(crate) fn refuses_login(error: &Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<RedisError>());
+    matches!(error.code(), Some("NOAUTH" | "WRONGPASS" | "NOPERM"))
+        || cause.is_some_and(|cause| cause.kind() == redis::ErrorKind::AuthenticationFailed)
 }
 
 /// Adds the server's address to a failure to connect.

@@ -8,7 +8,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use leasehold::{Effect, Result, Timestamp, timeout_at};
+use leasehold::{Effect, Error, Result, Timestamp, timeout_at};
 use redis::{ConnectionAddr, Value, aio::MultiplexedConnection};
 
 use crate::{
@@ -116,7 +116,11 @@ impl Sentinels {
                         newest = Some(answer);
                     }
                 }
-                Err(error) => failed = Some(error),
+                // An error that lasts says what to change, whichever Sentinel is down.
+                Err(error) if failed.as_ref().is_none_or(Error::is_retryable) => {
+                    failed = Some(error);
+                }
+                Err(_) => {}
             }
             if answers * 2 > self.at.len() {
                 break;

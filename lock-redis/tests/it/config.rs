@@ -56,6 +56,20 @@ fn variables_fill_every_setting_as_the_builder_does() {
 }
 
 #[test]
+fn variables_are_read_as_people_type_and_save_them() {
+    let forms: [fn(&str) -> String; 3] = [
+        |it| format!("{it}\r"),
+        |it| format!(" \"{it}\" "),
+        |it| it.to_uppercase().replace("1M", "60"),
+    ];
+    for form in forms {
+        let typed = ALL.map(|(name, value)| (name, form(value).replace("SHOP", "shop")));
+        let typed = typed.each_ref().map(|(name, value)| (*name, value.as_str()));
+        assert_eq!(format!("{:?}", from(&typed).unwrap()), format!("{:?}", built()), "{typed:?}");
+    }
+}
+
+#[test]
 fn a_url_from_a_variable_is_checked_and_never_shown() {
     let config = from(&[("URL", "nonsense://:Zeus9secret@host")]).unwrap();
     assert!(!format!("{config:?}").contains("Zeus9"));
@@ -97,8 +111,8 @@ fn what_is_wrong_with_a_variable_is_said_under_its_whole_name() {
         let error = RedisConfig::new(URL).env("SHOP_").unwrap().validate().unwrap_err();
         let expected = "invalid lanes: must be 1 to 16, value=`17`, variable=`SHOP_LANES`";
         assert_eq!(error.to_string(), expected);
-        let error = RedisConfig::new(URL).env("EMPTY_").map(drop).unwrap_err().to_string();
-        assert!(error.contains("or not set, value=``, variable=`EMPTY_MAX_TTL`"), "{error}");
+        let empty = RedisConfig::new(URL).env("EMPTY_").unwrap();
+        assert_eq!(format!("{empty:?}"), format!("{:?}", RedisConfig::new(URL)));
         return;
     }
     let test = "config::what_is_wrong_with_a_variable_is_said_under_its_whole_name";

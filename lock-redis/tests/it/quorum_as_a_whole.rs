@@ -120,5 +120,5 @@ async fn servers_are_checked_behind_wrappers() {
     let nodes = futures::future::join_all(servers.iter().map(connect)).await;
     let quorum = QuorumBackend::new(nodes).unwrap();
     assert!(quorum.health().await.unwrap().nodes.iter().all(Result::is_ok));
-    quorum.preflight().await.or_refuse().unwrap();
+    assert!(quorum.preflight().await.is_fit());
 }

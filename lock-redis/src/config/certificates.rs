@@ -1,0 +1,199 @@
+//! The certificates for `rediss://`, and the configuration of rustls that is made of them.
+
+use std::{fs, sync::Arc};
+
+use leasehold::{Error, Result, setting};
+use rustls::{
+    ClientConfig, InconsistentKeys, RootCertStore,
+    crypto::{CryptoProvider, ring},
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+
+use super::{RedisConfig, verifier::Verifier};
+
+const ROOT: &str = "root_certificate";
+const CERTIFICATE: &str = "client_certificate";
+const KEY: &str = "client_key";
+
+/// The certificates and the key that were given. Each is PEM, or the path of a file.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Certificates {
+    pub(super) root: Option<Vec<u8>>,
+    pub(super) client: Option<Vec<u8>>,
+    pub(super) key: Option<Vec<u8>>,
+}
+
+impl RedisConfig {
+    /// The only certificates to trust for `rediss://`: PEM, or the path of a PEM file. Default: the
+    /// system's trust store (or `SSL_CERT_FILE` and `SSL_CERT_DIR`), and the public certificate
+    /// authorities.
+    ///
+    /// A certificate that one of them has signed must name the server's host. A server that shows
+    /// one of these very certificates, such as a self-signed one, is trusted whatever its name.
+    pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.certificates.root = Some(pem.into());
+        self
+    }
+
+    /// The certificate and private key that this process shows to servers, Sentinels and the nodes
+    /// of a Cluster. Redis asks for them unless it has `tls-auth-clients no`. Each is PEM, or the
+    /// path of a PEM file. Files are read again for each connection, so they can be renewed.
+    ///
+    /// ```no_run
+    /// # async fn f() -> leasehold::Result<()> {
+    /// let backend = leasehold_redis::RedisBackend::builder("rediss://locks.internal")
+    ///     .root_certificate("/run/secrets/ca.crt")
+    ///     .client_certificate("/run/secrets/tls.crt", "/run/secrets/tls.key")
+    ///     .connect()
+    ///     .await?;
+    /// # let _ = backend;
+    /// # Ok(()) }
+    /// ```
+    pub fn client_certificate(
+        mut self,
+        certificate: impl Into<Vec<u8>>,
+        key: impl Into<Vec<u8>>,
+    ) -> Self {
+        self.certificates.client = Some(certificate.into());
+        self.certificates.key = Some(key.into());
+        self
+    }
+}
+
+impl Certificates {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Checks them, for a url with TLS or without.
+    pub(super) fn check(&self, is_tls: bool) -> Result<()> {
+        if is_tls {
+            let loaded = self.load()?;
+            loaded.roots()?;
+            loaded.identity(&provider())?;
+        } else if self.client.is_some() || self.key.is_some() {
+            let bound = "unset, or the url must be `rediss://`: this one has no TLS";
+            return Err(Error::invalid(
+                if self.client.is_some() { CERTIFICATE } else { KEY },
+                "…",
+                bound,
+            ));
+        }
+        Ok(())
+    }
+
+    /// The same with the content of each file in place of its path.
+    pub(crate) fn load(&self) -> Result<Self> {
+        let load =
+            |field, given: &Option<Vec<u8>>| given.as_deref().map(|it| pem(field, it)).transpose();
+        Ok(Self {
+            root: load(ROOT, &self.root)?,
+            client: load(CERTIFICATE, &self.client)?,
+            key: load(KEY, &self.key)?,
+        })
+    }
+
+    /// The configuration for these [loaded](Self::load) certificates.
+    pub(crate) fn client_config(&self) -> Result<ClientConfig> {
+        let provider = provider();
+        let (roots, given) = self.roots()?.unwrap_or_else(|| (default_roots(), Vec::new()));
+        let verifier = Verifier::new(roots, given, &provider);
+        let identity = self.identity(&provider)?;
+        let builder =
+            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let unfit = |error| {
+            Error::unsupported("the process's rustls provider can't be used").with_source(error)
+        };
+        let builder = builder
+            .map_err(unfit)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        Ok(match identity {
+            Some(identity) => {
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+            }
+            None => builder.with_no_client_auth(),
+        })
+    }
+
+    fn roots(&self) -> Result<Option<(RootCertStore, Vec<CertificateDer<'static>>)>> {
+        let Some(pem) = &self.root else { return Ok(None) };
+        let (given, mut roots) = (certificates(ROOT, pem)?, RootCertStore::empty());
+        for certificate in &given {
+            roots
+                .add(certificate.clone())
+                .map_err(|error| no_certificate(ROOT).with_source(error))?;
+        }
+        Ok(Some((roots, given)))
+    }
+
+    fn identity(&self, provider: &CryptoProvider) -> Result<Option<CertifiedKey>> {
+        let refuse = |field, bound| Error::invalid(field, "…", bound);
+        let (chain, key) = match (&self.client, &self.key) {
+            (Some(chain), Some(key)) => (certificates(CERTIFICATE, chain)?, key),
+            (Some(_), None) => return Err(refuse(KEY, "set together with `client_certificate`")),
+            (None, Some(_)) => return Err(refuse(CERTIFICATE, "set together with `client_key`")),
+            (None, None) => return Ok(None),
+        };
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_may_show_the_key| {
+            refuse(
+                KEY,
+                "a private key in PEM form, without a passphrase (`openssl pkey` removes one)",
+            )
+        })?;
+        let key = provider.key_provider.load_private_key(key).map_err(|error| {
+            refuse(KEY, "an RSA key of at least 2048 bits, or an ECDSA or Ed25519 key")
+                .with_source(error)
+        })?;
+        let identity = CertifiedKey::new(chain, key);
+        // Other errors are for the server to judge: it accepts X.509 version 1, which rustls can't read.
+        if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+            return Err(refuse(KEY, "the key of the first certificate in `client_certificate`"));
+        }
+        Ok(Some(identity))
+    }
+}
+
+/// The provider that the program has installed, or else one that is not installed for it.
+fn provider() -> Arc<CryptoProvider> {
+    CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()))
+}
+
+fn default_roots() -> RootCertStore {
+    let mut roots: RootCertStore = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
+    let system = rustls_native_certs::load_native_certs();
+    for error in &system.errors {
+        tracing::warn!(%error, "a part of the system's trust store can't be read");
+    }
+    roots.add_parsable_certificates(system.certs);
+    roots
+}
+
+/// The PEM that was given, or that of the file whose path was given.
+fn pem(field: &'static str, given: &[u8]) -> Result<Vec<u8>> {
+    let given = String::from_utf8_lossy(given);
+    let given = setting::trim(&given);
+    let read = if given.contains("-----BEGIN") {
+        given.as_bytes().to_vec()
+    } else {
+        fs::read(given).map_err(|error| {
+            // What is no path may be a key in another encoding.
+            let is_path = field != KEY && given.len() < 256 && !given.contains(char::is_control);
+            let bound = format!("PEM, or the path of a PEM file that can be read ({error})");
+            Error::invalid(field, if is_path { given } else { "…" }, bound)
+        })?
+    };
+    // In a variable the line ends may be written out, and in a file the lines may be indented.
+    let text = String::from_utf8_lossy(&read).replace("\\r", "").replace("\\n", "\n");
+    Ok(text.lines().map(setting::trim).collect::<Vec<_>>().join("\n").into_bytes())
+}
+
+fn certificates(field: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
+    let all = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
+    all.ok().filter(|all| !all.is_empty()).ok_or_else(|| no_certificate(field))
+}
+
+fn no_certificate(field: &'static str) -> Error {
+    Error::invalid(field, "…", "a certificate in PEM form")
+}

@@ -1,0 +1,119 @@
+//! Refuses options in a url that would be dropped, if they decide database, login or encryption.
+//!
+//! Other clients obey them. To ignore `?db=3` would put this process into another database than the
+//! programs that share its url, and both would hold one key. To obey it would do the same between
+//! versions of Leasehold. So such an option passes only if it says what happens anyway.
+
+use leasehold::{Error, Result, setting};
+use percent_encoding::percent_decode_str;
+use redis::{ConnectionAddr, ConnectionInfo};
+
+/// What an option decides, going by the names that the usual clients have for it.
+#[derive(Clone, Copy)]
+enum Decides {
+    Database,
+    User,
+    Password,
+    SentinelLogin,
+    /// Whether there is TLS.
+    Tls,
+    /// Whether the server's certificate is checked.
+    Verification,
+    /// The same, the other way round.
+    NoVerification,
+    /// Certificates, protocol versions and other details of TLS.
+    TlsDetail,
+}
+
+impl Decides {
+    /// `None` for an option that does no harm if it is ignored, such as `family`.
+    fn of(name: &str) -> Option<Self> {
+        let name = name.to_ascii_lowercase().replace(['_', '-', '.'], "");
+        let has = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
+        let is_login =
+            has(&["user", "login", "pass", "pwd", "auth", "credential", "token", "secret"]);
+        Some(match &*name {
+            _ if has(&["timeout"]) => return None,
+            "db" | "dbindex" | "dbnum" | "dbnumber" | "defaultdb" | "select" => Self::Database,
+            _ if has(&["database"]) => Self::Database,
+            "ssl" | "tls" | "secure" | "usessl" | "usetls" | "enabletls" | "encrypt" => Self::Tls,
+            _ if has(&["insecure", "skipverif", "noverif"]) => Self::NoVerification,
+            _ if has(&["verif", "certreqs", "checkhostname", "rejectunauth"]) => Self::Verification,
+            "ca" | "cafile" | "capath" | "key" | "keyfile" | "sni" => Self::TlsDetail,
+            _ if has(&["ssl", "tls", "cert", "cipher"]) => Self::TlsDetail,
+            _ if is_login && has(&["sentinel"]) => Self::SentinelLogin,
+            _ if has(&["user", "login"]) => Self::User,
+            _ if is_login => Self::Password,
+            _ => return None,
+        })
+    }
+
+    /// Whether the connection is made as this value says.
+    fn is_obeyed(self, value: &str, info: &ConnectionInfo) -> bool {
+        let (settings, switch) = (info.redis_settings(), setting::parse::<bool>(value).ok());
+        let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });
+        match self {
+            Self::Database => value.parse() == Ok(settings.db()),
+            Self::User => value == settings.username().unwrap_or("default"),
+            Self::Password => value == settings.password().unwrap_or_default(),
+            Self::Tls => switch.or(value.is_empty().then_some(true)) == Some(is_tls),
+            Self::Verification => {
+                let required = ["required", "cert_required", "full", "peer"];
+                is_tls && (switch == Some(true) || required.contains(&&*value.to_lowercase()))
+            }
+            Self::NoVerification => switch == Some(false),
+            Self::SentinelLogin | Self::TlsDetail => false,
+        }
+    }
+
+    /// What to write instead.
+    fn remedy(self, value: &str, info: &ConnectionInfo) -> String {
+        let is_socket = matches!(info.addr(), ConnectionAddr::Unix(_));
+        let number = value.parse::<u16>().map_or_else(|_| "NUMBER".to_owned(), |it| it.to_string());
+        match self {
+            Self::Database if is_socket => return format!("name the database once, as `?db={number}`"),
+            Self::Database => return format!("end the path of the url with the database, as `/{number}`"),
+            Self::User | Self::Password if is_socket => "give the login once, as `?user=USER&pass=PASSWORD`",
+            Self::User | Self::Password => "give the login before the host, as `USER:PASSWORD@HOST`",
+            Self::SentinelLogin => "use the settings `sentinel_user` and `sentinel_password`",
+            Self::Tls => "the scheme decides, `rediss://` with TLS and `redis://` without",
+            Self::Verification | Self::NoVerification => {
+                "`rediss://` always checks the certificate; to trust a self-signed one, give it as `root_certificate`"
+            }
+            Self::TlsDetail => {
+                "use `rediss://`, and the settings `root_certificate`, `client_certificate` and `client_key`"
+            }
+        }
+        .to_owned()
+    }
+}
+
+/// Checks the options of a url, which are what follows its `?` or `#`, against what was read of it.
+pub(super) fn check(options: &str, info: &ConnectionInfo) -> Result<()> {
+    let decode =
+        |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
+    let passes = |option: &str| {
+        let (name, value) = option.split_once('=').unwrap_or((option, ""));
+        let (name, value) = (decode(name), decode(value));
+        match Decides::of(&name) {
+            Some(decides) if decides.is_obeyed(&value, info) => Ok(true),
+            Some(decides) => Err(refused(&name, &decides.remedy(&value, info))),
+            None => Ok(false),
+        }
+    };
+    for option in options.split(['&', '#']) {
+        // Some clients have other separators, which a password that is in use may contain.
+        if !passes(option)? {
+            option.split([';', ',', '?']).try_for_each(|part| passes(part).map(drop))?;
+        }
+    }
+    Ok(())
+}
+
+/// The value is never shown, and the name only if it can't be a part of one.
+fn refused(name: &str, remedy: &str) -> Error {
+    let plain = |c: char| c.is_ascii_alphabetic() || "_-.".contains(c);
+    let name = if name.len() <= 32 && name.chars().all(plain) { name } else { "…" };
+    let bound = format!("without the option `{name}`, which would have no effect: {remedy}");
+    Error::invalid("url", "…", bound)
+}

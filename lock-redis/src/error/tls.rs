@@ -1,0 +1,79 @@
+//! Failures of a TLS handshake that last until somebody changes a setting, each with its remedy.
+
+use leasehold::{Effect, Error, ErrorKind};
+
+const UNTRUSTED: &str = "invalid peer certificate";
+const ALERT: &str = "received fatal alert";
+
+/// How rustls begins its text, a part of the rest, and what to do. The first that fits counts.
+const CERTIFICATES: [(&str, &str, &str); 14] = [
+    (
+        UNTRUSTED,
+        "not valid for name",
+        "the server's certificate is for another name: connect by a name that it has, or give that very certificate as `root_certificate`",
+    ),
+    (
+        UNTRUSTED,
+        "expired",
+        "the server's certificate has expired: renew it, or check this host's clock",
+    ),
+    (
+        UNTRUSTED,
+        "not valid yet",
+        "the server's certificate is not valid yet: check this host's clock",
+    ),
+    (
+        UNTRUSTED,
+        "UnsupportedCertVersion",
+        "the server's certificate is of X.509 version 1: issue it again with a `subjectAltName`",
+    ),
+    (
+        UNTRUSTED,
+        "",
+        "the server's certificate is not trusted: give its authority's certificate as `root_certificate`, or the certificate itself if it is self-signed",
+    ),
+    (ALERT, "CertificateRequired", NEEDED),
+    (
+        ALERT,
+        "HandshakeFailure",
+        "the server ended the TLS handshake: it may need a `client_certificate` and its `client_key`, or have no cipher in common with rustls",
+    ),
+    (
+        ALERT,
+        "CertificateExpired",
+        "the server refused the `client_certificate`, which has expired: renew it",
+    ),
+    (ALERT, "UnknownCA", REFUSED),
+    (ALERT, "BadCertificate", REFUSED),
+    (ALERT, "UnsupportedCertificate", REFUSED),
+    (ALERT, "CertificateRevoked", REFUSED),
+    (ALERT, "CertificateUnknown", REFUSED),
+    (ALERT, "DecryptError", REFUSED),
+];
+
+const NEEDED: &str = "the server asks for a client certificate (`tls-auth-clients`): give `client_certificate` and `client_key`";
+const REFUSED: &str = "the server refused the `client_certificate`: give one for clients that an authority in its `tls-ca-cert-file` has signed";
+
+/// The same, for a server that speaks another protocol.
+const PROTOCOLS: [(&str, &str, &str); 3] = [
+    (
+        "received corrupt message",
+        "",
+        "the server does not speak TLS on this port: use its `tls-port`, or `redis://`",
+    ),
+    (ALERT, "ProtocolVersion", OLD),
+    ("peer is incompatible", "", OLD),
+];
+
+const OLD: &str = "the server must offer TLS 1.2 or 1.3: see its `tls-protocols`";
+
+/// The error for a text of rustls, if trying again can't help.
+pub(super) fn read(text: &str) -> Option<Error> {
+    let find = |kind, known: &[(&str, &str, &'static str)]| {
+        let fits =
+            |begin, part| text.split_once(begin).is_some_and(|(_, rest)| rest.contains(part));
+        let (.., remedy) = known.iter().find(|(begin, part, _)| fits(*begin, *part))?;
+        Some(Error::new(kind, Effect::None, *remedy))
+    };
+    find(ErrorKind::Denied, &CERTIFICATES).or_else(|| find(ErrorKind::Unsupported, &PROTOCOLS))
+}
