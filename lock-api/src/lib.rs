@@ -37,8 +37,8 @@ pub use async_trait::async_trait;
 pub use backend::{
     AdminBackend, Backoff, BackoffDelays, BatchBackend, Capabilities, Capability, Cursor,
     DowngradeBackend, ExtendRequest, HandoverBackend, KeyPage, ListRequest, ListedKey, LockBackend,
-    ResumeRequest, RevocationListener, RevocationListeners, VotingBackend, poll_acquire,
-    poll_acquire_with, poll_acquire_woken,
+    ResumeRequest, RevocationListener, RevocationListeners, ServerClock, VotingBackend,
+    poll_acquire, poll_acquire_with, poll_acquire_woken,
 };
 pub use config::{Config, ConfigBuilder};
 pub use error::{Effect, Error, ErrorKind, Result};

@@ -10,6 +10,7 @@ mod handover;
 mod listing;
 mod poll;
 mod revocations;
+mod server_clock;
 mod voting;
 
 use std::{any::Any, fmt::Debug};
@@ -28,6 +29,7 @@ pub use listing::{Cursor, KeyPage, ListRequest, ListedKey};
 pub use poll::{poll_acquire, poll_acquire_with, poll_acquire_woken};
 pub(crate) use poll::{try_until, wait_by_trying};
 pub use revocations::{RevocationListener, RevocationListeners};
+pub use server_clock::ServerClock;
 pub use voting::VotingBackend;
 
 use crate::{

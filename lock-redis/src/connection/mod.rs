@@ -2,7 +2,6 @@
 
 mod address;
 mod client;
-mod clock;
 mod dialer;
 mod epoch;
 mod multiplexed;
@@ -11,7 +10,12 @@ mod scan;
 mod tls;
 
 pub(crate) use address::{Address, Ended, Moved};
-pub(crate) use clock::{DRIFT_PPM, ServerClock, Step, micros};
 pub(crate) use dialer::{Dialer, Messages};
 pub(crate) use epoch::{Epoch, EpochOrigin, Grants, LastAnswer};
+pub(crate) use leasehold::ServerClock;
 pub(crate) use multiplexed::Connection;
+
+/// A duration in the unit of the scripts.
+pub(crate) fn micros(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}

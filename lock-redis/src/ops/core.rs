@@ -9,7 +9,6 @@ use std::{fmt, pin::pin, sync::Arc, time::Duration};
 use leasehold::{
     AcquireRequest, Downgrade, Effect, Error, ErrorKind, ExtendRequest, Extension, Grant,
     HeldReason, KeyState, LeaseId, LockKey, Release, Result, Revoked, Runtime, Timestamp, Ttl,
-    observe,
 };
 
 use super::{
@@ -18,7 +17,7 @@ use super::{
 };
 use crate::{
     args::{AcquireArgs, Ticket, push_id},
-    connection::{Epoch, Step},
+    connection::Epoch,
     key::Keyspace,
     node::{Link, Part, Resend},
     recovery::{Process, SHORT_QUARANTINE},
@@ -221,21 +220,7 @@ impl Core {
     /// Compares the server's time in an answer with the local clock. The call was sent at `sent`. If the server's clock stepped forward,
     /// leases end early, and their holders are notified. If it stepped back, leases only end late.
     fn compare_clocks(&self, link: &Link, sent: Timestamp, server_time: u64) {
-        let step = link.clock().compare(sent, self.runtime.clock(), server_time);
-        if let Some(step) = step {
-            observe::backend::clock_stepped(matches!(step, Step::Forward(_)));
-        }
-        match step {
-            Some(Step::Forward(by)) => {
-                tracing::warn!(
-                    ?by,
-                    "the server's clock stepped forward: leases end that much early"
-                );
-                self.process.revocations.tell_step(by, sent);
-            }
-            Some(Step::Back(by)) => tracing::warn!(?by, "the server's clock stepped back"),
-            None => {}
-        }
+        link.clock().compare(sent, self.runtime.clock(), server_time, &self.process.revocations);
     }
 
     pub(crate) async fn release(

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold::Timestamp;
+use leasehold::{ServerClock, Timestamp};
 
 use super::push::Granted;
-use crate::connection::DRIFT_PPM;
 
 /// The same moment on two clocks, as far as is known: the server's clock showed `server` when it answered a call that was sent at the local
 /// instant `sent`. So `sent` is certainly not after that moment.
@@ -30,7 +29,7 @@ impl Anchor {
             return None;
         }
         let passed = u128::from(grant.at - self.server) * 1_000;
-        let slow = passed * u128::from(1_000_000 - DRIFT_PPM) / 1_000_000;
+        let slow = passed * u128::from(1_000_000 - ServerClock::DRIFT_PPM) / 1_000_000;
         let slow = Duration::from_nanos(u64::try_from(slow).unwrap_or(u64::MAX));
         Some((self.sent + slow).min(received))
     }

@@ -8,19 +8,18 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Clock, Timestamp};
+use crate::{Clock, RevocationListeners, Timestamp, observe};
 
-/// How much faster or slower than ours the server's clock may run, in millionths. A greater difference is a step.
-pub(crate) const DRIFT_PPM: u32 = 10_000;
 /// Smaller differences are rounding.
 const NOISE: Duration = Duration::from_millis(10);
 /// How often the clocks are compared.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// Compares the server's clock with ours, from its answers on all connections. If another server takes over, leases end by its clock. So a
-/// difference between the clocks of both servers is a step too.
+/// For a backend: compares its server's clock with ours, from the answers on all connections. If
+/// another server takes over, leases end by its clock. So a difference between the clocks of both
+/// servers is a step too. The server's time is in microseconds.
 #[derive(Debug, Default)]
-pub(crate) struct ServerClock {
+pub struct ServerClock {
     last: Mutex<Option<Seen>>,
     /// When the next comparison is due, in ns of our clock.
     due: AtomicU64,
@@ -36,7 +35,7 @@ struct Seen {
 
 /// By how much the server's clock stepped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+enum Step {
     /// By at most this. Leases end that much sooner than their holders expect.
     Forward(Duration),
     /// By at least this. Leases last that much longer.
@@ -44,6 +43,10 @@ pub(crate) enum Step {
 }
 
 impl ServerClock {
+    /// How much faster or slower than ours the server's clock may run, in millionths. A greater
+    /// difference is a step.
+    pub const DRIFT_PPM: u32 = 10_000;
+
     /// Whether it is time for another comparison. The answered call was sent at `sent`.
     fn is_due(&self, sent: Timestamp) -> bool {
         let due = self.due.load(Ordering::Relaxed);
@@ -52,15 +55,38 @@ impl ServerClock {
             && self.due.compare_exchange(due, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 
-    /// Takes the server's time from an answer to a call that was sent at `sent`. Returns the step, if there was one.
-    pub(crate) fn compare(&self, sent: Timestamp, clock: &dyn Clock, server: u64) -> Option<Step> {
-        self.is_due(sent).then(|| self.saw(sent, clock.now(), server)).flatten()
+    /// Takes the server's time from an answer to a call that was sent at `sent`. A step is logged
+    /// and counted. After one forward, leases end early, so `holders` are notified.
+    pub fn compare(
+        &self,
+        sent: Timestamp,
+        clock: &dyn Clock,
+        server: u64,
+        holders: &RevocationListeners,
+    ) {
+        let Some(step) = self.is_due(sent).then(|| self.saw(sent, clock.now(), server)).flatten()
+        else {
+            return;
+        };
+        observe::backend::clock_stepped(matches!(step, Step::Forward(_)));
+        match step {
+            Step::Forward(by) => {
+                tracing::warn!(
+                    ?by,
+                    "the server's clock stepped forward: leases end that much early"
+                );
+                holders.tell_step(by, sent);
+            }
+            Step::Back(by) => tracing::warn!(?by, "the server's clock stepped back"),
+        }
     }
 
     /// The earliest time that the server's clock can show at `now`, unless it has stepped back. `None` before the first answer.
-    pub(crate) fn certainly(&self, now: Timestamp) -> Option<u64> {
+    #[must_use]
+    pub fn certainly(&self, now: Timestamp) -> Option<u64> {
         let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.map(|seen| seen.server + micros(at_least(now.since(seen.received))))
+        let passed = at_least(now.since(last?.received)).as_micros();
+        Some(last?.server.saturating_add(passed.try_into().unwrap_or(u64::MAX)))
     }
 
     /// Compares an answer with the last one. Answers may be seen out of order, and one that is older than the last is ignored.
@@ -78,7 +104,7 @@ impl ServerClock {
 
 fn step(before: Seen, after: Seen) -> Option<Step> {
     let most = after.received.since(before.sent);
-    let most = most + most * DRIFT_PPM / 1_000_000 + NOISE;
+    let most = most + most * ServerClock::DRIFT_PPM / 1_000_000 + NOISE;
     let least = at_least(after.sent.since(before.received));
     if after.server < before.server {
         let back = Duration::from_micros(before.server - after.server);
@@ -97,11 +123,7 @@ fn step(before: Seen, after: Seen) -> Option<Step> {
 
 /// The least time that passes on the server's clock while `passed` passes on ours.
 fn at_least(passed: Duration) -> Duration {
-    (passed - passed * DRIFT_PPM / 1_000_000).saturating_sub(NOISE)
-}
-
-pub(crate) fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+    (passed - passed * ServerClock::DRIFT_PPM / 1_000_000).saturating_sub(NOISE)
 }
 
 #[cfg(test)]
