@@ -112,7 +112,9 @@ fn is_sentence(name: &str) -> bool {
 /// The tests, and the suite's cases.
 fn known_tests() -> BTreeSet<String> {
     let mut files = Vec::new();
-    for package in ["lock-api", "lock-cli", "lock-memory", "lock-redis", "lock-testkit"] {
+    for package in
+        ["lock-api", "lock-cli", "lock-memory", "lock-postgres", "lock-redis", "lock-testkit"]
+    {
         rust_files(&root().join(package), &mut files);
     }
     let mut names: BTreeSet<_> = Case::all().iter().map(|case| case.name().to_owned()).collect();

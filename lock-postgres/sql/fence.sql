@@ -1,0 +1,112 @@
+-- leasehold.fence: refuses the transaction of a holder after a newer one has come.
+--
+-- It knows nothing of where the leases are kept, so the tokens of any backend will do. This script
+-- needs no superuser, and does nothing if the function exists.
+DO $install$ BEGIN
+PERFORM pg_catalog.pg_advisory_xact_lock(1279806540, 0); -- one installer at a time
+IF EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'leasehold' AND tablename = 'fences')
+THEN RETURN; END IF;
+-- IF NOT EXISTS would need the right to create schemas also where this one exists.
+IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'leasehold') THEN
+    CREATE SCHEMA leasehold;
+END IF;
+
+CREATE TABLE leasehold.fences (
+    name      text COLLATE "C" PRIMARY KEY,
+    newest    bigint NOT NULL, -- the greatest token, and its owner
+    newest_by text NOT NULL,
+    writer    bigint NOT NULL, -- the greatest token that was not shared, and its owner
+    writer_by text NOT NULL,
+    used      timestamptz      -- null until the second use
+) WITH (fillfactor = 70);
+
+-- No forgotten row had a greater token. A sequence, since that is current in every snapshot.
+CREATE SEQUENCE leasehold.forgotten MINVALUE 0 START 0;
+
+CREATE FUNCTION leasehold.fence(
+    key text, token bigint, owner text DEFAULT '', shared boolean DEFAULT false,
+    max_idle interval DEFAULT '30s'
+) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    -- Tokens follow a clock, in microseconds. One from the future would lock all holders out.
+    highest bigint := date_part('epoch', clock_timestamp() + '1 hour') * 1000000;
+    idle interval := current_setting('idle_in_transaction_session_timeout');
+    is_new boolean;
+    seen bigint;
+BEGIN
+    IF num_nulls(key, token, owner, shared, max_idle) > 0 THEN
+        RAISE 'invalid fence: no argument may be null' USING ERRCODE = 'null_value_not_allowed';
+    ELSIF octet_length(key) NOT BETWEEN 1 AND 512 THEN
+        RAISE 'invalid key: must be 1 to 512 bytes, value=`% bytes`', octet_length(key)
+            USING ERRCODE = 'invalid_parameter_value';
+    ELSIF token NOT BETWEEN 1 AND highest THEN
+        RAISE 'invalid token: must be 1 to %, an hour ahead of this server''s clock, value=`%`',
+            highest, token USING ERRCODE = 'invalid_parameter_value';
+    ELSIF max_idle NOT BETWEEN '0' AND '24 days' THEN
+        RAISE 'invalid max_idle: must be 0 to 24 days, value=`%`', max_idle
+            USING ERRCODE = 'invalid_parameter_value';
+    END IF;
+
+    -- The row stays locked until the transaction ends. It is written even for an equal token, so
+    -- that a transaction with an older snapshot fails.
+    INSERT INTO leasehold.fences AS f
+    VALUES (key, token, owner, CASE WHEN shared THEN 0 ELSE token END, owner)
+    ON CONFLICT (name) DO UPDATE SET
+        used = clock_timestamp(),
+        newest = greatest(f.newest, token),
+        newest_by = CASE WHEN token > f.newest THEN owner ELSE f.newest_by END,
+        writer = CASE WHEN shared THEN f.writer ELSE token END,
+        writer_by = CASE WHEN shared THEN f.writer_by ELSE owner END
+    WHERE CASE WHEN shared THEN token > f.writer OR (token, owner) = (f.writer, f.writer_by)
+        ELSE token > f.newest OR (token, owner) = (f.newest, f.newest_by) END
+    RETURNING used IS NULL INTO is_new;
+
+    IF NOT FOUND THEN
+        SELECT CASE WHEN shared THEN writer ELSE newest END INTO STRICT seen
+        FROM leasehold.fences WHERE name = key;
+    ELSIF is_new THEN
+        SELECT last_value INTO seen FROM leasehold.forgotten;
+        IF token > seen THEN
+            -- A forgotten writer still refuses older readers.
+            UPDATE leasehold.fences SET writer = seen WHERE name = key AND writer < seen;
+            seen := NULL;
+        END IF;
+    END IF;
+    IF seen IS NOT NULL THEN
+        RAISE 'stale fence: token % after % was seen, key=`%`', token, seen, key
+            USING ERRCODE = 'LH001', DETAIL = seen;
+    END IF;
+
+    -- A holder that pauses in its transaction would keep the row from the next one.
+    IF max_idle > '0' AND (idle = '0' OR idle > max_idle) THEN
+        PERFORM set_config('idle_in_transaction_session_timeout',
+            ceil(date_part('epoch', max_idle) * 1000)::bigint::text, true);
+    END IF;
+    RETURN true;
+END $$;
+
+-- Deletes the rows that were not used for this long, and says how many. From then on, a key without
+-- a row refuses tokens that are as old.
+CREATE FUNCTION leasehold.forget_fences(unused_for interval) RETURNS bigint LANGUAGE plpgsql
+STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    since timestamptz := clock_timestamp() - unused_for;
+    oldest bigint := date_part('epoch', since) * 1000000;
+    deleted bigint;
+BEGIN
+    IF unused_for < '0' THEN
+        RAISE 'invalid unused_for: must be at least 0, value=`%`', unused_for
+            USING ERRCODE = 'invalid_parameter_value';
+    END IF;
+    PERFORM pg_advisory_xact_lock(1279806540, 1); -- the sequence must only grow
+    PERFORM setval('leasehold.forgotten', oldest) FROM leasehold.forgotten
+    WHERE last_value < oldest;
+    DELETE FROM leasehold.fences WHERE name IN (
+        SELECT name FROM leasehold.fences WHERE newest <= oldest AND (used IS NULL OR used < since)
+        FOR UPDATE SKIP LOCKED);
+    GET DIAGNOSTICS deleted = ROW_COUNT;
+    RETURN deleted;
+END $$;
+
+REVOKE ALL ON FUNCTION leasehold.fence, leasehold.forget_fences FROM PUBLIC;
+END $install$;

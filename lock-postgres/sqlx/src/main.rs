@@ -1,0 +1,95 @@
+//! Locks on Redis, data in PostgreSQL, and `leasehold.fence` in a transaction of sqlx: a holder
+//! whose lease has ended can't overwrite what the next one wrote.
+//!
+//! `cargo run -p leasehold-sqlx-example -- REDIS_URL POSTGRES_URL`
+#![allow(clippy::print_stdout, reason = "an example for people")]
+
+use std::env;
+
+use leasehold::{Lease, Locker};
+use leasehold_redis::RedisBackend;
+use sqlx::PgPool;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// In your project, a copy of this file is a migration.
+const FENCE: &str = include_str!("../../sql/fence.sql");
+
+const ACCOUNTS: &str = "
+    CREATE TABLE IF NOT EXISTS example_accounts (id bigint PRIMARY KEY, balance bigint NOT NULL);
+    INSERT INTO example_accounts VALUES (1, 100) ON CONFLICT (id) DO UPDATE SET balance = 100";
+
+async fn balance(pool: &PgPool, lease: &Lease) -> Result<i64, Error> {
+    let mut transaction = begin_fenced(pool, lease).await?;
+    let read = sqlx::query_scalar("SELECT balance FROM example_accounts WHERE id = 1");
+    let balance = read.fetch_one(&mut *transaction).await?;
+    // Also after a read: a rollback would make the database forget that it has seen this token.
+    transaction.commit().await?;
+    Ok(balance)
+}
+
+async fn set_balance(pool: &PgPool, lease: &Lease, balance: i64) -> Result<(), Error> {
+    let mut transaction = begin_fenced(pool, lease).await?;
+    let write = sqlx::query("UPDATE example_accounts SET balance = $1 WHERE id = 1");
+    write.bind(balance).execute(&mut *transaction).await?;
+    Ok(transaction.commit().await?)
+}
+
+/// Begins a transaction whose first statement is the fence.
+async fn begin_fenced(pool: &PgPool, lease: &Lease) -> Result<sqlx::PgTransaction<'static>, Error> {
+    let (key, token) = (lease.key().as_str(), i64::try_from(lease.token().get())?);
+    let mut transaction = pool.begin().await?;
+    let fence = sqlx::query("SELECT leasehold.fence($1, $2)").bind(key).bind(token);
+    fence.execute(&mut *transaction).await?;
+    Ok(transaction)
+}
+
+/// Whether the fence has refused the token, because a newer holder has come.
+fn is_stale(error: &Error) -> bool {
+    let refusal = error.downcast_ref::<sqlx::Error>().and_then(sqlx::Error::as_database_error);
+    refusal.and_then(|refusal| refusal.code()).is_some_and(|code| code == "LH001")
+}
+
+/// Two holders withdraw 30 and 50 from 100, and the first one is paused. Returns the balance.
+async fn withdraw_twice(redis: &str, postgres: &str) -> Result<i64, Error> {
+    let locker = Locker::new(RedisBackend::connect(redis).await?);
+    let pool = PgPool::connect(postgres).await?;
+    sqlx::raw_sql(FENCE).execute(&pool).await?;
+    sqlx::raw_sql(ACCOUNTS).execute(&pool).await?;
+
+    let first = locker.acquire("account:1").await?;
+    let (paused, seen_by_first) = (first.lease().clone(), balance(&pool, &first).await?);
+    first.release().await?; // as if the lease had ended during the pause
+
+    let second = locker.acquire("account:1").await?;
+    let seen_by_second = balance(&pool, &second).await?;
+    match set_balance(&pool, &paused, seen_by_first - 30).await {
+        Err(error) if is_stale(&error) => println!("the first holder is refused: {error}"),
+        Err(error) => return Err(error),
+        Ok(()) => return Err("the first holder has written after its lease".into()),
+    }
+    set_balance(&pool, &second, seen_by_second - 50).await?;
+    let left = balance(&pool, &second).await?;
+    second.release().await?;
+    Ok(left)
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Error> {
+    let (Some(redis), Some(postgres)) = (env::args().nth(1), env::args().nth(2)) else {
+        return Err("usage: fenced_sqlx REDIS_URL POSTGRES_URL".into());
+    };
+    println!("the balance is {}", withdraw_twice(&redis, &postgres).await?);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_test_servers::{PostgresServer, RedisServer};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn only_the_second_withdrawal_is_made() {
+        let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
+        assert_eq!(super::withdraw_twice(&redis.url(), &postgres.url()).await.unwrap(), 50);
+    }
+}

@@ -1,0 +1,266 @@
+//! The traits of a backend.
+
+use std::{
+    fmt,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use leasehold::{
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Cursor,
+    Downgrade, DowngradeBackend, Effect, Error, ErrorKind, ExtendRequest, Extension,
+    HandoverBackend, KeyPage, KeyState, KeySummary, LeaseId, ListRequest, ListedKey, LockBackend,
+    LockKey, Release, Result, Resume, ResumeRequest, RevocationListener, Revoked, Runtime,
+    Timestamp, TryAcquire, Ttl, async_trait, poll_acquire, timeout_at,
+};
+
+use crate::{
+    PostgresConfig,
+    connect::{BATCH, Pipeline},
+    error::{no_answer, unexpected},
+    protocol::{Answer, By, Op, Page, key_state},
+    wait,
+};
+
+/// Leases in a PostgreSQL database, for a [`Locker`](leasehold::Locker).
+///
+/// All tasks share one connection: what they ask during a call is sent together as the next one. A
+/// lost connection is made again. Cloning is cheap, and the connection ends with the last clone.
+#[derive(Clone)]
+pub struct PostgresBackend {
+    pipeline: Arc<Pipeline>,
+}
+
+/// What a successful [health check](PostgresBackend::health) found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// How long the answer took.
+    pub round_trip: Duration,
+    /// For how much longer the server grants no new locks after a failover; usually zero.
+    pub quarantine: Duration,
+}
+
+impl PostgresBackend {
+    /// Connects with the default settings, and installs the schema `leasehold` if it is missing.
+    /// [`PostgresConfig::new`] describes the url.
+    ///
+    /// # Errors
+    /// As [`PostgresConfig::connect`].
+    pub async fn connect(url: impl Into<String>) -> Result<Self> {
+        Self::builder(url).connect().await
+    }
+
+    /// The default settings, to be changed before connecting.
+    pub fn builder(url: impl Into<String>) -> PostgresConfig {
+        PostgresConfig::new(url)
+    }
+
+    /// Checks in one round trip that the server answers and is the primary, for a readiness probe.
+    ///
+    /// # Errors
+    /// The server can't be reached, does not answer, or is not fit for locks.
+    pub async fn health(&self) -> Result<Health> {
+        let sent = self.runtime().now();
+        match self.pipeline.call(Op::named("health")).await? {
+            Answer::Quarantine(left) => Ok(Health {
+                round_trip: self.runtime().now().since(sent),
+                quarantine: Duration::from_micros(left),
+            }),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(crate) fn new(pipeline: Pipeline) -> Self {
+        Self { pipeline: Arc::new(pipeline) }
+    }
+
+    async fn request(&self, request: &AcquireRequest, by: By) -> Result<Answer> {
+        self.pipeline.call(Op::request(request, &self.pipeline.inbox().client, by)).await
+    }
+
+    /// Does an operation on a lease, and chooses an outcome by whether the lease was live.
+    async fn on_lease<T: Send>(&self, op: Op<'_>, live: T, lost: T) -> Result<T> {
+        match self.pipeline.call(op).await? {
+            Answer::Done(was_live) => Ok(if was_live { live } else { lost }),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn reduce(&self, key: &LockKey, id: LeaseId, permits: Option<u32>) -> Result<Downgrade> {
+        let op = Op { permits, ..Op::on_lease("downgrade", key, id) };
+        self.on_lease(op, Downgrade::Downgraded, Downgrade::Lost).await
+    }
+}
+
+impl fmt::Debug for PostgresBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let server = self.pipeline.server();
+        f.debug_struct("PostgresBackend").field("server", &server).finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl LockBackend for PostgresBackend {
+    async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
+        let sent = self.runtime().now();
+        match self.request(request, By::Trying).await? {
+            Answer::Granted(granted) => Ok(TryAcquire::Granted(granted.grant(request.ttl(), sent))),
+            Answer::Held(held) => Ok(TryAcquire::Held(held.into())),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
+        match request.keys() {
+            [_] => wait::acquire(&self.pipeline, request, deadline).await,
+            _ => poll_acquire(self, request, deadline).await,
+        }
+    }
+
+    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        let op = Op { ttl: Some(ttl.as_micros()), ..Op::on_lease("extend", key, id) };
+        self.on_lease(op, Extension::Extended, Extension::Lost).await
+    }
+
+    async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
+        self.on_lease(Op::on_lease("release", key, id), Release::Released, Release::NotHeld).await
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
+        match self.pipeline.call(Op::on_key("inspect", key)).await? {
+            Answer::Claims(claims) => Ok(key_state(&claims)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
+        match self.pipeline.call(Op::on_key("summary", key)).await? {
+            Answer::Summary(summary) => Ok(summary.into()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::new(Duration::from_micros(1)).with_all([
+            Capability::Queue,
+            Capability::Shared,
+            Capability::SeveralKeys,
+            Capability::MinHold,
+            Capability::Admin,
+            Capability::Batch,
+            Capability::Downgrade,
+        ])
+    }
+
+    fn runtime(&self) -> &Runtime {
+        self.pipeline.runtime()
+    }
+
+    fn batch(&self) -> Option<&dyn BatchBackend> {
+        Some(self)
+    }
+
+    fn admin(&self) -> Option<&dyn AdminBackend> {
+        Some(self)
+    }
+
+    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+        Some(self)
+    }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl BatchBackend for PostgresBackend {
+    async fn extend_many(
+        &self,
+        leases: &[ExtendRequest],
+        deadline: Timestamp,
+    ) -> Vec<Result<Extension>> {
+        let (runtime, mut answers) = (self.runtime(), Vec::with_capacity(leases.len()));
+        let late = no_answer(deadline.since(runtime.now())).with_operation("extend");
+        // A batch at a time, so that other calls don't wait for all of them.
+        for batch in leases.chunks(BATCH) {
+            let each = batch.iter().map(|lease| self.extend(&lease.key, lease.id, lease.ttl));
+            match timeout_at(runtime.clock(), deadline, join_all(each)).await {
+                Some(more) => answers.extend(more),
+                None => break,
+            }
+        }
+        answers.resize(leases.len(), Err(late));
+        answers
+    }
+}
+
+#[async_trait]
+impl DowngradeBackend for PostgresBackend {
+    async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
+        self.reduce(key, id, None).await
+    }
+
+    async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
+        self.reduce(key, id, Some(permits)).await
+    }
+}
+
+#[async_trait]
+impl HandoverBackend for PostgresBackend {
+    async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        self.extend(key, id, ttl).await
+    }
+
+    async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
+        let sent = self.runtime().now();
+        match self.request(request.to(), By::Resuming(request.from())).await? {
+            Answer::Granted(granted) => {
+                Ok(Resume::Granted(granted.grant(request.to().ttl(), sent)))
+            }
+            Answer::Done(false) => Ok(Resume::Lost),
+            Answer::Held(held) => {
+                let message = "the server grants nothing yet after a failover";
+                Err(Error::new(ErrorKind::Unavailable, Effect::None, message)
+                    .with_held(held.into()))
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+#[async_trait]
+impl AdminBackend for PostgresBackend {
+    async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
+        match self.pipeline.call(Op::on_key("revoke", key)).await? {
+            Answer::Revoked(leases) => Ok(Revoked { leases }),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
+        const CURSOR: &str = "after:";
+        let after = request.cursor().map(|cursor| {
+            let key = cursor.as_str().strip_prefix(CURSOR).filter(|key| LockKey::new(key).is_ok());
+            key.ok_or_else(|| cursor.refused())
+        });
+        let after = after.transpose()?.unwrap_or_default();
+        let page = Some(Page { prefix: request.prefix(), after, page: request.page() });
+        let listed = match self.pipeline.call(Op { page, ..Op::named("list") }).await? {
+            Answer::Page(listed) => listed,
+            other => return Err(unexpected(&other)),
+        };
+        let last = listed.get(request.page() - 1);
+        let next = last.map(|(key, _)| Cursor::new(format!("{CURSOR}{key}")));
+        let keys = listed.iter().map(|(key, claims)| {
+            Ok(ListedKey { key: LockKey::new(key)?, state: key_state(claims) })
+        });
+        Ok(KeyPage { keys: keys.collect::<Result<_>>()?, next })
+    }
+
+    fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
+        self.pipeline.inbox().revocations.add(listener);
+    }
+}

@@ -1,0 +1,229 @@
+//! Settings, checked before anything is sent.
+
+mod environment;
+mod url;
+
+use std::{fmt, time::Duration};
+
+use leasehold::{Error, Result, Runtime, setting};
+
+use crate::{
+    Finding, PostgresBackend,
+    connect::{Dialer, Pipeline, connector},
+    preflight,
+};
+use url::Url;
+
+/// Settings of a [`PostgresBackend`].
+///
+/// ```no_run
+/// use leasehold_postgres::PostgresBackend;
+///
+/// # async fn f() -> leasehold::Result<()> {
+/// let backend = PostgresBackend::builder("postgres://shop@pgbouncer:6432/shop")
+///     .listen("postgres://shop@primary:5432/shop")
+///     .without_install()
+///     .connect()
+///     .await?;
+/// # let _ = backend;
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+#[must_use = "settings do nothing until `connect` is called"]
+pub struct PostgresConfig {
+    url: String,
+    listen_url: Option<String>,
+    root_certificate: Option<Vec<u8>>,
+    response_timeout: Duration,
+    connection_timeout: Duration,
+    install: bool,
+    allow_fsync_off: bool,
+    runtime: Runtime,
+    /// The prefix of the environment variables, if settings were read from them.
+    environment: Option<String>,
+}
+
+/// The settings in the form in which they are used.
+#[derive(Clone)]
+pub(crate) struct Checked {
+    pub(crate) dialer: Dialer,
+    pub(crate) listener: Option<Dialer>,
+    pub(crate) response_timeout: Duration,
+    pub(crate) install: bool,
+    pub(crate) allow_fsync_off: bool,
+}
+
+impl PostgresConfig {
+    /// The defaults, for the database at `url`:
+    ///
+    /// | Url | Server |
+    /// |---|---|
+    /// | `postgres://USER:PASSWORD@HOST:5432/DATABASE` | a server or a pooler, without TLS; `postgresql://` is the same |
+    /// | `postgres://USER@HOST,HOST/DATABASE` | whichever of them is the primary |
+    /// | `postgres://USER@/DATABASE?host=/run/postgresql` | a server's socket |
+    /// | `…?sslmode=require&sslrootcert=FILE` | with TLS (feature `tls`); the file is optional |
+    ///
+    /// Unlike in libpq, TLS always verifies the server's certificate and name, whatever `sslmode`
+    /// asks for it.
+    pub fn new(url: impl Into<String>) -> Self {
+        Self {
+            url: url.into(),
+            listen_url: None,
+            root_certificate: None,
+            response_timeout: Duration::from_secs(2),
+            connection_timeout: Duration::from_secs(5),
+            install: true,
+            allow_fsync_off: false,
+            runtime: Runtime::background(),
+            environment: None,
+        }
+    }
+
+    /// Opens a second connection, on which the server says at once that a waiter has its key, or
+    /// that a lease was revoked. The url must lead to the same database, and not through a pooler
+    /// in transaction mode. Without a pooler, it is the url of [`new`](Self::new).
+    ///
+    /// By default waiters poll, in their order: the first one notices a release in another process
+    /// within 100 ms. A holder notices a revocation at its next renewal.
+    pub fn listen(mut self, url: impl Into<String>) -> Self {
+        self.listen_url = Some(url.into());
+        self
+    }
+
+    /// The root certificate that signed the server's certificate, in PEM form. It turns TLS on,
+    /// unless the url has an `sslmode`. Default: the system's and the web's roots.
+    #[cfg(feature = "tls")]
+    pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.root_certificate = Some(pem.into());
+        self
+    }
+
+    /// How long a call may go without an answer before its effect is unknown and the connection is
+    /// replaced: 1 ms to 60 s, default 2 s.
+    pub const fn response_timeout(mut self, timeout: Duration) -> Self {
+        self.response_timeout = timeout;
+        self
+    }
+
+    /// How long connecting may take, with login and installation: 1 ms to 60 s, default 5 s.
+    pub const fn connection_timeout(mut self, timeout: Duration) -> Self {
+        self.connection_timeout = timeout;
+        self
+    }
+
+    /// Refuses a database without the schema, instead of installing it: for those who run
+    /// [`BACKEND_SQL`](crate::BACKEND_SQL) as a migration.
+    pub const fn without_install(mut self) -> Self {
+        self.install = false;
+        self
+    }
+
+    /// Accepts a server with `fsync = off`, for tests. After a power failure of that server, two
+    /// processes can hold one key.
+    pub const fn allow_fsync_off(mut self) -> Self {
+        self.allow_fsync_off = true;
+        self
+    }
+
+    /// Clock, randomness and tasks. Default: [`Runtime::background`], so that renewals don't depend
+    /// on your executor. The tasks of another one must run on tokio. A real server runs on real
+    /// time, so don't pause or advance this clock.
+    pub fn runtime(mut self, runtime: Runtime) -> Self {
+        self.runtime = runtime;
+        self
+    }
+
+    /// Checks the settings without connecting.
+    ///
+    /// # Errors
+    /// [`Invalid`](leasehold::ErrorKind::Invalid), with the setting and its bound;
+    /// [`Unsupported`](leasehold::ErrorKind::Unsupported) for TLS without the feature `tls`.
+    pub fn validate(&self) -> Result<()> {
+        self.checked().map(drop)
+    }
+
+    /// Connects, checks that the database is fit for locks, and installs the schema `leasehold` if
+    /// it is missing. Any number of processes may do that at once.
+    ///
+    /// # Errors
+    /// As [`validate`](Self::validate). [`Unavailable`](leasehold::ErrorKind::Unavailable) if the
+    /// server can't be reached or is a standby; [`Denied`](leasehold::ErrorKind::Denied) if it
+    /// refuses the login, a privilege is missing, or its certificate is not trusted;
+    /// [`Unsupported`](leasehold::ErrorKind::Unsupported) for any other refusal of the
+    /// [`preflight`](Self::preflight).
+    pub async fn connect(self) -> Result<PostgresBackend> {
+        let pipeline = Pipeline::new(self.checked()?);
+        pipeline.connect().await?;
+        Ok(PostgresBackend::new(pipeline))
+    }
+
+    /// A backend that connects at its first operation, with the checks of
+    /// [`connect`](Self::connect). Until that succeeds, operations fail as `connect` would.
+    ///
+    /// # Errors
+    /// As [`validate`](Self::validate).
+    pub fn connect_lazy(self) -> Result<PostgresBackend> {
+        Ok(PostgresBackend::new(Pipeline::new(self.checked()?)))
+    }
+
+    /// Checks whether the database is fit for locks: the server's version, role, `fsync` and
+    /// replication, the encoding, the schema's version, and this user's privileges. The worst
+    /// finding comes first. It changes nothing, and installs nothing.
+    ///
+    /// # Errors
+    /// As [`validate`](Self::validate); or the server can't be reached, or refuses the login.
+    pub async fn preflight(&self) -> Result<Vec<Finding>> {
+        let settings = self.checked()?;
+        let check =
+            async move { settings.dialer.dial(|link| preflight::check(link, &settings)).await };
+        self.runtime.run(check).await
+    }
+
+    fn checked(&self) -> Result<Checked> {
+        let check = || {
+            let listener = self.listen_url.as_deref().map(|url| self.dialer("listen_url", url));
+            Ok(Checked {
+                dialer: self.dialer("url", &self.url)?,
+                listener: listener.transpose()?,
+                response_timeout: timeout("response_timeout", self.response_timeout)?,
+                install: self.install,
+                allow_fsync_off: self.allow_fsync_off,
+            })
+        };
+        check().map_err(|error: Error| match &self.environment {
+            Some(prefix) => error.with_variable_under(prefix),
+            None => error,
+        })
+    }
+
+    fn dialer(&self, field: &'static str, url: &str) -> Result<Dialer> {
+        let url = Url::read(field, setting::trim(url), self.root_certificate.is_some())?;
+        let root = self.root_certificate.as_deref().or(url.root_certificate.as_deref());
+        Ok(Dialer {
+            tls: connector(url.config.get_ssl_mode(), root)?,
+            server: url.shown(),
+            config: url.config,
+            timeout: timeout("connection_timeout", self.connection_timeout)?,
+            runtime: self.runtime.clone(),
+        })
+    }
+}
+
+fn timeout(field: &'static str, timeout: Duration) -> Result<Duration> {
+    if (Duration::from_millis(1)..=Duration::from_secs(60)).contains(&timeout) {
+        return Ok(timeout);
+    }
+    Err(Error::invalid(field, format_args!("{timeout:?}"), "1ms to 60s"))
+}
+
+impl fmt::Debug for PostgresConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PostgresConfig")
+            .field("listens", &self.listen_url.is_some())
+            .field("response_timeout", &self.response_timeout)
+            .field("connection_timeout", &self.connection_timeout)
+            .field("install", &self.install)
+            .field("allow_fsync_off", &self.allow_fsync_off)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,91 @@
+//! Passes the operations of all tasks to the one task that has the connection.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use leasehold::{Error, LockKey, Result, Runtime};
+use tokio::sync::{mpsc, oneshot};
+
+use super::worker::{self, Job, Shared};
+use crate::{
+    config::Checked,
+    error::{id_reused, stopped, unexpected},
+    inbox::Inbox,
+    protocol::{Answer, Op},
+};
+
+/// Operations reach the server in the order in which they were given, so a release can't overtake
+/// the acquire that it gives up. The task ends when this is dropped and all are sent.
+pub(crate) struct Pipeline {
+    shared: Arc<Shared>,
+    jobs: Mutex<Option<mpsc::UnboundedSender<Job>>>,
+}
+
+impl Pipeline {
+    /// Connects at the first operation.
+    pub(crate) fn new(settings: Checked) -> Self {
+        let inbox = Inbox::new(&settings.dialer.runtime, settings.listener.is_some());
+        Self { shared: Arc::new(Shared { settings, inbox }), jobs: Mutex::new(None) }
+    }
+
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.shared.settings.dialer.runtime
+    }
+
+    pub(crate) fn server(&self) -> &str {
+        &self.shared.settings.dialer.server
+    }
+
+    pub(crate) fn inbox(&self) -> &Inbox {
+        &self.shared.inbox
+    }
+
+    /// Connects now, and waits until both connections work.
+    pub(crate) async fn connect(&self) -> Result<()> {
+        self.ask(&Op::named("sweep")).await?;
+        if self.shared.settings.listener.is_none() {
+            return Ok(());
+        }
+        let mut listening = self.inbox().listening.subscribe();
+        let attempt = listening.wait_for(Option::is_some).await.map_err(|_| stopped())?;
+        attempt.clone().unwrap_or(Ok(())).map_err(|error| error.with_context("listen_url"))
+    }
+
+    /// Does an operation once. If the future is dropped before its turn, nothing is sent.
+    pub(crate) async fn call(&self, op: Op<'_>) -> Result<Answer> {
+        let error = match self.ask(&op).await {
+            Ok(Answer::IdReused) => id_reused(),
+            Ok(Answer::LimitMismatch(in_use)) => Error::limit_mismatch(in_use),
+            Ok(answer) => return Ok(answer),
+            Err(error) => error,
+        };
+        let error = error.with_operation(op.op);
+        match op.keys[..] {
+            [key] => Err(error.with_key(&LockKey::new(key)?)),
+            _ => Err(error),
+        }
+    }
+
+    /// Does an operation whose answer nobody needs.
+    pub(crate) fn send(&self, op: &Op<'_>) {
+        let _unsent = self.push(op, None);
+    }
+
+    async fn ask(&self, op: &Op<'_>) -> Result<Answer> {
+        let (caller, answer) = oneshot::channel();
+        self.push(op, Some(caller))?;
+        answer.await.map_err(|_| stopped())?
+    }
+
+    fn push(&self, op: &Op<'_>, caller: Option<oneshot::Sender<Result<Answer>>>) -> Result<()> {
+        let job = Job::new(op, caller).map_err(|error| unexpected(&error))?;
+        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        // The task may have ended with its executor.
+        if jobs.as_ref().is_none_or(mpsc::UnboundedSender::is_closed) && self.runtime().can_spawn()
+        {
+            let (sender, receiver) = mpsc::unbounded_channel();
+            self.runtime().spawn(Box::pin(worker::run(Arc::clone(&self.shared), receiver)));
+            *jobs = Some(sender);
+        }
+        jobs.as_ref().and_then(|jobs| jobs.send(job).ok()).ok_or_else(stopped)
+    }
+}

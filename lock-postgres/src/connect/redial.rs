@@ -1,0 +1,67 @@
+//! Paces the attempts to connect, and reports them.
+
+use leasehold::{
+    Backoff, Error, Timestamp,
+    observe::{self, backend::Link as Purpose},
+};
+
+use super::Dialer;
+
+pub(super) struct Redial<'a> {
+    dialer: &'a Dialer,
+    purpose: Purpose,
+    was_connected: bool,
+    failures: u32,
+    next: Timestamp,
+    /// The kind and code of the failure that was logged last in this outage.
+    logged: Option<(leasehold::ErrorKind, Option<String>)>,
+}
+
+impl<'a> Redial<'a> {
+    pub(super) const fn new(dialer: &'a Dialer, purpose: Purpose) -> Self {
+        let next = Timestamp::ORIGIN;
+        Self { dialer, purpose, was_connected: false, failures: 0, next, logged: None }
+    }
+
+    pub(super) const fn was_connected(&self) -> bool {
+        self.was_connected
+    }
+
+    /// Waits until it is time for another attempt.
+    pub(super) async fn pause(&self) {
+        self.dialer.runtime.sleep_until(self.next).await;
+    }
+
+    /// Reports an attempt, with its error if it failed. That of the first goes to the caller alone.
+    pub(super) fn attempted(&mut self, error: Option<&Error>) {
+        if self.was_connected {
+            observe::backend::reconnected(self.purpose, error.is_none());
+        }
+        match error {
+            Some(error) => self.failed(error),
+            None => self.was_connected = true,
+        }
+    }
+
+    /// Takes note of a failure of an attempt or of a connection. Each new cause is logged.
+    pub(super) fn failed(&mut self, error: &Error) {
+        let Dialer { runtime, server, .. } = self.dialer;
+        self.next = runtime.now() + Backoff::default().delay(self.failures, runtime.entropy());
+        self.failures = self.failures.saturating_add(1);
+        let cause = Some((error.kind(), error.code().map(str::to_owned)));
+        if self.was_connected && self.logged != cause {
+            self.logged = cause;
+            let (link, error) = (self.purpose, error as &dyn std::error::Error);
+            tracing::warn!(server, ?link, error, "the server can't be used, trying again");
+        }
+    }
+
+    /// Takes note that the connection does its work.
+    pub(super) fn works(&mut self) {
+        self.failures = 0;
+        if self.logged.take().is_some() {
+            let (server, link) = (&self.dialer.server, self.purpose);
+            tracing::info!(server, ?link, "connected to the server again");
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Passes the server's messages on to the waiters and holders of this process.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use leasehold::{LeaseId, LockKey, Result, RevocationListeners, Runtime};
+use tokio::sync::{Notify, watch};
+
+/// The beginning of a waiter's id, which is all that a message has of it, and a number of its own.
+type Name = (u32, u64);
+
+#[derive(Debug)]
+pub(crate) struct Inbox {
+    /// The name of this backend on the server, and the channel on which it listens.
+    pub(crate) client: String,
+    pub(crate) revocations: RevocationListeners,
+    /// What came of the last attempt to listen, if there was one.
+    pub(crate) listening: watch::Sender<Option<Result<()>>>,
+    waiters: Mutex<BTreeMap<Name, Arc<Notify>>>,
+    count: AtomicU64,
+}
+
+impl Inbox {
+    pub(crate) fn new(runtime: &Runtime, listens: bool) -> Self {
+        // The server notifies only clients with the first of these names.
+        let kind = if listens { "leasehold_listens" } else { "leasehold_polls" };
+        Self {
+            client: format!("{kind}_{}", &runtime.lease_id().expose_hex()[..16]),
+            revocations: RevocationListeners::default(),
+            listening: watch::Sender::new(None),
+            waiters: Mutex::default(),
+            count: AtomicU64::new(0),
+        }
+    }
+
+    /// Whether messages from other processes arrive.
+    pub(crate) fn is_listening(&self) -> bool {
+        matches!(*self.listening.borrow(), Some(Ok(())))
+    }
+
+    /// Receives the messages for the waiter with this id, until the value is dropped.
+    pub(crate) fn subscribe(&self, id: LeaseId) -> Subscription<'_> {
+        let [a, b, c, d, ..] = id.expose_bytes();
+        let name = (u32::from_be_bytes([a, b, c, d]), self.count.fetch_add(1, Ordering::Relaxed));
+        let woken = Arc::new(Notify::new());
+        self.waiters().insert(name, Arc::clone(&woken));
+        Subscription { inbox: self, name, woken }
+    }
+
+    /// Takes `CLIENT wake ID` or `CLIENT revoked ID KEY`, and ignores all else.
+    pub(crate) fn deliver(&self, message: &str) {
+        let Some(message) = message.strip_prefix(&self.client) else { return };
+        if let Some(Ok(id)) = message.strip_prefix(" wake ").map(|id| u32::from_str_radix(id, 16)) {
+            let waiters = self.waiters();
+            waiters.range((id, 0)..=(id, u64::MAX)).for_each(|(_, woken)| woken.notify_one());
+        } else if let Some((id, key)) =
+            message.strip_prefix(" revoked ").and_then(|rest| rest.split_once(' '))
+            && let (Some(id), Ok(key)) = (LeaseId::from_hex(id), LockKey::new(key))
+        {
+            self.revocations.tell_on(id, &key);
+        }
+    }
+
+    /// Makes everybody ask, since messages may have been lost.
+    pub(crate) fn tell_missed(&self) {
+        self.waiters().values().for_each(|woken| woken.notify_one());
+        self.revocations.tell_missed();
+    }
+
+    fn waiters(&self) -> MutexGuard<'_, BTreeMap<Name, Arc<Notify>>> {
+        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) struct Subscription<'a> {
+    inbox: &'a Inbox,
+    name: Name,
+    woken: Arc<Notify>,
+}
+
+impl Subscription<'_> {
+    /// Waits for a message. One that came since the last call counts.
+    pub(crate) async fn woken(&self) {
+        self.woken.notified().await;
+    }
+}
+
+impl Drop for Subscription<'_> {
+    fn drop(&mut self) {
+        self.inbox.waiters().remove(&self.name);
+    }
+}

@@ -1,0 +1,21 @@
+#![doc = include_str!("../README.md")]
+
+mod backend;
+mod config;
+mod connect;
+mod error;
+mod inbox;
+mod preflight;
+mod protocol;
+mod schema;
+mod wait;
+
+pub use backend::{Health, PostgresBackend};
+pub use config::PostgresConfig;
+pub use preflight::{Finding, Severity};
+pub use schema::{BACKEND_SQL, FENCE_SQL, STALE_FENCE};
+
+/// The examples of the page on PostgreSQL compile.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/postgres.md")]
+struct Page;

@@ -1,0 +1,242 @@
+//! What is sent to `leasehold.run`, and what it answers. Durations are microseconds.
+
+use std::time::Duration;
+
+use leasehold::{
+    AcquireRequest, Contention, FencingToken, Grant, HeldReason, Holder, KeyState, KeySummary,
+    LeaseId, LeaseInfo, Limit, LockKey, Mode, Timestamp, Ttl, WaiterInfo,
+};
+use serde::{Deserialize, Serialize};
+
+/// The only statement of a connection that is in use. Keys and labels are data in its parameter.
+pub(crate) const RUN: &str = "CALL leasehold.run($1, $2)";
+
+/// An operation: the type `leasehold.op`.
+#[derive(Default, Serialize)]
+pub(crate) struct Op<'a> {
+    pub(crate) op: &'static str,
+    pub(crate) keys: Vec<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ttl: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) permits: Option<u32>,
+    #[serde(flatten)]
+    pub(crate) terms: Option<Terms<'a>>,
+    #[serde(flatten)]
+    pub(crate) page: Option<Page<'a>>,
+}
+
+/// What only a request for a lease has.
+#[derive(Serialize)]
+pub(crate) struct Terms<'a> {
+    lim: Option<u32>,
+    hold: Option<u64>,
+    holder: String,
+    client: &'a str,
+    wait: Option<u64>,
+    old: Option<String>,
+}
+
+/// What only a listing has.
+#[derive(Serialize)]
+pub(crate) struct Page<'a> {
+    pub(crate) prefix: &'a str,
+    pub(crate) after: &'a str,
+    pub(crate) page: usize,
+}
+
+/// How a request gets its lease.
+#[derive(Clone, Copy)]
+pub(crate) enum By {
+    Trying,
+    /// In the queue, for this much longer.
+    Waiting(Duration),
+    /// From the holder of this id.
+    Resuming(LeaseId),
+}
+
+impl<'a> Op<'a> {
+    pub(crate) fn named(op: &'static str) -> Self {
+        Self { op, ..Self::default() }
+    }
+
+    pub(crate) fn on_key(op: &'static str, key: &'a LockKey) -> Self {
+        Self { keys: vec![key.as_str()], ..Self::named(op) }
+    }
+
+    pub(crate) fn on_lease(op: &'static str, key: &'a LockKey, id: LeaseId) -> Self {
+        Self { id: Some(id.expose_hex()), ..Self::on_key(op, key) }
+    }
+
+    pub(crate) fn request(request: &'a AcquireRequest, client: &'a str, by: By) -> Self {
+        let (op, wait, old) = match by {
+            By::Trying => ("acquire", None, None),
+            By::Waiting(wait) => ("acquire", Some(micros(wait)), None),
+            By::Resuming(old) => ("resume", None, Some(old.expose_hex())),
+        };
+        let lim = match request.mode() {
+            Mode::Exclusive => Some(0),
+            Mode::Shared { limit } => limit.get(),
+        };
+        let (hold, holder) = (request.min_hold().map(micros), request.holder().encode());
+        Self {
+            op,
+            keys: request.keys().iter().map(LockKey::as_str).collect(),
+            id: Some(request.id().expose_hex()),
+            ttl: Some(request.ttl().as_micros()),
+            permits: Some(request.permits()),
+            terms: Some(Terms { lim, hold, holder, client, wait, old }),
+            page: None,
+        }
+    }
+}
+
+/// Rounded up. A [`Timestamp`] ends within 600 years, so a wait fits into a `bigint`.
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos().div_ceil(1000)).unwrap_or(u64::MAX)
+}
+
+/// The result of a batch: that of `leasehold.apply`.
+#[derive(Deserialize)]
+pub(crate) struct Reply {
+    pub(crate) now: u64,
+    pub(crate) quarantine: u64,
+    pub(crate) failover_wait: u64,
+    pub(crate) answers: Vec<Answer>,
+    pub(crate) messages: Option<Vec<String>>,
+}
+
+/// The answer to one operation.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Answer {
+    Granted(Granted),
+    Held(Held),
+    IdReused,
+    LimitMismatch(u32),
+    /// Whether the lease was live; for a sweep, whether it has deleted all that it could.
+    Done(bool),
+    Revoked(usize),
+    Quarantine(u64),
+    Claims(Vec<Claim>),
+    Summary(Summary),
+    Page(Vec<(String, Vec<Claim>)>),
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "u64")]
+struct Token(FencingToken);
+
+impl TryFrom<u64> for Token {
+    type Error = leasehold::Error;
+
+    fn try_from(number: u64) -> leasehold::Result<Self> {
+        number.try_into().map(Self)
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Granted {
+    token: Token,
+    /// How long before the operation the lease began: a waiter's begins with the offer.
+    age: u64,
+}
+
+impl Granted {
+    /// The grant, for an operation that was not sent before `sent`.
+    pub(crate) fn grant(&self, ttl: Ttl, sent: Timestamp) -> Grant {
+        Grant { token: self.token.0, ttl, since: sent.before(Duration::from_micros(self.age)) }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Held {
+    reason: Reason,
+    retry_after: Option<u64>,
+    holders: Option<Vec<String>>,
+    /// How many wait ahead of a waiter, up to 300.
+    pub(crate) ahead: Option<u16>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Reason {
+    Lease,
+    Queue,
+    Quarantine,
+}
+
+impl From<Held> for Contention {
+    fn from(held: Held) -> Self {
+        let holders = held.holders.iter().flatten().map(|holder| Holder::decode(holder));
+        Self {
+            reason: match held.reason {
+                Reason::Lease => HeldReason::Lease,
+                Reason::Queue => HeldReason::Queue,
+                Reason::Quarantine => HeldReason::Quarantine,
+            },
+            retry_after: held.retry_after.map(Duration::from_micros),
+            holders: holders.filter(|holder| *holder != Holder::anonymous()).collect(),
+        }
+    }
+}
+
+/// A lease or a waiter: the result of `leasehold.show`.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Claim {
+    state: String,
+    holder: String,
+    lim: Option<u32>,
+    permits: u32,
+    token: Token,
+    remaining: u64,
+    age: u64,
+}
+
+impl Claim {
+    fn info(&self) -> LeaseInfo {
+        let shared = |lim| Limit::new(lim).map_or(Mode::Exclusive, |limit| Mode::Shared { limit });
+        LeaseInfo {
+            holder: Holder::decode(&self.holder),
+            mode: self.lim.map_or(Mode::READ, shared),
+            permits: self.permits,
+            token: self.token.0,
+            remaining: Duration::from_micros(self.remaining),
+            age: Duration::from_micros(self.age),
+            released: self.state == "released",
+        }
+    }
+}
+
+pub(crate) fn key_state(claims: &[Claim]) -> KeyState {
+    let mut state = KeyState::default();
+    for claim in claims {
+        let lease = claim.info();
+        if claim.state == "waiting" {
+            let LeaseInfo { holder, mode, permits, age: waited, .. } = lease;
+            state.waiters.push(WaiterInfo { holder, mode, permits, waited });
+        } else {
+            state.leases.push(lease);
+        }
+    }
+    state
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Summary {
+    exclusive: Option<Vec<Claim>>,
+    permits: Option<u64>,
+    lim: Option<u32>,
+}
+
+impl From<Summary> for KeySummary {
+    fn from(read: Summary) -> Self {
+        let mut summary = Self::default();
+        summary.exclusive = read.exclusive.iter().flatten().next().map(Claim::info);
+        summary.permits = read.permits.unwrap_or(0);
+        summary.limit = read.lim.and_then(|lim| Limit::new(lim).ok());
+        summary
+    }
+}

@@ -1,0 +1,89 @@
+//! Settings that are wrong, and servers that refuse.
+
+use std::time::Duration;
+
+use leasehold::{Effect, ErrorKind};
+use leasehold_postgres::PostgresConfig;
+use leasehold_test_servers::{PostgresServer, free_port};
+
+use crate::support::{Database, connect, patient};
+
+#[test]
+fn a_bad_setting_is_refused_by_name_and_no_password_is_shown() {
+    let good = || PostgresConfig::new("postgres://user:secret@127.0.0.1/shop");
+    let url = |url: &str| PostgresConfig::new(url);
+    good().validate().unwrap();
+    assert!(!format!("{:?} {:?}", good(), good().connect_lazy()).contains("secret"));
+    for (config, words) in [
+        (url(""), "invalid url: must be a url such as"),
+        (url("redis://:secret@127.0.0.1"), "invalid url: must be a url such as"),
+        (url("host=127.0.0.1 password=secret"), "invalid url: must be a url such as"),
+        (url("postgres://user:sec@secret@127.0.0.1"), "write `%40`"),
+        (url("postgres://user:secret@127.0.0.1:99999"), "invalid value for option `port`"),
+        (url("postgres://user:secret@127.0.0.1?pool=3"), "unknown option `pool`"),
+        (url("postgres://user:secret@/shop"), "a url with a host"),
+        (url("postgres://user:secret@127.0.0.1?sslmode=on"), "invalid sslmode: must be disable, "),
+        (url("postgres://127.0.0.1?sslrootcert=/no/such%20file"), "value=`/no/such file`"),
+        (good().listen("secret"), "invalid listen_url"),
+        (
+            good().response_timeout(Duration::ZERO),
+            "response_timeout: must be 1ms to 60s, value=`0ns`",
+        ),
+        (good().connection_timeout(Duration::MAX), "connection_timeout: must be 1ms to 60s"),
+    ] {
+        let error = config.validate().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Invalid);
+        assert!(error.to_string().contains(words), "{error}");
+        assert!(!format!("{error:?}").contains("secret"), "{error:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_failure_to_connect_names_the_server_and_the_cause() {
+    let (server, nobody) = (PostgresServer::shared(), format!("127.0.0.1:{}", free_port()));
+    let unreachable = format!("postgres://user:secret@{nobody}/shop");
+    for (config, kind, words) in [
+        (patient(&unreachable), ErrorKind::Unavailable, format!("can't use {nobody}/shop: ")),
+        (patient(server.url_of("who:secret", "postgres")), ErrorKind::Denied, "\"who\"".into()),
+        (patient(server.url_of("postgres", "nowhere")), ErrorKind::Denied, "\"nowhere\"".into()),
+        (patient(server.url()).listen(&unreachable), ErrorKind::Unavailable, "listen_url: ".into()),
+    ] {
+        let error = config.connect().await.unwrap_err();
+        assert_eq!((error.kind(), error.effect()), (kind, Effect::None), "{error}");
+        assert!(error.to_string().contains(&words), "{error}");
+        assert!(!format!("{error:?}").contains("secret"), "{error:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_socket_and_a_list_of_hosts_lead_to_the_server() {
+    let (server, name) = (PostgresServer::shared(), Database::new().name);
+    let (folder, port) = (server.sql("SHOW unix_socket_directories"), server.port());
+    connect(format!("postgresql://postgres@/{name}?host={folder}&port={port}")).await;
+    connect(format!("postgres://postgres@127.0.0.1:{},127.0.0.1:{port}/{name}", free_port())).await;
+}
+
+#[test]
+fn every_setting_is_read_from_its_variable() {
+    let set = |variables: &[(&str, &str)]| {
+        let value = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+        PostgresConfig::new("").variables(value)
+    };
+    let url = "\"postgres://127.0.0.1/shop\"\r\n";
+    let all = [
+        ("URL", url),
+        ("LISTEN_URL", url),
+        ("RESPONSE_TIMEOUT", "250ms"),
+        ("CONNECTION_TIMEOUT", "7"),
+        ("INSTALL", "no"),
+        ("ALLOW_FSYNC_OFF", "1"),
+    ];
+    set(&all).unwrap().validate().unwrap();
+    assert_eq!(
+        format!("{:?}", set(&all).unwrap()),
+        "PostgresConfig { listens: true, response_timeout: 250ms, connection_timeout: 7s, \
+         install: false, allow_fsync_off: true, .. }"
+    );
+    assert_eq!(set(&[("INSTALL", "perhaps")]).unwrap_err().argument(), Some("install"));
+    set(&[("URL", url), ("ROOT_CERTIFICATE", "-----no pem")]).unwrap().validate().unwrap_err();
+}

@@ -1,0 +1,73 @@
+//! The backend keeps every promise of the contract, on a real server.
+//!
+//! `LEASEHOLD_POSTGRES_SETUP` chooses how they are connected; `./test setups` tries each way.
+
+use std::{env, sync::LazyLock, thread};
+
+use leasehold_postgres::{BACKEND_SQL, PostgresBackend, PostgresConfig};
+use leasehold_test_servers::{PostgresServer, postgres::Pooler};
+use leasehold_testkit::suite::{Fixture, Running};
+
+use crate::support::patient;
+
+/// A server, and the way to it.
+struct Setup {
+    server: PostgresServer,
+    pooler: Option<Pooler>,
+    listens: bool,
+}
+
+/// For all cases that don't crash their server.
+static SHARED: LazyLock<Setup> = LazyLock::new(Setup::start);
+
+impl Setup {
+    fn start() -> Self {
+        let name = env::var("LEASEHOLD_POSTGRES_SETUP").unwrap_or("default".into());
+        let isolation: &[&str] = match &*name {
+            "default" | "pooled" => &[],
+            "serializable" => &["default_transaction_isolation=serializable"],
+            other => panic!("there is no setup `{other}`: default, pooled or serializable"),
+        };
+        let server = PostgresServer::start_with(isolation);
+        server.sql(&format!(
+            "{BACKEND_SQL} CREATE ROLE application LOGIN;
+            GRANT USAGE ON SCHEMA leasehold TO application;
+            GRANT EXECUTE ON ALL ROUTINES IN SCHEMA leasehold TO application"
+        ));
+        let pooler = (name == "pooled").then(|| Pooler::in_front_of(&server));
+        Self { server, pooler, listens: name != "default" }
+    }
+
+    /// Where clients listen, every other one does, so that both kinds meet.
+    fn client(&self, number: usize) -> PostgresConfig {
+        let direct = self.server.url_of("application", "postgres");
+        let config = patient(self.pooler.as_ref().map_or(direct.clone(), Pooler::url));
+        if self.listens && number.is_multiple_of(2) { config.listen(direct) } else { config }
+    }
+
+    async fn running(&self) -> Running<PostgresBackend> {
+        Running::on_real_time(self.client(0).connect().await.unwrap())
+    }
+}
+
+/// Fails a test at its end if the shared server has logged an error.
+struct NoErrorInTheLog;
+
+impl Drop for NoErrorInTheLog {
+    fn drop(&mut self) {
+        let log = SHARED.server.log();
+        assert!(thread::panicking() || !log.contains("ERROR:"), "{log}");
+    }
+}
+
+struct OnARealServer;
+
+impl Fixture for OnARealServer {
+    type Backend = PostgresBackend;
+
+    async fn start(&self) -> Running<PostgresBackend> {
+        SHARED.running().await.with_guard(NoErrorInTheLog)
+    }
+}
+
+leasehold_testkit::conformance!(OnARealServer);

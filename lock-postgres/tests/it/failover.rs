@@ -1,0 +1,55 @@
+//! A standby that is promoted without the last commits.
+
+use std::time::Duration;
+
+use leasehold::{ErrorKind, HeldReason, Locker, Release};
+use leasehold_test_servers::PostgresServer;
+
+use crate::{
+    faults::shifted_clock,
+    preflight::is_refused,
+    support::{LONG, connect, patient, until},
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in `./test setups`: it needs a standby"]
+async fn after_a_promotion_one_guard_is_valid_and_tokens_grow_on_a_clock_that_is_behind() {
+    const WAIT: Duration = Duration::from_secs(8);
+    let mut primary = PostgresServer::start();
+    let old = Locker::new(connect(primary.url()).await);
+    primary.sql("UPDATE leasehold.meta SET failover_wait = '8s'");
+    let mut standby = PostgresServer::standby_of(&primary);
+    is_refused(patient(standby.url()), "role", "is a standby", ErrorKind::Unavailable).await;
+
+    let (first, second) = (primary.port(), standby.port());
+    let both = format!("postgres://postgres@127.0.0.1:{first},127.0.0.1:{second}/postgres");
+    let backend = connect(both).await;
+    let locker = Locker::new(backend.clone());
+    let replicated = locker.lock("replicated").ttl(LONG * 2).acquire().await.unwrap();
+    let moving = locker.lock("moving").ttl(LONG * 2).acquire().await.unwrap();
+    let handover = moving.detach().await.unwrap();
+    let written = primary.sql("SELECT pg_current_wal_lsn()");
+    let replayed = format!("SELECT pg_last_wal_replay_lsn() >= '{written}'");
+    until("the standby has them", || async { standby.sql(&replayed) == "t" }).await;
+
+    standby.kill();
+    let lost = old.lock("lost").ttl(WAIT).acquire().await.unwrap();
+    primary.kill();
+    standby.start_again();
+    standby.promote();
+    standby.sql(&shifted_clock(-50));
+    assert_eq!(standby.sql("SELECT count(*) FROM leasehold.claims WHERE key = 'lost'"), "0");
+
+    until("it is found", || async { backend.health().await.is_ok() }).await;
+    assert!(!backend.health().await.unwrap().quarantine.is_zero());
+    let error = locker.try_acquire("lost").await.unwrap_err();
+    assert_eq!(error.held().map(|held| held.reason), Some(HeldReason::Quarantine), "{error}");
+    assert!(error.retry_after().is_some_and(|after| after <= WAIT), "{error}");
+    let error = locker.resume(handover).fail_fast().acquire().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    replicated.extend(LONG).await.unwrap().or_lost().unwrap();
+
+    let next = locker.lock("lost").wait(LONG).acquire().await.unwrap();
+    assert!(!lost.is_valid() && next.token() > lost.token());
+    assert_eq!(replicated.release().await.unwrap(), Release::Released);
+}

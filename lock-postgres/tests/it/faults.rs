@@ -1,0 +1,143 @@
+//! Servers that crash or hang, and connections that break.
+
+use std::time::Duration;
+
+use leasehold::{
+    Acquire, Effect, ErrorKind, Extension, LockBackend as _, Locker, Release, Runtime, Timestamp,
+    TryAcquire,
+};
+use leasehold_postgres::PostgresBackend;
+use leasehold_test_servers::PostgresServer;
+
+use crate::support::{
+    Database, LONG, Log, Relay, connect, granted, number, patient, request, run, session, soon,
+    until, until_waiters,
+};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+async fn until_it_answers(backend: &PostgresBackend) {
+    until("the server is back", || async { backend.health().await.is_ok() }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_releases_tokens_and_a_waiter_survive_kill_9() {
+    // Nothing is written unless the backend asks for it.
+    let mut server =
+        PostgresServer::start_with(&["synchronous_commit=off", "wal_writer_delay=10s"]);
+    let backend = connect(server.url()).await;
+    let (kept, released) = (request("kept", MINUTE), request("released", MINUTE));
+    let first = granted(&backend, &kept).await.token;
+    let waiting = tokio::spawn({
+        let backend = backend.clone();
+        async move { backend.acquire(&request("kept", MINUTE), Timestamp::MAX).await }
+    });
+    until_waiters(&backend, kept.key(), 1).await;
+    let before = granted(&backend, &released).await.token;
+    backend.release(released.key(), released.id()).await.unwrap();
+
+    server.kill();
+    let error = backend.inspect(kept.key()).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    server.start_again();
+    until_it_answers(&backend).await;
+
+    assert!(granted(&backend, &request("released", MINUTE)).await.token > before);
+    assert_eq!(
+        backend.extend(kept.key(), kept.id(), kept.ttl()).await.unwrap(),
+        Extension::Extended
+    );
+    assert!(!waiting.is_finished());
+    assert_eq!(backend.release(kept.key(), kept.id()).await.unwrap(), Release::Released);
+    let outcome = soon("the waiter's turn", waiting).await.unwrap().unwrap();
+    assert!(matches!(outcome, Acquire::Granted(grant) if grant.token > first), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn a_frozen_server_fails_calls_in_time_and_is_used_again_when_it_goes_on() {
+    let (log, server) = (Log::start(), PostgresServer::start());
+    connect(server.url()).await;
+    // Its task logs on this thread.
+    let config = PostgresBackend::builder(server.url()).runtime(Runtime::tokio());
+    let backend = config.connection_timeout(Duration::from_secs(2)).connect_lazy().unwrap();
+    until_it_answers(&backend).await;
+    let locker = Locker::new(backend.clone());
+    let guard = locker.lock("kept").ttl(MINUTE).keep_alive().acquire().await.unwrap();
+
+    server.pause();
+    let (sent, unsent) = (request("sent", MINUTE), request("unsent", MINUTE));
+    for (request, effect) in [(&sent, Effect::Unknown), (&unsent, Effect::None)] {
+        let error = soon("the call fails", backend.try_acquire(request)).await.unwrap_err();
+        assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, effect), "{error}");
+        assert!(error.to_string().contains("no answer within 2s"), "{error}");
+    }
+    server.resume();
+    until_it_answers(&backend).await;
+
+    backend.release(sent.key(), sent.id()).await.unwrap();
+    for key in ["sent", "unsent"] {
+        granted(&backend, &request(key, MINUTE)).await;
+    }
+    assert_eq!(guard.release().await.unwrap(), Release::Released);
+    assert!(log.count("can't be used") >= 1 && log.count("connected to the server again") >= 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_answer_has_an_unknown_effect_and_the_call_can_be_repeated() {
+    let database = Database::new();
+    let (direct, relay) = (connect(database.url()).await, Relay::to(&database.name).await);
+    let (backend, request) = (connect(&relay.url).await, request("a", LONG));
+    relay.lose_an_answer();
+    let error = backend.try_acquire(&request).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
+    assert_eq!((error.operation(), error.key()), (Some("acquire"), Some(request.key())));
+    let lease = direct.inspect(request.key()).await.unwrap().leases.remove(0);
+    assert_eq!(granted(&backend, &request).await.token, lease.token);
+}
+
+#[tokio::test]
+async fn a_call_that_the_server_rolls_back_has_no_effect() {
+    let url = Database::new().url();
+    let (backend, blocker) = (connect(&url).await, session(&url).await);
+    blocker.batch_execute("BEGIN; LOCK leasehold.claims").await.unwrap();
+    let error = backend.try_acquire(&request("a", LONG)).await.unwrap_err();
+    let told = (error.kind(), error.effect(), error.code());
+    assert_eq!(told, (ErrorKind::Unavailable, Effect::None, Some("55P03")));
+    blocker.batch_execute("COMMIT").await.unwrap();
+    granted(&backend, &request("a", LONG)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commits_that_wait_for_a_missing_standby_grant_nothing_and_leave_no_connections() {
+    let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
+    let local = format!("{}?options=-csynchronous_commit%3Dlocal", server.url());
+    connect(&local).await;
+    let backend = patient(server.url()).response_timeout(Duration::from_millis(500)).connect_lazy();
+    let (backend, request) = (backend.unwrap(), request("a", MINUTE));
+    // The repetitions find the lease of the first call, which only this server has.
+    for _ in 0..3 {
+        assert_eq!(backend.try_acquire(&request).await.unwrap_err().kind(), ErrorKind::Unavailable);
+    }
+    let watcher = session(&local).await;
+    let stuck = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    until("none is left", || async { number(&watcher, stuck).await == 0 }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_step_of_the_servers_clock_ends_a_lease_for_its_holder_too() {
+    let url = Database::new().url();
+    let backend = connect(&url).await;
+    let locker = Locker::new(backend.clone());
+    let guard = locker.lock("a").ttl(MINUTE).acquire().await.unwrap();
+    run(&url, &shifted_clock(120)).await;
+    soon("the holder is told", guard.lost()).await;
+    assert!(matches!(backend.try_acquire(&request("a", LONG)).await, Ok(TryAcquire::Granted(_))));
+}
+
+/// SQL that sets the backend's clock on the server this many seconds ahead.
+pub(crate) fn shifted_clock(seconds: i32) -> String {
+    format!(
+        "CREATE OR REPLACE FUNCTION leasehold.clock() RETURNS bigint LANGUAGE sql AS
+        $$ SELECT ((date_part('epoch', clock_timestamp()) + {seconds}) * 1000000)::bigint $$"
+    )
+}

@@ -1,0 +1,15 @@
+//! The tests of the backend and the fence, on real servers.
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
+
+mod config;
+mod conformance;
+mod cost;
+mod failover;
+mod faults;
+mod fence;
+mod holding;
+mod install;
+mod lost_updates;
+mod preflight;
+mod support;
+mod tls;

@@ -1,0 +1,146 @@
+//! What the tests share.
+
+mod relay;
+
+use std::{
+    cell::RefCell,
+    sync::{
+        LazyLock,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use leasehold::{
+    AcquireRequest, Grant, LockBackend, LockKey, Runtime, TryAcquire, Ttl, timeout_at,
+};
+use leasehold_postgres::{PostgresBackend, PostgresConfig};
+use leasehold_test_servers::PostgresServer;
+pub(crate) use relay::Relay;
+use tokio_postgres::{Client, NoTls};
+use tracing_subscriber::{Layer, layer::Context, prelude::*};
+
+/// Longer than anything takes on a busy machine.
+pub(crate) const LONG: Duration = Duration::from_secs(30);
+
+pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(Runtime::tokio);
+
+/// A name that no other test has, for a database or a role.
+pub(crate) fn unique(kind: &str) -> String {
+    static NUMBER: AtomicU32 = AtomicU32::new(0);
+    format!("{kind}_{}", NUMBER.fetch_add(1, Ordering::Relaxed))
+}
+
+/// An empty database on the shared server.
+pub(crate) struct Database {
+    pub(crate) name: String,
+}
+
+impl Database {
+    pub(crate) fn new() -> Self {
+        Self::with("")
+    }
+
+    pub(crate) fn with(options: &str) -> Self {
+        let name = unique("database");
+        PostgresServer::shared().sql(&format!("CREATE DATABASE {name} {options}"));
+        Self { name }
+    }
+
+    pub(crate) fn url(&self) -> String {
+        self.url_as("postgres")
+    }
+
+    pub(crate) fn url_as(&self, user: &str) -> String {
+        PostgresServer::shared().url_of(user, &self.name)
+    }
+}
+
+/// A role that can log in, and nothing else.
+pub(crate) fn new_user() -> String {
+    let user = unique("user");
+    PostgresServer::shared().sql(&format!("CREATE ROLE {user} LOGIN"));
+    user
+}
+
+/// The defaults, but a busy machine is no fault.
+pub(crate) fn patient(url: impl Into<String>) -> PostgresConfig {
+    PostgresBackend::builder(url).response_timeout(LONG).connection_timeout(LONG)
+}
+
+pub(crate) async fn connect(url: impl Into<String>) -> PostgresBackend {
+    patient(url).connect().await.unwrap()
+}
+
+/// A connection for the test's own SQL.
+pub(crate) async fn session(url: &str) -> Client {
+    let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client
+}
+
+pub(crate) async fn run(url: &str, sql: &str) {
+    session(url).await.batch_execute(sql).await.unwrap();
+}
+
+pub(crate) async fn number(session: &Client, sql: &str) -> i64 {
+    session.query_typed(sql, &[]).await.unwrap()[0].get(0)
+}
+
+pub(crate) fn request(key: &str, ttl: Duration) -> AcquireRequest {
+    AcquireRequest::new(LockKey::new(key).unwrap(), RUNTIME.lease_id(), Ttl::new(ttl).unwrap())
+}
+
+pub(crate) async fn granted(backend: &PostgresBackend, request: &AcquireRequest) -> Grant {
+    match backend.try_acquire(request).await.unwrap() {
+        TryAcquire::Granted(grant) => grant,
+        TryAcquire::Held(held) => panic!("{} is not granted: {held}", request.key()),
+    }
+}
+
+/// Waits until something is true of a server, which tells nobody when it becomes so.
+pub(crate) async fn until<F: Future<Output = bool>>(what: &str, is_so: impl Fn() -> F) {
+    let limit = RUNTIME.now() + LONG;
+    while !is_so().await {
+        assert!(RUNTIME.now() < limit, "{what}: not within {LONG:?}");
+        RUNTIME.sleep(Duration::from_millis(20)).await;
+    }
+}
+
+pub(crate) async fn until_waiters(backend: &PostgresBackend, key: &LockKey, count: usize) {
+    let are_there =
+        || async { backend.inspect(key).await.is_ok_and(|it| it.waiters.len() == count) };
+    until("the waiters are in the queue", are_there).await;
+}
+
+pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
+    let outcome = timeout_at(RUNTIME.clock(), RUNTIME.now() + LONG, Box::pin(future)).await;
+    outcome.unwrap_or_else(|| panic!("{what}: not within {LONG:?}"))
+}
+
+thread_local! {
+    static LINES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+/// What is logged on this thread. The subscriber is global: `tracing` remembers whether an event is
+/// wanted by asking the thread that comes to it first.
+pub(crate) struct Log;
+
+impl Log {
+    pub(crate) fn start() -> Self {
+        let _set_before =
+            tracing::subscriber::set_global_default(tracing_subscriber::registry().with(Self));
+        Self
+    }
+
+    pub(crate) fn count(&self, words: &str) -> usize {
+        LINES.with_borrow(|lines| lines.iter().filter(|line| line.contains(words)).count())
+    }
+}
+
+impl<S: tracing::Subscriber> Layer<S> for Log {
+    fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+        let line = format!("{event:?}");
+        let _thread_has_ended = LINES.try_with(|lines| lines.borrow_mut().push(line));
+    }
+}
