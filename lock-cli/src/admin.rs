@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use leasehold::{Error, KeyPage, ListRequest, Locker, Runtime};
+use leasehold::{Config, Error, KeyPage, ListRequest, Locker, Runtime};
 
 use crate::{
     args::{Elect, Inspect, List, Revoke},
@@ -16,7 +16,7 @@ async fn ask<T>(
     server: &Server,
     question: impl AsyncFnOnce(&Locker) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let locker = Locker::new(server.config()?.connect().await?);
+    let locker = server.config()?.connect().await?.locker(Config::default());
     let answer = question(&locker).await;
     let _holds_nothing = locker.shutdown(LAST_WORDS).await;
     answer
@@ -44,7 +44,7 @@ pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure
     let away = |error: &Error| say(format_args!("can't see who leads, trying again: {error}"));
     let mut patience = Patience::new(&runtime, Duration::MAX, &away);
     let backend = crate::server::connect(&server.config()?, &mut patience).await?;
-    let mut changes = Locker::new(backend).election(&args.name).observe();
+    let mut changes = backend.locker(Config::default()).election(&args.name).observe();
     loop {
         match changes.next().await {
             Ok(leader) => {

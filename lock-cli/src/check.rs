@@ -1,11 +1,14 @@
 //! `check`: whether the server is fit for locks.
 
+use std::fmt::Display;
+
 use leasehold::Locker;
-use leasehold_redis::{Finding, Severity, UnsafeSettings};
+use leasehold_redis::UnsafeSettings;
 use serde::Serialize;
 
 use crate::{
     args::Check,
+    backend::Settings,
     server::{LAST_WORDS, Server},
     show,
     status::Failure,
@@ -20,32 +23,36 @@ struct Found<'a> {
     remedy: &'a str,
 }
 
-impl<'a> From<&'a Finding> for Found<'a> {
-    fn from(found: &'a Finding) -> Self {
-        Self {
-            check: found.check.to_string(),
-            severity: found.severity.to_string(),
-            reason: &found.reason,
-            remedy: &found.remedy,
-        }
-    }
-}
-
 /// Prints what was found, the worst first.
 pub(crate) async fn check(args: &Check, server: &Server) -> Result<u8, Failure> {
-    // Otherwise the connection to an unfit server would be refused before its findings are shown.
-    let config = server.config()?.unsafe_settings(UnsafeSettings::Ignore);
-    let backend = config.connect().await?;
-    let found = backend.preflight().await;
-    let _holds_nothing = Locker::new(backend).shutdown(LAST_WORDS).await;
-    let found = found?;
-    for finding in found.findings() {
+    let mut unfit = false;
+    let mut print = |line: &dyn Display,
+                     check: &dyn Display,
+                     severity: &dyn Display,
+                     [reason, remedy]: [&str; 2]| {
+        let (check, severity) = (check.to_string(), severity.to_string());
+        unfit |= severity == "refuse" || args.strict && severity == "warn";
         if args.json {
-            show::json(&Found::from(finding))?;
+            show::json(&Found { check, severity, reason, remedy })
         } else {
-            show::line(&finding.to_string())?;
+            show::line(&line.to_string())
+        }
+    };
+    match server.config()? {
+        Settings::Redis(config) => {
+            // Otherwise the connection to an unfit server would be refused before its findings are shown.
+            let backend = config.unsafe_settings(UnsafeSettings::Ignore).connect().await?;
+            let found = backend.preflight().await;
+            let _holds_nothing = Locker::new(backend).shutdown(LAST_WORDS).await;
+            for it in found?.findings() {
+                print(it, &it.check, &it.severity, [&it.reason, &it.remedy])?;
+            }
+        }
+        Settings::Postgres(config) => {
+            for it in &config.preflight().await? {
+                print(it, &it.check, &it.severity, [&it.reason, &it.remedy])?;
+            }
         }
     }
-    let worst = if args.strict { Severity::Warn } else { Severity::Refuse };
-    Ok(u8::from(found.findings().iter().any(|finding| finding.severity >= worst)))
+    Ok(u8::from(unfit))
 }

@@ -5,6 +5,7 @@
 
 mod admin;
 mod args;
+mod backend;
 mod check;
 mod log;
 mod manual;
@@ -40,6 +41,7 @@ fn execute(Cli { command, server }: Cli) -> Result<u8, Failure> {
             Command::List(args) => admin::list(&args, &server).await,
             Command::Revoke(args) => admin::revoke(&args, &server).await,
             Command::Check(args) => check::check(&args, &server).await,
+            Command::Schema(args) => manual::schema(args.fence),
             Command::Completions(args) => manual::completions(args.shell),
             #[cfg(unix)]
             Command::Guard(args) => Ok(run::guard(&args).await),

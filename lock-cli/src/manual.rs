@@ -1,10 +1,12 @@
 //! Makes completions and man pages from the definition of the command line. A test checks that `docs/cli.md` agrees with it.
+//! Also prints the schema for PostgreSQL.
 
 use std::io::{self, Write as _};
 
 use clap::CommandFactory as _;
 use clap_complete::Shell;
 use clap_mangen::Man;
+use leasehold_postgres::{BACKEND_SQL, FENCE_SQL};
 
 use crate::{
     args::Cli,
@@ -31,6 +33,11 @@ pub(crate) fn page(of: Option<&str>) -> Result<u8, Failure> {
     let rendered = Man::new(command).render(&mut page);
     rendered.map_err(|error| Failure::system("can't write the page", &error))?;
     print(&page)
+}
+
+/// Prints the SQL that installs the backend in PostgreSQL, or only the fence.
+pub(crate) fn schema(only_the_fence: bool) -> Result<u8, Failure> {
+    print(if only_the_fence { FENCE_SQL } else { BACKEND_SQL }.as_bytes())
 }
 
 fn print(text: &[u8]) -> Result<u8, Failure> {

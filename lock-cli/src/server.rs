@@ -7,12 +7,17 @@ use std::{
 };
 
 use leasehold::{Error, ErrorKind, Runtime, Timestamp, setting};
-use leasehold_redis::{RedisBackend, RedisConfig};
+use leasehold_postgres::PostgresConfig;
+use leasehold_redis::RedisConfig;
 
-use crate::status::{Failure, UNFIT, USAGE};
+use crate::{
+    backend::{Backend, Settings},
+    status::{Failure, UNFIT, USAGE},
+};
 
-/// The prefix of the environment variables for the connection.
-const VARIABLES: &str = "LEASEHOLD_REDIS_";
+/// The prefixes of the environment variables for the connection.
+const REDIS: &str = "LEASEHOLD_REDIS_";
+const POSTGRES: &str = "LEASEHOLD_POSTGRES_";
 
 /// How long the program waits for a last answer of the server.
 pub(crate) const LAST_WORDS: Duration = Duration::from_millis(500);
@@ -24,8 +29,8 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug, Default, clap::Args)]
 #[command(next_help_heading = "Server")]
 pub(crate) struct Server {
-    /// The server: redis://host:port, rediss://…, redis+unix:///socket. Without a password, which everybody could see in the list of
-    /// processes [default: $LEASEHOLD_REDIS_URL]
+    /// The server: redis://host:port, rediss://…, redis+unix:///socket, postgres://user@host/database. Without a password, which everybody could see in the list of
+    /// processes [default: $LEASEHOLD_REDIS_URL or $LEASEHOLD_POSTGRES_URL]
     #[arg(long, value_name = "URL")]
     url: Option<String>,
 
@@ -33,7 +38,7 @@ pub(crate) struct Server {
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     url_file: Option<PathBuf>,
 
-    /// For rediss://, the certificate that signs the server's, or the server's own, in PEM form [default: the system's and the web's roots]
+    /// For TLS, the certificate that signs the server's, or a Redis server's own, in PEM form [default: the system's and the web's roots]
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
 
@@ -48,27 +53,54 @@ pub(crate) struct Server {
 
 impl Server {
     /// The settings of the connection: those of the environment, and the address that was given here.
-    pub(crate) fn config(&self) -> Result<RedisConfig, Failure> {
+    pub(crate) fn config(&self) -> Result<Settings, Failure> {
         let url = self.address()?;
+        Ok(if setting::trim(&url).starts_with("postgres") {
+            Settings::Postgres(Box::new(self.postgres(&url)?))
+        } else {
+            Settings::Redis(Box::new(self.redis(&url)?))
+        })
+    }
+
+    fn postgres(&self, url: &str) -> Result<PostgresConfig, Failure> {
+        if self.cert.is_some() || self.client_key.is_some() {
+            return Err(Failure::new(USAGE, "--cert and --key are only for Redis"));
+        }
+        if self.url.is_some() || self.url_file.is_some() {
+            checked(PostgresConfig::new(url).validate(), Failure::from)?;
+        }
+        let config = PostgresConfig::new("").env(POSTGRES);
+        let config = config.map_err(|error| Failure::setting(&error))?;
+        let root = self.cacert.as_deref().map(path_or_content).transpose()?;
+        let config = config.variables(|name| match name {
+            "URL" => Some(url.to_owned()),
+            "ROOT_CERTIFICATE" => root.clone(),
+            _ => None,
+        })?;
+        checked(config.validate(), |error| Failure::setting(&error))?;
+        Ok(config)
+    }
+
+    fn redis(&self, url: &str) -> Result<RedisConfig, Failure> {
         if self.url.is_some() || self.url_file.is_some() {
             // This check leaves the environment out. Otherwise its error would name a variable, though the flag is wrong.
-            checked(&RedisConfig::new(&*url), Failure::from)?;
+            checked(RedisConfig::new(url).validate(), Failure::from)?;
         }
         // One key needs one connection, and many hosts may wait.
-        let config = RedisConfig::new("").lanes(1).env(VARIABLES);
+        let config = RedisConfig::new("").lanes(1).env(REDIS);
         let config = config.map_err(|error| Failure::setting(&error))?;
         let pem = |file: &Option<PathBuf>| file.as_deref().map(path_or_content).transpose();
         let (root, certificate, key) =
             (pem(&self.cacert)?, pem(&self.cert)?, pem(&self.client_key)?);
         // These come last, so that the flags win over the variables.
         let config = config.variables(|name| match name {
-            "URL" => Some(url.clone()),
+            "URL" => Some(url.to_owned()),
             "ROOT_CERTIFICATE" => root.clone(),
             "CLIENT_CERTIFICATE" => certificate.clone(),
             "CLIENT_KEY" => key.clone(),
             _ => None,
         })?;
-        checked(&config, |error| Failure::setting(&error))?;
+        checked(config.validate(), |error| Failure::setting(&error))?;
         Ok(config)
     }
 
@@ -80,7 +112,7 @@ impl Server {
             }
             if has_password(url) {
                 let line = "--url has a password, which everybody can see in the list of processes: \
-                            put the url into LEASEHOLD_REDIS_URL or into a file for --url-file";
+                            put the url into LEASEHOLD_REDIS_URL or LEASEHOLD_POSTGRES_URL, or into a file for --url-file";
                 return Err(Failure::new(USAGE, line));
             }
             return Ok(url.clone());
@@ -88,17 +120,25 @@ impl Server {
         if let Some(file) = &self.url_file {
             return read(file);
         }
-        setting::read("url", &setting::environment(VARIABLES))?.ok_or_else(|| {
+        let variable = |prefix| setting::read("url", &setting::environment(prefix));
+        let line = match (variable(REDIS)?, variable(POSTGRES)?) {
+            (Some(url), None) | (None, Some(url)) => return Ok(url),
             // No default: with a Redis on each host, each host would run the job.
-            let line = "no server: say --url redis://host:port, or set LEASEHOLD_REDIS_URL";
-            Failure::new(UNFIT, line)
-        })
+            (None, None) => {
+                "no server: say --url redis://host:port, or set LEASEHOLD_REDIS_URL or \
+                 LEASEHOLD_POSTGRES_URL"
+            }
+            (Some(_), Some(_)) => {
+                "both LEASEHOLD_REDIS_URL and LEASEHOLD_POSTGRES_URL are set: unset one, or say --url"
+            }
+        };
+        Err(Failure::new(UNFIT, line))
     }
 }
 
-/// Checks all settings. `refuse` turns an error about a setting into a failure.
-fn checked(config: &RedisConfig, refuse: impl Fn(Error) -> Failure) -> Result<(), Failure> {
-    config.validate().map_err(|error| match error.kind() {
+/// Takes the result of a check of all settings. `refuse` turns an error about a setting into a failure.
+fn checked(validated: Result<(), Error>, refuse: impl Fn(Error) -> Failure) -> Result<(), Failure> {
+    validated.map_err(|error| match error.kind() {
         ErrorKind::Unsupported if error.to_string().contains("feature `tls`") => {
             let how = "build this command with it, as `cargo install --features tls` does";
             Failure::new(UNFIT, format!("{error}: {how}"))
@@ -144,7 +184,8 @@ fn has_password(url: &str) -> bool {
     let (place, query) = url.split_once('?').unwrap_or((url, ""));
     let place = place.split_once("://").map_or(place, |(_, place)| place);
     let user = place.rsplit_once('@').map_or("", |(user, _)| user);
-    user.contains(':') || query.split('&').any(|part| part.starts_with("pass="))
+    user.contains(':')
+        || query.split('&').any(|part| part.starts_with("pass=") || part.starts_with("password="))
 }
 
 /// How long a server may be away. Calls `told` at the start of each outage.
@@ -189,11 +230,11 @@ impl<'a> Patience<'a> {
 
 /// Connects, as soon as the server can be reached.
 pub(crate) async fn connect(
-    config: &RedisConfig,
+    config: &Settings,
     patience: &mut Patience<'_>,
-) -> Result<RedisBackend, Error> {
+) -> Result<Backend, Error> {
     loop {
-        match config.clone().connect().await {
+        match config.connect().await {
             Ok(backend) => return Ok(backend),
             Err(error) => patience.after(error).await?,
         }

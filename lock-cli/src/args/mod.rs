@@ -12,7 +12,7 @@ use crate::server::Server;
 
 /// Locks over many hosts, for cron, scripts and operators.
 ///
-/// The locks are those of the library Leasehold, on a Redis or Valkey server: what a program of yours holds, a script waits for.
+/// The locks are those of the library Leasehold, on a Redis, Valkey or PostgreSQL server: what a program of yours holds, a script waits for.
 #[derive(Debug, Parser)]
 #[command(name = "leasehold", version, max_term_width = 100, after_help = SETTINGS)]
 // The options of the server can stand before and after the command.
@@ -25,7 +25,7 @@ pub(crate) struct Cli {
     pub(crate) server: Server,
 }
 
-const SETTINGS: &str = "The server is $LEASEHOLD_REDIS_URL, or --url. Every setting of the library works as a \
+const SETTINGS: &str = "The server is $LEASEHOLD_REDIS_URL, $LEASEHOLD_POSTGRES_URL or --url. Every setting of the library works as a \
 variable: LEASEHOLD_TTL, LEASEHOLD_REDIS_PREFIX, …";
 
 #[derive(Debug, Subcommand)]
@@ -36,6 +36,7 @@ pub(crate) enum Command {
     List(List),
     Revoke(Revoke),
     Check(Check),
+    Schema(Schema),
     Completions(Completions),
     Man(Man),
     /// Not for users: see [`Guard`].
@@ -75,7 +76,7 @@ pub(crate) struct Inspect {
 
 /// Lists the keys in use.
 ///
-/// In no order, as the server finds them. It needs the permission for SCAN.
+/// In no order, as the server finds them. On Redis it needs the permission for SCAN.
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Only keys that begin with this text; no character in it is a pattern
@@ -109,6 +110,16 @@ pub(crate) struct Check {
     /// Print an object a line for programs
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+/// Prints the SQL that installs Leasehold in a PostgreSQL database.
+///
+/// For a migration, or for psql. Other commands install it themselves if they may.
+#[derive(Debug, Args)]
+pub(crate) struct Schema {
+    /// Only the function leasehold.fence, for locks that are kept elsewhere
+    #[arg(long)]
+    pub(crate) fence: bool,
 }
 
 /// Prints the script that completes command lines.

@@ -43,7 +43,7 @@ async fn hold(terms: &Terms, program: &Program, server: &Server) -> Result<u8, F
     if terms.verbose || terms.again {
         crate::log::show_warnings();
     }
-    let redis = server.config()?;
+    let settings = server.config()?;
     let mut signals = Signals::listen()?;
     let runtime = Runtime::tokio();
     let away = |error: &Error| {
@@ -56,10 +56,10 @@ async fn hold(terms: &Terms, program: &Program, server: &Server) -> Result<u8, F
     let backend = tokio::select! {
         biased;
         signal = signals.next() => return Err(Failure::signalled(signal)),
-        backend = crate::server::connect(&redis, &mut patience) => backend?,
+        backend = crate::server::connect(&settings, &mut patience) => backend?,
         silent = limit.passed() => return Err(silent),
     };
-    let locker = Locker::with_config(backend.clone(), terms.config.clone());
+    let locker = backend.locker(terms.config.clone());
     let asked = Asked { locker: &locker, backend: &backend, terms, limit: &limit };
     let ended = loop {
         let got = tokio::select! {

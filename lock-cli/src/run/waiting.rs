@@ -3,13 +3,13 @@
 use std::{env, time::Duration};
 
 use leasehold::{Error, ErrorKind, Guard, Locker, Runtime, Timestamp};
-use leasehold_redis::RedisBackend;
 
 use super::{
     command::{KEY, TOKEN},
     terms::Terms,
 };
 use crate::{
+    backend::Backend,
     server::{PAUSE, Patience},
     status::{Failure, UNAVAILABLE, USAGE, say},
 };
@@ -51,7 +51,7 @@ impl<'a> Limit<'a> {
 /// A request for a key.
 pub(super) struct Asked<'a> {
     pub(super) locker: &'a Locker,
-    pub(super) backend: &'a RedisBackend,
+    pub(super) backend: &'a Backend,
     pub(super) terms: &'a Terms,
     pub(super) limit: &'a Limit<'a>,
 }
@@ -92,8 +92,8 @@ impl Asked<'_> {
         let runtime = self.locker.runtime();
         runtime.sleep(PAUSE).await;
         loop {
-            let away = match self.backend.health().await {
-                Ok(health) if health.quarantine.is_zero() => None,
+            let away = match self.backend.quarantine().await {
+                Ok(left) if left.is_zero() => None,
                 Ok(_) => self.why_nothing_is_granted().await,
                 Err(error) => Some(error),
             };

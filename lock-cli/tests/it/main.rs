@@ -6,6 +6,7 @@ mod descendants;
 mod electing;
 mod losing;
 mod operating;
+mod postgres;
 mod refusing;
 mod running;
 mod signalled;

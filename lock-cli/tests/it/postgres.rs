@@ -1,0 +1,72 @@
+//! The command on PostgreSQL.
+
+use std::process::Command;
+
+use leasehold_test_servers::PostgresServer;
+
+use crate::support::{Place, until};
+
+/// The settings of a host that knows only this database.
+fn on(url: &str) -> impl Fn(&mut Command) + Copy {
+    move |command| {
+        command.env_remove("LEASEHOLD_REDIS_URL").env("LEASEHOLD_POSTGRES_URL", url);
+    }
+}
+
+#[test]
+fn a_command_runs_alone_and_is_stopped_by_a_revocation() {
+    let (place, server) = (Place::new(), PostgresServer::start());
+    let url = server.url();
+    let run = |args: &[&str]| place.start_with(args, on(&url)).ended();
+    let hold = ["run", "--label", "reporter", "k", "-c", "echo $LEASEHOLD_TOKEN > held; sleep 60"];
+    let holder = place.start_with(&hold, |command| {
+        on(&url)(command.env("LEASEHOLD_POSTGRES_LISTEN_URL", &url));
+    });
+    let token: u64 = place.line("held").parse().unwrap();
+    assert_eq!(run(&["run", "-n", "k", "--", "true"]).status, 75);
+    // The flag wins over the variable for Redis.
+    assert!(place.run(&["--url", &url, "list"]).out.contains("reporter@"));
+
+    let next = place.start_with(&["run", "-w", "60", "k", "-c", "echo $LEASEHOLD_TOKEN"], on(&url));
+    until("one waits", || run(&["inspect", "k"]).out.contains("waits"));
+    assert_eq!(run(&["revoke", "k"]).out, "1\n");
+    let (holder, next) = (holder.ended(), next.ended());
+    assert_eq!((holder.status, next.status, &*next.err), (79, 0, ""), "{}", holder.err);
+    assert!(next.out.trim().parse::<u64>().unwrap() > token);
+    assert_eq!(run(&["inspect", "-q", "k"]).status, 1);
+}
+
+#[test]
+fn the_printed_schema_installs_what_check_misses() {
+    let (place, server) = (Place::new(), PostgresServer::start());
+    let check = || {
+        let without_install = |command: &mut Command| {
+            on(&server.url())(command.env("LEASEHOLD_POSTGRES_INSTALL", "no"));
+        };
+        place.start_with(&["check"], without_install).ended()
+    };
+    server.sql(&place.run(&["schema", "--fence"]).out);
+    assert_eq!(server.sql("SELECT leasehold.fence('k', 7)"), "t");
+    let missing = check();
+    assert!(missing.status == 1 && missing.out.starts_with("refuse schema"), "{}", missing.out);
+    server.sql(&place.run(&["schema"]).out);
+    assert_eq!(check().status, 0);
+}
+
+#[test]
+fn two_servers_a_visible_password_and_a_client_certificate_are_refused() {
+    let (place, url) = (Place::new(), "postgres://127.0.0.1:1/shop");
+    let both = place.start_with(&["list"], |command| {
+        command.env("LEASEHOLD_POSTGRES_URL", url);
+    });
+    for (ended, status, words) in [
+        (both.ended(), 78, "both LEASEHOLD_REDIS_URL and LEASEHOLD_POSTGRES_URL"),
+        (place.run(&["list", "--url", &format!("{url}?password=secret")]), 64, "has a password"),
+        (place.run(&["list", "--url", &format!("{url}?sslmode=on")]), 64, "invalid sslmode"),
+        (place.run(&["list", "--url", url, "--cert", "file"]), 64, "only for Redis"),
+        (place.run(&["list", "--url", url]), 69, "127.0.0.1:1/shop"),
+    ] {
+        assert!(ended.status == status && ended.err.contains(words), "{}", ended.err);
+        assert!(!ended.err.contains("secret"), "{}", ended.err);
+    }
+}
