@@ -39,6 +39,22 @@ impl From<FencingToken> for u64 {
     }
 }
 
+/// For a database whose integers are signed, such as PostgreSQL's `bigint`.
+impl TryFrom<FencingToken> for i64 {
+    type Error = Error;
+
+    /// ```
+    /// # use leasehold::FencingToken;
+    /// assert_eq!(i64::try_from(FencingToken::try_from(7)?)?, 7);
+    /// assert!(i64::try_from(FencingToken::try_from(u64::MAX)?).is_err());
+    /// # Ok::<(), leasehold::Error>(())
+    /// ```
+    fn try_from(token: FencingToken) -> Result<Self, Error> {
+        let bound = || format!("at most {} in a signed integer", Self::MAX);
+        Self::try_from(token.get()).map_err(|_| Error::invalid("token", token, bound()))
+    }
+}
+
 impl TryFrom<u64> for FencingToken {
     type Error = Error;
 

@@ -1,5 +1,4 @@
-//! Redis and Valkey servers that tests, examples and benches start for themselves: one alone, one that speaks TLS, or a Cluster.
-//! And PostgreSQL: alone, with a standby, or behind PgBouncer.
+#![doc = include_str!("../README.md")]
 #![allow(
     clippy::unwrap_used,
     clippy::missing_panics_doc,
@@ -8,10 +7,12 @@
 
 pub mod cluster;
 pub mod postgres;
+mod relay;
 pub mod resp;
 #[cfg(feature = "tls")]
 pub mod secured;
 pub mod server;
 
 pub use postgres::PostgresServer;
+pub use relay::Relay;
 pub use server::{RedisServer, free_port, until};

@@ -180,7 +180,8 @@ impl RedisServer {
         self.start_again();
     }
 
-    fn socket(&self) -> PathBuf {
+    /// The path of its unix socket.
+    pub fn socket(&self) -> PathBuf {
         self.dir.join("s")
     }
 

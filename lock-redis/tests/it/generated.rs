@@ -1,65 +1,35 @@
 //! Generated programs on a real server: recorded over several connections, checked, and not vacuous; and a
 //! corrupted copy of what was recorded is refused.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use futures::{StreamExt as _, stream};
-use leasehold::{Capabilities, LockBackend, Runtime};
+use futures::future::try_join_all;
+use leasehold_redis::RedisBackend;
 use leasehold_testkit::{
-    check::lock::{Options, check},
-    generate::{Criteria, Profile, generate, in_real_time},
+    generate::{ServerCheck, check_linearizable},
     history::{HeldReason, History, Outcome},
-    model::lock::Slack,
-    report::Evidence,
 };
 
 use crate::support::{RedisServer, defaults};
 
-const PROGRAMS: u64 = 120;
-const AT_ONCE: usize = 24;
-const CONNECTIONS: usize = 4;
-
-/// The server's clock and ours are one machine's: they may differ in rate and jitter a little.
-fn criteria(capabilities: &Capabilities) -> Criteria {
-    let resolution_ns = u64::try_from(capabilities.expiry_resolution().as_nanos()).unwrap();
-    let slack = Slack { rate_ppm: 500, jitter_ns: 200_000, resolution_ns };
-    Criteria { options: Options { slack, ..Options::default() }, ..Criteria::default() }
-}
-
-async fn connections(server: &RedisServer, runtime: &Runtime) -> Vec<Arc<dyn LockBackend>> {
-    let mut connections: Vec<Arc<dyn LockBackend>> = Vec::new();
-    for _ in 0..CONNECTIONS {
-        let backend = defaults(server.url()).runtime(runtime.clone());
-        connections.push(Arc::new(backend.connect().await.unwrap()));
-    }
-    connections
+async fn clients(server: &RedisServer) -> Vec<RedisBackend> {
+    try_join_all((0..4).map(|_| defaults(server.url()).connect())).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn generated_programs_pass_over_several_connections() {
     let server = RedisServer::start();
-    let runtime = Runtime::tokio();
-    let connections = connections(&server, &runtime).await;
-    let criteria = criteria(&connections[0].capabilities());
-    let run = async |seed| {
-        let program = generate(Profile::Real, seed);
-        let prefix = format!("generated:{seed}:");
-        (in_real_time(&program, &runtime, &connections, &prefix).await.unwrap(), program)
-    };
-    let mut running = stream::iter(0..PROGRAMS).map(run).buffer_unordered(AT_ONCE);
-    let mut evidence = Evidence::default();
-    let mut refused_copies = 0;
-    while let Some((history, program)) = running.next().await {
-        evidence += Evidence::of(&history);
-        if let Some(copy) = corrupted(&history) {
-            assert!(check(&copy, &criteria.options).verdict.is_violation(), "{program}");
-            refused_copies += 1;
-        }
-        let ran = criteria.judge(history);
-        assert_eq!(ran.finding, None, "{}\n{program}", criteria.report(&ran, <_>::default()));
-    }
-    assert!(!evidence.is_vacuous(), "{evidence}");
-    assert!(refused_copies > 0);
+    println!("{}", check_linearizable(&clients(&server).await, 120).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_corrupted_copy_of_a_recorded_history_is_refused() {
+    let server = RedisServer::start();
+    let check = ServerCheck::new(&clients(&server).await).await.unwrap();
+    let ran = check.run(&"try a x 1000ms; try a x 1000ms".parse().unwrap()).await;
+    assert_eq!(ran.finding, None);
+    let copy = corrupted(&ran.history).expect("the second try is refused");
+    assert!(check.criteria().judge(copy).finding.is_some_and(|found| found.is_violation()));
 }
 
 /// A copy in which a try that was held by a lease says that it was granted.

@@ -37,6 +37,12 @@ impl Tally {
         ran.finding.is_some() && self.violations <= TOLD
     }
 
+    /// Counts programs that passed.
+    pub(crate) fn passed(&mut self, programs: u64, evidence: Evidence) {
+        self.programs += programs;
+        self.evidence += evidence;
+    }
+
     pub(crate) fn add(&mut self, other: &Self) {
         self.programs += other.programs;
         self.evidence += other.evidence;

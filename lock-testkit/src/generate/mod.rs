@@ -1,5 +1,7 @@
 //! Concurrent programs of lock operations: made at random, run, recorded, checked and shrunk.
 //!
+//! To check a backend on a real server, call [`check_linearizable`]. The rest are its parts.
+//!
 //! A [`Program`] is a value that says what each client does, and when. [`programs`] is the proptest strategy that makes and
 //! shrinks programs. [`on_virtual_time`] runs a program on a backend of this process, always in the same way, and thousands of
 //! programs a second. [`in_real_time`] runs a program on a server. [`hunt`] looks for a seed whose program a backend fails.
@@ -15,6 +17,8 @@ mod play;
 mod program;
 mod real_time;
 mod reduce;
+mod server;
+mod sessions;
 mod strategy;
 mod text;
 mod virtual_time;
@@ -27,6 +31,7 @@ pub(crate) use network::mix;
 pub use play::Keys;
 pub use program::{Action, Ask, LeaseRef, Link, Program, Sharing, Step};
 pub use real_time::in_real_time;
+pub use server::{Counterexample, ServerCheck, check_linearizable};
 pub use strategy::{Profile, programs};
 pub use text::ParseProgramError;
 pub(crate) use virtual_time::POLLING;

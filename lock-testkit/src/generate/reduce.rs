@@ -31,7 +31,7 @@ pub(super) fn reduce(
 }
 
 /// Programs that are a little smaller, those with the largest change first.
-fn smaller(program: &Program) -> Vec<Program> {
+pub(super) fn smaller(program: &Program) -> Vec<Program> {
     let mut made = Vec::new();
     let mut edit = |change: &dyn Fn(&mut Program)| {
         let mut next = program.clone();

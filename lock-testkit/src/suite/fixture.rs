@@ -56,7 +56,12 @@ pub struct Running<B> {
     pub(crate) time: TestTime,
     pub(crate) patience: Option<Duration>,
     pub(crate) guard: Option<Box<dyn Any + Send>>,
+    pub(crate) second: Option<Arc<dyn LockBackend>>,
+    pub(crate) restart: Option<Restart>,
 }
+
+/// Crashes the server and starts it again.
+pub(crate) type Restart = Box<dyn FnMut() + Send>;
 
 impl<B> Running<B> {
     /// A backend that uses this clock. If its calls take time on the clock, the suite lets that time pass, and the cases look only
@@ -73,7 +78,7 @@ impl<B> Running<B> {
     }
 
     const fn new(backend: B, time: TestTime) -> Self {
-        Self { backend, time, patience: None, guard: None }
+        Self { backend, time, patience: None, guard: None, second: None, restart: None }
     }
 
     /// Keeps `guard` until the backend was dropped. Use it for what must be cleaned up then, such as a server that the fixture
@@ -84,18 +89,40 @@ impl<B> Running<B> {
         self
     }
 
+    /// Adds a second client of the same server, connected as another process would be. Lease ids
+    /// then belong to the two clients in turn, so that every case checks its promise between
+    /// processes. Without it, a backend passes even if it excludes only the tasks of one process.
+    #[must_use]
+    pub fn with_second_client(mut self, client: impl LockBackend) -> Self {
+        self.second = Some(Arc::new(client));
+        self
+    }
+
+    /// Lets the cases with `restart` in their names crash the server. `restart` kills it without a
+    /// warning, and returns when it accepts connections again. It may block, and it may own the
+    /// server: it is dropped after the backend. No other case may be using that server.
+    #[must_use]
+    pub fn with_restart(mut self, restart: impl FnMut() + Send + 'static) -> Self {
+        self.restart = Some(Box::new(restart));
+        self
+    }
+
     /// How long after a key became free a waiter may still wait (G7).
     ///
     /// The default is 30 s in real time, where a case must not fail because the machine is busy, or
     /// half the backend's [longest ttl](leasehold::Capabilities::longest_ttl) if that is less. On a
     /// virtual clock it is 0 for a backend with a queue, and 2 s for one without.
+    ///
+    /// With a queue and a [second client](Self::with_second_client), some waiters must also be
+    /// woken within 250 ms, unless this is set.
     #[must_use]
     pub const fn with_patience(mut self, patience: Duration) -> Self {
         self.patience = Some(patience);
         self
     }
 
-    /// The same run with another backend: the one that `wrap` makes of the present one.
+    /// The same run with another backend: the one that `wrap` makes of the present one. A
+    /// [second client](Self::with_second_client) stays as it is.
     #[must_use]
     pub fn map<C>(self, wrap: impl FnOnce(B) -> C) -> Running<C> {
         Running {
@@ -103,6 +130,8 @@ impl<B> Running<B> {
             time: self.time,
             patience: self.patience,
             guard: self.guard,
+            second: self.second,
+            restart: self.restart,
         }
     }
 }

@@ -198,6 +198,12 @@ macro_rules! __pass_conformance_cases_to {
             list::g8_a_key_that_is_free_again_is_not_listed [revoke],
             list::g8_a_listed_key_says_who_holds_it_and_who_waits [revoke queue],
             list::g8_a_listing_changes_nothing [revoke],
+            processes::g1_of_two_clients_that_try_at_once_at_most_one_is_granted [],
+            processes::g7_a_release_wakes_the_waiter_of_another_client [queue],
+            processes::g7_a_dead_waiter_does_not_block_the_queue [queue],
+            processes::g1_a_restart_gives_a_held_key_to_nobody_else [],
+            processes::g2_tokens_grow_over_a_restart [],
+            generated::g8_generated_calls_do_what_is_specified_and_nothing_else [],
             extras::g8_what_is_not_declared_is_refused_as_unsupported [],
             extras::g8_what_is_declared_is_there [],
         }

@@ -15,6 +15,8 @@
 //! | cancellation, identity | G5, G8 | a request that was dropped, repeated or given up leaves nothing behind |
 //! | queue | G6 | first come, first served |
 //! | waiting | G7 | a freed key reaches a waiter |
+//! | processes | G1, G2, G7 | the same between two clients, and over a crash of the server |
+//! | generated | G8 | every call changes what it names, and nothing else |
 //! | inspect, extras | G8 | what a backend answers is true |
 //!
 //! The part of G3 about `is_valid` and `lost` is a promise of the `Locker`, not of a backend. G9 is a promise of the resource that checks the
@@ -28,10 +30,12 @@ mod fixture;
 mod list;
 mod pace;
 mod run;
+mod sequence;
 mod spec;
 mod trial;
 
 pub use case::Case;
 pub use fenced::check_fenced_store;
 pub use fixture::{Erased, Fixture, InArc, InBox, Running, TestTime};
+pub(crate) use run::check_sequences;
 pub use run::{Report, Suite, check_without, run_case};

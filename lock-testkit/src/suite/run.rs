@@ -4,15 +4,16 @@ use std::{
     collections::BTreeSet,
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
     time::Duration,
 };
 
 use leasehold::{
-    Capabilities, Capability, Clock as _, LockBackend as _, runtime::SystemClock, timeout_at,
+    Capabilities, Capability, Clock as _, LockBackend, runtime::SystemClock, timeout_at,
 };
 use tokio::runtime::Builder;
 
-use super::{Case, Fixture, Running, pace, trial::Trial};
+use super::{Case, Fixture, Running, pace, sequence, trial::Trial};
 use crate::execute::panic_message;
 
 /// A case that takes longer fails, because it hangs.
@@ -105,6 +106,17 @@ pub fn check_without(fixture: &impl Fixture, without: &[&str]) {
     let lacks: BTreeSet<_> = lacks.map(Capability::name).collect();
     let without: BTreeSet<_> = without.iter().copied().collect();
     assert_eq!(without, lacks, "`without` is not what the backend lacks");
+}
+
+/// Runs generated sequences of calls on the first two of these clients, in real time.
+pub(crate) async fn check_sequences(
+    clients: &[Arc<dyn LockBackend>],
+    sequences: u64,
+) -> Result<(), String> {
+    let Some(first) = clients.first() else { return Ok(()) };
+    let mut running = Running::on_real_time(Arc::clone(first));
+    running.second = clients.get(1).cloned();
+    sequence::search(&Trial::new(running), sequences).await
 }
 
 fn capabilities(fixture: &impl Fixture) -> Capabilities {

@@ -11,6 +11,7 @@ use std::{
 const EXEMPT: &[(&str, &str)] = &[
     ("lock-api/src/wrap/quorum/seat.rs", "a server of a quorum, which is enrolled"),
     ("lock-api/src/wrap/quorum/join.rs", "one that is away, in the place of another"),
+    ("lock-testkit/src/suite/", "two clients of a backend that is enrolled"),
     ("lock-testkit/src/mock/", "answers what a test tells it to"),
     ("lock-testkit/src/broken/", "breaks a promise, to be caught"),
     (

@@ -16,8 +16,9 @@ impl Fixture for OnACluster {
         static CASES: AtomicUsize = AtomicUsize::new(0);
         let cluster = Cluster::shared();
         let prefix = format!("case-{}", CASES.fetch_add(1, Relaxed));
-        let backend = defaults(cluster.url()).prefix(prefix).connect().await.unwrap();
-        Running::on_real_time(backend).with_guard(cluster)
+        let connect = || defaults(cluster.url()).prefix(&prefix).connect();
+        let (first, second) = futures::try_join!(connect(), connect()).unwrap();
+        Running::on_real_time(first).with_second_client(second).with_guard(cluster)
     }
 }
 

@@ -12,8 +12,9 @@ impl Fixture for OnPlainKeys {
 
     async fn start(&self) -> Running<PlainRedis> {
         let server = RedisServer::start();
-        let backend = PlainRedis::connect(defaults(server.url())).await.unwrap();
-        Running::on_real_time(backend).with_guard(server)
+        let connect = || PlainRedis::connect(defaults(server.url()));
+        let (first, second) = futures::try_join!(connect(), connect()).unwrap();
+        Running::on_real_time(first).with_second_client(second).with_guard(server)
     }
 }
 

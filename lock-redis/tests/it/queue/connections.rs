@@ -6,7 +6,7 @@ use leasehold::{AdminBackend, LockBackend};
 use leasehold_redis::RedisBackend;
 
 use super::{hold, listen};
-use crate::support::{RedisServer, process::Process, relay::Relay, server::until};
+use crate::support::{RedisServer, Relay, process::Process, server::until};
 
 /// Two servers, and an address that leads to the first of them, until it is said to lead to the other. Connections stay where they
 /// are.

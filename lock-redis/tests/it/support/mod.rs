@@ -2,7 +2,6 @@
 #![allow(unreachable_pub, clippy::unwrap_used, reason = "helpers of tests")]
 
 pub mod process;
-pub mod relay;
 pub mod sentinels;
 pub mod stand_in;
 pub mod storm;
@@ -15,7 +14,7 @@ use leasehold::{
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
 
-pub use leasehold_test_servers::{RedisServer, cluster, resp, secured, server};
+pub use leasehold_test_servers::{RedisServer, Relay, cluster, resp, secured, server};
 
 /// A server and a backend on it.
 pub async fn fixture() -> (RedisServer, RedisBackend) {

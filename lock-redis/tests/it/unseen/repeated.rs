@@ -6,7 +6,7 @@ use leasehold::{
 };
 use leasehold_redis::RedisBackend;
 
-use crate::support::{RedisServer, exclusive, granted, held, key, long, relay::Relay, shared};
+use crate::support::{RedisServer, Relay, exclusive, granted, held, key, long, shared};
 
 /// The first answer from now on ends in its middle, with its connection.
 async fn start() -> (RedisServer, Relay, RedisBackend) {

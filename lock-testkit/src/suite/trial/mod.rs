@@ -1,12 +1,13 @@
 //! What a case works with: a backend, its clock, and the operations and checks that cases are made of.
 
+mod clients;
 mod operations;
 mod timed;
 mod waiting;
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
@@ -17,10 +18,12 @@ use leasehold::{
     Timestamp, Ttl, VirtualClock, runtime::OsEntropy,
 };
 
-use super::{Running, TestTime};
+use self::clients::TwoClients;
+use super::{Running, TestTime, fixture::Restart};
 use crate::generate::POLLING;
 
 pub(crate) use timed::Timed;
+pub(crate) use waiting::Waiting;
 
 /// The ttl of a lease that outlives any case on any machine.
 const LONG: Duration = Duration::from_secs(60);
@@ -33,6 +36,10 @@ pub(crate) struct Trial {
     longest: Ttl,
     namespace: LeaseId,
     holders: AtomicU32,
+    /// How soon a waiter of another client should be woken; `None` if there is only one client.
+    wake_up: Option<Duration>,
+    /// Last, because it may own the server.
+    restart: Option<Arc<Mutex<Restart>>>,
 }
 
 /// A lease that a case holds.
@@ -54,8 +61,16 @@ impl Trial {
             }
             TestTime::Virtual(_) => POLLING,
         });
+        let wake_up = running.patience.unwrap_or(Duration::from_millis(250));
+        let wake_up = running.second.as_ref().map(|_| wake_up);
+        let mut backend: Arc<dyn LockBackend> = Arc::new(running.backend);
+        if let Some(second) = running.second {
+            backend = Arc::new(TwoClients::new(backend, second));
+        }
         Self {
-            backend: Arc::new(running.backend),
+            backend,
+            wake_up,
+            restart: running.restart.map(|restart| Arc::new(Mutex::new(restart))),
             time: running.time,
             patience,
             longest,
@@ -67,6 +82,20 @@ impl Trial {
 
     pub(crate) fn has(&self, capability: Capability) -> bool {
         self.backend.capabilities().has(capability)
+    }
+
+    pub(crate) const fn has_two_clients(&self) -> bool {
+        self.wake_up.is_some()
+    }
+
+    /// Crashes the server and starts it again. Returns `false` if the fixture can't.
+    pub(crate) async fn restart(&self) -> bool {
+        let Some(restart) = self.restart.clone() else { return false };
+        // On a thread of its own, so that the clients notice the crash meanwhile.
+        let restart = move || restart.lock().unwrap_or_else(PoisonError::into_inner)();
+        let restarted = tokio::task::spawn_blocking(restart).await;
+        restarted.unwrap_or_else(|error| panic!("the restart failed: {error}"));
+        true
     }
 
     // Values.
@@ -155,6 +184,15 @@ impl Trial {
         self.backend.runtime().now()
     }
 
+    /// How long after a key became free a waiter may still wait.
+    pub(crate) const fn patience(&self) -> Duration {
+        self.patience
+    }
+
+    pub(crate) fn wake_up(&self) -> Duration {
+        self.wake_up.unwrap_or(self.patience)
+    }
+
     /// A deadline that no case reaches.
     pub(crate) fn far(&self) -> Timestamp {
         self.now() + LONG
@@ -238,7 +276,7 @@ impl Trial {
     }
 
     /// Lets a few milliseconds pass.
-    pub(super) async fn step(&self) {
+    pub(crate) async fn step(&self) {
         match &self.time {
             TestTime::Virtual(clock) => clock.advance(Duration::from_millis(10)).await,
             TestTime::Real => self.backend.runtime().sleep(Duration::from_millis(3)).await,

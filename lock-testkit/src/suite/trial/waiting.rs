@@ -93,11 +93,22 @@ impl Trial {
         F: Future + Send,
         F::Output: Send,
     {
+        // Shorter than a long lease, whose end would free a client that hangs.
+        self.finish_within(self.long().get() * 5 / 6, clients).await
+    }
+
+    pub(crate) async fn finish_within<F>(
+        &self,
+        patience: Duration,
+        clients: impl IntoIterator<Item = F> + Send,
+    ) -> Vec<F::Output>
+    where
+        F: Future + Send,
+        F::Output: Send,
+    {
         // This polls only the clients that were woken. Polling the others would keep the clock from settling.
         let clients: FuturesUnordered<_> = clients.into_iter().collect();
         let mut ended = pin!(clients.collect::<Vec<_>>());
-        // Shorter than a long lease, whose end would free a client that hangs.
-        let patience = self.long().get() * 5 / 6;
         let end = self.now() + patience;
         while self.now() < end {
             let round = async {

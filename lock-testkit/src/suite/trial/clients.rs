@@ -1,0 +1,163 @@
+//! Two clients of one server as one backend, so that every case spans two processes.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use leasehold::{
+    Acquire, Extension, FencingToken, HandoverBackend, LeaseId, LockBackend, LockKey, Raise,
+    Result, Resume, ResumeRequest, Timestamp, TryAcquire, Ttl, VotingBackend, async_trait,
+};
+
+use crate::call::{Answer, Ask, backend_by_call, unsupported};
+
+/// Lease ids belong to the two clients in turn, in the order of their first use. A call that names
+/// no id goes to the client that was used last, so that it comes after that client's requests.
+///
+/// Instants are those of the first client's clock.
+#[derive(Debug)]
+pub(super) struct TwoClients {
+    clients: [Arc<dyn LockBackend>; 2],
+    routes: Mutex<Routes>,
+}
+
+#[derive(Debug, Default)]
+struct Routes {
+    owners: BTreeMap<LeaseId, usize>,
+    last: usize,
+}
+
+/// A client, and by how many nanoseconds its clock is ahead of the first client's.
+struct Routed<'a> {
+    client: &'a dyn LockBackend,
+    ahead: i128,
+}
+
+impl Routed<'_> {
+    fn to_its_clock(&self, instant: &mut Timestamp) {
+        shift(instant, self.ahead);
+    }
+
+    fn to_our_clock(&self, instant: &mut Timestamp) {
+        shift(instant, -self.ahead);
+    }
+}
+
+fn shift(instant: &mut Timestamp, nanos: i128) {
+    if *instant < Timestamp::MAX {
+        let shifted = (i128::from(instant.as_nanos()) + nanos).max(0);
+        *instant = u64::try_from(shifted).map_or(Timestamp::MAX, Timestamp::from_nanos);
+    }
+}
+
+impl TwoClients {
+    pub(super) fn new(first: Arc<dyn LockBackend>, second: Arc<dyn LockBackend>) -> Self {
+        Self { clients: [first, second], routes: Mutex::default() }
+    }
+
+    fn route(&self, id: Option<LeaseId>) -> Routed<'_> {
+        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(id) = id {
+            let next = routes.owners.len() % 2;
+            routes.last = *routes.owners.entry(id).or_insert(next);
+        }
+        let client = &*self.clients[routes.last];
+        let nanos = |of: &dyn LockBackend| i128::from(of.runtime().now().as_nanos());
+        // In this order, a pause between the readings makes deadlines later and grants older.
+        let (ours, its) = (nanos(&*self.clients[0]), nanos(client));
+        Routed { client, ahead: if routes.last == 0 { 0 } else { its - ours } }
+    }
+
+    async fn call(&self, mut ask: Ask) -> Result<Answer> {
+        let routed = self.route(match &ask {
+            Ask::TryAcquire(request) | Ask::Acquire { request, .. } => Some(request.id()),
+            Ask::Extend(lease) => Some(lease.id),
+            Ask::ExtendMany { leases, .. } => leases.first().map(|lease| lease.id),
+            Ask::Downgrade { id, .. } | Ask::KeepPermits { id, .. } | Ask::Release { id, .. } => {
+                Some(*id)
+            }
+            Ask::Inspect(_) | Ask::Summary(_) | Ask::Revoke(_) | Ask::List(_) => None,
+        });
+        if let Ask::Acquire { deadline, .. } | Ask::ExtendMany { deadline, .. } = &mut ask {
+            routed.to_its_clock(deadline);
+        }
+        let mut answer = ask.send_to(routed.client).await?;
+        if let Answer::TryAcquire(TryAcquire::Granted(grant))
+        | Answer::Acquire(Acquire::Granted(grant)) = &mut answer
+        {
+            routed.to_our_clock(&mut grant.since);
+        }
+        Ok(answer)
+    }
+}
+
+#[async_trait]
+impl VotingBackend for TwoClients {
+    async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
+        self.route(Some(id)).client.voter().ok_or_else(unsupported)?.raise(key, id, token).await
+    }
+}
+
+#[async_trait]
+impl HandoverBackend for TwoClients {
+    async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        self.route(Some(id)).client.handover().ok_or_else(unsupported)?.detach(key, id, ttl).await
+    }
+
+    async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
+        let routed = self.route(Some(request.to().id()));
+        let mut answer = routed.client.handover().ok_or_else(unsupported)?.resume(request).await?;
+        if let Resume::Granted(grant) = &mut answer {
+            routed.to_our_clock(&mut grant.since);
+        }
+        Ok(answer)
+    }
+}
+
+backend_by_call! {
+    impl LockBackend for TwoClients {
+        fn capabilities(&self) -> Capabilities {
+            self.clients[0].capabilities()
+        }
+
+        fn runtime(&self) -> &Runtime {
+            self.clients[0].runtime()
+        }
+
+        fn batch(&self) -> Option<&dyn BatchBackend> {
+            self.clients[0].batch().map(|_| self as &dyn BatchBackend)
+        }
+
+        fn admin(&self) -> Option<&dyn AdminBackend> {
+            self.clients[0].admin().map(|_| self as &dyn AdminBackend)
+        }
+
+        fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+            self.clients[0].downgrader().map(|_| self as &dyn DowngradeBackend)
+        }
+
+        async fn sign_off(&self) {
+            for client in &self.clients {
+                client.sign_off().await;
+            }
+        }
+
+        fn voter(&self) -> Option<&dyn VotingBackend> {
+            self.clients[0].voter().map(|_| self as &dyn VotingBackend)
+        }
+
+        fn inner_backend(&self) -> Option<&dyn LockBackend> {
+            None
+        }
+
+        fn handover(&self) -> Option<&dyn HandoverBackend> {
+            self.clients[0].handover().map(|_| self as &dyn HandoverBackend)
+        }
+    }
+    fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
+        for admin in self.clients.iter().filter_map(|client| client.admin()) {
+            admin.watch_revocations(Weak::clone(&listener));
+        }
+    }
+}

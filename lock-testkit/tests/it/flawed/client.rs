@@ -1,0 +1,202 @@
+//! Clients of one server with a flaw that shows only between two of them, over a restart, or in
+//! what a call should have left alone.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use leasehold::{
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Downgrade, DowngradeBackend,
+    ExtendRequest, Extension, FencingToken, Grant, KeyState, KeySummary, LeaseId, LockBackend,
+    LockKey, Raise, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    async_trait,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Slip {
+    /// Looks, then takes, and keeps only its own tasks from coming in between.
+    NoMutexOnTheServer,
+    /// A waiter hears of its grant half a second late.
+    NoWakeUp,
+    /// A turn that nobody takes never ends.
+    DeadWaitersStay,
+    BatchUsesTheFirstTtl,
+    BatchSkipsRepeatedKeys,
+    KeepPermitsRenews,
+    DowngradeRenews,
+    RaiseRenews,
+    RaiseOvershoots,
+    SummaryCountsLeases,
+    ReleaseRenewsTheOtherReaders,
+    /// An extension takes effect, and then once more, 25 ms later.
+    ExtendsTwice,
+}
+
+/// What a restart replaces.
+pub(crate) type Server = Arc<Mutex<Arc<dyn LockBackend>>>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    server: Server,
+    runtime: Runtime,
+    slip: Option<Slip>,
+    one_at_a_time: Arc<tokio::sync::Mutex<()>>,
+    asked: Arc<Mutex<Vec<(LockKey, LeaseId)>>>,
+}
+
+fn minute() -> Ttl {
+    Ttl::new(Duration::from_secs(60)).unwrap()
+}
+
+impl Client {
+    pub(crate) fn of(server: &Server, slip: Option<Slip>) -> Self {
+        let runtime = server.lock().unwrap().runtime().clone();
+        let (one_at_a_time, asked) = Default::default();
+        Self { server: Arc::clone(server), runtime, slip, one_at_a_time, asked }
+    }
+
+    fn server(&self) -> Arc<dyn LockBackend> {
+        Arc::clone(&self.server.lock().unwrap())
+    }
+
+    fn is(&self, slip: Slip) -> bool {
+        self.slip == Some(slip)
+    }
+
+    async fn renew_if(&self, slip: Slip, key: &LockKey, id: LeaseId) -> Result<()> {
+        if self.is(slip) {
+            let _or_lost = self.server().extend(key, id, minute()).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl LockBackend for Client {
+    async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
+        self.asked.lock().unwrap().push((request.key().clone(), request.id()));
+        if !self.is(Slip::NoMutexOnTheServer) {
+            return self.server().try_acquire(request).await;
+        }
+        let _own = self.one_at_a_time.lock().await;
+        let free = self.inspect(request.key()).await? == KeyState::default();
+        tokio::task::yield_now().await;
+        Ok(match self.server().try_acquire(request).await? {
+            TryAcquire::Held(_) if free => {
+                let (token, since) = (FencingToken::new(1).unwrap(), self.runtime.now());
+                TryAcquire::Granted(Grant { token, ttl: request.ttl(), since })
+            }
+            outcome => outcome,
+        })
+    }
+
+    async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
+        if self.is(Slip::DeadWaitersStay) {
+            let long = AcquireRequest::new(request.key().clone(), request.id(), Ttl::MAX);
+            return self.server().acquire(&long, deadline).await;
+        }
+        let outcome = self.server().acquire(request, deadline).await;
+        if self.is(Slip::NoWakeUp) {
+            self.runtime.sleep(Duration::from_millis(500)).await;
+        }
+        outcome
+    }
+
+    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        if self.is(Slip::ExtendsTwice) {
+            let (client, key) = (self.clone(), key.clone());
+            tokio::spawn(async move {
+                client.runtime.sleep(Duration::from_millis(25)).await;
+                client.server().extend(&key, id, ttl).await
+            });
+        }
+        self.server().extend(key, id, ttl).await
+    }
+
+    async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
+        let released = self.server().release(key, id).await;
+        if self.is(Slip::ReleaseRenewsTheOtherReaders) {
+            let asked = self.asked.lock().unwrap().clone();
+            for (key, other) in asked.iter().filter(|(of, _)| of == key) {
+                self.renew_if(Slip::ReleaseRenewsTheOtherReaders, key, *other).await?;
+            }
+        }
+        released
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
+        self.server().inspect(key).await
+    }
+
+    async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
+        let mut state = self.inspect(key).await?;
+        if self.is(Slip::SummaryCountsLeases) {
+            state.leases.iter_mut().for_each(|lease| lease.permits = 1);
+        }
+        Ok(KeySummary::from(&state))
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        self.server().capabilities().without(leasehold::Capability::Admin)
+    }
+
+    fn runtime(&self) -> &Runtime {
+        &self.runtime
+    }
+
+    fn batch(&self) -> Option<&dyn BatchBackend> {
+        self.server().batch().map(|_| self as _)
+    }
+
+    fn admin(&self) -> Option<&dyn AdminBackend> {
+        None
+    }
+
+    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+        self.server().downgrader().map(|_| self as _)
+    }
+
+    fn voter(&self) -> Option<&dyn VotingBackend> {
+        self.server().voter().map(|_| self as _)
+    }
+}
+
+#[async_trait]
+impl BatchBackend for Client {
+    async fn extend_many(&self, all: &[ExtendRequest], _: Timestamp) -> Vec<Result<Extension>> {
+        let mut answers = Vec::new();
+        for (place, ExtendRequest { key, id, ttl }) in all.iter().enumerate() {
+            let repeated = all[..place].iter().any(|before| before.key == *key);
+            let ttl = match self.slip {
+                Some(Slip::BatchUsesTheFirstTtl) => all[0].ttl,
+                Some(Slip::BatchSkipsRepeatedKeys) if repeated => Ttl::MIN,
+                _ => *ttl,
+            };
+            answers.push(self.server().extend(key, *id, ttl).await);
+        }
+        answers
+    }
+}
+
+#[async_trait]
+impl DowngradeBackend for Client {
+    async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
+        self.renew_if(Slip::DowngradeRenews, key, id).await?;
+        self.server().downgrader().unwrap().downgrade(key, id).await
+    }
+
+    async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
+        self.renew_if(Slip::KeepPermitsRenews, key, id).await?;
+        self.server().downgrader().unwrap().keep_permits(key, id, permits).await
+    }
+}
+
+#[async_trait]
+impl VotingBackend for Client {
+    async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
+        self.renew_if(Slip::RaiseRenews, key, id).await?;
+        let token = token.get() + u64::from(self.is(Slip::RaiseOvershoots));
+        self.server().voter().unwrap().raise(key, id, FencingToken::new(token).unwrap()).await
+    }
+}
