@@ -63,13 +63,15 @@ impl Shelf {
     }
 }
 
+struct FakeStock(SimStore<Shelf>);
+
 #[async_trait]
-impl Stock for SimStore<Shelf> {
+impl Stock for FakeStock {
     async fn count(&self, fence: Fence) -> Option<u32> {
-        self.access("read", move |shelf| shelf.admits(fence).then_some(shelf.count)).await
+        self.0.access("read", move |shelf| shelf.admits(fence).then_some(shelf.count)).await
     }
     async fn set_count(&self, fence: Fence, count: u32) -> Option<()> {
-        self.access("write", move |shelf| shelf.admits(fence).then(|| shelf.count = count)).await
+        self.0.access("write", move |shelf| shelf.admits(fence).then(|| shelf.count = count)).await
     }
 }
 
@@ -100,7 +102,7 @@ impl Subject for Inventory {
         Some(format!("{} left", shelf.count))
     }
     fn service(&self, node: &Node, store: SimStore<Shelf>) -> Shop {
-        Shop { locker: node.locker(), stock: Arc::new(store) }
+        Shop { locker: node.locker(), stock: Arc::new(FakeStock(store)) }
     }
     fn operations(&self) -> impl Strategy<Value = Sell> {
         Just(Sell)

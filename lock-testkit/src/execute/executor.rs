@@ -102,6 +102,18 @@ impl<'a> Executor<'a> {
         self.paused.entry(owner).or_default();
     }
 
+    pub(crate) fn is_paused(&self, owner: Owner) -> bool {
+        self.paused.contains_key(&owner)
+    }
+
+    /// Does something during which this thread waits for another one, which may wake tasks.
+    pub(crate) fn expecting_other_threads<T>(&self, wait: impl FnOnce() -> T) -> T {
+        let before = self.was_woken_from_elsewhere();
+        let result = wait();
+        self.ready.from_elsewhere.store(before, Ordering::Relaxed);
+        result
+    }
+
     /// Lets the tasks of this owner run again.
     pub(crate) fn resume(&mut self, owner: Owner) {
         let woken = self.paused.remove(&owner).unwrap_or_default();

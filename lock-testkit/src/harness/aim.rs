@@ -2,8 +2,7 @@
 
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
-use super::runner::ASK;
-use crate::sim::{Action, Change, Fault, FaultPlan, Kinds, Leg, Span, Trigger, Who, plans};
+use crate::sim::{ASK, Action, Change, Fault, FaultPlan, Kinds, Leg, Span, Trigger, Who, plans};
 
 /// Plans in which users think before they ask, a store is slow or does not answer, and two clients are stopped in turn, so that
 /// one works while the other has the lock. The plans have up to `most` faults, not counting the thinking of users.

@@ -17,10 +17,18 @@ pub struct End<'a, S: Subject + ?Sized> {
     pub store: &'a S::Store,
     /// The operations, in the order of their requests.
     pub calls: &'a [Called<S::Op, S::Out>],
+    pub(super) had_faults: bool,
     pub(super) undecided: RefCell<Option<String>>,
 }
 
 impl<'a, S: Subject + ?Sized> End<'a, S> {
+    /// Whether a fault happened in this run. Without one, you can demand that every operation succeeds. Users who think or ask at
+    /// once are no fault, nor is the usual latency of the store. A dropped request is one.
+    #[must_use]
+    pub const fn had_faults(&self) -> bool {
+        self.had_faults
+    }
+
     /// The answers, in the order of their requests.
     pub fn outputs(&self) -> impl Iterator<Item = &'a S::Out> {
         self.calls.iter().filter_map(|call| call.out.as_ref())

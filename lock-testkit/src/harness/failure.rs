@@ -1,6 +1,12 @@
 //! A case that breaks the subject, and the report on it.
 
-use std::fmt;
+use std::{
+    fmt,
+    fs::File,
+    hash::{BuildHasher as _, RandomState},
+    io::{self, Write as _},
+    path::PathBuf,
+};
 
 use super::{Case, Tried, story, table::table};
 use crate::{
@@ -75,12 +81,23 @@ impl<Op: fmt::Debug, Out: fmt::Debug> Failure<Op, Out> {
     pub fn html(&self) -> String {
         self.ran.html(&self.to_string(), self.first.seed, &self.command)
     }
+
+    /// Writes [the page](Self::html) into a new file in the folder for temporary files, and returns its path.
+    ///
+    /// # Errors
+    /// The file can't be written.
+    pub fn write_page(&self) -> io::Result<PathBuf> {
+        let (seed, unique) = (self.first.seed, RandomState::new().hash_one(()));
+        let path = std::env::temp_dir().join(format!("leasehold-seed-{seed}-{unique:016x}.html"));
+        File::create_new(&path)?.write_all(self.html().as_bytes())?;
+        Ok(path)
+    }
 }
 
 impl<Op, Out> Tried<Op, Out> {
     /// Whether the subject or the service reported the failure, not a check of the simulation.
     fn is_about_the_service(&self) -> bool {
-        matches!(self.run.finding(), Some(Finding::Failed(_)))
+        matches!(self.run.finding(), Some(Finding::Failed(_) | Finding::Deadlock { .. }))
     }
 
     /// The run as a page, with `text` beside it.
@@ -100,7 +117,7 @@ impl<Op, Out> Tried<Op, Out> {
         let report = report.because(sentence, text);
         // Without this story, the page shows the time line of the leases, which explains a failure of the lock better.
         let report = if self.is_about_the_service() {
-            report.told_by(story::tell(run), table(run))
+            report.told_by(story::tell(run, &self.calls), table(run))
         } else {
             report
         };
@@ -135,7 +152,7 @@ impl<Op: fmt::Debug, Out> fmt::Display for Failure<Op, Out> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}\n", self.sentence())?;
         if self.ran.is_about_the_service() {
-            writeln!(f, "{}\n", story::tell(&self.ran.run))?;
+            writeln!(f, "{}\n", story::tell(&self.ran.run, &self.ran.calls))?;
         }
         writeln!(f, "{}\n", self.case)?;
         writeln!(f, "what happened:")?;
@@ -144,6 +161,7 @@ impl<Op: fmt::Debug, Out> fmt::Display for Failure<Op, Out> {
         }
         writeln!(f, "\nas a test:\n{}", self.case.test())?;
         writeln!(f, "\nmade small in {} runs: {} -> {}", self.tried, self.before, self.after)?;
+        writeln!(f, "as a web page: `Failure::write_page`")?;
         writeln!(f, "seed: {}", self.first.seed)?;
         write!(f, "again: {}", self.command)
     }

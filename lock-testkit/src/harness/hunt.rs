@@ -2,23 +2,30 @@
 
 use proptest::{
     collection::vec,
-    strategy::{BoxedStrategy, Strategy, ValueTree},
+    prop_oneof,
+    strategy::{BoxedStrategy, Just, Strategy, ValueTree},
 };
 
 use super::{
     Case, Failure, Harness, Subject,
     aim::{aimed_plans, slow_plans},
+    everyday::{cancellations, traffic},
     shrink::{Generated, shrink},
     tally::Tally,
+    unfenced::brief,
 };
-use crate::{generate::mix, seeded, sim::FaultPlan};
+use crate::{
+    generate::mix,
+    seeded,
+    sim::{ASK, FaultPlan, Kinds},
+};
 
 /// The result of [`Harness::hunt`].
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Hunted<Op, Out> {
-    /// How many seeds were run, including the one that failed. Each seed has two plans: one of aimed faults, and one in which
-    /// users think, the store is slow and answers get lost.
+    /// How many seeds were run, including the one that failed. Each seed has three plans: one of aimed faults; one in which
+    /// users think, the store is slow and answers get lost; and one in which requests overlap and are dropped.
     pub plans: u64,
     /// In how many runs a check gave up without a verdict.
     pub undecided: u64,
@@ -42,7 +49,11 @@ impl<S: Subject> Harness<S> {
         let mut failure = None;
         for number in 0..plans {
             let seed = first.wrapping_add(number);
-            let trees = [self.tree(seed, self.aimed()), self.tree(mix(seed), self.slow())];
+            let trees = [
+                self.tree(seed, self.aimed()),
+                self.tree(mix(seed), self.slow()),
+                self.tree(mix(mix(seed)), self.busy()),
+            ];
             if trees.iter().all(Option::is_none) {
                 tally.refused += 1;
                 continue;
@@ -57,7 +68,7 @@ impl<S: Subject> Harness<S> {
                 break;
             }
         }
-        let gaps = tally.gaps(S::POINTS, self.sim.lease_ttl());
+        let gaps = tally.gaps(self.points, self.sim.lease_ttl(), !self.unfenced && self.faults > 0);
         Hunted { plans: tally.plans, undecided: tally.undecided, gaps, failure }
     }
 
@@ -67,12 +78,16 @@ impl<S: Subject> Harness<S> {
     /// [`hunt`](Self::hunt) instead, and look at the [gaps](Hunted::gaps) that matter to you.
     ///
     /// # Panics
-    /// With the report if a plan breaks the subject. Otherwise with what was never tried: if no lease was granted, no lease ran
+    /// With the report if a plan breaks the subject; its last line is the path of the report as a web page, in the folder for
+    /// temporary files. Otherwise with what was never tried: if no lease was granted, no lease ran
     /// out while a client had it, no client reached one of [`Subject::POINTS`], or a check gave up without a verdict.
     pub fn check(&self, plans: u64) {
         let Hunted { plans, gaps, failure, .. } = self.hunt(0, plans);
         if let Some(failure) = failure {
-            panic!("{failure}");
+            match failure.write_page() {
+                Ok(path) => panic!("{failure}\npage: {}", path.display()),
+                Err(error) => panic!("{failure}\npage: not written, {error}"),
+            }
         }
         assert!(
             gaps.is_empty(),
@@ -83,12 +98,27 @@ impl<S: Subject> Harness<S> {
 
     /// Plans that strike between a check and the work that the check should protect. [`case`](Self::case) returns one of them.
     fn aimed(&self) -> BoxedStrategy<FaultPlan> {
-        aimed_plans(self.kinds, self.clients, self.faults, S::POINTS).boxed()
+        let kinds = if self.unfenced { Kinds::Survivable } else { self.kinds };
+        aimed_plans(kinds, self.clients, self.faults, self.points).boxed()
     }
 
     /// Plans in which users, clients and the store take their time.
     fn slow(&self) -> BoxedStrategy<FaultPlan> {
-        slow_plans(self.clients, self.operations, self.faults, S::POINTS).boxed()
+        slow_plans(self.clients, self.operations, self.faults, self.points).boxed()
+    }
+
+    /// Plans in which accesses take time and requests overlap: alone, with dropped requests, or with aimed faults.
+    fn busy(&self) -> BoxedStrategy<FaultPlan> {
+        let asks = !self.points.contains(&ASK);
+        let dropped = if asks && self.cancellations && self.faults > 0 {
+            cancellations(self.clients, self.faults).boxed()
+        } else {
+            Just(FaultPlan::NONE).boxed()
+        };
+        let traffic = traffic(self.clients, if asks && self.overlaps { 3 } else { 0 });
+        (traffic, prop_oneof![Just(FaultPlan::NONE), dropped, self.aimed()])
+            .prop_map(|(traffic, plan)| FaultPlan { faults: [traffic, plan.faults].concat() })
+            .boxed()
     }
 
     fn tree(
@@ -96,6 +126,12 @@ impl<S: Subject> Harness<S> {
         seed: u64,
         plans: BoxedStrategy<FaultPlan>,
     ) -> Option<impl ValueTree<Value = Generated<S::Op>>> {
+        let ttl = self.sim.lease_ttl();
+        let plans = if self.unfenced {
+            plans.prop_map(move |plan| brief(plan, ttl)).boxed()
+        } else {
+            plans
+        };
         let clients = usize::try_from(self.clients).unwrap_or(1);
         let programs = vec(vec(self.subject.operations(), 1..=self.operations), clients);
         // Only a filter of the user's strategy can reject every value. Then this seed has no plan.

@@ -1,15 +1,19 @@
 //! A harness for your own services that use locks: do they stay right when the lock fails?
 //!
-//! A [`Subject`] describes the service, the operations that it is asked for, and what must hold. A [`Harness`] runs many clients
+//! A [`Subject`] describes the service, the operations that it is asked for, and what must hold; a [`Scenario`] is one made
+//! of closures. A [`Harness`] runs many clients
 //! of the service in the [simulator](crate::sim), under one generated fault plan after another. It shrinks the first case that
 //! breaks the service, until no fault and no operation can be left out.
 
 mod aim;
 mod end;
+mod everyday;
 mod failure;
 mod hunt;
 mod ledger;
 mod runner;
+mod scenario;
+mod serve;
 mod shrink;
 mod steps;
 mod store;
@@ -17,11 +21,14 @@ mod story;
 mod subject;
 mod table;
 mod tally;
+mod unfenced;
+mod wire;
 
 pub use end::End;
 pub use failure::{Failure, Size};
 pub use hunt::Hunted;
 pub use ledger::Called;
 pub use runner::{Case, Harness, Tried};
+pub use scenario::{Scenario, ScenarioService};
 pub use store::SimStore;
 pub use subject::Subject;

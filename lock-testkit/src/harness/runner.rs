@@ -5,12 +5,18 @@ use std::{
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
-use super::{Called, End, SimStore, Subject, ledger::Ledger};
+use super::{
+    Called, End, Subject,
+    everyday::{had_faults, is_everyday},
+    ledger::Ledger,
+    serve::serve,
+};
 use crate::{
     execute::panic_words,
-    sim::{Attempt, Choices, FaultPlan, Finding, Kinds, Node, Run, Sim, is_point},
+    sim::{ASK, Attempt, Choices, FaultPlan, Finding, Kinds, Run, Sim, is_point},
 };
 
 /// Tests a [`Subject`]: runs many clients of it on virtual time, first with faults, then without until they finish.
@@ -70,6 +76,10 @@ pub struct Harness<S> {
     pub(super) operations: usize,
     pub(super) kinds: Kinds,
     pub(super) faults: usize,
+    pub(super) points: &'static [&'static str],
+    pub(super) unfenced: bool,
+    pub(super) overlaps: bool,
+    pub(super) cancellations: bool,
     pub(super) command: String,
 }
 
@@ -106,21 +116,68 @@ impl<S: Subject> Harness<S> {
     /// If a plan can't name one of [`Subject::POINTS`].
     #[must_use]
     pub fn new(subject: S) -> Self {
-        for point in S::POINTS {
-            assert!(
-                is_point(point),
-                "`{point}` can't name a point: small letters, digits, `_` and `-`, a letter first, and no operation of locks"
-            );
-        }
-        Self {
+        let harness = Self {
             subject: Arc::new(subject),
             sim: Sim::new(0),
             clients: 3,
             operations: 3,
             kinds: Kinds::All,
             faults: 3,
+            points: &[],
+            unfenced: false,
+            overlaps: true,
+            cancellations: true,
             command: "harness.hunt({seed}, 1)".to_owned(),
+        };
+        harness.points(S::POINTS)
+    }
+
+    /// The names of the points that plans aim at, in place of [`Subject::POINTS`]. A real database has one, `db`.
+    ///
+    /// # Panics
+    /// If a plan can't name one of them.
+    #[must_use]
+    pub fn points(mut self, points: &'static [&'static str]) -> Self {
+        for point in points {
+            assert!(
+                is_point(point),
+                "`{point}` can't name a point: small letters, digits, `_` and `-`, a letter first, and no operation of locks"
+            );
         }
+        self.points = points;
+        self
+    }
+
+    /// The ttl of the service's leases, to which faults are scaled: [`Sim::ttl`]. A second unless set. Call it after
+    /// [`simulation`](Self::simulation), which replaces it.
+    #[must_use]
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.sim = self.sim.ttl(ttl);
+        self
+    }
+
+    /// For a service that relies on its lock alone, without fencing tokens or idempotency keys: finds its other mistakes.
+    ///
+    /// Plans then leave out what only those survive. The server keeps its data, and pauses of clients and delays of the store
+    /// add up to 0.3 ttl at most. Leases are still lost, when the lock server or the way to it fails.
+    #[must_use]
+    pub const fn unfenced(mut self) -> Self {
+        self.unfenced = true;
+        self
+    }
+
+    /// For a service that never serves two requests of one process at once. By default some overlap.
+    #[must_use]
+    pub const fn without_overlaps(mut self) -> Self {
+        self.overlaps = false;
+        self
+    }
+
+    /// For a service whose requests always run to their end. By default some are dropped, as when a caller hangs up.
+    #[must_use]
+    pub const fn without_cancellations(mut self) -> Self {
+        self.cancellations = false;
+        self
     }
 
     /// How many clients, from 1 to 1000.
@@ -145,7 +202,7 @@ impl<S: Subject> Harness<S> {
         self
     }
 
-    /// How many faults a plan has at most.
+    /// How many faults a plan has at most. With 0, the harness still finds races and deadlocks.
     #[must_use]
     pub const fn faults(mut self, most: usize) -> Self {
         self.faults = most;
@@ -175,8 +232,10 @@ impl<S: Subject> Harness<S> {
         // A case may have been made by a harness with more clients.
         let programs = u32::try_from(case.programs.len()).unwrap_or(u32::MAX);
         let sim = self.sim.clone().clients(self.clients.max(programs));
+        let sim = sim.deadlocks(plan.faults.iter().all(is_everyday));
+        let own_ask = self.points.contains(&ASK);
         let mut run = sim.attempt(&Attempt { seed, plan, choices }).run(|node| {
-            serve(Arc::clone(&self.subject), node, Arc::clone(&store), Arc::clone(&ledger))
+            serve(Arc::clone(&self.subject), node, Arc::clone(&store), Arc::clone(&ledger), own_ask)
         });
         let calls = ledger.take();
         let store = store.lock().unwrap_or_else(PoisonError::into_inner);
@@ -185,7 +244,7 @@ impl<S: Subject> Harness<S> {
     }
 
     fn judge(&self, run: &mut Run, store: &S::Store, calls: &[Called<S::Op, S::Out>]) {
-        let end = End { store, calls, undecided: RefCell::new(None) };
+        let end = End { store, calls, had_faults: had_faults(run), undecided: RefCell::new(None) };
         let judged = catch_unwind(AssertUnwindSafe(|| self.subject.holds(&end)));
         match judged {
             Ok(Ok(())) => {}
@@ -196,34 +255,6 @@ impl<S: Subject> Harness<S> {
             run.undecided.get_or_insert(reached);
         }
     }
-}
-
-/// The name that plans have for a user's request to the service. `delay request of ask 2 by 1 ttl` lets a user think before the
-/// second request.
-pub(super) const ASK: &str = "ask";
-
-/// Runs the operations of a client, until it has done them all or crashes.
-async fn serve<S: Subject>(
-    subject: Arc<S>,
-    node: Node,
-    store: Arc<Mutex<S::Store>>,
-    ledger: Arc<Ledger<S::Op, S::Out>>,
-) {
-    let service = subject.service(&node, SimStore::new(node.clone(), store, S::shows));
-    while ledger.has_more(&node) {
-        if !S::POINTS.contains(&ASK) {
-            node.wait_for_user(ASK).await;
-        }
-        let Some((number, op)) = ledger.begin(&node) else { break };
-        node.say(format!("asks {op:?}"));
-        let out = S::call(&service, op.clone()).await;
-        node.say(match &out {
-            Some(out) => format!("has the answer {out:?} to {op:?}"),
-            None => format!("has no answer to {op:?}"),
-        });
-        ledger.end(number, out, &node);
-    }
-    S::stop(service).await;
 }
 
 impl<Op: fmt::Debug> fmt::Display for Case<Op> {

@@ -18,7 +18,8 @@ use crate::sim::Node;
 ///
 /// Every access first stops at a [point](Node::point). There, plans can pause the client between its last look at its lease and
 /// its access to the data. Then the request is sent. It takes effect in one step, even if the client crashes: at once, or as late
-/// as a plan says (`delay request of write by 2 ttl`). Implement your service's own store trait for it:
+/// as a plan says (`delay request of write by 2 ttl`). Implement your service's own store trait for a type around it, since
+/// Rust lets a test implement no trait of your library for a type of this one:
 ///
 /// ```
 /// use leasehold_testkit::harness::SimStore;
@@ -28,15 +29,19 @@ use crate::sim::Node;
 ///     async fn set_count(&self, count: u32);
 /// }
 ///
-/// impl Stock for SimStore<u32> {
+/// struct FakeStock(SimStore<u32>);
+///
+/// impl Stock for FakeStock {
 ///     async fn count(&self) -> u32 {
-///         self.access("read", |stock| *stock).await
+///         self.0.access("read", |stock| *stock).await
 ///     }
 ///     async fn set_count(&self, count: u32) {
-///         self.access("write", move |stock| *stock = count).await
+///         self.0.access("write", move |stock| *stock = count).await
 ///     }
 /// }
 /// ```
+///
+/// For a real database in its place, see [`postgres`](Self::postgres) and [`redis`](Self::redis).
 ///
 /// A `SimStore` over an `Arc` of a [`FencedStore`] is a [`FencedStore`] itself, with the points `read`, `write` and `remove`. The
 /// inner store must answer at once, as one in memory does.
@@ -53,6 +58,10 @@ impl<T> SimStore<T> {
         shows: fn(&T) -> Option<String>,
     ) -> Self {
         Self { node, data, shows }
+    }
+
+    pub(super) const fn node(&self) -> &Node {
+        &self.node
     }
 }
 

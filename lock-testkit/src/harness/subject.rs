@@ -9,9 +9,9 @@ use crate::sim::Node;
 
 /// A service that uses locks, the operations that it is asked for, and what must hold.
 ///
-/// The service is your own code, unchanged. It takes its locks from a [`Locker`](leasehold::Locker) or a backend, and its time,
-/// tasks and randomness from their [`Runtime`](leasehold::Runtime). Only its database is replaced, by a [`SimStore`]: plain data
-/// that all clients share, and that plans can be aimed at.
+/// The service is your own code, unchanged. It takes its locks from a [`Locker`](leasehold::Locker) or a backend, and may use
+/// tokio's tasks and timers. Only the way to its database is replaced, by a [`SimStore`]: plain data that all clients share, or a
+/// connection to a real server. For most tests a [`Scenario`](super::Scenario) is shorter than an implementation of this trait.
 pub trait Subject: Send + Sync + 'static {
     /// The data that all clients share.
     type Store: Send + 'static;
@@ -38,12 +38,17 @@ pub trait Subject: Send + Sync + 'static {
     /// and again when it restarts after a crash.
     fn service(&self, node: &Node, store: SimStore<Self::Store>) -> Self::Service;
 
+    /// Waits until the service is ready for its first operation, for example until it has connected. By default it is ready.
+    fn start(_service: &Self::Service) -> impl Future<Output = ()> + Send {
+        future::ready(())
+    }
+
     /// The operations that clients may ask for.
     fn operations(&self) -> impl Strategy<Value = Self::Op>;
 
     /// Asks the service for an operation. Return `None` only if the service can't tell whether the operation took effect. If it
     /// certainly did not, return an answer that says so. A client that crashes during the call gets no answer, and goes on with
-    /// its next operation.
+    /// its next operation. Calls of one client may overlap, and a call may be dropped, as in a web server.
     fn call(
         service: &Self::Service,
         operation: Self::Op,

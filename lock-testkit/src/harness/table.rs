@@ -101,7 +101,7 @@ impl Table {
                     self.row(at_ns, Column::Client(client), &words);
                 }
             }
-            Step::Does { client, name, lease, live, shows } => {
+            Step::Does { client, name, lease, live, shows, .. } => {
                 let under = match lease {
                     Some(lease) if *live => format!("lease {lease}"),
                     Some(lease) => format!("lease {lease}, which is over"),
@@ -113,6 +113,12 @@ impl Table {
             }
             Step::Unheard { client, name } => {
                 self.row(at_ns, Column::Client(*client), &format!("hears nothing of its {name}"));
+            }
+            Step::Abandons { client, name } => {
+                self.row(at_ns, Column::Client(*client), &format!("stops waiting for its {name}"));
+            }
+            Step::HangsUp { client } => {
+                self.row(at_ns, Column::Client(*client), "drops a request: its caller hangs up");
             }
             Step::Words { client, words } => self.row(at_ns, Column::Client(*client), words),
             Step::Begins { client, life } if *life > 0 => {

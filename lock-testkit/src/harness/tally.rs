@@ -14,6 +14,8 @@ pub(super) struct Tally {
     /// The limit at which the last undecided check gave up.
     limit: Option<String>,
     coverage: Coverage,
+    /// The shortest ttl that a client asked for.
+    shortest_ttl: Option<Duration>,
 }
 
 impl Tally {
@@ -22,18 +24,25 @@ impl Tally {
             self.undecided += 1;
             self.limit = Some(limit.clone());
         }
+        let asked = run.history.operations().iter().filter_map(|op| op.call.request());
+        let ttls = asked.map(|request| Duration::from_nanos(request.ttl_ns));
+        self.shortest_ttl = ttls.chain(self.shortest_ttl).min();
         self.coverage += run.coverage.clone();
     }
 
-    /// What was never tried, and what to change.
-    pub(super) fn gaps(&self, points: &[&str], ttl: Duration) -> Vec<String> {
+    /// What was never tried, and what to change. `expiries` is whether plans were made to outlast leases.
+    pub(super) fn gaps(&self, points: &[&str], ttl: Duration, expiries: bool) -> Vec<String> {
         let Coverage { granted, outlived, points: reached } = &self.coverage;
         let mut gaps = Vec::new();
         if *granted == 0 {
             gaps.push(format!(
                 "no lease was ever granted: does the service ask for more than {ttl:?}? Give `Sim::ttl` the ttl of its leases"
             ));
-        } else if *outlived == 0 {
+        } else if let Some(shortest) = self.shortest_ttl.filter(|it| !expiries && *it > ttl * 2) {
+            gaps.push(format!(
+                "plans are made for leases of {ttl:?}, and the service's last {shortest:?} or more: give `Harness::ttl` their ttl"
+            ));
+        } else if *outlived == 0 && expiries {
             gaps.push(format!(
                 "no lease ever ran out under its holder: pauses are made for leases of {ttl:?}. Give `Sim::ttl` the ttl of the \
                  service's"
@@ -42,7 +51,7 @@ impl Tally {
         for point in points.iter().filter(|point| !reached.contains(**point)) {
             let reached: Vec<_> = reached.iter().map(|name| format!("`{name}`")).collect();
             gaps.push(format!(
-                "no client ever came to the point `{point}`, only to {}: correct `Subject::POINTS`",
+                "no client ever came to the point `{point}`, only to {}: correct `Subject::POINTS` or `Harness::points`",
                 if reached.is_empty() { "none".to_owned() } else { reached.join(", ") }
             ));
         }
@@ -72,6 +81,6 @@ mod tests {
         let limit = Some("1000000 configurations explored".to_owned());
         let tally = Tally { undecided: 3, limit, coverage, ..Tally::default() };
         let gap = "3 checks came to no verdict (1000000 configurations explored): ask for less";
-        assert_eq!(tally.gaps(&[], Duration::from_secs(1)), [gap]);
+        assert_eq!(tally.gaps(&[], Duration::from_secs(1), true), [gap]);
     }
 }

@@ -8,7 +8,7 @@ use futures::channel::oneshot;
 use super::{
     Node,
     armed::{Occasion, Sends},
-    plan::{Change, Leg},
+    plan::{Change, EVERY_ACCESS, Leg},
     trace::Step,
     way::Way,
     world::Event,
@@ -53,14 +53,15 @@ impl Node {
         self.reach(name, Sends::Unsurely, work).await
     }
 
-    /// Waits as long as the plan says that a user thinks before the next request (`delay request of NAME`).
-    pub(crate) async fn wait_for_user(&self, name: &str) {
-        let occasion = Occasion::Point { name, sends: Sends::Surely };
-        let changes = self.world.occur(&mut self.world.state(), occasion, self.client);
-        let thinks = way(Leg::Request, &changes, self.world.settings.ttl).delay;
-        if !thinks.is_zero() {
-            self.runtime.sleep(thinks).await;
-        }
+    /// As [`access`](Self::access), but returns when the store has done the work, with the time
+    /// that the answer takes.
+    pub(crate) async fn request<R: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
+    ) -> (R, Duration) {
+        let [there, back] = self.ways(name, Sends::Surely).await;
+        (self.deliver(name, there.delay, work).await, back.delay)
     }
 
     async fn reach<R: Send + 'static>(
@@ -69,44 +70,60 @@ impl Node {
         sends: Sends,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> Option<R> {
-        let changes = self.arrive_at(name, sends);
-        self.let_others_run().await;
-        let settings = &self.world.settings;
-        let [there, back] = [Leg::Request, Leg::Reply].map(|leg| way(leg, &changes, settings.ttl));
+        let [there, back] = self.ways(name, sends).await;
+        let timeout = self.world.settings.op_timeout();
         if there.lost {
-            self.runtime.sleep(settings.op_timeout()).await;
+            self.runtime.sleep(timeout).await;
             return None;
         }
-        let work = self.noted(name, work);
-        let answer =
-            if there.delay.is_zero() { work() } else { self.send(name, there.delay, work).await };
+        let mut sent = Sent { node: self, name, waits: true };
+        let answer = self.deliver(name, there.delay, work).await;
         if back.lost {
-            self.runtime.sleep(settings.op_timeout()).await;
+            self.runtime.sleep(timeout).await;
             self.world.step(Step::Unheard { client: self.client, name: name.into() });
-            return None;
-        }
-        if !back.delay.is_zero() {
+        } else if !back.delay.is_zero() {
             self.runtime.sleep(back.delay).await;
         }
-        Some(answer)
+        sent.waits = false;
+        (!back.lost).then_some(answer)
     }
 
-    /// Wraps `work`, so that the trace shows when it was done, and under which lease the client asked for it.
-    fn noted<R, F: FnOnce() -> (R, Option<String>)>(
+    /// Stops at the point. Returns how the request and the answer travel.
+    async fn ways(&self, name: &str, sends: Sends) -> [Way; 2] {
+        let (changes, ttl) = (self.arrive_at(name, sends), self.world.settings.ttl);
+        let latency = {
+            let (mut state, every) = (self.world.state(), EVERY_ACCESS);
+            let occasion = Occasion::Point { name: every, sends: Sends::Surely };
+            let slower = self.world.occur(&mut state, occasion, self.client);
+            let longest = state.store_latency + way(Leg::Reply, &slower, ttl).delay;
+            state.store_latency = longest;
+            state.latency(longest)
+        };
+        self.let_others_run().await;
+        let [there, mut back] = [Leg::Request, Leg::Reply].map(|leg| way(leg, &changes, ttl));
+        back.delay += latency;
+        [there, back]
+    }
+
+    /// Has the store do `work` after this delay. The trace shows when it was done, and under which
+    /// leases the client asked for it.
+    async fn deliver<R: Send + 'static>(
         &self,
         name: &str,
-        work: F,
-    ) -> impl FnOnce() -> R + use<R, F> {
-        let (world, client, name) = (Arc::clone(&self.world), self.client, Arc::from(name));
-        let lease = world.state().lease_of(client, world.now());
-        move || {
+        delay: Duration,
+        work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
+    ) -> R {
+        let (world, client, point) = (Arc::clone(&self.world), self.client, Arc::from(name));
+        let held = world.state().leases_of(client, self.life, world.now());
+        let noted = move || {
             let (answer, shows) = work();
-            let (now, mut state) = (world.now(), world.state());
+            let (now, mut state, lease) = (world.now(), world.state(), held.last().copied());
             let live = lease.is_some_and(|lease| state.is_live(lease, now));
-            let shows = shows.map(Arc::from);
-            state.trace.add(now.as_nanos(), Step::Does { client, name, lease, live, shows });
+            let (name, shows) = (point, shows.map(Arc::from));
+            state.trace.add(now.as_nanos(), Step::Does { client, name, held, lease, live, shows });
             answer
-        }
+        };
+        if delay.is_zero() { noted() } else { self.send(name, delay, noted).await }
     }
 
     /// Sends a request that takes this long to arrive, and waits for the answer.
@@ -125,6 +142,22 @@ impl Node {
             Ok(answer) => answer,
             // The store panicked: the run has failed.
             Err(_) => future::pending().await,
+        }
+    }
+}
+
+/// An access that was sent. If its caller stops waiting for the answer, the trace notes that.
+struct Sent<'a> {
+    node: &'a Node,
+    name: &'a str,
+    waits: bool,
+}
+
+impl Drop for Sent<'_> {
+    fn drop(&mut self) {
+        let Node { world, client, life, .. } = self.node;
+        if self.waits && world.state().lives(*client, *life) {
+            world.step(Step::Abandons { client: *client, name: self.name.into() });
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Action, Change, Fault, FaultPlan, Operation, Trigger};
+use super::plan::{Action, Change, Fault, FaultPlan, Leg, Operation, Trigger};
 
 /// A fault plan, with the number of occasions that each fault still waits for.
 #[derive(Debug)]
@@ -38,6 +38,8 @@ pub(super) enum Sends {
     Surely,
     /// A request that can get lost, or whose answer can.
     Unsurely,
+    /// A user's request to the client's service.
+    ToTheService,
 }
 
 impl Armed {
@@ -113,6 +115,10 @@ impl Aimed {
             (Trigger::Point { name, client, .. }, Occasion::Point { name: at, sends }) => {
                 let fits = match self.fault.action {
                     Action::Message { change: Change::Delay(_), .. } => sends >= Sends::Surely,
+                    Action::Message {
+                        leg: Leg::Reply,
+                        change: Change::Lose | Change::Reorder(_),
+                    } if sends == Sends::ToTheService => true,
                     Action::Message { change: Change::Lose, .. } => sends == Sends::Unsurely,
                     Action::Message { .. } => false,
                     _ => true,

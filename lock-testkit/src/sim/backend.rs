@@ -47,6 +47,14 @@ impl SimBackend {
             Some(None) => return Err(failed("the connection was lost".to_owned())),
             None => return Err(failed(format!("no answer within {timeout:?}"))),
         };
+        if let Some(request) = ask.acquire_request() {
+            let granted = matches!(
+                answer,
+                Ok(Answer::TryAcquire(TryAcquire::Granted(_))
+                    | Answer::Acquire(Acquire::Granted(_)))
+            );
+            self.world.state().wait_ends(request.id(), granted, self.world.now());
+        }
         let mut answer = answer?;
         match (&ask, &mut answer) {
             (Ask::TryAcquire(request), Answer::TryAcquire(TryAcquire::Granted(grant)))

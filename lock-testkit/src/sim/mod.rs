@@ -16,6 +16,7 @@
 
 mod access;
 mod armed;
+mod asking;
 mod backend;
 mod call;
 mod choices;
@@ -24,6 +25,7 @@ mod clock;
 mod coverage;
 mod driver;
 mod hunt;
+mod machine;
 mod message;
 mod network;
 mod node;
@@ -36,15 +38,17 @@ mod simulation;
 mod strike;
 mod tenure;
 mod trace;
+mod waits;
 mod way;
 mod world;
 
+pub(crate) use asking::Asking;
 pub use choices::{Choices, ParseChoicesError};
 pub use coverage::Coverage;
 pub use hunt::{Attempt, PlanFailure, PlanHunt, PlanHunted, generate_plan, hunt_plans};
 pub use node::Node;
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};
-pub(crate) use plan::is_point;
+pub(crate) use plan::{ASK, EVERY_ACCESS, is_point};
 pub use plan::{
     Action, Change, Fault, FaultPlan, Kinds, Leg, Operation, ParsePlanError, Span, Trigger, Who,
     plans,
@@ -53,5 +57,6 @@ pub use settings::Storm;
 pub(crate) use shrink::{Parts, Smallest, shrink};
 pub use simulation::Sim;
 pub(crate) use tenure::Ended;
-pub(crate) use trace::Step;
 pub use trace::Trace;
+pub(crate) use trace::{KeyList, Step};
+pub use waits::Wait;

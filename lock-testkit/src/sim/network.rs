@@ -45,8 +45,10 @@ impl World {
         if let Some(request) = ask.acquire_request() {
             let asked = state.host.shortest_ttl.into_iter().chain([request.ttl().get()]);
             state.host.shortest_ttl = asked.min();
+            state.waits.asks(client, request, now);
         }
         if let Some(id) = ends {
+            state.forget_wait(id, now);
             state.give_back(id, now);
         }
         // If no deadline ends the wait within the run, the client must notice by itself that a message was lost.

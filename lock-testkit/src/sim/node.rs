@@ -18,8 +18,8 @@ use super::{
 /// One client: a machine with its own clock, a process on it, and a connection to the server.
 ///
 /// The code of the client gets its node from [`Sim::run`](super::Sim::run). Cloning is cheap, and clones are the same client.
-/// Code that takes its time, its tasks and its randomness from [`runtime`](Self::runtime) is part of the simulation. Code that
-/// uses tokio's timers or threads instead makes the run fail.
+/// Tokio's tasks and timers are part of the simulation, and so are those of [`runtime`](Self::runtime). Sockets and threads are
+/// not.
 #[derive(Clone)]
 pub struct Node {
     pub(super) world: Arc<World>,

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use super::{Choices, Coverage, Fault, FaultPlan, Trace};
+use super::{Choices, Coverage, Fault, FaultPlan, Trace, Wait};
 use crate::{check::lock::Options, generate, history::History};
 
 /// A run, and what is wrong with it.
@@ -45,6 +45,13 @@ impl Run {
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.findings.is_empty()
+    }
+
+    /// Whether a [storm](super::Storm) paused a client or lost a message.
+    pub(crate) fn stormed(&self) -> bool {
+        let planned: Vec<_> = self.replay.plan.faults.iter().map(ToString::to_string).collect();
+        self.faults.iter().any(|note| planned.iter().all(|fault| *fault != *note.words))
+            || self.trace.steps().any(|(_, step)| matches!(step, super::Step::Lost { .. }))
     }
 
     /// Whether `again`, a second run of the same replay, has the same trace and the same findings. If not,
@@ -178,15 +185,15 @@ pub enum Finding {
         /// When, in nanoseconds.
         at_ns: u64,
     },
-    /// These clients wait for something outside the simulation, such as a timer of tokio. Nothing in the simulation will ever
-    /// wake them.
+    /// These clients wait for something outside the simulation, such as a thread. Nothing in the simulation woke
+    /// them until the run ended.
     Foreign {
         /// The numbers of the clients, from 1.
         clients: Vec<u32>,
         /// When, in nanoseconds.
         at_ns: u64,
     },
-    /// Another thread woke a task. Such a run can't be repeated.
+    /// Another thread woke a task, or blocking work did not end. Such a run can't be repeated.
     Thread,
     /// A run that failed went differently when it was repeated. The text says what was wrong the first time.
     Unrepeatable(String),
@@ -202,6 +209,14 @@ pub enum Finding {
     Failed(String),
     /// [`Subject::holds`](crate::harness::Subject::holds) panicked with this message, so it is unknown whether the service is right.
     Unjudged(String),
+    /// Without any fault, requests to a [harness](crate::harness)'s service waited for each other's keys, for a sixth of a ttl or
+    /// more. Only a timeout or the end of a lease could end that.
+    Deadlock {
+        /// The waits. Each is for the key that the next one holds.
+        cycle: Vec<Wait>,
+        /// When the first of them ended, in nanoseconds.
+        at_ns: u64,
+    },
 }
 
 impl Finding {
@@ -224,6 +239,7 @@ impl Finding {
                 let (words, _) = sentence.split_once(end).unwrap_or((sentence, ""));
                 format!("failed {}", words.trim()).trim_end().to_owned()
             }
+            Self::Deadlock { .. } => "deadlock".to_owned(),
             Self::Unjudged(_) => "panic of the judgement".to_owned(),
         }
     }
@@ -252,18 +268,19 @@ impl fmt::Display for Finding {
             ),
             Self::Spinning { clients, at_ns } => write!(
                 f,
-                "{} goes round and round at {at_ns} ns and lets no time pass: wait between two tries, with the node's \
-                 `Runtime`",
+                "{} goes round and round at {at_ns} ns and lets no time pass: wait between two tries, with \
+                 `tokio::time::sleep`",
                 names(clients)
             ),
             Self::Foreign { clients, at_ns } => write!(
                 f,
-                "{} waits at {at_ns} ns for something outside the simulation, which will never come: take time, tasks and \
-                 randomness from the node's `Runtime`, not from tokio or the operating system",
+                "{} waits from {at_ns} ns on for something that did not come within the simulation: a channel that nobody sends \
+                 on, a thread, a connection that was made outside the run, or a timer beyond `Sim::phases`",
                 names(clients)
             ),
             Self::Thread => f.write_str(
-                "another thread woke a task: a run with threads can't be repeated; start tasks with the node's `Runtime`",
+                "threads can't be simulated: another thread woke a task, or `spawn_blocking` took over 10 s. Use `tokio::spawn`, and \
+                 `spawn_blocking` only for work that waits for no task",
             ),
             Self::Unrepeatable(sentence) => write!(
                 f,
@@ -275,12 +292,21 @@ impl fmt::Display for Finding {
                     0 => write!(f, "the server panicked: {message}")?,
                     _ => write!(f, "client {client} panicked: {message}")?,
                 }
-                if message.contains("there is no reactor running") {
-                    f.write_str(" (take time and tasks from the node's `Runtime`, not from tokio)")?;
+                if message.contains("IO is disabled") {
+                    f.write_str(
+                        " (sockets can't be simulated: reach a database through `SimStore::postgres` or `SimStore::redis`, and \
+                         call a router without a listener)",
+                    )?;
                 }
                 Ok(())
             }
             Self::Failed(sentence) => f.write_str(sentence),
+            Self::Deadlock { cycle, .. } => {
+                let link = |Wait { client, holds, wants }: &Wait| {
+                    format!("client {client} holds {holds:?} and waits for {wants:?}")
+                };
+                write!(f, "deadlock: {}", cycle.iter().map(link).collect::<Vec<_>>().join("; "))
+            }
             Self::Unjudged(message) => write!(f, "the judgement panicked: {message}"),
         }
     }

@@ -44,8 +44,11 @@ pub(crate) fn shrink<'a, T: Parts, X>(
     attempt: Rerun<'a, T, X>,
 ) -> Smallest<'a, T, X> {
     let parts = tree.current();
-    let (again, _) = attempt(&parts, Some(run.replay.choices.clone()));
-    let repeats = run.is_repeated_by(&again);
+    // What a thread does can't be repeated, and may take long in real time.
+    let repeats = run.finding() != Some(&Finding::Thread) && {
+        let (again, _) = attempt(&parts, Some(run.replay.choices.clone()));
+        run.is_repeated_by(&again)
+    };
     // Only a failure of the same check counts.
     let check = run.finding().map(Finding::check).unwrap_or_default();
     let mut smallest = Smallest { parts, run, extra, tried: 0, most, check, attempt };

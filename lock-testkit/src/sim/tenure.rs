@@ -6,7 +6,7 @@ use leasehold::{AcquireRequest, Grant, LeaseId, LockKey, Mode, Release, Timestam
 
 use super::{
     message::Reply,
-    trace::Step,
+    trace::{KeyList, Step},
     world::{Letter, State, World},
 };
 use crate::call::{Answer, Ask};
@@ -32,6 +32,13 @@ pub(super) struct Tenure {
 pub(super) struct Tenures {
     open: BTreeMap<LeaseId, Tenure>,
     count: u32,
+}
+
+impl Tenures {
+    /// Whether the lease of this id had not run out at this instant.
+    pub(super) fn lasts_beyond(&self, id: LeaseId, instant: Timestamp) -> bool {
+        self.open.get(&id).is_some_and(|tenure| tenure.until > instant)
+    }
 }
 
 /// How the server ended a lease.
@@ -98,9 +105,8 @@ impl State {
         self.coverage.granted += 1;
         self.tenures.count += 1;
         let (number, client) = (self.tenures.count, letter.client);
-        let words: Vec<_> = keys.iter().map(|key| format!("{:?}", key.as_str())).collect();
-        let (keys_in_words, token) = (words.join(", ").into(), grant.token.get());
-        let begun = Step::Granted { lease: number, client, keys: keys_in_words, token };
+        let token = grant.token.get();
+        let begun = Step::Granted { lease: number, client, keys: KeyList(keys.clone()), token };
         self.trace.add(now.as_nanos(), begun);
         let life = letter.life;
         let tenure =
@@ -178,16 +184,14 @@ impl State {
         }
     }
 
-    /// The number of the lease under which a client works. If the client has several, an ended lease comes before a live one,
-    /// because work under an ended lease is the danger.
-    pub(super) fn lease_of(&mut self, client: u32, now: Timestamp) -> Option<u32> {
+    /// The numbers of the leases that a client has not released. Ended ones come last, because
+    /// work under an ended lease is the danger.
+    pub(super) fn leases_of(&mut self, client: u32, life: u32, now: Timestamp) -> Vec<u32> {
         self.record_run_out(now);
-        let own = self
-            .tenures
-            .open
-            .values()
-            .filter(|tenure| tenure.client == client && !tenure.given_back);
-        own.max_by_key(|tenure| (tenure.over, tenure.number)).map(|tenure| tenure.number)
+        let own = |it: &&Tenure| (it.client, it.life) == (client, life) && !it.given_back;
+        let mut own: Vec<_> = self.tenures.open.values().filter(own).collect();
+        own.sort_by_key(|tenure| (tenure.over, tenure.number));
+        own.into_iter().map(|tenure| tenure.number).collect()
     }
 
     /// Whether the server still has the lease of this number.

@@ -2,6 +2,8 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use leasehold::LockKey;
+
 use super::{plan::Operation, tenure::Ended};
 
 /// Everything that a run decided and did, in order. Two runs with one seed have the same trace, byte for byte.
@@ -59,7 +61,7 @@ pub(crate) enum Step {
     Granted {
         lease: u32,
         client: u32,
-        keys: Arc<str>,
+        keys: KeyList,
         token: u64,
     },
     /// The server ends a lease.
@@ -73,11 +75,12 @@ pub(crate) enum Step {
         lease: u32,
         until_ns: u64,
     },
-    /// A store does what a client asked for under this lease. `live` is whether the server still has the lease, and `shows` is
-    /// how the data looks afterwards.
+    /// A store does what a client asked for under the leases `held`. `lease` is the one of them that matters most, `live` is
+    /// whether the server still has it, and `shows` is how the data looks afterwards.
     Does {
         client: u32,
         name: Arc<str>,
+        held: Vec<u32>,
         lease: Option<u32>,
         live: bool,
         shows: Option<Arc<str>>,
@@ -87,6 +90,15 @@ pub(crate) enum Step {
         client: u32,
         name: Arc<str>,
     },
+    /// A client drops an access that it has sent.
+    Abandons {
+        client: u32,
+        name: Arc<str>,
+    },
+    /// A request to the service of a client is dropped.
+    HangsUp {
+        client: u32,
+    },
     Fault(Arc<str>),
     Over(Arc<str>),
     Calm,
@@ -95,6 +107,24 @@ pub(crate) enum Step {
         client: u32,
         words: Arc<str>,
     },
+}
+
+/// The keys of a lease.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct KeyList(pub(super) Vec<LockKey>);
+
+impl KeyList {
+    /// Whether the two have a key in common.
+    pub(crate) fn meets(&self, other: &Self) -> bool {
+        self.0.iter().any(|key| other.0.contains(key))
+    }
+}
+
+impl fmt::Display for KeyList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let keys: Vec<_> = self.0.iter().map(|key| format!("{:?}", key.as_str())).collect();
+        f.write_str(&keys.join(", "))
+    }
 }
 
 impl Trace {
@@ -165,7 +195,7 @@ impl fmt::Display for Step {
                 let until = Duration::from_nanos(*until_ns);
                 write!(f, "client {client} believes in lease {lease} until {until:?}")
             }
-            Self::Does { client, name, lease, live, shows } => {
+            Self::Does { client, name, lease, live, shows, .. } => {
                 write!(f, "store does {name} of client {client}, ")?;
                 match lease {
                     Some(lease) if *live => write!(f, "who has lease {lease}")?,
@@ -176,6 +206,12 @@ impl fmt::Display for Step {
             }
             Self::Unheard { client, name } => {
                 write!(f, "client {client} hears nothing of its {name}")
+            }
+            Self::Abandons { client, name } => {
+                write!(f, "client {client} stops waiting for its {name}")
+            }
+            Self::HangsUp { client } => {
+                write!(f, "client {client} drops a request: its caller hangs up")
             }
             Self::Fault(what) => write!(f, "fault: {what}"),
             Self::Over(what) => write!(f, "over: {what}"),

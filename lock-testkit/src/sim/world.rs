@@ -18,12 +18,14 @@ use super::{
     claims::Claims,
     clock::LocalClock,
     coverage::Coverage,
+    machine,
     message::Reply,
     outcome::{FaultNote, Finding},
     plan::Change,
     settings::Settings,
     tenure::Tenures,
     trace::{Step, Trace},
+    waits::Waits,
 };
 use crate::{call::Ask, execute::Incoming};
 
@@ -56,6 +58,9 @@ pub(super) struct State {
     pub(super) lost_releases: BTreeSet<LeaseId>,
     pub(super) claims: Claims,
     pub(super) tenures: Tenures,
+    pub(super) waits: Waits,
+    /// The longest time that the answer to an access takes without faults.
+    pub(super) store_latency: Duration,
     pub(super) coverage: Coverage,
     pub(super) trace: Trace,
     pub(super) notes: Vec<FaultNote>,
@@ -291,6 +296,8 @@ pub(super) struct Tasks {
     pub(super) world: Arc<World>,
     pub(super) client: u32,
     pub(super) life: u32,
+    /// The client's tokio runtime. The server has none.
+    pub(super) host: Option<Arc<machine::Host>>,
 }
 
 impl leasehold::runtime::Spawn for Tasks {
@@ -299,7 +306,10 @@ impl leasehold::runtime::Spawn for Tasks {
         let lives = state.link(self.client).is_none_or(|link| link.up && link.life == self.life);
         drop(state);
         if lives {
-            let task = Box::pin(tokio::task::unconstrained(task));
+            let task = match self.host.clone() {
+                Some(host) => host.of(task),
+                None => task,
+            };
             self.incoming.push(self.client, task);
         }
     }

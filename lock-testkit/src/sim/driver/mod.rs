@@ -1,6 +1,7 @@
 //! The main loop: runs tasks as long as one is ready, then handles the next event, then moves time forward.
 
 mod happen;
+mod machines;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,6 +12,7 @@ use futures::future::BoxFuture;
 use leasehold::Timestamp;
 
 use super::{
+    machine::{Host, Machine},
     network::Push,
     node::Node,
     outcome::Finding,
@@ -23,8 +25,8 @@ use crate::execute::{Executor, Polled, TaskId, panic_words};
 /// Starts the code of a client, at the beginning or after a crash.
 pub(super) type Body<'a> = dyn Fn(Node) -> BoxFuture<'static, ()> + Send + Sync + 'a;
 
-/// Makes a client's node from its number and the count of its crashes.
-pub(super) type MakeNode<'a> = dyn Fn(u32, u32) -> Node + Send + Sync + 'a;
+/// Makes a client's node from its number, the count of its crashes, and its tokio runtime.
+pub(super) type MakeNode<'a> = dyn Fn(u32, u32, Arc<Host>) -> Node + Send + Sync + 'a;
 
 pub(super) struct Driver<'a> {
     pub(super) world: Arc<World>,
@@ -34,6 +36,10 @@ pub(super) struct Driver<'a> {
     pub(super) make: &'a MakeNode<'a>,
     /// For each client, its code that has not ended.
     pub(super) bodies: BTreeMap<u32, TaskId>,
+    /// The tokio runtime of each client that is up.
+    pub(super) machines: BTreeMap<u32, Arc<Machine>>,
+    /// When a task was last polled.
+    pub(super) last_poll: Timestamp,
     /// The requests that the server is working on, by client and call. A request that arrived twice is handled twice.
     pub(super) handlers: BTreeSet<(u32, u64, TaskId)>,
     /// How many polls and events there were since time last moved forward.
@@ -78,12 +84,17 @@ impl Driver<'_> {
                 self.tidy_up();
                 self.deliver();
             }
-            Stop::Idle => self.report(Finding::Foreign { clients, at_ns }),
-            Stop::Late => self.report(Finding::Stuck { clients, at_ns }),
+            Stop::Idle | Stop::Late => {
+                self.world.state().look_for_deadlocks(self.world.now());
+                self.report(match self.idle_since() {
+                    Some(since) => Finding::Foreign { clients, at_ns: since.as_nanos() },
+                    None => Finding::Stuck { clients, at_ns },
+                });
+            }
             Stop::Busy => self.report(Finding::Spinning { clients, at_ns }),
         }
         if self.executor.was_woken_from_elsewhere() {
-            self.report(Finding::Thread);
+            self.world.state().findings.insert(0, Finding::Thread);
         }
     }
 
@@ -148,8 +159,13 @@ impl Driver<'_> {
             if self.busy > BUSY.saturating_mul(clients) {
                 return Stop::Busy;
             }
+            self.serve_machines();
             let world = &self.world;
-            match self.executor.poll_one(|ready| world.choose(ready)) {
+            let polled = self.executor.poll_one(|ready| world.choose(ready));
+            if polled != Polled::Nobody {
+                self.last_poll = world.now();
+            }
+            match polled {
                 Polled::Nobody => {
                     if let Some(stop) = self.move_on(end) {
                         return stop;
@@ -190,10 +206,10 @@ impl Driver<'_> {
             self.happen(event);
             return None;
         }
-        let timer = self.world.truth.next_deadline().filter(|at| *at < Timestamp::MAX);
-        let event = self.world.state().events.next();
-        let next = timer.into_iter().chain(event).min();
-        match next {
+        if self.tick() {
+            return None;
+        }
+        match self.next_event().into_iter().chain(self.next_tick()).min() {
             None => Some(Stop::Idle),
             Some(next) if next > end => {
                 self.pass_time_until(end);
@@ -204,6 +220,12 @@ impl Driver<'_> {
                 None
             }
         }
+    }
+
+    /// When the next timer of the simulation or the next event is due.
+    fn next_event(&self) -> Option<Timestamp> {
+        let timer = self.world.truth.next_deadline().filter(|at| *at < Timestamp::MAX);
+        timer.into_iter().chain(self.world.state().events.next()).min()
     }
 
     fn pass_time_until(&mut self, at: Timestamp) {
@@ -222,7 +244,7 @@ impl Driver<'_> {
                 Order::Pause(owner) => self.executor.pause(owner),
                 Order::Resume(owner) => self.resume(owner),
                 Order::Kill(client) => {
-                    self.executor.drop_all_of(client);
+                    self.kill(client);
                     self.bodies.remove(&client);
                 }
                 Order::Begin(client) => self.begin(client),
@@ -256,21 +278,6 @@ impl Driver<'_> {
         }
     }
 
-    /// Starts the code of a client, and its machine if that is down.
-    fn begin(&mut self, client: u32) {
-        let mut state = self.world.state();
-        let Some(link) = state.link(client) else { return };
-        (link.up, link.returns) = (true, false);
-        link.listeners = Arc::default();
-        let life = link.life;
-        drop(state);
-        self.world.step(Step::Begins { client, life });
-        let body = (self.body)((self.make)(client, life));
-        let body = Box::pin(tokio::task::unconstrained(body));
-        let task = self.executor.spawn(client, body);
-        self.bodies.insert(client, task);
-    }
-
     /// Drops all tasks, calls and claims, even if the code of a client is still running.
     pub(super) fn end(&mut self) {
         let mut state = self.world.state();
@@ -278,11 +285,13 @@ impl Driver<'_> {
             link.up = false;
         }
         let calls = std::mem::take(&mut state.calls);
+        // Requests to a store may own connections, and the world owns them in a cycle.
+        let events = std::mem::take(&mut state.events);
         drop(state);
-        drop(calls);
+        drop((calls, events));
         let clients = u32::try_from(self.world.state().links.len()).unwrap_or(u32::MAX);
         for owner in 0..=clients {
-            self.executor.drop_all_of(owner);
+            self.kill(owner);
         }
         self.world.forget_claims();
     }

@@ -11,6 +11,12 @@ pub use span::Span;
 pub use strategy::{Kinds, plans};
 pub(crate) use words::is_point;
 
+/// The name that plans have for a user's request to the service of a harness.
+pub(crate) const ASK: &str = "ask";
+
+/// The name that plans have for all accesses to the store from this one on.
+pub(crate) const EVERY_ACCESS: &str = "every-access";
+
 /// What goes wrong in a run: an ordered list of faults, each of which happens once.
 ///
 /// A plan is data. [`plans`] makes it at random, proptest shrinks it, or you write it by hand: one fault on each line or between
@@ -91,6 +97,9 @@ pub enum Action {
     /// `lose | delay … by SPAN | reorder … by SPAN | duplicate … by SPAN`: changes one message of the request that
     /// [`Trigger::Message`] names. With [`Trigger::Point`], it changes a message between a client and a
     /// [store](crate::harness::SimStore), which can only be delayed or, in a `try_access`, lost.
+    ///
+    /// The point `ask` is a user's request to the service of a [harness](crate::harness). Losing its reply drops the request
+    /// (`cancel ask`). Reordering its reply lets the client's next request begin before the answer (`overlap ask … after SPAN`).
     Message {
         /// The request or its reply.
         leg: Leg,

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use super::{
-    Action, Change, Fault, FaultPlan, Leg, Span, Trigger, Who,
+    ASK, Action, Change, Fault, FaultPlan, Leg, Span, Trigger, Who,
     words::{Part, Word, Words},
 };
 
@@ -42,7 +42,7 @@ impl FromStr for FaultPlan {
     }
 }
 
-const ACTIONS: &str = "`pause`, `crash`, `partition`, `lose`, `delay`, `reorder`, `duplicate`, `restart`, `failover`, `step` or `skew`";
+const ACTIONS: &str = "`pause`, `crash`, `partition`, `lose`, `delay`, `reorder`, `duplicate`, `restart`, `failover`, `step`, `skew`, `cancel` or `overlap`";
 
 fn fault(words: &mut Words<'_>) -> Result<Fault, ParsePlanError> {
     let action = match words.next(ACTIONS)?.text {
@@ -61,6 +61,7 @@ fn fault(words: &mut Words<'_>) -> Result<Fault, ParsePlanError> {
             Action::Partition { who, span: words.span()? }
         }
         change @ ("lose" | "delay" | "reorder" | "duplicate") => return message(words, change),
+        verb @ ("cancel" | "overlap") => return of_user(words, verb),
         "restart" => {
             words.word("server")?;
             let data = match words.next("`with` or `without`")? {
@@ -116,6 +117,18 @@ fn message(words: &mut Words<'_>, change: &str) -> Result<Fault, ParsePlanError>
         _ => Change::Duplicate(by()?),
     };
     Ok(Fault { action: Action::Message { leg, change }, when })
+}
+
+/// `cancel ask 2 of client 1`, `overlap ask 1 after 10ms`.
+fn of_user(words: &mut Words<'_>, verb: &str) -> Result<Fault, ParsePlanError> {
+    words.word(ASK)?;
+    let when =
+        Trigger::Point { name: ASK.to_owned(), nth: words.nth()?, client: words.client("of")? };
+    let change = match verb {
+        "cancel" => Change::Lose,
+        _ => Change::Reorder(if words.take("after") { words.span()? } else { Span::ZERO }),
+    };
+    Ok(Fault { action: Action::Message { leg: Leg::Reply, change }, when })
 }
 
 /// Reads which request is meant: one to the lock server or, for `lose` and `delay`, also one to a store.

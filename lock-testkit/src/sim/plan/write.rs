@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Action, Change, Fault, FaultPlan, Leg, Trigger, Who};
+use super::{ASK, Action, Change, Fault, FaultPlan, Leg, Trigger, Who};
 
 impl fmt::Display for FaultPlan {
     /// The faults with semicolons between them, on one line; an empty plan is `nothing`.
@@ -52,6 +52,14 @@ impl fmt::Display for Action {
 
 /// `lose reply of renewal 2 of client 1`, `delay request of acquire 1 by 2s`.
 fn message(f: &mut fmt::Formatter<'_>, leg: Leg, change: Change, when: &Trigger) -> fmt::Result {
+    if let (Leg::Reply, Trigger::Point { name, nth, client }) = (leg, when)
+        && name == ASK
+        && let Change::Lose | Change::Reorder(_) = change
+    {
+        write!(f, "{} {ASK} {nth}", if change == Change::Lose { "cancel" } else { "overlap" })?;
+        of_client(f, "of", *client)?;
+        return if let Change::Reorder(gap) = change { write!(f, " after {gap}") } else { Ok(()) };
+    }
     write!(f, "{} {} of ", change.word(), leg.word())?;
     match when {
         Trigger::Message { operation, nth, client } => {

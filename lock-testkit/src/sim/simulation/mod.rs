@@ -11,7 +11,7 @@ use std::{
 
 use futures::FutureExt as _;
 use leasehold::{
-    LockBackend, Runtime,
+    LockBackend, Runtime, Timestamp,
     runtime::{Entropy, SeededEntropy},
 };
 
@@ -30,7 +30,6 @@ use super::{
 };
 use crate::{
     check::{Limits, lock::Options},
-    execute::Incoming,
     generate::{self, Criteria, mix},
     model::lock::Slack,
     record::{Recorder, Recording},
@@ -64,6 +63,8 @@ pub struct Sim {
     settings: Settings,
     drift_ppm: u32,
     start: Start,
+    /// Whether a cycle of waits is a finding.
+    deadlocks: bool,
 }
 
 impl Sim {
@@ -79,6 +80,7 @@ impl Sim {
             settings: Settings::default(),
             drift_ppm: 5_000,
             start: memory(),
+            deadlocks: false,
         }
     }
 
@@ -141,6 +143,12 @@ impl Sim {
         self.settings.ttl
     }
 
+    /// Whether to look for deadlocks. Under faults, a cycle of waits may be of leases that are lost.
+    pub(crate) fn deadlocks(mut self, look: bool) -> Self {
+        self.deadlocks = look && self.settings.storm == Storm::default();
+        self
+    }
+
     /// The longest time that a message takes without faults.
     #[must_use]
     pub const fn latency(mut self, longest: Duration) -> Self {
@@ -196,7 +204,8 @@ impl Sim {
 
     /// Runs the code of every client, and judges what happened. A client that restarts after a crash begins its code again.
     ///
-    /// A run is synchronous. It needs no async runtime, and never waits for real time to pass.
+    /// A run is synchronous, and never waits for real time to pass. Each client has a tokio runtime
+    /// of its own, whose tasks and timers follow the client's clock, pauses and crashes.
     pub fn run<F, Fut>(&self, body: F) -> Run
     where
         F: Fn(Node) -> Fut + Send + Sync,
@@ -206,9 +215,17 @@ impl Sim {
     }
 
     fn run_boxed(&self, body: &Body<'_>) -> Run {
+        if tokio::runtime::Handle::try_current().is_ok() {
+            // One runtime can't be driven from within another, such as that of `#[tokio::test]`.
+            let ran = std::thread::scope(|scope| scope.spawn(|| self.run_boxed(body)).join());
+            return ran.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        }
         let Stage { world, server, clients, executor } = self.stage();
         let incoming = executor.incoming().clone();
-        let make = |client, life| self.node(&world, &server, &clients, &incoming, client, life);
+        let make = |client, life, host| {
+            let (incoming, world) = (incoming.clone(), Arc::clone(&world));
+            self.node(Tasks { incoming, world, client, life, host: Some(host) }, &server, &clients)
+        };
         let mut driver = Driver {
             world: Arc::clone(&world),
             server: Arc::clone(&server),
@@ -216,6 +233,8 @@ impl Sim {
             body,
             make: &make,
             bodies: BTreeMap::new(),
+            machines: BTreeMap::new(),
+            last_poll: Timestamp::ORIGIN,
             handlers: BTreeSet::new(),
             busy: 0,
         };
@@ -225,15 +244,8 @@ impl Sim {
         self.judge(&world, &server, &clients)
     }
 
-    fn node(
-        &self,
-        world: &Arc<World>,
-        server: &Arc<Server>,
-        clients: &Recording,
-        incoming: &Incoming,
-        client: u32,
-        life: u32,
-    ) -> Node {
+    fn node(&self, tasks: Tasks, server: &Arc<Server>, clients: &Recording) -> Node {
+        let (world, client, life) = (&Arc::clone(&tasks.world), tasks.client, tasks.life);
         let mut state = world.state();
         // Every client has a link, so the fallback is never used.
         let link = state.link(client);
@@ -243,7 +255,6 @@ impl Sim {
         );
         drop(state);
         let entropy = self.entropy(u64::from(client) << 32 | u64::from(life));
-        let tasks = Tasks { incoming: incoming.clone(), world: Arc::clone(world), client, life };
         let runtime = Runtime::new(Arc::new(clock.clone()), entropy, Arc::new(tasks));
         let backend = SimBackend {
             world: Arc::clone(world),

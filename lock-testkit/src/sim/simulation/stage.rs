@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
+    time::Duration,
 };
 
 use leasehold::{Runtime, Timestamp, VirtualClock};
@@ -22,6 +23,7 @@ use crate::{
         server::Server,
         tenure::Tenures,
         trace::Trace,
+        waits::Waits,
         world::{Event, Events, Host, Link, SERVER, State, Tasks, World},
     },
 };
@@ -63,6 +65,8 @@ impl Sim {
             lost_releases: BTreeSet::new(),
             claims: Claims::default(),
             tenures: Tenures::default(),
+            waits: Waits::new(self.deadlocks.then(|| self.settings.ttl / 6)),
+            store_latency: Duration::ZERO,
             coverage: Coverage::default(),
             trace: Trace::default(),
             notes: Vec::new(),
@@ -75,6 +79,7 @@ impl Sim {
             world: Arc::clone(&world),
             client: SERVER,
             life: 0,
+            host: None,
         };
         let tasks = Arc::new(tasks);
         let runtime =

@@ -1,8 +1,8 @@
 //! The harness for services that use locks: it finds what is broken, passes what is right, and says why.
 
 mod command;
+mod everyday;
 mod gaps;
-mod guide;
 mod late;
 mod mistakes;
 mod services;

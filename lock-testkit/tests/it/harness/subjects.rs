@@ -23,7 +23,7 @@ pub(crate) enum Counting {
     PanicsAtFirst,
     /// The judgement panics.
     PanicsAtLast,
-    /// The service waits for tokio's timer.
+    /// The service waits for something that never comes.
     Foreign,
     /// The service never answers.
     Stuck,
@@ -57,8 +57,7 @@ impl Subject for Counting {
     async fn call(counter: &Counter, step: u32) -> Option<u32> {
         match counter.kind {
             Self::Panics => assert_ne!(step, 3, "three is too much"),
-            #[expect(clippy::disallowed_methods, reason = "what must be found out")]
-            Self::Foreign => tokio::time::sleep(Duration::from_secs(1)).await,
+            Self::Foreign => std::future::pending().await,
             Self::Stuck => loop {
                 counter.node.runtime().sleep(Duration::from_secs(1)).await;
             },
@@ -118,9 +117,9 @@ fn a_service_that_never_answers_is_reported_as_stuck() {
 }
 
 #[test]
-fn a_service_that_waits_for_foreign_timers_is_told_what_to_take_instead() {
+fn a_service_that_waits_for_something_foreign_is_told_so() {
     let told = finding(Counting::Foreign).to_string();
-    assert!(told.contains("`Runtime`"), "{told}");
+    assert!(told.contains("did not come within the simulation"), "{told}");
 }
 
 #[test]

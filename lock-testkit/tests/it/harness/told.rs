@@ -68,9 +68,9 @@ fn failure(mistake: Mistake) -> Failure<(), ()> {
 #[test]
 fn who_works_without_a_lock_or_under_another_one_or_carries_over_is_told_so() {
     let mistakes = [
-        (Mistake::NoLock, "did `read` without a lease. Take the lock before the first read"),
-        (Mistake::OwnKey, "used the store at the same time, since one had locked \"count:"),
-        (Mistake::CarriesOver, "at what it keeps from one lease to the next"),
+        (Mistake::NoLock, "accesses were sent without a lease: `read`, `write`."),
+        (Mistake::OwnKey, "used the store at the same time, one under \"count:"),
+        (Mistake::CarriesOver, "Every access came to the store while its client had a live lease."),
     ];
     for (mistake, sentence) in mistakes {
         let failure = failure(mistake);
@@ -86,7 +86,7 @@ fn the_page_shows_the_access_that_came_too_late_beside_the_leases_of_the_server(
     for part in [
         "The `write` of client ",
         " after its lease on \"stock\" ran out (",
-        "had the lock by then.",
+        "had been granted \"stock\" by then.",
     ] {
         assert!(text.contains(part), "{part:?} is missing from\n{text}");
     }
@@ -106,8 +106,11 @@ fn the_page_shows_the_access_that_came_too_late_beside_the_leases_of_the_server(
 
 #[test]
 fn a_store_that_shows_nothing_is_told_of_too() {
-    let failure =
-        *Harness::new(Paying { idempotent: false }).hunt(0, 1_000).failure.expect("broken");
+    let failure = *Harness::new(Paying { idempotent: false })
+        .without_cancellations()
+        .hunt(0, 1_000)
+        .failure
+        .expect("broken");
     assert!(
         failure.to_string().contains("an idempotency key makes a repetition harmless"),
         "{failure}"

@@ -9,3 +9,4 @@ mod faults;
 mod plans;
 mod shrinking;
 mod survives;
+mod tokio_code;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use leasehold_testkit::sim::Finding;
 
-use super::{Node, Notes, alone};
+use super::alone;
 
 #[test]
-fn a_foreign_wait_is_told_at_once_and_by_name() {
+fn a_foreign_wait_is_told_by_name() {
     let (run, _) = alone("", |node, _| async move {
         if node.number() == 1 {
             std::future::pending::<()>().await;
@@ -15,22 +15,6 @@ fn a_foreign_wait_is_told_at_once_and_by_name() {
     });
     assert_eq!(run.findings, [Finding::Foreign { clients: vec![1], at_ns: 0 }]);
     assert!(run.findings[0].to_string().contains("client 1 waits"), "{}", run.findings[0]);
-}
-
-#[test]
-#[expect(clippy::disallowed_methods, reason = "this is what must be found out")]
-fn the_timers_of_tokio_are_told_with_or_without_its_runtime() {
-    let sleeps = |_: Node, _: Notes| tokio::time::sleep(Duration::from_millis(1));
-    let (run, _) = alone("", |_, _| async { tokio::time::sleep(Duration::from_millis(1)).await });
-    assert!(
-        run.findings[0].to_string().contains("from the node's `Runtime`"),
-        "{}",
-        run.findings[0]
-    );
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let _inside = runtime.enter();
-    let (run, _) = alone("", sleeps);
-    assert!(matches!(run.findings[..], [Finding::Foreign { .. }]), "{:?}", run.findings);
 }
 
 #[test]

@@ -1,0 +1,39 @@
+//! Pays an order, with retries. Wrong: each attempt has its own idempotency key, so a retry after `LeaseLost` charges again.
+use leasehold::Locker;
+use std::{sync::Arc, time::Duration};
+
+#[async_trait::async_trait]
+pub trait Billing: Send + Sync {
+    async fn is_paid(&self, order: u32) -> bool;
+    async fn charge(&self, order: u32, idempotency_key: String);
+    async fn mark_paid(&self, order: u32);
+}
+
+pub struct Payments {
+    pub locker: Locker,
+    pub billing: Arc<dyn Billing>,
+    pub wrong: bool,
+}
+
+impl Payments {
+    pub async fn pay(&self, order: u32) -> anyhow::Result<()> {
+        for attempt in 0..4 {
+            let key = if self.wrong { format!("{order}-{attempt}") } else { order.to_string() };
+            let lock = self.locker.lock(format!("order:{order}")).keep_alive();
+            let paid = lock.with(|_| async {
+                if !self.billing.is_paid(order).await {
+                    self.billing.charge(order, key).await;
+                    self.billing.mark_paid(order).await;
+                }
+            });
+            match paid.await {
+                Ok(()) => return Ok(()),
+                Err(e) if e.is_retryable() || e.is_lease_lost() => {
+                    tokio::time::sleep(Duration::from_millis(200 << attempt)).await;
+                }
+                Err(e) => return Err(e.into()),
+            }
+        }
+        anyhow::bail!("order {order}: gave up")
+    }
+}

@@ -1,0 +1,37 @@
+//! The leader publishes numbered events. Wrong: the spawned loop outlives the leadership.
+use leasehold::Locker;
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+
+#[async_trait::async_trait]
+pub trait Feed: Send + Sync {
+    async fn next_number(&self) -> u32;
+    async fn publish(&self, number: u32);
+}
+
+pub async fn run(
+    locker: Locker,
+    feed: Arc<dyn Feed>,
+    stop: CancellationToken,
+    wrong: bool,
+) -> anyhow::Result<()> {
+    let election = locker.election("relay");
+    loop {
+        let leadership = tokio::select! {
+            won = election.campaign() => won?,
+            () = stop.cancelled() => return Ok(()),
+        };
+        let feed = Arc::clone(&feed);
+        let worker = tokio::spawn(async move {
+            let mut tick = tokio::time::interval(Duration::from_secs(2));
+            for number in feed.next_number().await.. {
+                tick.tick().await;
+                feed.publish(number).await;
+            }
+        });
+        tokio::select! {
+            _ = leadership.lost() => if !wrong { worker.abort() },
+            () = stop.cancelled() => { worker.abort(); return Ok(()) }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! What the connections to real databases can do besides.
+
+use std::sync::{Arc, LazyLock};
+
+use leasehold_test_servers::{PostgresServer, RedisServer};
+use leasehold_testkit::{
+    harness::{Case, Harness, Scenario, SimStore, Subject},
+    proptest::strategy::Just,
+    sim::Node,
+};
+use redis::{AsyncCommands as _, RedisConnectionInfo, aio::MultiplexedConnection};
+use tokio_postgres::NoTls;
+
+/// Counts by `GET` and `SET`, with the lock or without it.
+fn counter(server: &Arc<RedisServer>, locks: bool) -> Harness<impl Subject<Op = ()> + use<>> {
+    let (port, server) = (server.listen(), Arc::clone(server));
+    let start = move |node: Node, store: SimStore<()>| async move {
+        static SETTINGS: LazyLock<RedisConnectionInfo> = LazyLock::new(Default::default);
+        let connected = MultiplexedConnection::new(&SETTINGS, store.redis(port)).await;
+        let (connection, driver) = connected.unwrap();
+        tokio::spawn(driver);
+        (node.locker(), connection)
+    };
+    let empty = move || drop(server.command(&["SET", "count", "0"]));
+    let counter = Scenario::new(empty, start, Just(()), move |service, ()| async move {
+        let _guard = if locks { Some(service.0.acquire("count").await.ok()?) } else { None };
+        let mut redis = service.1.clone();
+        let count: u32 = redis.get("count").await.ok()?;
+        let () = redis.set("count", count + 1).await.ok()?;
+        Some(count)
+    })
+    .holds(|end| crate::once_each(&end.outputs().copied().collect::<Vec<_>>()));
+    Harness::new(counter).points(&["db"]).unfenced()
+}
+
+#[test]
+fn a_real_redis_is_the_store_and_its_runs_repeat() {
+    let server = Arc::new(RedisServer::start());
+    crate::is_caught(&counter(&server, false), &["done twice", "did `db` without a lease"]);
+    let right = counter(&server, true);
+    right.check(crate::seeds() / 5);
+    for case in (0..10).map(|seed| right.case(seed)) {
+        assert_eq!(right.run(&case).run.trace, right.run(&case).run.trace);
+    }
+}
+
+#[test]
+fn a_statement_waits_for_the_row_lock_of_a_client_that_is_paused_or_crashes() {
+    let server = PostgresServer::shared();
+    server.sql("CREATE TABLE counts (count int); INSERT INTO counts VALUES (0)");
+    let start = move |_, store: SimStore<()>| async move {
+        let config: tokio_postgres::Config = server.url().parse().unwrap();
+        let connected = config.connect_raw(store.postgres(server.port()), NoTls).await;
+        let (client, connection) = connected.unwrap();
+        tokio::spawn(connection);
+        client
+    };
+    let empty = || drop(server.sql("UPDATE counts SET count = 0"));
+    let counter = Scenario::new(empty, start, Just(()), |client, ()| async move {
+        client.batch_execute("BEGIN; UPDATE counts SET count = count + 1").await.unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        client.batch_execute("COMMIT").await.ok()
+    });
+    let harness = Harness::new(counter).clients(2);
+    for (fault, count) in [
+        ("pause client 1 for 2s at 50ms", "2"),
+        ("crash client 1 at 50ms", "1"),
+        ("crash client 2 at 50ms", "1"),
+    ] {
+        let plan = format!("delay request of ask 1 of client 2 by 10ms; {fault}").parse().unwrap();
+        let tried =
+            harness.run(&Case { seed: 0, plan, choices: None, programs: vec![vec![()]; 2] });
+        assert_eq!(tried.run.findings, [], "{fault}");
+        assert_eq!(server.sql("SELECT count FROM counts"), count, "{fault}");
+    }
+}

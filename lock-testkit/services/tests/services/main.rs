@@ -1,0 +1,77 @@
+//! The harness finds the mistake of each service, and passes the service without it.
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
+#![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
+
+mod bank;
+mod databases;
+mod invoices;
+mod mailer;
+mod payment;
+mod relay;
+#[path = "../../../src/searches.rs"]
+mod searches;
+mod shop;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use leasehold_testkit::harness::{Harness, Subject};
+
+/// The ttl of `Config::default()`.
+const TTL: Duration = Duration::from_secs(30);
+
+fn once_each(log: &[u32]) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    log.iter().find(|it| !seen.insert(**it)).map_or(Ok(()), |it| Err(format!("done twice: {it}")))
+}
+
+/// The mistake is found within 200 seeds wherever the hunt begins, and the first report has these
+/// words.
+#[track_caller]
+#[expect(clippy::print_stdout, reason = "`--nocapture` shows what a user would read")]
+fn is_caught<S: Subject>(harness: &Harness<S>, words: &[&str]) {
+    for hunt in searches::seeds(1) {
+        let hunted = harness.hunt(hunt * 1_000_000, 200);
+        let report = hunted.failure.expect("the mistake is found").to_string();
+        let (told, _) = report.split_once("what happened:").unwrap();
+        println!("found with seed {} of 200: {told}", hunted.plans);
+        assert!(hunt > 0 || words.iter().all(|words| told.contains(words)), "{words:?}:\n{report}");
+    }
+}
+
+/// 200 seeds, and 1,000 before a release.
+fn seeds() -> u64 {
+    searches::seeds(200).end
+}
+
+/// The glue of a service is what its file has between the imports and the tests.
+#[test]
+fn no_service_needs_more_than_30_lines_of_glue() {
+    for file in [
+        include_str!("bank.rs"),
+        include_str!("invoices.rs"),
+        include_str!("mailer.rs"),
+        include_str!("payment.rs"),
+        include_str!("relay.rs"),
+        include_str!("shop.rs"),
+    ] {
+        let (_, after_imports) = file.split_once("\nuse crate::").unwrap();
+        let (glue, _) = after_imports.split_once("#[test]").unwrap();
+        let code = |line: &&str| !line.trim().is_empty() && !line.trim().starts_with("//");
+        let lines = glue.lines().skip(1).filter(code).count();
+        assert!((10..=30).contains(&lines), "{lines} lines:{glue}");
+    }
+}
+
+#[test]
+fn the_guide_shows_code_that_is_tested() {
+    let guide = include_str!("../../../../docs/simulator.md");
+    let (_, part) = guide.split_once("## Your own service").unwrap();
+    let tested =
+        [include_str!("../../src/shop.rs"), include_str!("shop.rs"), include_str!("invoices.rs")];
+    let pieces = part.split("```rust\n").skip(1).map(|piece| piece.split("```").next().unwrap());
+    let pieces: Vec<_> = pieces.collect();
+    assert!(pieces.len() >= 2);
+    for piece in pieces {
+        assert!(tested.iter().any(|file| file.contains(piece)), "not in a tested file:\n{piece}");
+    }
+}

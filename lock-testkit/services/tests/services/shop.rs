@@ -1,0 +1,51 @@
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::{body::Body, http::Request};
+use leasehold::Config;
+use leasehold_sample_services::shop::{Shop, Stock, router};
+use leasehold_testkit::{
+    harness::{Harness, Scenario, SimStore, Subject},
+    proptest::strategy::Just,
+    sim::Node,
+};
+use tower::ServiceExt as _;
+
+use crate::{TTL, is_caught, once_each, seeds};
+
+/// The stock after each sale.
+struct FakeStock(SimStore<Vec<u32>>);
+
+#[async_trait]
+impl Stock for FakeStock {
+    async fn left(&self, _sku: &str) -> u32 {
+        self.0.access("read", |sales| *sales.last().unwrap_or(&5)).await
+    }
+    async fn sell(&self, _sku: &str, left: u32) {
+        self.0.access("write", move |sales| sales.push(left)).await;
+    }
+}
+
+fn harness(wrong: bool) -> Harness<impl Subject> {
+    let start = move |node: Node, store| async move {
+        let locker = node.locker_with(Config::default());
+        router(Shop { locker, stock: Arc::new(FakeStock(store)), wrong })
+    };
+    let shop = Scenario::new(Vec::new, start, Just("/buy/tea"), |router, path| async move {
+        let request = Request::post(path).body(Body::empty()).ok()?;
+        Some((*router).clone().oneshot(request).await.ok()?.status())
+    });
+    Harness::new(shop.holds(|end| once_each(end.store))).ttl(TTL).unfenced()
+}
+
+#[test]
+fn the_right_shop_passes() {
+    harness(false).check(seeds());
+}
+
+#[test]
+fn a_guard_that_is_dropped_at_once_is_found_with_faults_and_without() {
+    is_caught(&harness(true), &["done twice", "without a lease"]);
+    is_caught(&harness(true).faults(0), &["done twice", "without a lease", "No fault happened."]);
+    harness(false).faults(0).check(50);
+}

@@ -1,0 +1,77 @@
+//! The code of one client: it makes its service, and asks it for its operations.
+
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::{Arc, Mutex},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+
+use super::{SimStore, Subject, ledger::Ledger};
+use crate::sim::{Asking, Node};
+
+/// Runs the operations of a client, until it has done them all or crashes. `own_ask` is whether
+/// the service has a point that is named as requests are in plans.
+pub(super) async fn serve<S: Subject>(
+    subject: Arc<S>,
+    node: Node,
+    store: Arc<Mutex<S::Store>>,
+    ledger: Arc<Ledger<S::Op, S::Out>>,
+    own_ask: bool,
+) {
+    let service = subject.service(&node, SimStore::new(node.clone(), store, S::shows));
+    S::start(&service).await;
+    let mut open = Open(Vec::new());
+    while ledger.has_more(&node) {
+        let asking = if own_ask { Asking::default() } else { node.next_request() };
+        open.run_for(&node, asking.thinks).await;
+        let Some((number, op)) = ledger.begin(&node) else { break };
+        let (node, service, ledger) = (&node, &service, &ledger);
+        open.0.push(Box::pin(async move {
+            node.say(format!("asks {op:?}"));
+            let out = node.serve(number, asking, S::call(service, op.clone())).await.flatten();
+            node.say(match &out {
+                Some(out) => format!("has the answer {out:?} to {op:?}"),
+                None => format!("has no answer to {op:?}"),
+            });
+            ledger.end(number, out, node);
+        }));
+        match asking.overlap {
+            Some(gap) => open.run_for(node, gap).await,
+            None => open.finish().await,
+        }
+    }
+    open.finish().await;
+    drop(open);
+    S::stop(service).await;
+}
+
+/// The requests that have no answer yet. Each poll polls them all: a `FuturesUnordered` would wake
+/// the client more often than a single request does, and so change the choices of stored cases.
+struct Open<'a>(Vec<BoxFuture<'a, ()>>);
+
+impl Open<'_> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.0.retain_mut(|request| request.as_mut().poll(context).is_pending());
+        if self.0.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    async fn finish(&mut self) {
+        poll_fn(|context| self.poll(context)).await;
+    }
+
+    async fn run_for(&mut self, node: &Node, length: Duration) {
+        if length.is_zero() {
+            return;
+        }
+        let mut over = pin!(node.runtime().sleep(length));
+        poll_fn(|context| {
+            let _all_answered = self.poll(context);
+            over.as_mut().poll(context)
+        })
+        .await;
+    }
+}

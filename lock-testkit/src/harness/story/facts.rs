@@ -1,0 +1,113 @@
+//! The leases and accesses of a run, as its trace has them.
+
+use std::collections::BTreeMap;
+
+use crate::sim::{Ended, KeyList, Run, Step};
+
+/// A lease on the server.
+pub(super) struct Lease<'a> {
+    pub(super) number: u32,
+    pub(super) client: u32,
+    pub(super) keys: &'a KeyList,
+    pub(super) from_ns: u64,
+    /// When and how it ended, and how many accesses there were before.
+    pub(super) over: Option<(u64, Ended, usize)>,
+    /// Whether the client heard of the grant.
+    pub(super) heard: bool,
+}
+
+/// An access of a client to the store.
+pub(super) struct Access<'a> {
+    /// How many accesses there were before.
+    pub(super) place: usize,
+    pub(super) at_ns: u64,
+    pub(super) client: u32,
+    pub(super) name: &'a str,
+    /// The leases that the client had not released when it sent the request.
+    held: &'a [u32],
+    /// Whether the access changed how the data looks.
+    pub(super) changed: bool,
+    /// The number of the last lease that the server had granted before.
+    granted: u32,
+}
+
+#[derive(Default)]
+pub(super) struct Facts<'a> {
+    pub(super) leases: BTreeMap<u32, Lease<'a>>,
+    pub(super) accesses: Vec<Access<'a>>,
+    /// Clients and their accesses whose answers were lost.
+    pub(super) unheard: Vec<(u32, &'a str)>,
+    /// Clients and their accesses for whose answers they stopped waiting.
+    pub(super) abandoned: Vec<(u32, &'a str)>,
+    /// Clients of which a request was dropped, and when.
+    pub(super) hung_up: Vec<(u32, u64)>,
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn of(run: &'a Run) -> Self {
+        let (mut facts, mut before) = (Self::default(), None);
+        for (at_ns, step) in run.trace.steps() {
+            let place = facts.accesses.len();
+            match step {
+                Step::Granted { lease, client, keys, .. } => {
+                    let (number, client, from_ns) = (*lease, *client, at_ns);
+                    let lease = Lease { number, client, keys, from_ns, over: None, heard: false };
+                    facts.leases.insert(number, lease);
+                }
+                Step::Ended { lease, how } => {
+                    facts
+                        .leases
+                        .entry(*lease)
+                        .and_modify(|it| it.over = Some((at_ns, *how, place)));
+                }
+                Step::Believes { lease, .. } => {
+                    facts.leases.entry(*lease).and_modify(|it| it.heard = true);
+                }
+                Step::Does { client, name, held, shows, .. } => {
+                    let changed = before.replace(shows).is_some_and(|before| before != shows);
+                    let granted = facts.leases.keys().next_back().copied().unwrap_or(0);
+                    let client = *client;
+                    let access = Access { place, at_ns, client, name, held, changed, granted };
+                    facts.accesses.push(access);
+                }
+                Step::Unheard { client, name } => facts.unheard.push((*client, name)),
+                Step::Abandons { client, name } => facts.abandoned.push((*client, name)),
+                Step::HangsUp { client } => facts.hung_up.push((*client, at_ns)),
+                _ => {}
+            }
+        }
+        facts
+    }
+
+    /// The leases that the client had not released when it sent this access.
+    pub(super) fn held(&self, access: &'a Access<'a>) -> impl Iterator<Item = &Lease<'a>> {
+        access.held.iter().filter_map(|number| self.leases.get(number))
+    }
+
+    /// The leases that the server had granted before this access.
+    pub(super) fn before(
+        &self,
+        access: &Access<'_>,
+    ) -> impl DoubleEndedIterator<Item = &Lease<'a>> {
+        self.leases.range(..=access.granted).map(|(_, lease)| lease)
+    }
+
+    /// The first lease on a key of `lease` that was granted after it, and before the access.
+    pub(super) fn successor(&self, lease: &Lease<'_>, access: &Access<'_>) -> Option<&Lease<'a>> {
+        self.before(access).find(|next| next.number > lease.number && next.keys.meets(lease.keys))
+    }
+}
+
+impl Lease<'_> {
+    /// When and how the lease ended, if it did so before this access.
+    pub(super) fn ended_before(&self, access: &Access<'_>) -> Option<(u64, Ended)> {
+        let over = self.over.filter(|(.., accesses)| *accesses <= access.place);
+        over.map(|(at_ns, how, _)| (at_ns, how))
+    }
+}
+
+impl Access<'_> {
+    pub(super) fn is_under(&self, lease: &Lease<'_>) -> bool {
+        self.held.contains(&lease.number)
+    }
+}

@@ -1,0 +1,245 @@
+//! Says what happened between the locks and the store in a run that failed.
+//!
+//! Only the subject knows which access did the harm. So every kind of event that can matter gets a
+//! sentence, and each sentence states what the trace shows. Advice says what prevents that event.
+
+mod facts;
+
+use std::time::Duration;
+
+use self::facts::{Access, Facts, Lease};
+use super::{
+    Called,
+    everyday::{had_faults, real_faults},
+    unfenced::needs_fencing,
+};
+use crate::sim::{Ended, Run};
+
+const FENCING: &str = "A store that refuses every fencing token older than the newest it has seen, \
+    for reads and writes, turns such an access away; where a store can't, an idempotency key makes \
+    a repetition harmless.";
+
+/// One line for each kind of event that happened. The subject's own judgement is reported elsewhere.
+pub(super) fn tell<Op, Out>(run: &Run, calls: &[Called<Op, Out>]) -> String {
+    let story = Story { run, facts: Facts::of(run) };
+    let at_the_store = [story.late(), story.unlocked(), story.apart()];
+    let all_live =
+        at_the_store[..2].iter().all(Option::is_none) && !story.facts.accesses.is_empty();
+    let others = [
+        story.cut_short(),
+        story.unanswered(),
+        story.hung_up(),
+        overlap(calls),
+        all_live
+            .then(|| "Every access came to the store while its client had a live lease.".into()),
+        (!had_faults(run)).then(|| "No fault happened.".to_owned()),
+    ];
+    at_the_store.into_iter().chain(others).flatten().collect::<Vec<_>>().join("\n")
+}
+
+struct Story<'a> {
+    run: &'a Run,
+    facts: Facts<'a>,
+}
+
+impl Story<'_> {
+    /// An access that came after a lease had ended under which it was sent.
+    fn late(&self) -> Option<String> {
+        let facts = &self.facts;
+        let under = |access| facts.held(access).map(move |lease| (access, lease));
+        let late = facts.accesses.iter().flat_map(under);
+        let late: Vec<_> = late.filter(|(access, it)| it.ended_before(access).is_some()).collect();
+        let (access, lease) = *late.iter().rev().max_by_key(|(access, lease)| {
+            (facts.successor(lease, access).is_some(), access.changed)
+        })?;
+        let (over_ns, how) = lease.ended_before(access)?;
+        let mut words = format!(
+            "The `{}` of client {} came to the store {:?} after its lease on {} {how}{}.",
+            access.name,
+            access.client,
+            between(over_ns, access.at_ns),
+            lease.keys,
+            self.faults_of(lease, access.at_ns),
+        );
+        words += &self.successor(lease, access);
+        for other in facts.held(access).filter(|other| other.number != lease.number) {
+            let state = other.ended_before(access).map(|(_, how)| how.to_string());
+            let state = state.unwrap_or_else(|| "was live".to_owned());
+            words += &format!(" Its lease on {} {state}.", other.keys);
+        }
+        Some(format!("{words} {}", self.cure(how)))
+    }
+
+    /// What prevents an access after a lease that ended in this way.
+    fn cure(&self, how: Ended) -> String {
+        if how == Ended::Released {
+            return format!(
+                "The request was still on its way at the release: keep the lock until it is \
+                 answered, also after a timeout. {FENCING}"
+            );
+        }
+        if how == Ended::RanOut && !had_faults(self.run) {
+            return "The work took longer than the lease: give it `keep_alive()` or a longer ttl."
+                .to_owned();
+        }
+        if real_faults(self.run).any(needs_fencing) {
+            return format!(
+                "{FENCING} If the service must rely on its lock alone, `Harness::unfenced()` \
+                 leaves out such faults, and finds its other mistakes."
+            );
+        }
+        format!("Work that stops when its lease is lost sends nothing afterwards. {FENCING}")
+    }
+
+    /// The access without a lease that came closest to another client's lock, and the others.
+    fn unlocked(&self) -> Option<String> {
+        let facts = &self.facts;
+        let bare = facts.accesses.iter().filter(|access| facts.held(access).next().is_none());
+        let bare: Vec<_> = bare.collect();
+        let last_own = |access: &Access<'_>| {
+            facts.before(access).rfind(|lease| lease.client == access.client && lease.heard)
+        };
+        let access = *bare.iter().max_by_key(|access| {
+            let own = last_own(access);
+            (
+                own.and_then(|own| facts.successor(own, access)).is_some(),
+                own.is_some(),
+                access.changed,
+            )
+        })?;
+        let mut words = format!("Client {} did `{}` without a lease", access.client, access.name);
+        match last_own(access).and_then(|own| Some((own, own.ended_before(access)?))) {
+            Some((own, (over_ns, how))) => {
+                let (since, next) = (between(over_ns, access.at_ns), self.successor(own, access));
+                words += &format!(", {since:?} after its lease on {} {how}.{next}", own.keys);
+            }
+            None => words += ".",
+        }
+        if bare.len() > 1 {
+            let (count, names) = (bare.len(), names(bare.iter().copied()));
+            words += &format!(" In all, {count} accesses were sent without a lease: {names}.");
+        }
+        Some(words)
+    }
+
+    /// An access of one client between two of another, when the two had no key in common.
+    fn apart(&self) -> Option<String> {
+        let facts = &self.facts;
+        let locked = facts.accesses.iter().filter(|access| facts.held(access).next().is_some());
+        let locked: Vec<_> = locked.collect();
+        let (one, other) = locked.iter().enumerate().find_map(|(place, one)| {
+            let rest = &locked[place + 1..];
+            let same = |it: &&Access<'_>| {
+                facts.held(one).any(|own| it.client == one.client && it.is_under(own))
+            };
+            let between = &rest[..rest.iter().rposition(same)?];
+            let apart = |other: &&&Access<'_>| {
+                let meets = |own: &Lease<'_>| facts.held(other).any(|it| it.keys.meets(own.keys));
+                other.client != one.client && !facts.held(one).any(meets)
+            };
+            between.iter().find(apart).map(|other| (*one, *other))
+        })?;
+        let keys = |access| {
+            facts.held(access).map(|it| it.keys.to_string()).collect::<Vec<_>>().join(", ")
+        };
+        Some(format!(
+            "Clients {} and {} used the store at the same time, one under {} and the other under \
+             {}. If they share data, it needs a key that both lock.",
+            one.client,
+            other.client,
+            keys(one),
+            keys(other)
+        ))
+    }
+
+    /// A lease that ended without a release, after its client had used it.
+    fn cut_short(&self) -> Option<String> {
+        self.facts.leases.values().find_map(|lease| {
+            let (at_ns, how, _) = lease.over.filter(|(_, how, _)| *how != Ended::Released)?;
+            let under = self.facts.accesses.iter().filter(|access| access.is_under(lease));
+            let (late, done): (Vec<_>, Vec<_>) =
+                under.partition(|access| lease.ended_before(access).is_some());
+            (late.is_empty() && !done.is_empty()).then(|| {
+                format!(
+                    "The lease of client {} on {} {how} at {:?}{}. The store had done {} under it.",
+                    lease.client,
+                    lease.keys,
+                    Duration::from_nanos(at_ns),
+                    self.faults_of(lease, at_ns),
+                    names(done.into_iter()),
+                )
+            })
+        })
+    }
+
+    fn unanswered(&self) -> Option<String> {
+        let lost = self.facts.unheard.first().map(|(client, name)| {
+            format!("The answer to the `{name}` of client {client} was lost")
+        });
+        let abandoned = self.facts.abandoned.first().map(|(client, name)| {
+            format!("Client {client} stopped waiting for the answer to its `{name}`")
+        });
+        let both: Vec<_> = lost.into_iter().chain(abandoned).collect();
+        (!both.is_empty()).then(|| {
+            format!(
+                "{}, and the store did it all the same. Only an idempotency key makes it safe to \
+                 ask again.",
+                both.join(". ")
+            )
+        })
+    }
+
+    fn hung_up(&self) -> Option<String> {
+        let (client, at_ns) = self.facts.hung_up.first()?;
+        Some(format!(
+            "A request to client {client} was dropped at {:?}, as when its caller hangs up. The \
+             process went on.",
+            Duration::from_nanos(*at_ns)
+        ))
+    }
+
+    /// Who was granted a key of `lease` next, if somebody was before the access.
+    fn successor(&self, lease: &Lease<'_>, access: &Access<'_>) -> String {
+        self.facts.successor(lease, access).map_or_else(String::new, |next| {
+            format!(" Client {} had been granted {} by then.", next.client, next.keys)
+        })
+    }
+
+    /// The faults that struck the client of a lease, the server or everybody, while it had the
+    /// lease and until this instant, in brackets.
+    fn faults_of(&self, lease: &Lease<'_>, until_ns: u64) -> String {
+        let real: Vec<_> = real_faults(self.run).map(ToString::to_string).collect();
+        let struck = self.run.faults.iter().filter(|note| {
+            note.client.is_none_or(|client| client == lease.client)
+                && note.from_ns <= until_ns
+                && note.to_ns >= lease.from_ns
+                && real.iter().any(|fault| *fault == *note.words)
+        });
+        let words: Vec<_> = struck.map(|note| &*note.words).collect();
+        if words.is_empty() { String::new() } else { format!(" ({})", words.join("; ")) }
+    }
+}
+
+/// Two requests that one process served at the same time.
+fn overlap<Op, Out>(calls: &[Called<Op, Out>]) -> Option<String> {
+    let first = calls.iter().find(|one| {
+        let within = |from| one.from < from && one.to.is_some_and(|to| from < to);
+        calls.iter().any(|other| other.client == one.client && within(other.from))
+    })?;
+    Some(format!("Client {} served two requests at the same time.", first.client))
+}
+
+const fn between(from_ns: u64, to_ns: u64) -> Duration {
+    Duration::from_nanos(to_ns.saturating_sub(from_ns))
+}
+
+/// The names of these accesses, each once.
+fn names<'a>(accesses: impl Iterator<Item = &'a Access<'a>>) -> String {
+    let mut names = Vec::new();
+    for name in accesses.map(|access| format!("`{}`", access.name)) {
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    names.join(", ")
+}

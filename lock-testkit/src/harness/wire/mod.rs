@@ -1,0 +1,150 @@
+//! A real database as the store of a run. The driver gets a stream on which each round trip is one
+//! access. Simulated time stands still while the server works, so runs shrink and repeat.
+
+mod postgres;
+mod redis;
+
+use std::{
+    io::{self, BufReader, Read as _, Write as _},
+    net::{Shutdown, SocketAddr, TcpStream},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use futures::{StreamExt as _, channel::mpsc};
+use leasehold::Timestamp;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf};
+
+use super::SimStore;
+use crate::sim::Node;
+
+/// The name of the point at which each round trip to a real database stops.
+const POINT: &str = "db";
+
+/// How long the server may take for an answer, in real time.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+impl<T> SimStore<T> {
+    /// A connection to the real PostgreSQL on this port of the loopback, for a driver that takes a
+    /// stream, such as `tokio_postgres::Config::connect_raw`. Each round trip is an access at the
+    /// point `db`.
+    ///
+    /// A statement may wait for a lock of another client, if the server trusts the user. TLS,
+    /// `COPY` and notifications are not simulated, and the server's own clock is the real one.
+    ///
+    /// # Panics
+    /// Within the run, if the server can't be reached or does not answer.
+    #[must_use]
+    pub fn postgres(&self, port: u16) -> DuplexStream {
+        connect(self.node(), port, postgres::Postgres::default())
+    }
+
+    /// As [`postgres`](Self::postgres), for Redis and `redis::aio::MultiplexedConnection::new`.
+    /// Subscriptions and blocking commands are not simulated, and keys expire in real time.
+    #[must_use]
+    pub fn redis(&self, port: u16) -> DuplexStream {
+        connect(self.node(), port, redis::Redis::default())
+    }
+}
+
+/// What the wire must know of a protocol: where requests and their answers end.
+trait Protocol: Send + 'static {
+    /// How many bytes at the start of `buffer` are whole requests. Their answers are then due.
+    fn take_requests(&mut self, buffer: &[u8]) -> usize;
+
+    /// Reads the answers that are due. Returns `false` if one of them waits for another client.
+    fn read_answers(&mut self, server: &mut Socket, into: &mut Vec<u8>) -> io::Result<bool>;
+
+    /// Ends the session of a client that is gone while an answer waits for another client.
+    fn abort(&mut self, _server: &Socket) {}
+}
+
+type Socket = BufReader<TcpStream>;
+
+fn open(address: SocketAddr) -> io::Result<Socket> {
+    let server = TcpStream::connect(address)?;
+    server.set_nodelay(true)?;
+    server.set_read_timeout(Some(PATIENCE))?;
+    Ok(BufReader::new(server))
+}
+
+/// The real connection. It lives until the last request on its way has arrived.
+struct Server<P: Protocol> {
+    socket: Socket,
+    protocol: P,
+    blocked: bool,
+}
+
+impl<P: Protocol> Server<P> {
+    /// Sends requests, and returns the answers as far as they have come.
+    fn round_trip(&mut self, requests: &[u8]) -> Vec<u8> {
+        let mut answers = Vec::new();
+        let sent = self.socket.get_mut().write_all(requests);
+        match sent.and_then(|()| self.protocol.read_answers(&mut self.socket, &mut answers)) {
+            Ok(all) => self.blocked = !all,
+            Err(error) => panic!("the simulation can't get the database's answer: {error}"),
+        }
+        answers
+    }
+}
+
+impl<P: Protocol> Drop for Server<P> {
+    /// Waits until the server has ended the session, so that nothing later meets its locks.
+    fn drop(&mut self) {
+        if self.blocked {
+            self.protocol.abort(&self.socket);
+        }
+        let _closed = self.socket.get_ref().shutdown(Shutdown::Write);
+        let _ended = self.socket.read_to_end(&mut Vec::new());
+    }
+}
+
+fn connect(node: &Node, port: u16, protocol: impl Protocol) -> DuplexStream {
+    let socket = open(SocketAddr::from(([127, 0, 0, 1], port)));
+    let socket = socket.unwrap_or_else(|error| panic!("no database on port {port}: {error}"));
+    let (theirs, ours) = tokio::io::duplex(1 << 16);
+    let (from_driver, mut to_driver) = tokio::io::split(ours);
+    let (answers, mut answered) = mpsc::unbounded::<(Vec<u8>, Timestamp)>();
+    let (runtime, server) = (node.runtime().clone(), Server { socket, protocol, blocked: false });
+    node.runtime().spawn(Box::pin(send(node.clone(), server, from_driver, answers)));
+    // A task of its own, because a late answer does not keep later requests from the server.
+    node.runtime().spawn(Box::pin(async move {
+        while let Some((answer, due)) = answered.next().await {
+            runtime.sleep_until(due).await;
+            if to_driver.write_all(&answer).await.is_err() {
+                return;
+            }
+        }
+    }));
+    theirs
+}
+
+/// Takes the driver's requests to the server, and passes on each answer with the time when it is due.
+async fn send<P: Protocol>(
+    node: Node,
+    server: Server<P>,
+    mut driver: ReadHalf<DuplexStream>,
+    answers: mpsc::UnboundedSender<(Vec<u8>, Timestamp)>,
+) {
+    let (server, mut buffer) = (Arc::new(Mutex::new(server)), Vec::with_capacity(1 << 16));
+    let locked = || server.lock().unwrap_or_else(PoisonError::into_inner);
+    while let Ok(1..) = driver.read_buf(&mut buffer).await {
+        let length = locked().protocol.take_requests(&buffer);
+        if length == 0 {
+            continue;
+        }
+        let (requests, shared): (Vec<_>, _) =
+            (buffer.drain(..length).collect(), Arc::clone(&server));
+        let work = move || {
+            (shared.lock().unwrap_or_else(PoisonError::into_inner).round_trip(&requests), None)
+        };
+        let (mut answer, delay) = node.request(POINT, work).await;
+        let mut pause = Duration::from_millis(1);
+        while locked().blocked {
+            node.runtime().sleep(pause).await;
+            pause += pause / 2;
+            answer.extend(locked().round_trip(&[]));
+        }
+        let _driver_is_gone = answers.unbounded_send((answer, node.runtime().now() + delay));
+    }
+}

@@ -1,0 +1,67 @@
+//! How plans change the requests of users to a client's service.
+
+use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
+
+use super::{
+    Node,
+    armed::{Occasion, Sends},
+    plan::{ASK, Change, Leg},
+    trace::Step,
+};
+
+/// What the plan says about one request.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Asking {
+    /// How long the user thinks first: `delay request of ask`.
+    pub(crate) thinks: Duration,
+    /// How long after this request the client's next one begins, even if this one has no answer
+    /// yet: `overlap ask`.
+    pub(crate) overlap: Option<Duration>,
+    /// At which of its suspensions the request is dropped, from 0: `cancel ask`.
+    cancel_at: Option<u32>,
+}
+
+impl Node {
+    /// Carries out the faults that wait for the client's next request.
+    pub(crate) fn next_request(&self) -> Asking {
+        let (mut asking, ttl) = (Asking::default(), self.world.settings.ttl);
+        let mut state = self.world.state();
+        let occasion = Occasion::Point { name: ASK, sends: Sends::ToTheService };
+        for change in self.world.occur(&mut state, occasion, self.client) {
+            match change {
+                (Leg::Request, Change::Delay(span)) => asking.thinks += span.of(ttl),
+                (Leg::Reply, Change::Reorder(span)) => asking.overlap = Some(span.of(ttl)),
+                (Leg::Reply, Change::Lose) => {
+                    // Most requests are suspended only a few times.
+                    let most = if state.chooser.below(3) == 2 { 24 } else { 6 };
+                    asking.cancel_at = Some(state.chooser.below(most));
+                }
+                _ => {}
+            }
+        }
+        asking
+    }
+
+    /// Runs the request of this number. `None` if it was dropped, as a web server drops the
+    /// handler of a caller who hung up.
+    pub(crate) async fn serve<F: Future + Send>(
+        &self,
+        number: usize,
+        asking: Asking,
+        request: F,
+    ) -> Option<F::Output> {
+        let (mut request, mut suspended) = (pin!(request), 0);
+        poll_fn(|context| {
+            self.world.state().waits.request = Some(number);
+            let poll = request.as_mut().poll(context);
+            self.world.state().waits.request = None;
+            if poll.is_pending() && asking.cancel_at == Some(suspended) {
+                self.world.step(Step::HangsUp { client: self.client });
+                return Poll::Ready(None);
+            }
+            suspended = suspended.saturating_add(1);
+            poll.map(Some)
+        })
+        .await
+    }
+}

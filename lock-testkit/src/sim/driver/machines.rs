@@ -1,0 +1,87 @@
+//! Starts, runs and ends the tokio runtimes of the clients.
+
+use std::sync::Arc;
+
+use leasehold::Timestamp;
+
+use super::Driver;
+use crate::sim::{machine::Machine, outcome::Finding, trace::Step};
+
+impl Driver<'_> {
+    /// Starts the code of a client, and its machine if that is down.
+    pub(super) fn begin(&mut self, client: u32) {
+        let mut state = self.world.state();
+        let Some(link) = state.link(client) else { return };
+        (link.up, link.returns) = (true, false);
+        link.listeners = Arc::default();
+        let (life, clock) = (link.life, link.clock.clone());
+        drop(state);
+        self.world.step(Step::Begins { client, life });
+        let machine = Arc::new(Machine::new(clock, self.world.settings.ttl));
+        let host = Arc::clone(machine.host());
+        self.machines.insert(client, machine);
+        let current = host.enter();
+        let body = (self.body)((self.make)(client, life, Arc::clone(&host)));
+        drop(current);
+        let task = self.executor.spawn(client, host.of(body));
+        self.bodies.insert(client, task);
+    }
+
+    /// Drops all tasks of a client, or of the server. Their destructors may call `tokio::spawn`.
+    pub(super) fn kill(&mut self, owner: u32) {
+        let machine = self.machines.remove(&owner);
+        let host = machine.as_ref().map(|machine| Arc::clone(machine.host()));
+        let _current = host.as_ref().map(|host| host.enter());
+        self.executor.drop_all_of(owner);
+        for message in machine.iter().flat_map(|machine| machine.take_panics()) {
+            self.report(Finding::Panicked { client: owner, message });
+        }
+        drop(machine);
+    }
+
+    /// Runs blocking work, reports panics, and queues a turn for each runtime with a ready task.
+    pub(super) fn serve_machines(&mut self) {
+        for (client, machine) in &self.machines {
+            if machine.has_blocking_work()
+                && !self.executor.is_paused(*client)
+                && !self.executor.expecting_other_threads(|| machine.run_blocking())
+            {
+                self.world.state().findings.insert(0, Finding::Thread);
+            }
+            for message in machine.take_panics() {
+                self.report(Finding::Panicked { client: *client, message });
+            }
+            if let Some(turn) = machine.wanted_turn() {
+                self.executor.spawn(*client, turn);
+            }
+        }
+    }
+
+    /// The machines that are not paused, and have code that may wait for a timer of tokio.
+    fn ticking(&self) -> impl Iterator<Item = &Machine> {
+        let ticks = |(client, machine): &(&u32, &Arc<Machine>)| {
+            (self.bodies.contains_key(client) || machine.has_tasks())
+                && !self.executor.is_paused(**client)
+        };
+        self.machines.iter().filter(ticks).map(|(_, machine)| &**machine)
+    }
+
+    /// When a machine must next look at its timers.
+    pub(super) fn next_tick(&self) -> Option<Timestamp> {
+        self.ticking().map(Machine::next_tick).min()
+    }
+
+    /// Lets one machine look at its timers, if one is due. Returns whether one was.
+    pub(super) fn tick(&self) -> bool {
+        let now = self.world.now();
+        self.ticking().find(|machine| machine.next_tick() <= now).map(Machine::turn).is_some()
+    }
+
+    /// Since when nothing has run, if no timer or message of the simulation is left either. What
+    /// the clients then wait for is outside the simulation.
+    pub(super) fn idle_since(&self) -> Option<Timestamp> {
+        let idle = self.machines.values().map(|machine| machine.idle()).min()?;
+        let (_, calm) = self.world.settings.phases();
+        (self.next_event().is_none() && idle > calm / 2).then_some(self.last_poll)
+    }
+}
