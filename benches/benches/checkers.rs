@@ -4,11 +4,9 @@ use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use leasehold_testkit::{
-    check::{
-        differential::{Shape, busy_history},
-        lock,
-    },
+    check::lock,
     model::{Model as _, Register, RegisterOp, RegisterRet, Window},
+    selftest::differential::{Shape, busy_history},
 };
 
 const OPERATIONS: usize = 1_000;

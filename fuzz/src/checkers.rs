@@ -1,16 +1,13 @@
 //! The lock checker, the general checker and brute force against each other.
 
 use leasehold_testkit::{
-    check::{
-        Limits,
-        differential::{Case, compare},
-        lock::Options,
-    },
+    check::{Limits, lock::Options},
     history::{
         Call, Effect, HeldReason, History, HistoryBuilder, LeaseRequest, LeaseView, Mode, OpId,
         Outcome,
     },
     model::lock::{Policy, Slack},
+    selftest::differential::{Case, compare},
 };
 
 use crate::bytes::Bytes;

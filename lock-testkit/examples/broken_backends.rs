@@ -11,8 +11,8 @@ use std::process::ExitCode;
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::{
-    broken::{BrokenBackend, Bug, nth_program, put_to_the_test},
     generate::on_virtual_time,
+    selftest::broken::{BrokenBackend, Bug, nth_program, put_to_the_test},
     suite::{Fixture, Running, Suite},
 };
 

@@ -9,7 +9,7 @@
 use std::process::ExitCode;
 
 use leasehold_testkit::{
-    broken::facade::{FACADE_PLANS, FacadeBug, put_facade_to_the_test, simulate_facade},
+    selftest::broken::facade::{FACADE_PLANS, FacadeBug, put_facade_to_the_test, simulate_facade},
     sim::{PlanHunt, hunt_plans},
 };
 

@@ -14,8 +14,9 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use leasehold_testkit::check::Limits;
-use leasehold_testkit::check::linear::{Verdict, check, read_kv};
+use leasehold_testkit::check::linear::{Verdict, check};
 use leasehold_testkit::model::{Kv, Model, WholeKv};
+use leasehold_testkit::selftest::read_kv;
 
 struct Arguments {
     files: Vec<String>,

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use leasehold_testkit::check::Limits;
-use leasehold_testkit::check::differential::{Shape, busy_history};
 use leasehold_testkit::check::linear::{self, Moment, Recorded};
 use leasehold_testkit::check::lock::{Options, check};
 use leasehold_testkit::history::{History, HistoryError, Outcome};
 use leasehold_testkit::model::{Kv, KvOp, KvRet, Model, WholeKv};
 use leasehold_testkit::report::{Replay, Report};
+use leasehold_testkit::selftest::differential::{Shape, busy_history};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 

@@ -9,7 +9,7 @@
 
 use std::process::ExitCode;
 
-use leasehold_testkit::check::differential::{compare, random_history};
+use leasehold_testkit::selftest::differential::{compare, random_history};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -2,20 +2,25 @@
 //!
 //! # Modules
 //!
+//! To test your own code:
+//!
+//! - [`mock`]: backends that return the answers that a test sets.
+//! - [`suite`]: the conformance suite: one test per promise of a backend, enrolled in one line.
+//! - [`harness`]: tests your own service, which uses locks, in the simulator.
+//! - [`generate`]: makes concurrent programs at random, runs them on a backend or a server, and checks and shrinks them.
+//!
+//! Their parts:
+//!
+//! - [`sim`]: a deterministic simulator: clients, clocks, a network, a server, and fault plans.
 //! - [`history`]: records of runs: operations, outcomes and times, as JSON lines.
 //! - [`record`]: records the history of any backend.
 //! - [`model`]: specifications: the [`model::Model`] trait, examples of models, and the sequential specification of leases.
-//! - [`check`]: checks histories: the lock checker, the general linearizability checker, brute force, and one invariant for each guarantee.
+//! - [`check`]: checks histories: the lock checker, the general linearizability checker, and one invariant for each guarantee.
 //! - [`report`]: explains a failed check by the few operations that contradict each other, as text or as a page with a time line.
-//! - [`generate`]: makes concurrent programs at random, runs and records them, and checks and shrinks them.
-//! - [`suite`]: the conformance suite: one test per promise of a backend, enrolled in one line.
 //! - [`vectors`]: tables of operations and their expected outcomes, to test any implementation of the specification.
-//! - [`mock`]: backends that return the answers that a test sets.
-//! - [`broken`]: backends with one bug each, which prove that the checks find bugs.
-//! - [`sim`]: a deterministic simulator: clients, clocks, a network, a server, and fault plans.
-//! - [`harness`]: tests your own service, which uses locks, in the simulator.
+//!
+//! [`selftest`] is what tests the testkit itself.
 
-pub mod broken;
 mod call;
 pub mod check;
 mod execute;
@@ -29,9 +34,14 @@ pub mod report;
 #[cfg(test)]
 mod searches;
 mod seeded;
+pub mod selftest;
 pub mod sim;
 pub mod suite;
 pub mod vectors;
+
+#[doc(hidden)]
+#[deprecated = "moved to `selftest`"]
+pub use selftest::broken;
 
 /// The version of mockall that [`mock`] uses.
 pub use mockall;

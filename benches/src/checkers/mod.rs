@@ -5,13 +5,13 @@ mod peers;
 
 use std::time::{Duration, Instant};
 
-use leasehold_testkit::check::differential::{Shape, busy_history};
 use leasehold_testkit::check::linear::{self, Recorded};
 use leasehold_testkit::check::{Limits, lock};
 use leasehold_testkit::history::{History, Outcome as Answer};
 use leasehold_testkit::model::{
     Kv, KvOp, KvRet, Model, Register, RegisterOp, RegisterRet, WholeKv,
 };
+use leasehold_testkit::selftest::differential::{Shape, busy_history};
 
 use self::histories::{Corrupted, MapShape, RegisterShape, map_history, register_history};
 use crate::{

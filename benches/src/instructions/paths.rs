@@ -6,12 +6,9 @@ use leasehold::{AcquireRequest, LeaseId, LockBackend as _, LockKey, Locker, Time
 use leasehold_memory::{MemoryBackend, state::State};
 use leasehold_redis::fuzzing as pure;
 use leasehold_testkit::{
-    check::{
-        Limits,
-        differential::{Shape, busy_history},
-        linear, lock,
-    },
+    check::{Limits, linear, lock},
     model::{Kv, KvOp, KvRet, Model as _, Register, Window},
+    selftest::differential::{Shape, busy_history},
 };
 
 use crate::{Outcome, checkers, measure};

@@ -10,8 +10,8 @@ use std::{
 use leasehold::Runtime;
 use leasehold_memory::{MemoryBackend, state::Retention};
 use leasehold_testkit::{
-    broken::nth_program,
     generate::{Program, Ran, on_virtual_time, shrink, virtual_criteria},
+    selftest::broken::nth_program,
 };
 
 use crate::{

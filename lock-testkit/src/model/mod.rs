@@ -2,7 +2,7 @@
 //!
 //! A [`Model`] is the specification that the general checker (`check::linear`) needs. The small
 //! models here are examples. [`lock`] is the sequential specification of leases: brute force
-//! (`check::brute`) runs it, and the lock checker is compared with brute force.
+//! (`selftest::brute`) runs it, and the lock checker is compared with brute force.
 
 mod cas;
 mod kv;

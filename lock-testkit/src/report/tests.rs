@@ -1,10 +1,10 @@
 //! Reports on small violations.
 
 use super::*;
-use crate::check::differential::random_history;
 use crate::check::lock::check;
 use crate::history::{Call, HeldReason, HistoryBuilder, LeaseRequest, OpId, Outcome};
 use crate::searches::seeds;
+use crate::selftest::differential::random_history;
 
 fn overlapping() -> History {
     let mut builder = HistoryBuilder::new();

@@ -90,7 +90,7 @@ pub fn generate_plan(
 /// `run` gets an [`Attempt`] and must simulate it, for example with [`Sim::attempt`](super::Sim::attempt):
 ///
 /// ```
-/// use leasehold_testkit::{broken::{BrokenBackend, Bug}, sim::{PlanHunt, Sim, hunt_plans}};
+/// use leasehold_testkit::{selftest::broken::{BrokenBackend, Bug}, sim::{PlanHunt, Sim, hunt_plans}};
 ///
 /// let hunted = hunt_plans(&PlanHunt::default(), |attempt| {
 ///     let sim = Sim::new(0).backend(|runtime| BrokenBackend::with_bug(Bug::ReleaseWithoutIdCheck, runtime));

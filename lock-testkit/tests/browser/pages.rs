@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use leasehold_testkit::check::differential::{Shape, busy_history};
 use leasehold_testkit::check::lock::{Options, check};
 use leasehold_testkit::history::{
     Call, HeldReason, History, HistoryBuilder, LeaseRequest, Outcome,
 };
 use leasehold_testkit::report::{FaultBand, Replay, Report, html};
+use leasehold_testkit::selftest::differential::{Shape, busy_history};
 use tempfile::TempDir;
 
 /// Above 2^53, where a page that counts in doubles would round.

@@ -1,6 +1,6 @@
 //! The checkers agree on small random histories, sound and corrupted.
 
-use leasehold_testkit::check::differential::{compare, random_history};
+use leasehold_testkit::selftest::differential::{compare, random_history};
 
 use crate::searches::seeds;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::{
-    broken::BrokenBackend,
     generate::{Link, Network},
     record::{QueueProbe, Recorder, Recording},
+    selftest::broken::BrokenBackend,
     suite::{Fixture, Running},
 };
 

@@ -3,10 +3,10 @@
 use leasehold_testkit::{
     check::{
         Limits,
-        brute::allows,
         lock::{Options, check},
     },
     history::{Call, HeldReason, HistoryBuilder, LeaseRequest, Mode, Outcome},
+    selftest::brute::allows,
 };
 
 fn ask(lease: &str) -> Call {

@@ -16,10 +16,10 @@ use std::{
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::{MemoryBackend, state::Retention};
 use leasehold_testkit::{
-    broken::{BrokenBackend, Bug, nth_program},
     generate::{Hunt, Profile, Program, Ran, generate, hunt, on_virtual_time},
     history::History,
     report::Evidence,
+    selftest::broken::{BrokenBackend, Bug, nth_program},
 };
 
 use crate::searches::seeds;

@@ -1,12 +1,10 @@
 //! What a waiter on a server may do before it answers, and what it may not.
 
 use leasehold_testkit::{
-    check::{
-        differential::{Case, Compared, compare, random_history},
-        lock::{Options, Verdict, check},
-    },
+    check::lock::{Options, Verdict, check},
     history::{Call, Effect, HeldReason, HistoryBuilder, LeaseRequest, LeaseView, OpId, Outcome},
     model::lock::Slack,
+    selftest::differential::{Case, Compared, compare, random_history},
 };
 
 const TTL: u64 = 100;

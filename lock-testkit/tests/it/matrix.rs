@@ -13,7 +13,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("lock-api/src/wrap/quorum/join.rs", "one that is away, in the place of another"),
     ("lock-testkit/src/suite/", "two clients of a backend that is enrolled"),
     ("lock-testkit/src/mock/", "answers what a test tells it to"),
-    ("lock-testkit/src/broken/", "breaks a promise, to be caught"),
+    ("lock-testkit/src/selftest/", "breaks a promise, to be caught"),
     (
         "lock-testkit/src/sim/",
         "lives inside a running simulation, where every run judges its server",

@@ -2,12 +2,12 @@
 
 use leasehold_testkit::{
     check::{
-        differential::{Case, Compared, compare},
         invariants::{Bounds, Guarantee, broken},
         lock::Options,
     },
     history::{Call, HeldReason, History, HistoryBuilder, LeaseRequest, LeaseView, OpId, Outcome},
     model::lock::Slack,
+    selftest::differential::{Case, Compared, compare},
 };
 
 const TTL: u64 = 9;

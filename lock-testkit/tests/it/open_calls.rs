@@ -3,11 +3,11 @@
 use leasehold_testkit::{
     check::{
         Limits, Reached,
-        differential::{Case, compare, random_history},
         lock::{Options, Verdict, check},
     },
     history::{Call, HeldReason, History, HistoryBuilder, LeaseRequest, Mode, Outcome},
     model::lock::Slack,
+    selftest::differential::{Case, compare, random_history},
 };
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 

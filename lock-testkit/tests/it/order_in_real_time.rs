@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use leasehold::{LockBackend, Runtime};
 use leasehold_testkit::{
-    broken::{BrokenBackend, Bug},
     check::lock::{Options, check},
     generate::{Criteria, Profile, Program, Ran, generate, in_real_time},
     history::{Call, HistoryBuilder, LeaseRequest, OpId, Outcome},
     model::lock::Slack,
+    selftest::broken::{BrokenBackend, Bug},
 };
 
 /// What the recorder and a backend of this process may disagree by: nothing but rounding.

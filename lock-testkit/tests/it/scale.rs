@@ -1,8 +1,8 @@
 //! The lock checker stays near-linear: the configurations that it makes are bounded per operation.
 
-use leasehold_testkit::check::differential::{Shape, busy_history};
 use leasehold_testkit::check::lock::{Options, check};
 use leasehold_testkit::history::Outcome;
+use leasehold_testkit::selftest::differential::{Shape, busy_history};
 
 const NEVER: u64 = 1 << 50;
 

@@ -1,10 +1,10 @@
 //! A sound history and one change that breaks each invariant.
 
 use super::*;
-use crate::check::differential::random_history;
 use crate::check::lock;
 use crate::history::{Call, HeldReason, HistoryBuilder, LeaseRequest, Mode, Outcome};
 use crate::searches::seeds;
+use crate::selftest::differential::random_history;
 
 /// A history of instant operations: `(time, client, call, outcome)`.
 fn told(rows: &[(u64, &str, Call, Outcome)]) -> History {

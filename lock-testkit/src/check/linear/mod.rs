@@ -16,17 +16,18 @@
 //! hard part cannot hide that another is plainly wrong; the first refuted part ends the check.
 
 mod done;
-mod kv_file;
 mod order;
 mod search;
 mod seen;
 
 use std::collections::BTreeMap;
 
-pub use self::kv_file::{KvFileError, read_kv};
 use self::search::{Progress, Search};
 use super::{Limits, Reached};
 use crate::model::Model;
+#[doc(hidden)]
+#[deprecated = "moved to `selftest`"]
+pub use crate::selftest::{KvFileError, read_kv};
 
 /// One operation of a history on a user's object.
 #[derive(Clone, Debug, PartialEq, Eq)]

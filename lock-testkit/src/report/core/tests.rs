@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::{
-    check::differential::{Shape, busy_history, random_history},
     history::Outcome,
     searches::seeds,
+    selftest::differential::{Shape, busy_history, random_history},
 };
 
 #[test]

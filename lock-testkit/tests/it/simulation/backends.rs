@@ -7,7 +7,7 @@ use std::{
 
 use leasehold::Lease;
 use leasehold_testkit::{
-    broken::{BrokenBackend, Bug},
+    selftest::broken::{BrokenBackend, Bug},
     sim::{
         Action, Attempt, Fault, Finding, Kinds, Node, PlanHunt, PlanHunted, Sim, Who,
         generate_plan, hunt_plans,

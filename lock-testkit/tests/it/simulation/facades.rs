@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use leasehold_testkit::{
-    broken::facade::{
+    selftest::broken::facade::{
         FACADE_PLANS, FacadeBug, hunt_facade_bug, put_facade_to_the_test, simulate_facade,
     },
     sim::{Attempt, Kinds, PlanHunt, Sim, hunt_plans},

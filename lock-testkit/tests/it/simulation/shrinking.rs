@@ -2,7 +2,7 @@
 
 use leasehold::AcquireRequest;
 use leasehold_testkit::{
-    broken::{BrokenBackend, Bug},
+    selftest::broken::{BrokenBackend, Bug},
     sim::{Action, Attempt, Fault, Finding, Kinds, PlanHunt, Sim, hunt_plans},
 };
 

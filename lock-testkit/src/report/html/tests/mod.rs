@@ -5,10 +5,10 @@ use std::io::BufReader;
 use std::path::Path;
 
 use super::*;
-use crate::check::differential::{Shape, busy_history, random_history};
 use crate::check::lock::{Options, check};
 use crate::history::{Call, HistoryBuilder, LeaseRequest, Outcome};
 use crate::report::Replay;
+use crate::selftest::differential::{Shape, busy_history, random_history};
 
 mod bars;
 

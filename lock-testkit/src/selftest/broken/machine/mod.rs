@@ -37,7 +37,7 @@ pub(super) struct Machine {
 }
 
 /// A waiting call: its lease id, and a number of its own, because two calls may wait under one id.
-pub(in crate::broken) type Call = (LeaseId, u64);
+pub(in crate::selftest::broken) type Call = (LeaseId, u64);
 
 /// How often a promoted replica takes over, for the bugs of failovers.
 const FAILOVER_NS: u64 = 64_000_000;

@@ -9,7 +9,7 @@ mod rules;
 use std::collections::BTreeSet;
 
 pub(super) use self::rules::{Node, Rules, What};
-use super::lock::Options;
+use crate::check::lock::Options;
 use crate::history::History;
 
 /// Whether the specification allows the history; `None` if `limits.explored` steps did not suffice.

@@ -10,7 +10,7 @@ use crate::model::lock::{LockModel, LockState, QueueView, Took};
 
 /// What happens at an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::check) enum What {
+pub(in crate::selftest) enum What {
     Invoked,
     Enqueued,
     /// A waiter may have lost its place in the queue.
@@ -20,13 +20,13 @@ pub(in crate::check) enum What {
 
 /// A node of the search: a possible state, and what each operation has done.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::check) struct Node {
-    pub(in crate::check) state: LockState,
-    pub(in crate::check) now: i64,
-    pub(in crate::check) open: Vec<bool>,
+pub(in crate::selftest) struct Node {
+    pub(in crate::selftest) state: LockState,
+    pub(in crate::selftest) now: i64,
+    pub(in crate::selftest) open: Vec<bool>,
     enqueued: Vec<bool>,
     /// For each operation, whether it took effect, or its outcome fitted a state.
-    pub(in crate::check) done: Vec<bool>,
+    pub(in crate::selftest) done: Vec<bool>,
     /// For each operation, whether it did what no answer shows: took effect, was granted, or gave up.
     used: Vec<bool>,
     /// For each operation, whether it is a waiting acquire that had a grant which its answer does not show.
@@ -39,7 +39,7 @@ pub(in crate::check) struct Node {
 }
 
 impl Node {
-    pub(in crate::check) fn first(count: usize) -> Self {
+    pub(in crate::selftest) fn first(count: usize) -> Self {
         Self {
             state: LockState::default(),
             now: 0,
@@ -63,17 +63,17 @@ impl Node {
     }
 
     /// Every state that is possible at this instant.
-    pub(in crate::check) fn at(&self, now: i64) -> impl Iterator<Item = Self> {
+    pub(in crate::selftest) fn at(&self, now: i64) -> impl Iterator<Item = Self> {
         self.state.at(now).into_iter().map(move |state| Self { state, now, ..self.clone() })
     }
 }
 
 /// What can happen in a history, one step at a time.
 #[derive(Debug)]
-pub(in crate::check) struct Rules<'a> {
-    pub(in crate::check) history: &'a History,
+pub(in crate::selftest) struct Rules<'a> {
+    pub(in crate::selftest) history: &'a History,
     model: LockModel,
-    pub(in crate::check) events: Vec<(i64, usize, What)>,
+    pub(in crate::selftest) events: Vec<(i64, usize, What)>,
     /// Tokens that answers show.
     tokens: Vec<Option<u64>>,
     quarantined: bool,
@@ -81,7 +81,7 @@ pub(in crate::check) struct Rules<'a> {
 }
 
 impl<'a> Rules<'a> {
-    pub(in crate::check) fn new(history: &'a History, options: &Options) -> Self {
+    pub(in crate::selftest) fn new(history: &'a History, options: &Options) -> Self {
         let mut events = Vec::new();
         let mut tokens = vec![None];
         for (number, op) in history.operations().iter().enumerate() {
@@ -119,7 +119,7 @@ impl<'a> Rules<'a> {
     }
 
     /// The nodes after an event; none if it can't happen now.
-    pub(in crate::check) fn pass(
+    pub(in crate::selftest) fn pass(
         &self,
         node: &Node,
         at: i64,
@@ -158,7 +158,7 @@ impl<'a> Rules<'a> {
     }
 
     /// The nodes after each step that an open operation can take at this instant.
-    pub(in crate::check) fn steps_of(&self, node: &Node, number: usize) -> Vec<Node> {
+    pub(in crate::selftest) fn steps_of(&self, node: &Node, number: usize) -> Vec<Node> {
         let op = &self.history.operations()[number];
         let queue = self.queue(node, number);
         let mut made = Vec::new();
@@ -225,7 +225,7 @@ impl<'a> Rules<'a> {
     }
 
     /// Whether an acquire waits on a server. It may then lose grants before it returns, and extend the lease that it returns.
-    pub(in crate::check) fn may_requeue(&self, number: usize) -> bool {
+    pub(in crate::selftest) fn may_requeue(&self, number: usize) -> bool {
         self.history.operations()[number].call.waits() && !self.model.slack.is_exact()
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use self::line::{Event, Function, Kind, parse};
-use super::{Moment, Recorded};
+use crate::check::linear::{Moment, Recorded};
 use crate::model::{KvOp, KvRet};
 
 /// A text that is no key-value history. `line` and `column` count from 1.

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::check::brute::{Node, Rules, What};
 use crate::check::linear::{Moment, Recorded};
 use crate::model::{Model, Window};
+use crate::selftest::brute::{Node, Rules, What};
 
 /// The model.
 #[derive(Debug)]

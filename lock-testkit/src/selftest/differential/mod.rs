@@ -14,8 +14,9 @@ pub use busy::{Shape, busy_history};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::lock::{Options, Verdict};
-use super::{Limits, brute, linear, lock};
+use super::brute;
+use crate::check::lock::{Options, Verdict};
+use crate::check::{Limits, linear, lock};
 use crate::history::History;
 use crate::model::lock::{Policy, Slack};
 

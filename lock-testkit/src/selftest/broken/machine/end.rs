@@ -8,10 +8,10 @@ use leasehold::{
 };
 
 use super::{Machine, key::Key};
-use crate::broken::bug::Bug;
+use crate::selftest::broken::bug::Bug;
 
 impl Machine {
-    pub(in crate::broken) fn extend(
+    pub(in crate::selftest::broken) fn extend(
         &mut self,
         now: Timestamp,
         key: &LockKey,
@@ -22,7 +22,7 @@ impl Machine {
         self.key(key).extend(now, id, ttl)
     }
 
-    pub(in crate::broken) fn downgrade(
+    pub(in crate::selftest::broken) fn downgrade(
         &mut self,
         now: Timestamp,
         key: &LockKey,
@@ -34,7 +34,7 @@ impl Machine {
         outcome
     }
 
-    pub(in crate::broken) fn release(
+    pub(in crate::selftest::broken) fn release(
         &mut self,
         now: Timestamp,
         name: &LockKey,
@@ -53,7 +53,7 @@ impl Machine {
         outcome
     }
 
-    pub(in crate::broken) fn revoke(&mut self, now: Timestamp, key: &LockKey) -> usize {
+    pub(in crate::selftest::broken) fn revoke(&mut self, now: Timestamp, key: &LockKey) -> usize {
         self.settle(now);
         let revoked = self.key(key).revoke(now);
         self.settle(now);

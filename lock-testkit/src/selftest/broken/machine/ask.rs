@@ -6,7 +6,7 @@ use leasehold::{
 };
 
 use super::{Machine, key::Key};
-use crate::broken::bug::Bug;
+use crate::selftest::broken::bug::Bug;
 
 /// The state of a request's lease id on its keys.
 enum Known {
@@ -20,7 +20,7 @@ enum Known {
 
 impl Machine {
     /// Tries once to acquire the keys.
-    pub(in crate::broken) fn try_acquire(
+    pub(in crate::selftest::broken) fn try_acquire(
         &mut self,
         now: Timestamp,
         request: &AcquireRequest,
@@ -113,7 +113,11 @@ impl Machine {
     }
 
     /// Grants a request that fits, on all of its keys, under one token.
-    pub(in crate::broken) fn grant(&mut self, now: Timestamp, request: &AcquireRequest) -> Grant {
+    pub(in crate::selftest::broken) fn grant(
+        &mut self,
+        now: Timestamp,
+        request: &AcquireRequest,
+    ) -> Grant {
         let mut token = 0;
         for key in request.keys() {
             token = token.max(self.key(key).mint(now));
@@ -166,13 +170,21 @@ impl Machine {
     }
 
     /// Whether the request could be granted now. A broken backend asks this first, and takes the key in a second step.
-    pub(in crate::broken) fn is_free(&mut self, now: Timestamp, request: &AcquireRequest) -> bool {
+    pub(in crate::selftest::broken) fn is_free(
+        &mut self,
+        now: Timestamp,
+        request: &AcquireRequest,
+    ) -> bool {
         self.settle(now);
         matches!(self.look_up(request), Ok(Known::New)) && self.in_the_way(now, request).is_none()
     }
 
     /// Sets the end of a lease that was just granted: to never, or to the end of its ttl.
-    pub(in crate::broken) fn set_end(&mut self, request: &AcquireRequest, end: Timestamp) {
+    pub(in crate::selftest::broken) fn set_end(
+        &mut self,
+        request: &AcquireRequest,
+        end: Timestamp,
+    ) {
         for key in request.keys() {
             let leases = self.key(key).leases.iter_mut();
             leases.filter(|lease| lease.id == request.id()).for_each(|lease| lease.ends_at = end);
@@ -180,7 +192,7 @@ impl Machine {
     }
 
     /// Changes the number of permits that are counted without a lease.
-    pub(in crate::broken) fn count_permits(&mut self, key: &LockKey, change: i32) {
+    pub(in crate::selftest::broken) fn count_permits(&mut self, key: &LockKey, change: i32) {
         let key = self.key(key);
         key.leaked = key.leaked.saturating_add_signed(change);
     }

@@ -7,7 +7,7 @@ use std::{
 
 use leasehold::{AcquireRequest, FencingToken, Grant, Holder, LeaseId, Mode, Timestamp, Ttl};
 
-use crate::broken::bug::Bug;
+use crate::selftest::broken::bug::Bug;
 
 #[derive(Clone, Debug)]
 pub(super) struct Lease {

@@ -8,15 +8,23 @@ use super::{
     Machine,
     key::{Key, Lease},
 };
-use crate::broken::bug::Bug;
+use crate::selftest::broken::bug::Bug;
 
 impl Machine {
-    pub(in crate::broken) fn inspect(&mut self, now: Timestamp, key: &LockKey) -> KeyState {
+    pub(in crate::selftest::broken) fn inspect(
+        &mut self,
+        now: Timestamp,
+        key: &LockKey,
+    ) -> KeyState {
         self.settle(now);
         self.key(key).inspect(now)
     }
 
-    pub(in crate::broken) fn list(&mut self, now: Timestamp, request: &ListRequest) -> KeyPage {
+    pub(in crate::selftest::broken) fn list(
+        &mut self,
+        now: Timestamp,
+        request: &ListRequest,
+    ) -> KeyPage {
         self.settle(now);
         let names: Vec<_> = self.keys.keys().cloned().collect();
         let begins = |key: &LockKey| key.as_str().starts_with(request.prefix());

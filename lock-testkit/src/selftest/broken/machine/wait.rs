@@ -9,10 +9,10 @@ use super::{
     Call, Machine,
     key::{Lease, Waiter},
 };
-use crate::broken::bug::Bug;
+use crate::selftest::broken::bug::Bug;
 
 /// The state of a waiter.
-pub(in crate::broken) enum Turn {
+pub(in crate::selftest::broken) enum Turn {
     Over(Acquire),
     Waits(Call),
 }
@@ -20,7 +20,7 @@ pub(in crate::broken) enum Turn {
 impl Machine {
     /// Asks for the keys, and joins the queue if they can't be granted. A request for several keys joins no queue. It tries again
     /// at every change.
-    pub(in crate::broken) fn enqueue(
+    pub(in crate::selftest::broken) fn enqueue(
         &mut self,
         now: Timestamp,
         request: &AcquireRequest,
@@ -45,7 +45,7 @@ impl Machine {
     }
 
     /// Looks whether a waiting call can end now; `late` is whether its deadline has passed.
-    pub(in crate::broken) fn resume(
+    pub(in crate::selftest::broken) fn resume(
         &mut self,
         now: Timestamp,
         request: &AcquireRequest,
@@ -106,7 +106,7 @@ impl Machine {
 
     /// Ends a waiting call that was dropped. Its lease and its place in the queue stay if another call waits under the same id,
     /// or if a caller has received the grant.
-    pub(in crate::broken) fn abandon(
+    pub(in crate::selftest::broken) fn abandon(
         &mut self,
         now: Timestamp,
         request: &AcquireRequest,
@@ -122,7 +122,12 @@ impl Machine {
     }
 
     /// Gives up a wait: its place in the queue, or the lease it was just granted.
-    pub(in crate::broken) fn leave(&mut self, now: Timestamp, keys: &[LockKey], id: LeaseId) {
+    pub(in crate::selftest::broken) fn leave(
+        &mut self,
+        now: Timestamp,
+        keys: &[LockKey],
+        id: LeaseId,
+    ) {
         for key in keys {
             let key = self.key(key);
             key.queue.retain(|waiter| waiter.request.id() != id);
