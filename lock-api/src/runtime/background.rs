@@ -1,13 +1,12 @@
-//! The one thread of a process on which background runtimes have their tasks, timers and sockets.
+//! The thread on which a background runtime has its tasks, timers and sockets.
 
 use std::{
     cell::Cell,
     future::{pending, poll_fn},
-    mem,
     panic::{AssertUnwindSafe, resume_unwind},
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     task::{Poll, ready},
-    thread,
+    thread::{self, ThreadId},
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
@@ -18,24 +17,23 @@ use tokio::{
 
 use super::Spawn;
 
-/// The thread, and the process that has started it: a forked process must start its own.
-static STARTED: Mutex<Option<(u32, Thread)>> = Mutex::new(None);
-
 thread_local! {
-    static IS_THE_THREAD: Cell<bool> = const { Cell::new(false) };
+    /// The id of this thread, if it is a background thread.
+    static BACKGROUND: Cell<Option<ThreadId>> = const { Cell::new(None) };
 }
 
-/// Whether the caller runs on the background thread.
-pub(super) fn is_here() -> bool {
-    IS_THE_THREAD.get()
+/// Whether the caller runs on the thread of any background runtime.
+pub(super) fn is_on_any() -> bool {
+    BACKGROUND.get().is_some()
 }
 
-/// The way to the background thread, which is started when it is first needed.
+/// A background thread. It starts when it is first needed, and ends when this is dropped.
 #[derive(Debug, Default)]
 pub(super) struct Background(OnceLock<Thread>);
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Thread {
+    id: ThreadId,
     executor: Handle,
     /// Tasks from other threads, which start in this order. Spawning them from there would take a
     /// system call for each, even while the thread is awake.
@@ -44,7 +42,16 @@ struct Thread {
 
 impl Background {
     fn thread(&self) -> &Thread {
-        self.0.get_or_init(Thread::of_this_process)
+        self.0.get_or_init(|| {
+            Thread::start().unwrap_or_else(|error| {
+                panic!("Leasehold can't start its background thread: {error}")
+            })
+        })
+    }
+
+    /// Whether the caller runs on this thread.
+    pub(super) fn is_here(&self) -> bool {
+        BACKGROUND.get() == Some(self.thread().id)
     }
 
     pub(super) fn executor(&self) -> &Handle {
@@ -59,7 +66,7 @@ impl Background {
         match output.await {
             Ok(Ok(output)) => output,
             Ok(Err(panic)) => resume_unwind(panic),
-            // The thread never ends.
+            // The thread lives as long as `self`.
             Err(_) => pending().await,
         }
     }
@@ -67,37 +74,26 @@ impl Background {
 
 impl Spawn for Background {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        let _the_thread_never_ends = self.thread().tasks.send(task);
+        let _it_lives_as_long_as_self = self.thread().tasks.send(task);
     }
 }
 
 impl Thread {
-    fn of_this_process() -> Self {
-        let (mut started, process) = (locked(&STARTED), std::process::id());
-        if let Some((_, thread)) = started.as_ref().filter(|(by, _)| *by == process) {
-            return thread.clone();
-        }
-        let thread = Self::start()
-            .unwrap_or_else(|error| panic!("Leasehold can't start its background thread: {error}"));
-        // What a parent process has left here must not be touched.
-        mem::forget(started.replace((process, thread.clone())));
-        thread
-    }
-
     fn start() -> std::io::Result<Self> {
         let runtime =
             Builder::new_current_thread().enable_all().thread_name("leasehold-blocking").build()?;
         let (executor, (tasks, mut sent)) = (runtime.handle().clone(), mpsc::unbounded_channel());
-        executor.spawn(async move {
+        let dispatcher = executor.spawn(async move {
             while let Some(task) = sent.recv().await {
                 tokio::spawn(task);
             }
         });
-        thread::Builder::new().name("leasehold".to_owned()).spawn(move || {
-            IS_THE_THREAD.set(true);
-            runtime.block_on(pending::<()>());
+        let thread = thread::Builder::new().name("leasehold".to_owned()).spawn(move || {
+            BACKGROUND.set(Some(thread::current().id()));
+            drop(runtime.block_on(dispatcher));
+            runtime.shutdown_background();
         })?;
-        Ok(Self { executor, tasks })
+        Ok(Self { id: thread.thread().id(), executor, tasks })
     }
 }
 

@@ -56,11 +56,12 @@ impl Runtime {
         Self::new(Arc::new(SystemClock::new()), Arc::new(entropy), Arc::new(TokioSpawn))
     }
 
-    /// The real clock, randomness as that of [`tokio`](Self::tokio), and a thread of Leasehold's own
+    /// The real clock, randomness as that of [`tokio`](Self::tokio), and a thread of its own
     /// for tasks and timers. So leases are renewed and released whatever the caller's executor does,
     /// and any executor can await a lock.
     ///
-    /// A process has one such thread, which starts when it is first needed and never ends. It does
+    /// The thread starts when it is first needed, and ends with the last clone of this runtime, so a
+    /// task that must finish keeps a clone. Backends share a thread if you give them clones. It does
     /// not follow tokio's paused time, and does not see a tracing subscriber or a metrics recorder
     /// that is set for another thread only. If your process forks, create this after the fork.
     ///
@@ -163,27 +164,28 @@ impl Runtime {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        match self.other_thread() {
+        match self.background.as_deref().filter(|thread| !thread.is_here()) {
             Some(thread) => thread.run(Box::pin(task.in_current_span())).await,
             None => Box::pin(task).await,
         }
     }
 
-    /// The background thread, if this runtime has it and the caller is not on it.
-    fn other_thread(&self) -> Option<&Background> {
-        self.background.as_deref().filter(|_| !background::is_here())
+    /// Whether this runtime's tasks are on a background thread, and the caller is one of the
+    /// program's own threads.
+    fn takes_errands(&self) -> bool {
+        self.background.is_some() && !background::is_on_any()
     }
 
     /// Makes the calling thread wait at its end until the returned value is dropped, if tasks run on
     /// a thread that would end with the process.
     pub(crate) fn errand(&self) -> Option<Errand> {
-        self.other_thread().and_then(|_| Errand::begin())
+        self.takes_errands().then(Errand::begin).flatten()
     }
 
     /// Blocks until the errands of the calling thread are done, for a moment at most. Within a tokio
     /// task this does nothing: its thread has other work, and waits when it ends.
     pub(crate) fn wait_for_errands(&self) {
-        if self.other_thread().is_some() && tokio::task::try_id().is_none() {
+        if self.takes_errands() && tokio::task::try_id().is_none() {
             errands::wait();
         }
     }

@@ -39,6 +39,19 @@ fn a_task_runs_on_the_thread_and_its_panic_reaches_the_caller() {
 }
 
 #[test]
+fn the_thread_ends_with_the_last_clone_of_its_runtime() {
+    let (runtime, (alive, ended)) = (Runtime::background(), mpsc::channel::<()>());
+    runtime.spawn(Box::pin(async move {
+        pending::<()>().await;
+        drop(alive);
+    }));
+    let locker = Locker::new(MemoryBackend::with_runtime(runtime));
+    drop(block_on(locker.lock("k").keep_alive()).unwrap());
+    drop(locker);
+    assert_eq!(ended.recv_timeout(secs(30)), Err(mpsc::RecvTimeoutError::Disconnected));
+}
+
+#[test]
 fn a_task_is_dropped_when_the_drop_of_its_caller_returns() {
     let (runtime, held, (started, has_started)) =
         (Runtime::background(), Arc::new(()), mpsc::channel());
