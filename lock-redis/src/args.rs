@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use leasehold::{AcquireRequest, LeaseId, Mode, Timestamp};
+use leasehold::{AcquireRequest, LeaseId, Mode, ResumeRequest, Timestamp};
 
 use crate::{key::Keyspace, scripts::MAX_FAST_TTL};
 
@@ -32,6 +32,8 @@ pub(crate) struct AcquireArgs {
     ttl: String,
     /// Whether the fast path can decide this request.
     pub(crate) fits_fast_path: bool,
+    /// The id of the lease to replace, if these are the arguments of `resume.lua`.
+    pub(crate) resumes: Option<String>,
 }
 
 impl AcquireArgs {
@@ -44,7 +46,13 @@ impl AcquireArgs {
                 && request.keys().len() == 1
                 && request.ttl().get() <= MAX_FAST_TTL,
             ttl: request.ttl().as_micros().to_string(),
+            resumes: None,
         }
+    }
+
+    pub(crate) fn resuming(request: &ResumeRequest, keyspace: &Keyspace) -> Self {
+        let resumes = Some(request.from().expose_hex());
+        Self { fits_fast_path: false, resumes, ..Self::new(request.to(), keyspace) }
     }
 
     /// The ttl, and the ticket if there is one.
@@ -63,7 +71,7 @@ impl AcquireArgs {
             self.claim.as_bytes(),
             self.ttl.as_bytes(),
             record_head.as_bytes(),
-            ticket.as_bytes(),
+            self.resumes.as_deref().unwrap_or(ticket).as_bytes(),
             self.mode.as_bytes(),
             quarantine.as_bytes(),
         ]

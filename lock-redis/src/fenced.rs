@@ -4,7 +4,7 @@ use std::{pin::pin, sync::Arc};
 
 use async_trait::async_trait;
 use leasehold::{
-    Error, FencingToken, LockKey, Result,
+    Error, FencingToken, LockKey, Result, Runtime,
     fenced::{Fence, FencedAccess, FencedStore, StaleFence, checked_name},
 };
 use redis::Value;
@@ -39,6 +39,7 @@ use crate::{
 pub struct FencedRedis {
     nodes: Nodes,
     keyspace: Keyspace,
+    runtime: Runtime,
 }
 
 impl FencedRedis {
@@ -50,8 +51,9 @@ impl FencedRedis {
         let config = server.into().for_fenced_values();
         config.validate()?;
         let keyspace = Keyspace::new(&config.prefix)?;
-        let nodes = Nodes::connect(&config, &Arc::new(Process::new(&config))).await?;
-        Ok(Self { nodes, keyspace })
+        let (runtime, process) = (config.runtime.clone(), Arc::new(Process::new(&config)));
+        let nodes = runtime.run(async move { Nodes::connect(&config, &process).await }).await?;
+        Ok(Self { nodes, keyspace, runtime })
     }
 
     /// Runs `fenced.lua`. The operation is `r`, `w` or `d`: read, write or delete.
@@ -59,20 +61,24 @@ impl FencedRedis {
         &self,
         name: &str,
         fence: Fence,
-        operation: &str,
+        operation: &'static str,
         value: &[u8],
     ) -> Result<FencedAccess<Option<Vec<u8>>>> {
         let record = format!("{}:fenced", self.keyspace.record(checked_name(name)?));
         let name = shown(name)?;
         let (token, owner) = (fence.token.to_string(), fence.owner.expose_hex());
         let shared: &[u8] = if fence.shared { b"s" } else { b"" };
-        let args = [token.as_bytes(), owner.as_bytes(), operation.as_bytes(), value, shared];
         // A write is sent only once, since a late copy could undo a newer write.
         let resend = if operation == "r" { Resend::UntilTimeout } else { Resend::Never };
-        let (record, args) = (&[record], &args);
-        let accessing = self.nodes.call(&name, &record[0], resend, |link| async move {
-            let accessing = pin!(link.run(Op::Fenced, record, args));
-            read(&link.run_if_fit(link.runtime().now(), accessing).await?, fence)
+        let (nodes, key, value) = (self.nodes.clone(), name.clone(), value.to_vec());
+        let accessing = self.runtime.run(async move {
+            let args = &[token.as_bytes(), owner.as_bytes(), operation.as_bytes(), &value, shared];
+            let record = &[record];
+            let calling = nodes.call(&key, &record[0], resend, |link| async move {
+                let accessing = pin!(link.run(Op::Fenced, record, args));
+                read(&link.run_if_fit(link.runtime().now(), accessing).await?, fence)
+            });
+            calling.await
         });
         let access = accessing.await.map(|access| access.answer);
         access.map_err(|error| error.with_operation("fenced access").with_key(&name))

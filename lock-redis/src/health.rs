@@ -28,7 +28,8 @@ impl RedisBackend {
     /// # Cancellation safety
     /// Changes nothing.
     pub async fn health(&self) -> Result<Health> {
-        health(&self.core().nodes).await.map_err(|error| error.with_operation("health"))
+        let checked = self.run(|core| async move { health(&core.nodes).await }).await;
+        checked.map_err(|error| error.with_operation("health"))
     }
 }
 

@@ -43,6 +43,7 @@ mod plain;
 mod preflight;
 mod queue;
 mod quorum;
+mod startup;
 #[cfg(test)]
 mod vectors;
 

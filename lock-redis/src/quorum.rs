@@ -95,9 +95,8 @@ impl RedisQuorum for QuorumBackend {
     }
 
     async fn preflight(&self) -> Preflight {
-        let each = servers(self)
-            .into_iter()
-            .map(|server| async move { preflight::look(server?.core()).await });
+        let each =
+            servers(self).into_iter().map(|server| async move { preflight::look(server?).await });
         preflight::of_quorum(self.needed(), join_all(each).await)
     }
 }

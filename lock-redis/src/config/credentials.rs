@@ -1,10 +1,14 @@
 //! User and password, which may change while the program runs.
 
-use std::{error::Error as StdError, fmt, future::Future, sync::Arc};
+use std::{error::Error as StdError, fmt, future::Future, pin::pin, sync::Arc};
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Either, select},
+};
 use leasehold::{Effect, Error, ErrorKind, Result};
 use redis::RedisConnectionInfo;
+use tokio::{runtime::Handle, sync::oneshot};
 
 use super::RedisConfig;
 
@@ -35,6 +39,7 @@ impl fmt::Debug for Credentials {
 impl RedisConfig {
     /// Calls `provide` for user and password before each connection, and does not use those in the url. Use this if the credentials change
     /// while the program runs. An attempt to connect fails if `provide` fails, or takes longer than the `connection_timeout`.
+    /// It runs on a thread for blocking work, within the tokio runtime that has the connections.
     ///
     /// ```no_run
     /// use leasehold_redis::{Credentials, RedisBackend};
@@ -100,8 +105,19 @@ impl Provider {
         }))
     }
 
+    /// Calls the function on a thread of its own: if it blocks, leases are still renewed.
     pub(crate) async fn ask(&self) -> Result<Credentials> {
-        (self.0)().await.map_err(|error| {
+        let (provide, (mut sender, given)) = (Arc::clone(&self.0), oneshot::channel());
+        tokio::task::spawn_blocking(move || {
+            let given = Handle::current().block_on(async {
+                match select(provide(), pin!(sender.closed())).await {
+                    Either::Left((given, _)) => Some(given),
+                    Either::Right(_) => None,
+                }
+            });
+            let _nobody_waits = given.map(|given| sender.send(given));
+        });
+        given.await.unwrap_or_else(|_| Err("it panicked".into())).map_err(|error| {
             let message = "the provider of credentials failed";
             Error::new(ErrorKind::Unavailable, Effect::None, message).with_source(error)
         })

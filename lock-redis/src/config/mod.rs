@@ -115,7 +115,7 @@ impl RedisConfig {
             quarantined: true,
             full_quarantine: false,
             quarantine_margin: Duration::from_secs(12),
-            runtime: Runtime::default(),
+            runtime: Runtime::background(),
             #[cfg(feature = "tls")]
             certificates: Certificates::default(),
             stores: Stores::Records,
@@ -258,8 +258,9 @@ impl RedisConfig {
         self
     }
 
-    /// Clock, randomness and tasks. Default: tokio's. A real server runs on real time, so don't pause or advance this
-    /// clock while connected to one.
+    /// Clock, randomness and tasks. Default: [`Runtime::background`], a thread of Leasehold's own. With [`Runtime::tokio`] everything runs
+    /// on the caller's executor, where one blocked thread can stop all renewals. A real server runs on real time, so don't pause or
+    /// advance this clock while connected to one.
     pub fn runtime(mut self, runtime: Runtime) -> Self {
         self.runtime = runtime;
         self

@@ -2,13 +2,42 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::{Backoff, LeaseId, LockKey, Ttl};
+use leasehold::{AcquireRequest, Backoff, LeaseId, LockKey, Ttl};
 
 use super::{core::Core, sent_ids::ReleaseKind};
 use crate::node::Resend;
 
 /// The pauses between tries.
 const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
+
+/// The answer to an acquire, on its way from the background thread. If this is dropped, the caller is
+/// gone, and the acquire is treated as one that was cancelled before its answer.
+pub(crate) struct Undelivered {
+    core: Arc<Core>,
+    request: Option<AcquireRequest>,
+    /// Whether the acquire was a wait in a queue, which leaves nothing even without a release.
+    waited: bool,
+}
+
+impl Undelivered {
+    pub(crate) const fn new(core: Arc<Core>, request: AcquireRequest, waited: bool) -> Self {
+        Self { core, request: Some(request), waited }
+    }
+
+    pub(crate) fn delivered(mut self) {
+        self.request = None;
+    }
+}
+
+impl Drop for Undelivered {
+    fn drop(&mut self) {
+        let Some(request) = &self.request else { return };
+        self.core.sent_ids.add_undelivered(request.id());
+        if self.waited {
+            leave(&self.core, request.key().clone(), request.id(), request.ttl());
+        }
+    }
+}
 
 /// Removes an id from the queue, or ends the lease that it was just granted. Returns at once, since it is called from `Drop`: a task does
 /// the work.

@@ -128,7 +128,8 @@ impl Core {
                 link.groups().flush().await;
                 let record_head = epoch.record_head();
                 let args_in_order = args.in_order(&record_head, &ticket, &quarantine_or_check);
-                link.run(Op::Acquire, &args.keys, &args_in_order).await
+                let op = if args.resumes.is_some() { Op::Resume } else { Op::Acquire };
+                link.run(op, &args.keys, &args_in_order).await
             });
             let run = pin!(link.roll_call().run_as_listed_holder(link, sent, request.ttl(), run));
             let answer = link.run_if_fit(sent, run).await?;

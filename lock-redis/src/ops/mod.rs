@@ -3,6 +3,7 @@
 mod batch;
 mod cleanup;
 mod core;
+mod handover;
 mod list;
 mod refusal_log;
 mod sent_ids;
@@ -11,7 +12,8 @@ mod votes;
 
 pub(crate) use self::core::{Answered, Core};
 pub(crate) use batch::extend_many;
-pub(crate) use cleanup::leave;
+pub(crate) use cleanup::{Undelivered, leave};
+pub(crate) use handover::{detach, resume};
 pub(crate) use list::list;
 pub(crate) use refusal_log::RefusalLog;
 pub(crate) use sent_ids::{ReleaseKind, SentIds};

@@ -85,6 +85,12 @@ impl SentIds {
         self.count(&ids);
     }
 
+    /// Remembers that the caller of an acquire was gone before it had received the answer.
+    pub(crate) fn add_undelivered(&self, id: LeaseId) {
+        self.ids(self.runtime.now()).delivered.remove(&id);
+        self.add_unanswered_acquire(id);
+    }
+
     /// Remembers that a release of `id` had no answer.
     pub(crate) fn add_unanswered_release(&self, id: LeaseId) {
         let now = self.runtime.now();

@@ -5,7 +5,7 @@ mod freed;
 use std::{
     fmt,
     sync::{
-        OnceLock, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -20,14 +20,14 @@ use leasehold::{
     Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, poll_acquire_woken,
 };
 
-use crate::{backend::RedisBackend, config::RedisConfig, health::Health};
+use crate::{backend::RedisBackend, config::RedisConfig, health::Health, ops::Core};
 use freed::{Freed, Watch};
 
 /// Keys on the server expire at whole milliseconds, and a ttl is rounded up to one.
 const RESOLUTION: Duration = Duration::from_millis(2);
 
-/// Locks that other libraries respect: redis-py, redlock, redsync, rslock, and all that take a key with `SET key value NX PX ttl` and
-/// compare the value before they delete it. Use them to move to Leasehold one service at a time, or if services of both kinds will stay.
+/// Locks that other libraries respect: redis-py, redlock, redsync, rslock, and others that take a key with `SET key value NX PX ttl`,
+/// compare the value before they delete it, and wait by trying again. Use them to move to Leasehold one service at a time, or if services of both kinds will stay.
 ///
 /// The [`LockKey`] is the key's name on the server, byte for byte. If the other library puts something before the name, add it with a
 /// [`Prefix`](leasehold::wrap::Prefix). Server and database number must be the same, too. In a checkout of Leasehold, `docs/migration.md`
@@ -70,6 +70,7 @@ const RESOLUTION: Duration = Duration::from_millis(2);
 #[derive(Clone)]
 pub struct PlainRedis {
     pub(crate) redis: RedisBackend,
+    core: Arc<Core>,
     freed: Freed,
 }
 
@@ -83,9 +84,10 @@ impl PlainRedis {
         let config = server.into().on_plain_keys();
         let database = config.database()?;
         let redis = RedisBackend::connect_with(config).await?;
-        let servers = redis.core().nodes.all();
+        let core = Arc::clone(&redis.queue(None).await?.core);
+        let servers = core.nodes.all();
         let freed = Freed::new(servers[0].connector().clone(), redis.runtime().clone(), database);
-        Ok(Self { redis, freed })
+        Ok(Self { redis, core, freed })
     }
 
     /// As [`RedisBackend::health`].
@@ -118,7 +120,7 @@ fn fits(request: &AcquireRequest) -> Result<()> {
 impl LockBackend for PlainRedis {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         fits(request)?;
-        let core = self.redis.core();
+        let core = &self.core;
         if !core.nodes.same_slot(&core.keyspace.all_of(request.key())) {
             let message = "a Cluster can't keep this key's token beside it: leave out its braces, or put text between them";
             let error = Error::unsupported(message);

@@ -12,7 +12,6 @@ use crate::{
     backend::RedisBackend,
     fitness::{self, Preflight},
     node::Connector,
-    ops::Core,
 };
 pub(crate) use quorum::of_quorum;
 use seen::{Seen, together};
@@ -42,16 +41,19 @@ impl RedisBackend {
     /// # Cancellation safety
     /// Changes nothing.
     pub async fn preflight(&self) -> Result<Preflight> {
-        let seen = look(self.core()).await.map_err(|error| error.with_operation("preflight"))?;
+        let seen = look(self).await.map_err(|error| error.with_operation("preflight"))?;
         Ok(Preflight::new(together(&seen)))
     }
 }
 
 /// Checks each server of a backend.
-pub(crate) async fn look(core: &Core) -> Result<Vec<Seen>> {
-    let all = core.nodes.all().into_iter();
-    let each = all.map(|node| async move { check(node.connector(), &core.runtime).await });
-    join_all(each).await.into_iter().collect()
+pub(crate) async fn look(backend: &RedisBackend) -> Result<Vec<Seen>> {
+    let looking = backend.run(|core| async move {
+        let (all, runtime) = (core.nodes.all().into_iter(), &core.runtime);
+        let each = all.map(|node| async move { check(node.connector(), runtime).await });
+        join_all(each).await.into_iter().collect()
+    });
+    looking.await
 }
 
 async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {

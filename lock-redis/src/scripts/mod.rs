@@ -57,6 +57,7 @@ mod part {
     pub(super) const FENCED: &str = include_str!("fenced.lua");
     pub(super) const REVOKE: &str = include_str!("revoke.lua");
     pub(super) const DOWNGRADE: &str = include_str!("downgrade.lua");
+    pub(super) const RESUME: &str = include_str!("resume.lua");
     pub(super) const RAISE: &str = include_str!("raise.lua");
     pub(super) const TRIAL: &str = include_str!("trial.lua");
     pub(super) const ROLL: &str = include_str!("roll.lua");
@@ -78,6 +79,8 @@ pub(crate) enum Op {
     Sweep,
     Revoke,
     Downgrade,
+    /// Replaces an exclusive lease with one for another holder.
+    Resume,
     /// Raises the fencing token of a lease, so that a lock on several servers (a quorum) has one token.
     RaiseToken,
     /// Checks whether the server would write a lease now. Changes nothing.
@@ -235,6 +238,7 @@ pub(crate) struct Scripts {
     summary: Script,
     revoke: Script,
     downgrade: Script,
+    resume: Script,
     raise_token: Script,
     probe: Script,
     fenced: Script,
@@ -277,6 +281,7 @@ impl Scripts {
             ),
             revoke: on_records(AllowOom, &to_grant, part::REVOKE),
             downgrade: on_records(DenyOom, &to_grant, part::DOWNGRADE),
+            resume: on_records(DenyOom, &to_grant, part::RESUME),
             raise_token: script(AllowOom, &[names, clock, part::RAISE]),
             group: script(DenyOom, &[names, clock, &group()]),
             probe: script(DenyOom, &[clock, part::PROBE]),
@@ -298,6 +303,7 @@ impl Scripts {
             Op::Sweep => &self.sweep,
             Op::Revoke => &self.revoke,
             Op::Downgrade => &self.downgrade,
+            Op::Resume => &self.resume,
             Op::RaiseToken => &self.raise_token,
             Op::Probe => &self.probe,
             Op::Fenced => &self.fenced,

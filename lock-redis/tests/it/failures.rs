@@ -156,7 +156,7 @@ fn connection(server: &RedisServer) -> String {
 #[tokio::test]
 async fn a_silent_server_makes_the_effect_unknown_and_giving_the_id_up_leaves_nothing() {
     let server = RedisServer::start();
-    let backend = builder(&server).lanes(1).connect().await.unwrap();
+    let backend = builder(&server).runtime(support::runtime()).lanes(1).connect().await.unwrap();
     granted(&backend, &exclusive("warm")).await;
     for timeouts in [1, 2, 1, 2] {
         let request = exclusive("k");
@@ -234,7 +234,7 @@ async fn an_id_whose_acquire_went_unanswered_is_remembered_beyond_the_record() {
 /// Only who was told that it holds something keeps it for the minimum time.
 #[tokio::test]
 async fn a_minimum_hold_is_kept_by_who_heard_of_the_grant_alone() {
-    let (server, backend) = fixture().await;
+    let (server, backend) = support::fixture_here().await;
     granted(&backend, &exclusive("warm")).await;
     for heard in [false, true] {
         let request = exclusive("k").with_min_hold(Duration::from_secs(30)).unwrap();

@@ -214,7 +214,7 @@ async fn a_leader_that_resigns_is_followed_by_who_campaigned_next() {
 async fn a_leader_that_crashed_is_followed_once_its_lease_has_run_out() {
     let server = RedisServer::start();
     let follower = process(&server).await;
-    let url = builder(&server);
+    let url = builder(&server).runtime(leasehold::Runtime::tokio());
     let crashed = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {

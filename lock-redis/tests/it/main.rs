@@ -4,6 +4,7 @@
 mod access;
 mod access_refusals;
 mod alike;
+mod blocking;
 mod chaos;
 mod cluster;
 mod config;
@@ -15,8 +16,10 @@ mod fenced;
 mod first_program;
 mod footprint;
 mod generated;
+mod handover;
 mod kinds;
 mod large_history;
+mod late_server;
 mod layers;
 mod leases;
 mod least_privilege;

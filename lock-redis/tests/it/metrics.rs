@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 use leasehold::{LockBackend, Locker, observe};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
-use crate::support::{RedisServer, builder, eventually, exclusive, fixture, granted};
+use crate::support::{self, RedisServer, builder, eventually, exclusive, fixture_here, granted};
 
 /// Everything that reaches the recorder on this thread.
 struct Seen {
@@ -68,7 +68,7 @@ async fn a_connection_made_again_counts_and_one_that_was_the_first_does_not() {
     let recorder = DebuggingRecorder::new();
     let _listening = metrics::set_default_local_recorder(&recorder);
     observe::describe();
-    let (mut server, backend) = fixture().await;
+    let (mut server, backend) = fixture_here().await;
     let locker = Locker::new(backend);
     drop(locker.acquire("k").await.unwrap());
     let name = |link, outcome| format!("leasehold_reconnects_total {link} {outcome}");
@@ -98,7 +98,7 @@ async fn a_server_in_quarantine_counts_and_says_for_how_long() {
     let server = RedisServer::start();
     let config = leasehold_redis::RedisBackend::builder(server.url()).lanes(4);
     let config = config.max_ttl(Duration::from_secs(4)).quarantine_margin(Duration::ZERO);
-    let _idle = config.full_quarantine().connect().await.unwrap();
+    let _idle = config.full_quarantine().runtime(support::runtime()).connect().await.unwrap();
     let mut seen = Seen::of(&recorder);
     assert_eq!(seen.count("leasehold_quarantines_total"), 1);
     let left = seen.gauges["leasehold_quarantine_seconds"];
@@ -116,8 +116,8 @@ async fn what_a_server_refuses_as_a_whole_is_a_failure_and_no_contention() {
     let _listening = metrics::set_default_local_recorder(&recorder);
     let server = RedisServer::start();
     let fresh = leasehold_redis::RedisBackend::builder(server.url()).full_quarantine();
-    let fresh = fresh.connect().await.unwrap();
-    let full = builder(&server).connect().await.unwrap();
+    let fresh = fresh.runtime(support::runtime()).connect().await.unwrap();
+    let full = builder(&server).runtime(support::runtime()).connect().await.unwrap();
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
     let mut seen = Seen::of(&recorder);
     for (count, backend) in [(2, full), (4, fresh)] {
@@ -138,7 +138,7 @@ async fn a_handover_shows_its_queue_and_its_latency() {
     let _listening = metrics::set_default_local_recorder(&recorder);
     observe::describe();
     let server = RedisServer::start();
-    let backend = builder(&server).connect().await.unwrap();
+    let backend = builder(&server).runtime(support::runtime()).connect().await.unwrap();
     let locker = Locker::new(backend.clone());
     let holder = exclusive("k");
     granted(&backend, &holder).await;

@@ -60,8 +60,8 @@ impl<S: Subscriber> Layer<S> for Log {
 async fn each_refusal_that_needs_a_person_is_a_warning_once() {
     let server = RedisServer::start();
     let config = RedisBackend::builder(server.url()).response_timeout(Duration::from_secs(5));
-    let plain = support::builder(&server).connect().await.unwrap();
-    let careful = config.connect().await.unwrap();
+    let plain = support::builder(&server).runtime(support::runtime()).connect().await.unwrap();
+    let careful = config.runtime(support::runtime()).connect().await.unwrap();
     granted(&plain, &shared("shared", 1, 2)).await;
     server.command(&["SET", "lh:{foreign}", "something else"]);
     let (log, _listening) = listening();
@@ -96,7 +96,7 @@ fn address(server: &RedisServer) -> String {
 async fn an_outage_has_a_line_for_each_cause_and_one_for_its_end() {
     let mut server = RedisServer::start();
     let config = support::builder(&server).response_timeout(Duration::from_millis(500));
-    let backend = config.connect().await.unwrap();
+    let backend = config.runtime(support::runtime()).connect().await.unwrap();
     let locker = Locker::new(backend.clone());
     locker.acquire("k").await.unwrap().release().await.unwrap();
     support::eventually("it listens", async || {

@@ -209,7 +209,7 @@ async fn nobody_hears_of_a_grant_that_is_not_made() {
     let other = servers.find(|node| node.pid() != owner.pid()).unwrap();
 
     let executor = tokio::runtime::Runtime::new().unwrap();
-    let config = at(cluster.url());
+    let config = at(cluster.url()).runtime(leasehold::Runtime::tokio());
     executor.spawn(async move {
         let locker = Locker::new(config.connect().await.unwrap());
         locker.lock("waited-for").wait(Duration::from_secs(30)).await.map(drop)

@@ -23,6 +23,13 @@ pub async fn fixture() -> (RedisServer, RedisBackend) {
     (server, backend)
 }
 
+/// The same on the test's own executor: for paused time, and for a log or metrics of its thread.
+pub async fn fixture_here() -> (RedisServer, RedisBackend) {
+    let server = RedisServer::start();
+    let backend = builder(&server).runtime(runtime()).connect().await.unwrap();
+    (server, backend)
+}
+
 /// The default settings for the server, or the Cluster, at a url. Only the timeouts are longer, to
 /// suit a busy test machine.
 pub fn defaults(url: String) -> RedisConfig {

@@ -20,6 +20,7 @@ pub struct Process {
 impl Process {
     pub fn start(config: RedisConfig) -> Self {
         let runtime = executor();
+        let config = config.runtime(leasehold::Runtime::tokio());
         let backend = Arc::new(runtime.block_on(config.connect()).unwrap());
         Self { runtime, backend }
     }

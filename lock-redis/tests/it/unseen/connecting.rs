@@ -100,7 +100,8 @@ async fn a_failure_to_connect_says_in_one_line_where_and_why() {
 #[test]
 fn without_tokio_it_says_which_executor_is_missing() {
     let server = RedisServer::start();
-    let error = builder(&server).connect().now_or_never().unwrap().unwrap_err();
+    let config = builder(&server).runtime(leasehold::Runtime::tokio());
+    let error = config.connect().now_or_never().unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported);
     assert!(error.to_string().contains("tokio"), "{error}");
 }

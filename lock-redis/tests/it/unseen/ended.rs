@@ -15,7 +15,8 @@ fn connections(server: &RedisServer) -> usize {
 #[tokio::test]
 async fn the_first_calls_after_a_quiet_time_do_not_fail() {
     let server = RedisServer::start_with(&["--timeout", "1"]);
-    let backend = builder(&server).lanes(4).connect().await.unwrap();
+    let backend =
+        builder(&server).runtime(leasehold::Runtime::tokio()).lanes(4).connect().await.unwrap();
     let locker = Locker::new(backend.clone());
     let (mine, other) = (exclusive("mine"), exclusive("other"));
     assert_eq!(locker.list("").await.unwrap().len(), 0);

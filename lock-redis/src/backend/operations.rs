@@ -1,0 +1,284 @@
+//! The traits of [`RedisBackend`]: the operations on locks.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use leasehold::{
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Downgrade,
+    DowngradeBackend, Effect, Error, ErrorKind, ExtendRequest, Extension, FencingToken, Grant,
+    HandoverBackend, KeyPage, KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey,
+    Raise, Release, Result, Resume, ResumeRequest, RevocationListener, Revoked, Runtime, Timestamp,
+    TryAcquire, Ttl, VotingBackend, poll_acquire,
+};
+
+use super::RedisBackend;
+use crate::{
+    args::AcquireArgs,
+    node::Resend,
+    ops::{self, Core, Undelivered},
+    queue::Queue,
+    reply::AcquireReply,
+};
+
+impl RedisBackend {
+    /// As [`run`](Self::run), for an operation on a key, whose errors get its name and the key.
+    async fn run_on<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
+        &self,
+        name: &'static str,
+        key: &LockKey,
+        operation: impl FnOnce(Arc<Core>, LockKey) -> F + Send,
+    ) -> Result<T> {
+        self.run(|core| operation(core, key.clone())).await.map_err(about(name, key))
+    }
+
+    /// As [`run`](Self::run), for an operation that may grant a lease, and waits until `deadline` if
+    /// it has one. It returns the request with its answer.
+    async fn grant<T: Send + 'static, F>(
+        &self,
+        request: &AcquireRequest,
+        deadline: Option<Timestamp>,
+        operation: impl FnOnce(Arc<Queue>, AcquireRequest) -> F + Send,
+    ) -> Result<T>
+    where
+        F: Future<Output = (Result<T>, AcquireRequest)> + Send + 'static,
+    {
+        let queue = self.queue(deadline).await?;
+        let (core, answering) = (Arc::clone(&queue.core), operation(queue, request.clone()));
+        let answering = async move {
+            let (answer, request) = answering.await;
+            (answer, Undelivered::new(core, request, deadline.is_some()))
+        };
+        let (answer, undelivered) = self.runtime().run(answering).await;
+        undelivered.delivered();
+        answer
+    }
+}
+
+/// Adds the operation and the key to an error.
+fn about<'a>(operation: &'static str, key: &'a LockKey) -> impl FnOnce(Error) -> Error + use<'a> {
+    move |error| error.with_operation(operation).with_key(key)
+}
+
+async fn try_acquire(core: &Core, request: &AcquireRequest) -> Result<TryAcquire> {
+    let args = Arc::new(AcquireArgs::new(request, &core.keyspace));
+    // Without a ticket, the request does not join the queue.
+    let no_ticket = None;
+    let answered = core.acquire(request, &args, no_ticket, Resend::UntilTimeout).await?;
+    match answered.acquired {
+        AcquireReply::Granted { token, ttl, .. } => {
+            // From here on, the release respects the minimum hold. That of a lease that never reached its caller does not.
+            core.sent_ids.remember_min_hold(request);
+            Ok(TryAcquire::Granted(Grant { token, ttl, since: answered.sent }))
+        }
+        AcquireReply::Held { held, .. } => Ok(TryAcquire::Held(held)),
+        AcquireReply::Waiting { .. } => {
+            let message = "the server put a request that does not wait into the queue";
+            Err(Error::new(ErrorKind::Internal, Effect::Unknown, message))
+        }
+    }
+}
+
+/// Removes this process from each server's list of processes that may hold leases.
+async fn sign_off(core: Arc<Core>) {
+    let leaving = core.nodes.all().into_iter().map(|node| async move {
+        let link = node.first_link().await?;
+        node.roll_call().leave(&link).await
+    });
+    for error in join_all(leaving).await.into_iter().filter_map(Result::err) {
+        tracing::debug!(
+            %error,
+            "could not remove this process from the server's list: after a restart, the server may wait for it"
+        );
+    }
+}
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl LockBackend for RedisBackend {
+    async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
+        let trying = self.grant(request, None, |queue, request| async move {
+            (try_acquire(&queue.core, &request).await, request)
+        });
+        trying.await.map_err(about("try_acquire", request.key()))
+    }
+
+    async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
+        if request.keys().len() > 1 {
+            return poll_acquire(self, request, deadline).await;
+        }
+        let waiting = self.grant(request, Some(deadline), |queue, request| async move {
+            (queue.acquire(&request, deadline).await, request)
+        });
+        waiting.await.map_err(about("acquire", request.key()))
+    }
+
+    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        self.run_on("extend", key, |core, key| async move { core.extend(&key, id, ttl).await })
+            .await
+    }
+
+    async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
+        let releasing = self.run_on("release", key, |core, key| async move {
+            // An acquire of this id that had no answer may reach the server after this release. The server must then refuse it.
+            let how = core.sent_ids.release_kind(id);
+            core.release(&key, id, how, Resend::UntilTimeout).await
+        });
+        releasing.await
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
+        self.run_on("inspect", key, |core, key| async move { core.inspect(&key).await }).await
+    }
+
+    async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
+        // In errors and metrics, a summary counts as `inspect`.
+        self.run_on("inspect", key, |core, key| async move { ops::summary(&core, &key).await })
+            .await
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        // The scripts compare times in whole microseconds.
+        let expiry_resolution = Duration::from_micros(1);
+        let mut capabilities = Capabilities::new(expiry_resolution).with_all([
+            Capability::Queue,
+            Capability::Shared,
+            Capability::MinHold,
+            Capability::Admin,
+            Capability::Batch,
+            Capability::Downgrade,
+        ]);
+        // The keys of a Cluster are on different servers. If that turns out only later, such a request is refused, and the locker takes the keys in turn.
+        if !self.startup.queue().is_some_and(|queue| queue.core.nodes.is_cluster()) {
+            capabilities = capabilities.with(Capability::SeveralKeys);
+        }
+        match self.startup.max_ttl().and_then(|longest| Ttl::new(longest).ok()) {
+            Some(longest) => capabilities.with_longest_ttl(longest),
+            None => capabilities,
+        }
+    }
+
+    fn runtime(&self) -> &Runtime {
+        &self.startup.config.runtime
+    }
+
+    fn batch(&self) -> Option<&dyn BatchBackend> {
+        Some(self)
+    }
+
+    fn admin(&self) -> Option<&dyn AdminBackend> {
+        Some(self)
+    }
+
+    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+        Some(self)
+    }
+
+    /// Removes this process from each server's list of processes that may hold leases.
+    async fn sign_off(&self) {
+        if let Some(queue) = self.startup.queue() {
+            self.runtime().run(sign_off(Arc::clone(&queue.core))).await;
+        }
+    }
+
+    fn voter(&self) -> Option<&dyn VotingBackend> {
+        Some(self)
+    }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
+        Some(self)
+    }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        None
+    }
+}
+
+#[async_trait]
+impl AdminBackend for RedisBackend {
+    async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
+        self.run_on("revoke", key, |core, key| async move { core.revoke(&key).await }).await
+    }
+
+    /// Lists keys with `SCAN`. A key that is held during the whole listing is there at least once. A key that is taken or released during
+    /// the listing may be missing. Keys are ordered within a page only, and can be on several pages. A page can be empty, or have a few
+    /// more keys than asked for.
+    async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
+        let request = request.clone();
+        let listed = self.run(|core| async move { ops::list(&core, &request).await }).await;
+        listed.map_err(|error| error.with_operation("list"))
+    }
+
+    fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
+        self.startup.watch_revocations(listener);
+    }
+}
+
+#[async_trait]
+impl DowngradeBackend for RedisBackend {
+    async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
+        // `None` turns an exclusive lease into a shared one.
+        self.run_on(
+            "downgrade",
+            key,
+            |core, key| async move { core.downgrade(&key, id, None).await },
+        )
+        .await
+    }
+
+    async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
+        self.run_on("downgrade", key, |core, key| async move {
+            core.downgrade(&key, id, Some(permits)).await
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl BatchBackend for RedisBackend {
+    async fn extend_many(
+        &self,
+        leases: &[ExtendRequest],
+        deadline: Timestamp,
+    ) -> Vec<Result<Extension>> {
+        let owned = leases.to_vec();
+        let extending =
+            self.run(|core| async move { Ok(ops::extend_many(&core, &owned, deadline).await) });
+        extending.await.unwrap_or_else(|error| vec![Err(error); leases.len()])
+    }
+}
+
+#[async_trait]
+impl VotingBackend for RedisBackend {
+    async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
+        self.run_on(
+            "raise",
+            key,
+            |core, key| async move { ops::raise(&core, &key, id, token).await },
+        )
+        .await
+    }
+}
+
+#[async_trait]
+impl HandoverBackend for RedisBackend {
+    async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        self.run_on(
+            "detach",
+            key,
+            |core, key| async move { ops::detach(&core, &key, id, ttl).await },
+        )
+        .await
+    }
+
+    async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
+        let owned = request.clone();
+        let resuming = self.grant(request.to(), None, |queue, to| async move {
+            (ops::resume(&queue.core, &owned).await, to)
+        });
+        resuming.await.map_err(about("resume", request.to().key()))
+    }
+}

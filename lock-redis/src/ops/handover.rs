@@ -1,0 +1,39 @@
+//! Moves a lease from one process to another.
+
+use std::sync::Arc;
+
+use leasehold::{
+    Effect, Error, ErrorKind, Extension, Grant, HeldReason, LeaseId, LockKey, Result, Resume,
+    ResumeRequest, Ttl,
+};
+
+use super::core::{Answered, Core};
+use crate::{args::AcquireArgs, node::Resend, reply::AcquireReply};
+
+/// Extends a lease, and forgets it. Otherwise this process would restate it after a restart, also
+/// when its next holder has released it.
+pub(crate) async fn detach(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+    let extension = core.extend(key, id, ttl).await?;
+    core.process.lost(id);
+    Ok(extension)
+}
+
+/// One call of `resume.lua`. To the roll call it is a grant like any other.
+pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resume> {
+    let args = Arc::new(AcquireArgs::resuming(request, &core.keyspace));
+    let no_ticket = None;
+    let Answered { sent, acquired, .. } =
+        core.acquire(request.to(), &args, no_ticket, Resend::UntilTimeout).await?;
+    match acquired {
+        AcquireReply::Granted { token, ttl, .. } => {
+            core.sent_ids.remember_min_hold(request.to());
+            Ok(Resume::Granted(Grant { token, ttl, since: sent }))
+        }
+        AcquireReply::Held { held, .. } if held.reason == HeldReason::Quarantine => {
+            let message =
+                "the server is in quarantine after a start or a failover, and resumes no locks yet";
+            Err(Error::new(ErrorKind::Unavailable, Effect::None, message).with_held(held))
+        }
+        AcquireReply::Held { .. } | AcquireReply::Waiting { .. } => Ok(Resume::Lost),
+    }
+}

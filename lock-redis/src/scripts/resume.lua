@@ -1,0 +1,34 @@
+-- KEYS: one lock key. ARGV: as `acquire.lua`, but 4 is the id of the exclusive lease that the new one replaces. Answers as that
+-- script does; held for the reason 1 means that no such lease is live. Waiters keep their places.
+local want, from = { ttl = tonumber(ARGV[2]) }, ARGV[4]
+want.id, want.hold, want.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
+local r = load(KEYS[1])
+expire(r)
+
+local function finish(reply)
+  if r.dirty then save(r) end
+  return reply
+end
+
+local mine = find(r, want.id)
+if mine and (mine.permits or mine.hold == 'r') or not mine and is_gone(r, want.id) then return finish({4}) end
+
+-- In a quarantine the old lease may be one that was resumed before, in writes that the server has lost.
+local doubt = distrust({r}, string.sub(ARGV[3], 7), ARGV[6])
+if doubt == 'EPOCH' then return finish({6}) end
+if doubt then return finish({2, now, 3, doubt - at}) end
+
+if mine then
+  move_end(r, want.id, mine, math.max(mine.expiry, at + want.ttl), mine.hold)
+  return finish({1, now, string.format('%d', mine.token), r.expiry - at})
+end
+
+local old = find(r, from)
+if not old or old.permits or old.hold == 'r' then return finish({2, now, 1, ''}) end
+-- The mark stays: by it the next acquire knows a queue from another epoch.
+want.mark = r.mark
+local token = mint({r})
+bury(r, {from}, at)
+grant(r, want, token)
+if r.count > 0 and r.expiry < old.expiry then nudge(r) end
+return finish({1, now, string.format('%d', token), want.ttl})

@@ -1,0 +1,164 @@
+//! The first connection of a backend: made at once, or in the background until it succeeds.
+
+use std::{
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use leasehold::{
+    Backoff, Effect, Error, ErrorKind, Result, RevocationListener, Timestamp, observe, timeout_at,
+};
+use tokio::sync::watch;
+
+use crate::{
+    config::RedisConfig,
+    ops::{Core, RefusalLog, SentIds},
+    queue::Queue,
+    recovery::{Process, SHORT_QUARANTINE},
+    topology::Nodes,
+};
+
+/// The pauses between attempts.
+const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(1));
+
+/// How many causes are logged at most, since their text may differ each time.
+const CAUSES: usize = 8;
+
+/// What a backend has before it is connected, and the way to all that it has afterwards.
+pub(crate) struct Startup {
+    pub(crate) config: RedisConfig,
+    /// The entry for this process in each server's list of processes that may hold leases.
+    process: Arc<Process>,
+    connected: OnceLock<Arc<Queue>>,
+    /// Why the last attempt in the background failed. The sender is gone while no task makes any.
+    failure: Mutex<watch::Receiver<Option<Error>>>,
+    wants_revocations: AtomicBool,
+}
+
+impl Startup {
+    /// Checks the settings. Nothing is sent yet.
+    pub(crate) fn new(config: RedisConfig) -> Result<Arc<Self>> {
+        config.validate()?;
+        Ok(Arc::new(Self {
+            process: Arc::new(Process::new(&config)),
+            config,
+            connected: OnceLock::new(),
+            failure: Mutex::new(watch::channel(None).1),
+            wants_revocations: AtomicBool::new(false),
+        }))
+    }
+
+    /// The waiters of the backend, with everything else, once it is connected.
+    pub(crate) fn queue(&self) -> Option<&Arc<Queue>> {
+        self.connected.get()
+    }
+
+    /// The longest ttl: the quarantine after a restart must outlast every earlier lease.
+    pub(crate) fn max_ttl(&self) -> Option<Duration> {
+        self.config.quarantine().map(|_| self.config.max_ttl)
+    }
+
+    /// One attempt to connect, with all checks of the server.
+    pub(crate) async fn connect(&self) -> Result<Arc<Queue>> {
+        let config = &self.config;
+        // A request may still reach the server this long after it was sent.
+        let max_transit = config.max_transit();
+        let core = Arc::new(Core {
+            nodes: Nodes::connect(config, &self.process).await?,
+            refusal_log: RefusalLog::new(config.server.addresses()?, config.runtime.clone()),
+            process: Arc::clone(&self.process),
+            keyspace: config.keyspace()?,
+            sent_ids: SentIds::new(config.runtime.clone(), max_transit),
+            max_ttl: self.max_ttl(),
+            ticket_ttl: config.ticket_ttl,
+            response_timeout: config.response_timeout,
+            max_transit,
+            runtime: config.runtime.clone(),
+        });
+        if config.quarantine().is_some() {
+            // A server that has just restarted is in quarantine, mostly for about a second, and would refuse the first lock.
+            let until = core.runtime.now() + SHORT_QUARANTINE;
+            for node in core.nodes.reached().await {
+                node.roll_call().wait_for_short_quarantine(until).await;
+            }
+        }
+        let queue = self.connected.get_or_init(|| Queue::new(core));
+        // Both this and `watch_revocations` write the flag, so that one of the two sees what the other did.
+        if self.wants_revocations.fetch_or(false, Ordering::AcqRel) {
+            queue.listen_for_revocations();
+        }
+        Ok(Arc::clone(queue))
+    }
+
+    /// Tells `listener` of revocations, from the moment at which the backend is connected.
+    pub(crate) fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
+        self.process.revocations.add(listener);
+        self.wants_revocations.swap(true, Ordering::AcqRel);
+        if let Some(queue) = self.queue() {
+            queue.listen_for_revocations();
+        }
+    }
+
+    /// Makes sure that a task tries to connect: it may have ended with its executor.
+    pub(crate) fn keep_trying(self: &Arc<Self>) -> watch::Receiver<Option<Error>> {
+        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let runtime = &self.config.runtime;
+        if failure.has_changed().is_err() && self.queue().is_none() && runtime.can_spawn() {
+            let (sender, receiver) = watch::channel(None);
+            runtime.spawn(Box::pin(until_connected(Arc::downgrade(self), sender)));
+            *failure = receiver;
+        }
+        failure.clone()
+    }
+
+    /// Waits for the connection: for the first attempt, and after a failed one until `until`, or for
+    /// one `response_timeout` if that is `None`. A refusal is returned at once.
+    pub(crate) async fn wait(self: &Arc<Self>, until: Option<Timestamp>) -> Result<Arc<Queue>> {
+        let (runtime, mut failure) = (&self.config.runtime, self.keep_trying());
+        let until = until.unwrap_or_else(|| runtime.now() + self.config.response_timeout);
+        // Both waits also end with the task.
+        drop(failure.wait_for(Option::is_some).await);
+        let refused =
+            |failure: &Option<Error>| failure.as_ref().is_some_and(|it| !it.is_retryable());
+        let waiting = async { drop(failure.wait_for(refused).await) };
+        timeout_at(runtime.clock(), until, waiting).await;
+        self.queue().cloned().ok_or_else(|| {
+            let error = failure.borrow().clone().unwrap_or_else(|| {
+                let message = "not connected yet, and no executor runs the task that connects";
+                Error::new(ErrorKind::Unavailable, Effect::None, message)
+            });
+            // Whatever the attempt has sent, the caller's operation was not.
+            error.with_effect(Effect::None)
+        })
+    }
+}
+
+/// Tries until it is connected or the backend is dropped. It goes on after a refusal too, since
+/// somebody may correct the server.
+async fn until_connected(startup: Weak<Startup>, failure: watch::Sender<Option<Error>>) {
+    let (mut failed, mut causes) = (0, Vec::new());
+    while let Some(startup) = startup.upgrade() {
+        let Err(error) = startup.connect().await else {
+            if !causes.is_empty() {
+                tracing::info!("connected to the server");
+            }
+            return;
+        };
+        observe::backend::reconnected(observe::backend::Link::Commands, false);
+        let cause = error.to_string();
+        if causes.len() < CAUSES && !causes.contains(&cause) {
+            causes.push(cause);
+            let error: &(dyn std::error::Error + 'static) = &error;
+            tracing::warn!(error, "not connected to the server yet, trying again");
+        }
+        failure.send_replace(Some(error));
+        let runtime = &startup.config.runtime;
+        let sleep = runtime.sleep(PAUSES.delay(failed, runtime.entropy()));
+        drop(startup);
+        sleep.await;
+        failed = failed.saturating_add(1);
+    }
+}

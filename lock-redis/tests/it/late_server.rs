@@ -1,0 +1,62 @@
+//! A backend that is made before its server is there.
+
+use std::time::Duration;
+
+use leasehold::{Capability, Effect, ErrorKind, LockBackend as _, Locker, Loss};
+use leasehold_redis::RedisConfig;
+
+use crate::support::{RedisServer, cluster::Cluster, defaults, eventually};
+
+const WAIT: Duration = Duration::from_secs(20);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_starts_without_its_server_and_locks_once_that_is_there() {
+    let mut server = RedisServer::start();
+    server.kill();
+    let backend = RedisConfig::new(server.url()).connect_lazy().unwrap();
+    let locker = Locker::new(backend.clone());
+    let away = locker.lock("k").wait(Duration::from_millis(100)).await.unwrap_err();
+    assert_eq!((away.kind(), away.effect()), (ErrorKind::Unavailable, Effect::None), "{away}");
+    assert!(away.to_string().contains("can't connect"), "{away}");
+    assert_eq!(backend.health().await.unwrap_err().kind(), ErrorKind::Unavailable);
+
+    let waiting = tokio::spawn(locker.lock("k").wait(WAIT));
+    server.start_again();
+    let guard = waiting.await.unwrap().unwrap();
+    // It listens for revocations, though the locker asked for that before it was connected.
+    let admin = Locker::new(defaults(server.url()).connect().await.unwrap());
+    admin.revoke("k").await.unwrap();
+    assert_ne!(guard.lost().await, Loss::Expired);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_connect_refuses_is_refused_until_it_is_corrected() {
+    assert_eq!(RedisConfig::new("nonsense").connect_lazy().unwrap_err().kind(), ErrorKind::Invalid);
+    let server =
+        RedisServer::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]);
+    let refusal = defaults(server.url()).connect().await.unwrap_err();
+    let locker = Locker::new(defaults(server.url()).connect_lazy().unwrap());
+    let refused = locker.lock("k").wait_forever().await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Unsupported);
+    assert!(refused.to_string().contains("allkeys-lru"), "{refused}, and at once: {refusal}");
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction"]);
+    eventually("it grants", async || locker.try_acquire("k").await.is_ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn several_keys_are_taken_in_turn_if_the_server_turns_out_to_be_a_cluster() {
+    let cluster = Cluster::shared();
+    let backend = defaults(cluster.url()).connect_lazy().unwrap();
+    let locker = Locker::new(backend.clone());
+    locker.lock_all(["late a", "late b"]).wait(WAIT).await.unwrap().finish().await.unwrap();
+    assert!(!backend.capabilities().has(Capability::SeveralKeys));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_locker_that_never_connected_shuts_down_cleanly() {
+    let mut server = RedisServer::start();
+    server.kill();
+    let locker = Locker::new(RedisConfig::new(server.url()).connect_lazy().unwrap());
+    locker.try_acquire("k").await.unwrap_err();
+    assert!(locker.shutdown(WAIT).await.is_clean());
+}
