@@ -28,11 +28,10 @@ fn main() -> ExitCode {
 }
 
 fn execute(Cli { command, server }: Cli) -> Result<u8, Failure> {
-    // The tasks that renew leases have a thread of their own: they go on while this one starts a command.
-    let threads =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let threads = threads.map_err(|error| Failure::system("can't start", &error))?;
-    threads.block_on(async {
+    // Leases are renewed on the backend's own thread, also while this one starts a command.
+    let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let executor = executor.map_err(|error| Failure::system("can't start", &error))?;
+    executor.block_on(async {
         match command {
             Command::Run(args) => run::run(args, &server).await,
             Command::Elect(args) if args.listen => admin::leaders(&args, &server).await,

@@ -101,15 +101,15 @@ impl Job {
             _ if received.from_keyboard => {}
             // These have a meaning only for a program that expects them, and end any other.
             Signal::USR1 | Signal::USR2 => self.signal(received.signal, None),
-            signal => self.signal(signal, self.processes()),
+            signal => self.signal(signal, self.processes().as_deref()),
         }
     }
 
     /// Asks the whole command to end.
     pub(in crate::run) fn stop(&mut self) {
-        self.signal(Signal::TERM, self.processes());
+        self.signal(Signal::TERM, self.processes().as_deref());
         // A paused command must go on in order to end.
-        self.signal(Signal::CONT, self.processes());
+        self.signal(Signal::CONT, self.processes().as_deref());
     }
 
     /// Kills the whole command. A process that is being started can escape, until the next call.
@@ -118,21 +118,21 @@ impl Job {
         if self.status.is_none() {
             self.signal(Signal::KILL, None);
         }
-        self.signal(Signal::KILL, self.processes());
+        self.signal(Signal::KILL, self.processes().as_deref());
     }
 
     /// Sends a signal once to each of these processes. Without a list it goes to the command's
     /// group, or to its first process if it has no group.
-    fn signal(&self, signal: Signal, listed: Option<Vec<Process>>) {
+    fn signal(&self, signal: Signal, listed: Option<&[Process]>) {
         let in_group = |process: &Process| self.grouped && process.group == Some(self.first);
-        let has_members = listed.as_ref().is_none_or(|listed| listed.iter().any(in_group));
+        let has_members = listed.is_none_or(|listed| listed.iter().any(in_group));
         if self.grouped && (self.status.is_none() || has_members) {
             let _nobody_is_left = kill_process_group(self.first, signal);
         } else if self.status.is_none() {
             let _another_users = kill_process(self.first, signal);
         }
         let got_it = |it: &Process| in_group(it) || self.status.is_none() && it.pid == self.first;
-        for process in listed.iter().flatten().filter(|process| !got_it(process)) {
+        for process in listed.unwrap_or_default().iter().filter(|process| !got_it(process)) {
             let _it_has_ended = kill_process(process.pid, signal);
         }
     }
