@@ -1,12 +1,16 @@
-//! The backend keeps every promise of the contract, on a real server.
+//! The backend keeps every promise of the contract, between two clients of a real server.
 //!
 //! `LEASEHOLD_POSTGRES_SETUP` chooses how they are connected; `./test setups` tries each way.
 
 use std::{env, sync::LazyLock, thread};
 
+use futures::future::join_all;
 use leasehold_postgres::{BACKEND_SQL, PostgresBackend, PostgresConfig};
 use leasehold_test_servers::{PostgresServer, postgres::Pooler};
-use leasehold_testkit::suite::{Fixture, Running};
+use leasehold_testkit::{
+    generate::check_linearizable,
+    suite::{Fixture, Running},
+};
 
 use crate::support::patient;
 
@@ -45,8 +49,13 @@ impl Setup {
         if self.listens && number.is_multiple_of(2) { config.listen(direct) } else { config }
     }
 
+    fn restart(&mut self) {
+        self.server.restart();
+    }
+
     async fn running(&self) -> Running<PostgresBackend> {
-        Running::on_real_time(self.client(0).connect().await.unwrap())
+        let (first, second) = tokio::join!(self.client(0).connect(), self.client(1).connect());
+        Running::on_real_time(first.unwrap()).with_second_client(second.unwrap())
     }
 }
 
@@ -66,8 +75,22 @@ impl Fixture for OnARealServer {
     type Backend = PostgresBackend;
 
     async fn start(&self) -> Running<PostgresBackend> {
-        SHARED.running().await.with_guard(NoErrorInTheLog)
+        if !thread::current().name().is_some_and(|test| test.contains("restart")) {
+            return SHARED.running().await.with_guard(NoErrorInTheLog);
+        }
+        let mut own = Setup::start();
+        let running = own.running().await;
+        running.with_restart(move || own.restart())
     }
 }
 
 leasehold_testkit::conformance!(OnARealServer);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn generated_programs_are_linearizable_over_four_clients() {
+    let _checked = NoErrorInTheLog;
+    let clients = join_all((0..4).map(|number| SHARED.client(number).connect())).await;
+    let clients: Vec<_> = clients.into_iter().map(Result::unwrap).collect();
+    let times = env::var("LEASEHOLD_SEARCHES").map_or(1, |times| times.parse().unwrap());
+    println!("{}", check_linearizable(&clients, 40 * times).await);
+}
