@@ -149,11 +149,14 @@ fn checked(validated: Result<(), Error>, refuse: impl Fn(Error) -> Failure) -> R
 
 /// The path of a file, which the library reads again when it is renewed, or the content of a pipe.
 fn path_or_content(file: &Path) -> Result<String, Failure> {
+    if let Some(path) = file.to_str().filter(|_| file.is_file()) {
+        return Ok(path.to_owned());
+    }
     let content = read(file)?;
     if content.trim().is_empty() {
         return Err(Failure::new(UNFIT, format!("{} is empty", file.display())));
     }
-    Ok(file.to_str().filter(|_| file.is_file()).map_or(content, str::to_owned))
+    Ok(content)
 }
 
 /// The text of an error, with the library's settings named as this command takes them.

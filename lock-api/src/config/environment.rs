@@ -9,8 +9,8 @@ use crate::{
 impl ConfigBuilder {
     /// Fills from the process's environment: `<prefix>TTL=30s`, `<prefix>KEEP_ALIVE=true`, and so on. The names are `TTL`, `MAX_TTL`,
     /// `WAIT`, `OP_TIMEOUT`, `DRIFT_RATE_PPM`, `DRIFT_FIXED`, `KEEP_ALIVE`, `RENEW_INTERVAL`, `RENEW_TIMEOUT`, `EXPIRING_BEFORE`,
-    /// `MAX_LIFETIME` and `LABEL`. What is not set, or is empty, is left as it is; variables under the
-    /// prefix that name no setting are ignored. [`setting`] says how values are written.
+    /// `MAX_LIFETIME` and `LABEL`. What is not set, or is empty, is left as it is; variables
+    /// under the prefix that name no setting are ignored. [`setting`] says how values are written.
     ///
     /// ```
     /// use leasehold::Config;

@@ -147,7 +147,7 @@ impl Certificates {
                 .with_source(error)
         })?;
         let identity = CertifiedKey::new(chain, key);
-        // Other errors are for the server to judge: it accepts X.509 version 1, which rustls can't read.
+        // The server judges the rest: it accepts X.509 version 1, which rustls can't read.
         if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
             return Err(refuse(KEY, "the key of the first certificate in `client_certificate`"));
         }
@@ -195,5 +195,5 @@ fn certificates(field: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'s
 }
 
 fn no_certificate(field: &'static str) -> Error {
-    Error::invalid(field, "…", "a certificate in PEM form")
+    Error::invalid(field, "…", "a certificate in PEM form (`openssl x509` converts DER)")
 }

@@ -117,8 +117,9 @@ impl RedisConfig {
     /// `<prefix>QUARANTINE=false`.
     ///
     /// A variable has the name of the setting in capitals. `QUARANTINE=false` means [`without_quarantine`](Self::without_quarantine), and
-    /// [`UNSAFE_SETTINGS`](Self::unsafe_settings) is one of `refuse`, `warn`, `ignore`. A setting whose variable is unset or
-    /// empty keeps its value. [`leasehold::setting`] says how values are written.
+    /// [`UNSAFE_SETTINGS`](Self::unsafe_settings) is one of `refuse`, `warn`, `ignore`. A setting
+    /// whose variable is unset or empty keeps its value. [`leasehold::setting`] says
+    /// how values are written.
     /// Nothing is checked before [`connect`](Self::connect) or [`validate`](Self::validate).
     ///
     /// ```

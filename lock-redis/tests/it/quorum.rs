@@ -14,7 +14,7 @@ use leasehold::{
 use leasehold_redis::{PlainRedis, RedisBackend, RedisQuorum as _};
 
 use crate::support::{
-    RedisServer, defaults, eventually, exclusive, granted, id, key, runtime, ttl,
+    RedisServer, Relay, defaults, eventually, exclusive, granted, id, key, runtime, ttl,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -159,6 +159,32 @@ async fn is_empty(server: &RedisServer, name: &str) -> bool {
     let is_locked = backend.inspect(&key(name)).await.unwrap().is_locked();
     backend.sign_off().await;
     !is_locked
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_busy_key_on_servers_of_unequal_latency_is_never_left_blocked() {
+    let (servers, till) = (servers(3), Till::default());
+    let relays: Vec<_> = servers.iter().map(Relay::to).collect();
+    for (relay, each_way) in relays.iter().zip([0, 1, 6]) {
+        relay.delay(Duration::from_millis(each_way));
+    }
+    let take_turns = async |_| {
+        let nodes = relays.iter().map(|relay| defaults(relay.url()).connect());
+        let nodes = futures::future::try_join_all(nodes).await.unwrap();
+        let locker = Locker::new(QuorumBackend::new(nodes).unwrap());
+        for _turn in 0..10 {
+            // A vote that is left behind blocks the key for the ttl of 30 s.
+            let guard = locker.lock("till").wait(SECOND * 20).await.unwrap();
+            till.add(guard.token().get()).await;
+            locker.runtime().sleep(SECOND / 100).await;
+            guard.finish().await.unwrap();
+        }
+    };
+    futures::future::join_all((0..6).map(take_turns)).await;
+    assert_eq!(till.sum.load(SeqCst), 60);
+    for server in &servers {
+        eventually("no vote is left", async || is_empty(server, "till").await).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

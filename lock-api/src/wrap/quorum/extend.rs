@@ -92,7 +92,7 @@ async fn extend_at(node: Arc<Node>, vote: Arc<Vote>, ttl: Ttl) -> Result<Extensi
 }
 
 /// Asks a node for its vote if its `answer` says that it has none, then writes the token to it. It
-/// is asked until the deadline, because waiters take its vote for a moment with each of their tries.
+/// is asked until the deadline, because each try of a rival takes its vote for a moment.
 async fn regain_at(
     node: Arc<Node>,
     answer: Extension,
