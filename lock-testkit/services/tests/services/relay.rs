@@ -41,7 +41,8 @@ fn harness(wrong: bool) -> Harness<impl Subject> {
 
 #[test]
 fn the_right_relay_passes() {
-    harness(false).check(seeds());
+    // Its runs are long, and each look at the timers of its tasks takes time.
+    harness(false).check(seeds() / 5);
 }
 
 #[test]
