@@ -6,7 +6,7 @@
 -- Answers now if all were done, each token being now; else now, and by turns the number of each other one and its own answer:
 -- false if that failed, and is to be tried alone.
 local call, sub, byte, find = redis.pcall, string.sub, string.byte, string.find
-local head, released, reply, floor = ARGV[1], '0000000000000000', now, nil
+local head, released, reply, floor, greatest = ARGV[1], '0000000000000000', now, nil, nil
 local releases = 2 * #KEYS + 1 - #ARGV
 local word, terms, ttl, ticket, times, decide = releases + 2, nil, nil, nil, nil, nil
 
@@ -25,12 +25,10 @@ for i = 1, #KEYS do
   if i <= releases then
     local id = ARGV[i + 1]
     -- Nobody waits: expiry and time of grant become zero (see `save`), and the record stays for a moment as the tombstone of its id.
-    if v and find(v, id, 131, true) == 131 and sub(v, 49, 64) > now and byte(v, 5) == 45 and sub(v, 32, 47) <= now then
-      if not floor then
-        floor = redis.call('SET', FLOOR, now, 'GET'{{in_use}}) or ''
-        if floor > now then redis.call('SET', FLOOR, floor{{in_use}}) end
-      end
+    local token = v and find(v, id, 131, true) == 131 and sub(v, 49, 64) > now and byte(v, 5) == 45 and sub(v, 32, 47)
+    if token and token <= now then
       done = call('SETRANGE', key, '48', '0000000000000000 0000000000000000') == #v and call('PEXPIRE', key, '{{linger}}')
+      if not greatest or token > greatest then greatest = token end
     end
     args = done or {id, sub(head, 7) .. ' '}
   else
@@ -56,11 +54,17 @@ for i = 1, #KEYS do
     -- Made only where it is needed: what a function shares with its surroundings is costly.
     decide = decide or {{decide}}
     local ok, answer = pcall(decide, {key}, args, v, i <= releases)
+    floor = nil
     -- Released, by handing the key on.
     if not (ok and answer == now) then
       if reply == now then reply = {now} end
       reply[#reply + 1], reply[#reply + 2] = i, ok and answer
     end
+  end
+  -- The floor is raised once for all releases.
+  if i == releases and greatest then
+    floor = redis.call('SET', FLOOR, greatest, 'GET'{{in_use}}) or ''
+    if floor > greatest then redis.call('SET', FLOOR, floor{{in_use}}) else floor = greatest end
   end
 end
 return reply

@@ -66,9 +66,10 @@ local function fits(r, want)
   return limit == 0 or r.used + want.permits <= limit
 end
 
+-- A record without a token may be that of a key which had one: giving an id up makes such a record.
 local function mint(rs)
-  local token = math.max(at, floor() + 1)
-  for _, r in ipairs(rs) do token = math.max(token, r.last + 1) end
+  local token = at
+  for _, r in ipairs(rs) do token = math.max(token, (r.last > 0 and r.last or floor()) + 1) end
   return token
 end
 
