@@ -16,16 +16,22 @@ const MOST: usize = 512;
 pub(super) struct InFlightLimit {
     pub(super) free: Semaphore,
     count: AtomicUsize,
+    answered: AtomicUsize,
 }
 
 impl Default for InFlightLimit {
     fn default() -> Self {
         let count = FEWEST * 4;
-        Self { free: Semaphore::new(count), count: AtomicUsize::new(count) }
+        Self { free: Semaphore::new(count), count: count.into(), answered: 0.into() }
     }
 }
 
 impl InFlightLimit {
+    /// How many turns have ended in good time while other operations waited for one.
+    pub(super) fn answered(&self) -> usize {
+        self.answered.load(Relaxed)
+    }
+
     /// Ends a turn, and adapts the number of turns. The answer `took` this long, and may take `time`.
     pub(super) fn end(
         &self,
@@ -38,6 +44,7 @@ impl InFlightLimit {
             return;
         }
         let in_good_time = took() < time / 3;
+        self.answered.fetch_add(usize::from(in_good_time), Relaxed);
         let next = |count| {
             let next = if in_good_time { count + 1 } else { count - 1 };
             (FEWEST..=MOST).contains(&next).then_some(next)

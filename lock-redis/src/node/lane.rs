@@ -99,14 +99,23 @@ impl Lane {
         Some((self.turns(is_waiter).free.try_acquire().ok()?, self.current().ok()?))
     }
 
-    /// Waits for a turn to send an operation, at most until `until`.
+    /// Waits for a turn to send an operation, until `until`. Any but a waiter's goes on waiting for as
+    /// long as those ahead of it are answered in good time: it is in a crowd then, not in an outage.
     pub(super) async fn turn(
         &self,
         is_waiter: bool,
-        until: Timestamp,
+        mut until: Timestamp,
     ) -> Result<SemaphorePermit<'_>> {
-        let turn = self.turns(is_waiter).free.acquire();
-        let turn = timeout_at(self.connector.runtime().clock(), until, turn).await;
+        let (turns, runtime) = (self.turns(is_waiter), self.connector.runtime());
+        let mut waiting = std::pin::pin!(turns.free.acquire());
+        let turn = loop {
+            let answered = turns.answered();
+            let turn = timeout_at(runtime.clock(), until, waiting.as_mut()).await;
+            if turn.is_some() || is_waiter || turns.answered() == answered {
+                break turn;
+            }
+            until = runtime.now() + self.connector.response_timeout();
+        };
         turn.and_then(Result::ok).ok_or_else(|| {
             let message =
                 "too many commands were waiting for the connection: this one was not sent in time";
