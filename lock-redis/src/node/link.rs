@@ -96,18 +96,26 @@ impl Link {
         now: Timestamp,
         run: Pin<&mut impl Future<Output = Result<T>>>,
     ) -> Result<T> {
-        let settings = &self.0.settings;
-        if let Some(refusal) = &settings.refusal {
-            return Err(match Box::pin(self.check_settings(now)).await? {
+        if self.0.settings.refusal.is_none() && self.0.settings.are_fresh(now) {
+            return run.await;
+        }
+        // In a box, this does not make the future of every operation larger.
+        Box::pin(self.check_and_run(now, run)).await
+    }
+
+    async fn check_and_run<T>(
+        &self,
+        now: Timestamp,
+        run: Pin<&mut impl Future<Output = Result<T>>>,
+    ) -> Result<T> {
+        if let Some(refusal) = &self.0.settings.refusal {
+            return Err(match self.check_settings(now).await? {
                 Checked::Same => refusal.clone(),
                 Checked::Changed(Some(refusal)) => refusal,
                 Checked::Changed(None) => unavailable("the server is fit again: reconnecting"),
             });
         }
-        if settings.are_fresh(now) {
-            return run.await;
-        }
-        match futures::join!(Box::pin(self.check_settings(now)), run) {
+        match futures::join!(self.check_settings(now), run) {
             (Ok(Checked::Changed(Some(error))) | Err(error), Ok(_)) => {
                 Err(error.with_effect(Effect::Unknown))
             }
