@@ -81,7 +81,7 @@ pub(crate) async fn g3_a_waiter_that_hears_late_believes_no_longer(trial: &Trial
     assert!(poll!(&mut waiting).is_pending(), "granted beside a live lease");
     assert_eq!(trial.release(&holder).await, Release::Released);
     trial.pass(trial.short().get()).await;
-    let lease = trial.soon_granted(tokio::spawn(waiting), &request).await;
+    let lease = trial.soon_granted(trial.spawn(waiting), &request).await;
     trial.is_believed_no_longer_than_it_lasts(&lease).await;
 }
 

@@ -36,6 +36,8 @@ pub(crate) struct Trial {
     longest: Ttl,
     namespace: LeaseId,
     holders: AtomicU32,
+    /// Has a further reference for each task of the case that is being polled.
+    polls: Arc<()>,
     /// How soon a waiter of another client should be woken; `None` if there is only one client.
     wake_up: Option<Duration>,
     /// Last, because it may own the server.
@@ -77,6 +79,7 @@ impl Trial {
             // Random even if the backend is seeded, because a shared server may hold the keys of other runs.
             namespace: LeaseId::random(&OsEntropy),
             holders: AtomicU32::new(0),
+            polls: Arc::default(),
         }
     }
 
@@ -262,7 +265,14 @@ impl Trial {
     /// Lets all tasks run that can run without time passing. In real time, only yields once.
     pub(crate) async fn settle(&self) {
         match &self.time {
-            TestTime::Virtual(clock) => clock.settle().await,
+            TestTime::Virtual(clock) => loop {
+                clock.settle().await;
+                // The clock does not see a task that blocks its thread.
+                if Arc::strong_count(&self.polls) == 1 {
+                    break;
+                }
+                std::thread::yield_now();
+            },
             TestTime::Real => tokio::task::yield_now().await,
         }
     }
@@ -270,7 +280,7 @@ impl Trial {
     /// As [`settle`](Self::settle), but in real time waits long enough for the answer of a server near by.
     pub(crate) async fn breathe(&self) {
         match &self.time {
-            TestTime::Virtual(clock) => clock.settle().await,
+            TestTime::Virtual(_) => self.settle().await,
             TestTime::Real => self.backend.runtime().sleep(Duration::from_millis(1)).await,
         }
     }

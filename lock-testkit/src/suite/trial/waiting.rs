@@ -1,6 +1,11 @@
 //! Starts acquires that wait while the case goes on, and checks how they end.
 
-use std::{future::Future, pin::pin, sync::Arc, time::Duration};
+use std::{
+    future::{Future, poll_fn},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{
     StreamExt as _,
@@ -24,7 +29,19 @@ impl Trial {
 
     pub(crate) fn wait_until(&self, request: &AcquireRequest, deadline: Timestamp) -> Waiting {
         let (backend, request) = (Arc::clone(&self.backend), request.clone());
-        tokio::spawn(async move { backend.acquire(&request, deadline).await })
+        self.spawn(async move { backend.acquire(&request, deadline).await })
+    }
+
+    /// Starts a task that [`settle`](Self::settle) waits for, even while it blocks its thread.
+    pub(crate) fn spawn(
+        &self,
+        task: impl Future<Output = Result<Acquire>> + Send + 'static,
+    ) -> Waiting {
+        let (mut task, polls) = (Box::pin(task), Arc::downgrade(&self.polls));
+        tokio::spawn(poll_fn(move |context| {
+            let _polled = polls.upgrade();
+            task.as_mut().poll(context)
+        }))
     }
 
     /// Starts an `acquire`, and waits until the queue has `place` waiters, of which it is the last.
