@@ -7,11 +7,16 @@ use std::{
     os::unix::process::ExitStatusExt as _,
     path::PathBuf,
     process::{Command, ExitStatus, Stdio},
+    sync::{Arc, Once},
     time::Duration,
 };
 
 use leasehold::{Clock as _, Timestamp, runtime::SystemClock};
 use process_wrap::std::{ChildWrapper, CommandWrap, ProcessSession};
+use signal_hook::{
+    consts::{SIGHUP, SIGINT, SIGQUIT},
+    flag::register_conditional_default,
+};
 use tempfile::TempDir;
 
 pub(crate) use leasehold_test_servers::{RedisServer, free_port, until};
@@ -57,6 +62,7 @@ impl Place {
 
     fn start_program(&self, name: &str, args: &[&str], more: impl FnOnce(&mut Command)) -> Running {
         let (out, err) = (tempfile::tempfile().unwrap(), tempfile::tempfile().unwrap());
+        inherit_no_ignored_signals();
         let mut command = Command::new(name);
         let inherited = std::env::vars_os().map(|(name, _)| name);
         for name in inherited.filter(|name| name.to_string_lossy().starts_with("LEASEHOLD_")) {
@@ -207,4 +213,15 @@ fn text(file: &File) -> String {
     let mut text = vec![0; usize::try_from(file.metadata().unwrap().len()).unwrap()];
     file.read_exact_at(&mut text, 0).unwrap();
     String::from_utf8(text).unwrap()
+}
+
+/// A shell starts a background job with some signals ignored, and so does `nohup`. Children would inherit
+/// that, but they don't inherit a handler.
+fn inherit_no_ignored_signals() {
+    static HANDLED: Once = Once::new();
+    HANDLED.call_once(|| {
+        for signal in [SIGHUP, SIGINT, SIGQUIT] {
+            register_conditional_default(signal, Arc::new(true.into())).unwrap();
+        }
+    });
 }
