@@ -102,8 +102,7 @@ pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
 }
 
 async fn backend(server: &RedisServer) -> Outcome<RedisBackend> {
-    let backend = RedisBackend::builder(server.url()).without_quarantine();
-    Ok(backend.response_timeout(PATIENCE).connect().await?)
+    Ok(RedisBackend::builder(server.url()).response_timeout(PATIENCE).connect().await?)
 }
 
 /// Leases of one locker, kept alive or not, and watched for a while or only counted.
@@ -174,10 +173,10 @@ async fn tasks(setting: &Setting) -> Outcome<Cost> {
 
 /// The shares of a core that this process and the server use.
 async fn watch(setting: &Setting, server: &RedisServer) -> Outcome<(f64, f64)> {
-    let (client, redis) = (measure::worked(), cpu_seconds(&server.pid())?);
+    let (client, redis) = (cpu_seconds("self")?, cpu_seconds(&server.pid())?);
     tokio::time::sleep(setting.watched).await;
     let watched = setting.watched.as_secs_f64();
-    let client = measure::worked().saturating_sub(client).as_secs_f64();
+    let client = cpu_seconds("self")? - client;
     let redis = cpu_seconds(&server.pid())? - redis;
     Ok((client / watched * 100.0, redis / watched * 100.0))
 }

@@ -4,7 +4,7 @@
 //! figure: `name ratio unit target met|missed|n/a`.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program for people")]
 #![allow(clippy::disallowed_methods, reason = "measuring is reading the real clock")]
-#![allow(clippy::future_not_send, reason = "one thread does all the work here")]
+#![allow(clippy::future_not_send, reason = "the main thread awaits them")]
 
 mod acquire;
 mod arguments;
@@ -72,6 +72,9 @@ fn run(arguments: &Arguments) -> Outcome<ExitCode> {
     }
     if let Some(file) = &arguments.markdown {
         report.write_markdown(file)?;
+    }
+    if arguments.docs {
+        report.write_headline(&Arguments::docs().join("../README.md"))?;
     }
     let missed = report.missed();
     if arguments.strict && !missed.is_empty() {

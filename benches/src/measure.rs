@@ -7,8 +7,14 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::Outcome;
 
-/// One thread for the client: the server needs the other core.
+/// The runtime of `#[tokio::main]`: a worker thread for each core.
 pub(crate) fn runtime() -> Outcome<tokio::runtime::Runtime> {
+    Ok(tokio::runtime::Runtime::new()?)
+}
+
+/// For counts of instructions and for the processor time of a thread, which must not depend on how
+/// threads are scheduled.
+pub(crate) fn one_thread() -> Outcome<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 

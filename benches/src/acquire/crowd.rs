@@ -5,10 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{Locker, async_trait};
 use leasehold_redis::RedisBackend;
 
-use super::{
-    backend,
-    subject::{Bare, Connection, Pairs},
-};
+use super::subject::{Bare, Connection, Pairs};
 use crate::{
     Outcome,
     effort::Effort,
@@ -31,7 +28,7 @@ impl Pairs for Waiting {
 pub(super) async fn bench(report: &mut Report, url: &str, effort: Effort) -> Outcome<()> {
     let crowd = effort.pick(32_000, 2_000);
     let bare: Arc<dyn Pairs> = Arc::new(Bare::raw(Connection::open(url).await?));
-    let ours: Arc<dyn Pairs> = Arc::new(Waiting(Locker::typed(backend(url, 2).await?)));
+    let ours: Arc<dyn Pairs> = Arc::new(Waiting(Locker::typed(RedisBackend::connect(url).await?)));
     let (mut ratios, mut failed) = (Vec::new(), 0);
     for _ in 0..effort.rounds() {
         let (seconds, _) = rush(&bare, crowd).await?;

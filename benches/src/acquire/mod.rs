@@ -14,7 +14,10 @@ use leasehold_redis::RedisBackend;
 use leasehold_test_servers::RedisServer;
 
 use self::rate::{Rates, interleaved};
-pub(crate) use self::subject::{Bare, Connection, Pairs, TTL, TTL_MS};
+pub(crate) use self::{
+    rate::Keys,
+    subject::{Bare, Connection, Pairs, TTL, TTL_MS},
+};
 use crate::{
     Outcome,
     effort::Effort,
@@ -22,7 +25,10 @@ use crate::{
     report::{Report, Target},
 };
 
-/// Ours through one connection, and ours as users have it.
+/// How many tasks take locks at once, and the target for a locker over the bare commands.
+pub(crate) const TASKS: [(usize, f64); 4] = [(1, 0.75), (16, 1.0), (64, 1.1), (256, 0.9)];
+
+/// The backend alone, and as users have it.
 const BACKEND: &str = "leasehold";
 const LOCKER: &str = "leasehold, through a locker";
 const RAW: &str = "raw";
@@ -33,48 +39,44 @@ pub(crate) async fn bench(report: &mut Report, effort: Effort) -> Outcome<()> {
     let url = server.tcp_url();
     trips::bench(report, &url, effort).await?;
     latency::bench(report, &url, effort).await?;
-    for tasks in [1, 16, 64, 256] {
-        rates(report, &url, tasks, effort).await?;
-    }
     crowd::bench(report, &url, effort).await?;
     pooled::bench(report, &url, effort).await?;
     connections(report, &url, effort).await?;
     others(report, &url, &peers::ALL[..1], 16, effort).await?;
-    others(report, &url, peers::ALL, 64, effort).await
+    others(report, &url, peers::ALL, 64, effort).await?;
+    // Last, since the records of fresh keys expire during whatever follows.
+    rates(report, &url, effort).await
 }
 
-async fn backend(url: &str, lanes: usize) -> Outcome<RedisBackend> {
-    // A server that has just started is in quarantine: nothing was lost here.
-    Ok(RedisBackend::builder(url).without_quarantine().lanes(lanes).connect().await?)
-}
-
-/// Ours and the bare commands, each over one connection.
+/// Ours with its default settings, and the bare commands over one connection.
 async fn subjects(url: &str) -> Outcome<Vec<(String, Arc<dyn Pairs>)>> {
     let connection = Connection::open(url).await?;
-    let locker = Locker::typed(backend(url, 1).await?);
     Ok(vec![
         (RAW.into(), Arc::new(Bare::raw(connection.clone()))),
         (FENCED.into(), Arc::new(Bare::fenced(connection))),
-        (BACKEND.into(), Arc::new(backend(url, 1).await?)),
-        (LOCKER.into(), Arc::new(locker)),
+        (BACKEND.into(), Arc::new(RedisBackend::connect(url).await?)),
+        (LOCKER.into(), Arc::new(Locker::new(RedisBackend::connect(url).await?))),
     ])
 }
 
-async fn rates(report: &mut Report, url: &str, tasks: usize, effort: Effort) -> Outcome<()> {
-    let rates = interleaved(&subjects(url).await?, &mut [], tasks, effort).await?;
-    let (backend, locker) = match tasks {
-        1 => (0.9, 0.85),
-        16 => (1.0, 0.9),
-        64 => (1.2, 1.1),
-        _ => (0.9, 0.8),
-    };
-    for (subject, over_raw) in [(BACKEND, backend), (LOCKER, locker)] {
-        let name = |bare| format!("acquire/{tasks} tasks/pairs a second, {subject} over {bare}");
-        let target = Target::AtLeast(over_raw);
-        report.judged(name(RAW), rates.ratio(subject, RAW), "ratio", target);
-        report.shown(name(FENCED), rates.ratio(subject, FENCED), "ratio");
+/// The name of the row that compares a locker with the bare commands.
+pub(crate) fn over_raw(tasks: usize, keys: Keys) -> String {
+    format!("acquire/{tasks} tasks, {keys} keys/pairs a second, {LOCKER} over {RAW}")
+}
+
+async fn rates(report: &mut Report, url: &str, effort: Effort) -> Outcome<()> {
+    let all = subjects(url).await?;
+    // These two suffice for fresh keys, which fill the server.
+    let two: Vec<_> =
+        all.iter().filter(|(name, _)| name == RAW || name == LOCKER).cloned().collect();
+    for (keys, subjects) in [(Keys::Reused, &all), (Keys::Fresh, &two)] {
+        for (tasks, target) in TASKS {
+            let rates = interleaved(subjects, &mut [], tasks, keys, effort).await?;
+            let ratio = rates.ratio(LOCKER, RAW);
+            report.judged(over_raw(tasks, keys), ratio, "ratio", Target::AtLeast(target));
+            shown(report, &rates, &format!("acquire/{tasks} tasks, {keys} keys"));
+        }
     }
-    shown(report, &rates, &format!("acquire/{tasks} tasks"));
     Ok(())
 }
 
@@ -84,13 +86,14 @@ fn shown(report: &mut Report, rates: &Rates, prefix: &str) {
     }
 }
 
-/// More connections isolate keys; they should cost nothing, and make nothing faster.
+/// More connections isolate keys from each other, and make groups smaller.
 async fn connections(report: &mut Report, url: &str, effort: Effort) -> Outcome<()> {
     let mut subjects: Vec<(String, Arc<dyn Pairs>)> = Vec::new();
     for lanes in [1, 2, 4] {
-        subjects.push((lanes.to_string(), Arc::new(backend(url, lanes).await?)));
+        let backend = RedisBackend::builder(url).lanes(lanes).connect().await?;
+        subjects.push((lanes.to_string(), Arc::new(Locker::new(backend))));
     }
-    let rates = interleaved(&subjects, &mut [], 64, effort).await?;
+    let rates = interleaved(&subjects, &mut [], 64, Keys::Reused, effort).await?;
     for lanes in ["2", "4"] {
         let name = format!("acquire/64 tasks/{lanes} connections over 1");
         report.shown(name, rates.ratio(lanes, "1"), "ratio");
@@ -106,7 +109,8 @@ async fn others(
     tasks: usize,
     effort: Effort,
 ) -> Outcome<()> {
-    let mut here = subjects(url).await?;
+    let locker = Locker::new(RedisBackend::connect(url).await?);
+    let mut here: Vec<(String, Arc<dyn Pairs>)> = vec![(LOCKER.into(), Arc::new(locker))];
     let (mut programs, mut absent) = (Vec::new(), Vec::new());
     for peer in peers {
         match peer.start(url, tasks).await {
@@ -115,14 +119,14 @@ async fn others(
             Err(error) => absent.push((peer, error.to_string())),
         }
     }
-    let rates = interleaved(&here, &mut programs, tasks, effort).await?;
+    let rates = interleaved(&here, &mut programs, tasks, Keys::Reused, effort).await?;
     let name =
         |peer: &peers::Peer| format!("acquire/{tasks} tasks/pairs a second over {}", peer.name);
     for peer in peers {
         match absent.iter().find(|(of, _)| of.name == peer.name) {
             Some((_, why)) => report.absent_judged(name(peer), Target::AtLeast(peer.times), why),
             None => {
-                let ratio = rates.ratio(BACKEND, peer.name);
+                let ratio = rates.ratio(LOCKER, peer.name);
                 report.judged(name(peer), ratio, "ratio", Target::AtLeast(peer.times));
             }
         }

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use bb8_redis::RedisConnectionManager;
 use leasehold::{Runtime, async_trait};
+use leasehold_redis::RedisBackend;
 use redis::Script;
 
 use super::{
-    BACKEND, backend,
-    rate::interleaved,
+    BACKEND,
+    rate::{Keys, interleaved},
     subject::{DELETE_IF_MINE, Pairs, TTL_MS, delete_if_mine, done},
 };
 use crate::{
@@ -43,9 +44,11 @@ pub(super) async fn bench(report: &mut Report, url: &str, effort: Effort) -> Out
     let pool = bb8::Pool::builder().max_size(16).build(RedisConnectionManager::new(url)?).await?;
     let delete = Script::new(DELETE_IF_MINE).load_async(&mut *pool.get().await?).await?;
     let pooled = CheckedOut { pool, delete, runtime: Runtime::tokio() };
-    let subjects: [(String, Arc<dyn Pairs>); 2] =
-        [(BACKEND.into(), Arc::new(backend(url, 1).await?)), (POOLED.into(), Arc::new(pooled))];
-    let rates = interleaved(&subjects, &mut [], 256, effort).await?;
+    let subjects: [(String, Arc<dyn Pairs>); 2] = [
+        (BACKEND.into(), Arc::new(RedisBackend::connect(url).await?)),
+        (POOLED.into(), Arc::new(pooled)),
+    ];
+    let rates = interleaved(&subjects, &mut [], 256, Keys::Reused, effort).await?;
     report.judged(
         format!("acquire/256 tasks/pairs a second over {POOLED}"),
         rates.ratio(BACKEND, POOLED),

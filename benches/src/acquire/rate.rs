@@ -1,18 +1,29 @@
 //! Pairs a second, of several in turns.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use super::subject::Pairs;
 use crate::{Outcome, effort::Effort, measure, peers::Program};
 
-const KEYS_PER_TASK: usize = 16;
+const KEYS_PER_TASK: u64 = 16;
+
+/// Which keys the tasks lock.
+#[derive(Clone, Copy)]
+pub(crate) enum Keys {
+    /// Each has a few, and takes them in turns.
+    Reused,
+    /// No key is locked twice, as with the numbers of orders.
+    Fresh,
+}
+
+impl fmt::Display for Keys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Reused => "reused",
+            Self::Fresh => "fresh",
+        })
+    }
+}
 
 /// The rates of each, a figure a round.
 #[derive(Default)]
@@ -41,19 +52,20 @@ pub(super) async fn interleaved(
     here: &[(String, Arc<dyn Pairs>)],
     programs: &mut [(String, Program)],
     tasks: usize,
+    keys: Keys,
     effort: Effort,
 ) -> Outcome<Rates> {
     let mut rates = Rates::default();
     for (_, subject) in here {
         // Connections are made and code is warm before anything counts.
-        rate(subject, tasks, effort.round() / 10).await?;
+        rate(subject, tasks, keys, effort.round() / 10).await?;
     }
     for (_, program) in programs.iter_mut() {
         program.rate(effort.round() / 2).await?;
     }
     for _ in 0..effort.rounds() {
         for (name, subject) in here {
-            rates.add(name, rate(subject, tasks, effort.round()).await?);
+            rates.add(name, rate(subject, tasks, keys, effort.round()).await?);
         }
         for (name, program) in programs.iter_mut() {
             rates.add(name, program.rate(effort.round()).await?);
@@ -63,30 +75,31 @@ pub(super) async fn interleaved(
 }
 
 /// With other keys for each task.
-async fn rate(subject: &Arc<dyn Pairs>, tasks: usize, round: Duration) -> Outcome<f64> {
-    let pairs = Arc::new(AtomicU64::new(0));
+async fn rate(subject: &Arc<dyn Pairs>, tasks: usize, keys: Keys, round: Duration) -> Outcome<f64> {
     let start = measure::now_ns();
     let end = start + u64::try_from(round.as_nanos())?;
     let running: Vec<_> = (0..tasks)
         .map(|task| {
-            let (subject, pairs) = (Arc::clone(subject), Arc::clone(&pairs));
+            let subject = Arc::clone(subject);
             tokio::spawn(async move {
-                let names: Vec<_> =
-                    (0..KEYS_PER_TASK).map(|n| format!("order:{task}:{n}")).collect();
-                for name in names.iter().cycle() {
-                    if measure::now_ns() >= end {
-                        break;
-                    }
-                    subject.pair(name).await?;
-                    pairs.fetch_add(1, Ordering::Relaxed);
+                let mut pairs = 0;
+                while measure::now_ns() < end {
+                    let number = match keys {
+                        Keys::Reused => pairs % KEYS_PER_TASK,
+                        // A pair takes more than a nanosecond, so later rounds begin above this.
+                        Keys::Fresh => start + pairs,
+                    };
+                    subject.pair(&format!("order:{task}:{number}")).await?;
+                    pairs += 1;
                 }
-                Outcome::Ok(())
+                Outcome::Ok(pairs)
             })
         })
         .collect();
+    let mut pairs = 0;
     for task in running {
-        task.await??;
+        pairs += task.await??;
     }
     let seconds = (measure::now_ns() - start) as f64 / 1e9;
-    Ok(pairs.load(Ordering::Relaxed) as f64 / seconds)
+    Ok(pairs as f64 / seconds)
 }

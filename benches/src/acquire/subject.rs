@@ -117,10 +117,8 @@ impl Pairs for RedisBackend {
 }
 
 #[async_trait]
-impl Pairs for Locker<RedisBackend> {
+impl Pairs for Locker {
     async fn pair(&self, name: &str) -> Outcome<()> {
-        let guard = self.try_acquire(name).await?.ok_or("not free")?;
-        guard.release().await?;
-        Ok(())
+        Ok(self.acquire(name).await?.finish().await?)
     }
 }

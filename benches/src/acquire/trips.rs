@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold::Locker;
+use leasehold_redis::RedisBackend;
 
-use super::backend;
 use crate::{
     Outcome,
     effort::Effort,
@@ -15,12 +15,20 @@ use crate::{
 /// One to acquire, none to be granted, one to release.
 pub(super) async fn bench(report: &mut Report, url: &str, effort: Effort) -> Outcome<()> {
     let turns = effort.pick(200, 10);
-    let locker = Locker::typed(backend(url, 1).await?);
+    let locker = Locker::typed(RedisBackend::connect(url).await?);
     // Whatever is learnt once is learnt.
     locker.acquire("trips").await?.release().await?;
     let scripts = async || {
-        // What clients send and no script calls.
-        Outcome::Ok(measure::commands(url, &["evalsha", "eval"]).await?.calls)
+        // What clients send and no script calls, less the heartbeats: each of these trims two lists.
+        let trims =
+            async || Outcome::Ok(measure::commands(url, &["zremrangebyscore"]).await?.calls);
+        loop {
+            let before = trims().await?;
+            let scripts = measure::commands(url, &["evalsha", "eval"]).await?.calls;
+            if trims().await? == before {
+                return Outcome::Ok(scripts - before / 2);
+            }
+        }
     };
 
     let before = scripts().await?;

@@ -22,7 +22,7 @@ pub(super) async fn bench(report: &mut Report, effort: Effort) -> Outcome<()> {
     let server = RedisServer::start();
     let url = server.tcp_url();
     let before = measure::info(&url, "clients", "connected_clients").await?;
-    let locker = Locker::typed(RedisBackend::builder(&url).without_quarantine().connect().await?);
+    let locker = Locker::typed(RedisBackend::connect(&url).await?);
     let held = locker.acquire("crowded").await?;
     let waiting = (0..waiters).map(|_| async {
         let wait = locker.lock("crowded").wait(Duration::from_secs(60));

@@ -30,8 +30,7 @@ pub(super) struct Direct(RedisBackend);
 
 impl Direct {
     pub(super) async fn connect(url: &str) -> Outcome<Self> {
-        // A server that has just started is in quarantine: nothing was lost here.
-        Ok(Self(RedisBackend::builder(url).without_quarantine().connect().await?))
+        Ok(Self(RedisBackend::connect(url).await?))
     }
 }
 

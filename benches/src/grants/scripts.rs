@@ -19,7 +19,7 @@ const CALLS: usize = 100;
 pub(super) async fn bench(report: &mut Report, effort: Effort) -> Outcome<()> {
     let waiters = effort.pick(1_000, 20);
     let server = RedisServer::start_with(&["--slowlog-max-len", "100000"]);
-    let backend = RedisBackend::builder(server.url()).without_quarantine().connect().await?;
+    let backend = RedisBackend::connect(server.url()).await?;
     let locker = Locker::typed(backend);
     let held = locker.acquire("crowded").await?;
     let waiting = (0..waiters).map(|_| async {

@@ -81,8 +81,7 @@ impl Design {
 }
 
 async fn backend(url: &str) -> Outcome<RedisBackend> {
-    // A server that has just started is in quarantine: nothing was lost here.
-    Ok(RedisBackend::builder(url).without_quarantine().connect().await?)
+    Ok(RedisBackend::connect(url).await?)
 }
 
 fn request(runtime: &Runtime) -> Outcome<AcquireRequest> {

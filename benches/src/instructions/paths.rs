@@ -72,7 +72,7 @@ fn state(turns: u64) -> Outcome<()> {
 fn memory(turns: u64) -> Outcome<()> {
     let (backend, _clock) = MemoryBackend::manual(1);
     let key = LockKey::new("order:1")?;
-    measure::runtime()?.block_on(async {
+    measure::one_thread()?.block_on(async {
         for turn in 0..turns {
             let request = request_by(&key, turn)?;
             black_box(backend.try_acquire(&request).await?);
@@ -84,7 +84,7 @@ fn memory(turns: u64) -> Outcome<()> {
 
 fn locker(turns: u64) -> Outcome<()> {
     let locker = Locker::typed(MemoryBackend::manual(1).0);
-    measure::runtime()?.block_on(async {
+    measure::one_thread()?.block_on(async {
         for _ in 0..turns {
             let guard = locker.try_acquire("order:1").await?.ok_or("held")?;
             black_box(guard.release().await?);

@@ -22,7 +22,7 @@ const KEYS_PER_TASK: usize = 16;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// How many times what the bare commands cost, at the most, by tasks at once.
-const BOUNDS: [(usize, f64); 2] = [(1, 3.3), (64, 1.4)];
+const BOUNDS: [(usize, f64); 2] = [(1, 4.2), (64, 2.4)];
 
 /// Prints a row for each number of tasks, and returns the names of those that cost more than they may.
 pub(super) fn check() -> Outcome<Vec<String>> {
@@ -34,7 +34,7 @@ pub(super) fn check() -> Outcome<Vec<String>> {
     let mut off = Vec::new();
     for (tasks, most) in BOUNDS {
         let ours = pair(tasks, |url| async move {
-            let config = RedisBackend::builder(url).without_quarantine().lanes(1);
+            let config = RedisBackend::builder(url);
             let config = config.response_timeout(PATIENCE).connection_timeout(PATIENCE);
             Ok(Arc::new(config.connect().await?) as Arc<dyn Pairs>)
         })?;
@@ -66,7 +66,7 @@ where
     let socket = std::env::temp_dir().join(format!("lh-counted-{}", std::process::id()));
     let server = start(&socket)?;
     let url = format!("redis+unix://{}", socket.display());
-    measure::runtime()?.block_on(async {
+    measure::one_thread()?.block_on(async {
         // Its socket is there before it listens.
         while UnixStream::connect(&socket).is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;

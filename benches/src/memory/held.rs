@@ -44,7 +44,7 @@ pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
     let before = resident_bytes()?;
     let map: DashMap<LockKey, leasehold::LeaseId> = DashMap::new();
     if what == "backend" {
-        measure::runtime()?.block_on(async {
+        measure::one_thread()?.block_on(async {
             for key in &keys {
                 let request = AcquireRequest::new(key.clone(), backend.runtime().lease_id(), ttl);
                 backend.try_acquire(&request).await?;

@@ -89,7 +89,7 @@ fn on_threads(subject: &Arc<Subject>, threads: usize, hot: bool, batches: usize)
                 let keys = names.map(LockKey::new).collect::<Result<Vec<_>, _>>()?;
                 let clock = if threads == 1 { measure::worked_ns } else { measure::now_ns };
                 start.wait();
-                measure::runtime()?.block_on(subject.batches(
+                measure::one_thread()?.block_on(subject.batches(
                     &keys,
                     batches,
                     clock,

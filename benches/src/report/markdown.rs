@@ -9,9 +9,14 @@ const BEGIN: &str = "<!-- figures: written by leasehold-benches, don't edit -->"
 const END: &str = "<!-- end of figures -->";
 
 pub(super) fn write(rows: &[Row], machine: &Machine, file: &Path) -> Outcome<()> {
+    replace(file, &table(rows, machine))
+}
+
+/// Puts this text between the marks of a page.
+pub(super) fn replace(file: &Path, text: &str) -> Outcome<()> {
     let page = std::fs::read_to_string(file)
         .map_err(|error| format!("can't read {}: {error}", file.display()))?;
-    std::fs::write(file, put_into(&page, &table(rows, machine))?)?;
+    std::fs::write(file, put_into(&page, text)?)?;
     Ok(())
 }
 
