@@ -28,7 +28,7 @@ impl RollCall {
             return run.await;
         }
         // If the roll call fails, that is noticed later, and only if a lease was granted.
-        futures::join!(Box::pin(self.extend_listing(connection, lasts)), run).1
+        Box::pin(futures::future::join(self.extend_listing(connection, lasts), run)).await.1
     }
 
     /// Makes sure that the server lists this process until a lease with this ttl has ended. No caller may receive the lease before that.
