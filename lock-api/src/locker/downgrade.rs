@@ -26,7 +26,7 @@ impl<B: LockBackend + ?Sized> Lease<B> {
     pub(crate) async fn keep_permits(&self, permits: u32) -> Result<Downgrade> {
         let (held, per_permit) = self.record.permits();
         if permits == 0 || permits > held {
-            let bound = format_args!("at least 1, and at most the {held} that are held");
+            let bound = format!("at least 1, and at most the {held} that are held");
             return Err(self.refused(Error::invalid("permits", permits, bound)));
         }
         // A lease with all permits of a resizable semaphore has all backend permits, also those that their division by the limit leaves

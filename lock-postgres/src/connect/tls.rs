@@ -25,7 +25,7 @@ mod with {
         if let Some(pem) = root {
             roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten());
             if roots.is_empty() {
-                let value = format_args!("{} bytes, not shown", pem.len());
+                let value = format!("{} bytes, not shown", pem.len());
                 return Err(Error::invalid("root_certificate", value, "a certificate in PEM form"));
             }
         } else if mode != SslMode::Disable {
