@@ -18,15 +18,17 @@ pub(super) fn brief(mut plan: FaultPlan, ttl: Duration) -> FaultPlan {
         // Whoever loses a message of the store waits for a fifth of a ttl.
         plan.faults.retain(|fault| !is_loss_at_the_store(fault));
     }
-    let count = plan.faults.iter().filter(|fault| hold_up(&mut (*fault).clone()).is_some()).count();
-    let count = count + plan.faults.iter().filter(|fault| is_loss_at_the_store(fault)).count();
+    let takes_time = |fault: &&Fault| hold_up(fault).is_some() || is_loss_at_the_store(fault);
+    let count = plan.faults.iter().filter(takes_time).count();
     let share = if lock_fails { 1 } else { BUDGET / u32::try_from(count.max(1)).unwrap_or(1) };
     for fault in &mut plan.faults {
         let every_access =
             matches!(&fault.when, Trigger::Point { name, .. } if name == EVERY_ACCESS);
-        if let Some(span) = hold_up(fault) {
+        let holds_up = hold_up(fault).is_some();
+        let Some(span) = span_of(&mut fault.action) else { continue };
+        if holds_up {
             *span = Span::Ttls(share);
-        } else if let Some(span @ Span::Time(_)) = span_of(&mut fault.action) {
+        } else if matches!(span, Span::Time(_)) {
             let length = span.of(ttl);
             if every_access && lock_fails && length > ttl / 1_000 {
                 *span = Span::Ttls(1);
@@ -42,8 +44,7 @@ pub(super) fn brief(mut plan: FaultPlan, ttl: Duration) -> FaultPlan {
 
 /// Whether [`Harness::unfenced`](super::Harness::unfenced) never makes this fault.
 pub(super) fn needs_fencing(fault: &Fault) -> bool {
-    let long =
-        matches!(hold_up(&mut fault.clone()), Some(span) if !matches!(span, Span::Ttls(..=BUDGET)));
+    let long = hold_up(fault).is_some_and(|span| !matches!(span, Span::Ttls(..=BUDGET)));
     long || matches!(
         fault.action,
         Action::Restart { data: false, .. }
@@ -53,11 +54,10 @@ pub(super) fn needs_fencing(fault: &Fault) -> bool {
 }
 
 /// For how long this fault holds up a client, if it is a pause or a delay of an access.
-fn hold_up(fault: &mut Fault) -> Option<&mut Span> {
-    let everyday = is_everyday(fault);
-    match (&mut fault.action, &fault.when) {
+fn hold_up(fault: &Fault) -> Option<&Span> {
+    match (&fault.action, &fault.when) {
         (Action::Message { change: Change::Delay(span), .. }, Trigger::Point { .. })
-            if !everyday =>
+            if !is_everyday(fault) =>
         {
             Some(span)
         }
@@ -74,7 +74,7 @@ fn is_loss_at_the_store(fault: &Fault) -> bool {
 }
 
 fn fails_the_lock(fault: &Fault) -> bool {
-    !is_everyday(fault) && !is_loss_at_the_store(fault) && hold_up(&mut fault.clone()).is_none()
+    !is_everyday(fault) && !is_loss_at_the_store(fault) && hold_up(fault).is_none()
 }
 
 /// For how long this action keeps messages from arriving.
