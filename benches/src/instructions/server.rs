@@ -3,7 +3,10 @@
 use std::{
     os::unix::net::UnixStream,
     process::{Child, Stdio},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -63,10 +66,14 @@ fn pairs<F>(tasks: usize, turns: usize, open: &impl Fn(String) -> F) -> Outcome<
 where
     F: Future<Output = Outcome<Arc<dyn Pairs>>>,
 {
-    let socket = std::env::temp_dir().join(format!("lh-counted-{}", std::process::id()));
-    let server = start(&socket)?;
+    // An address of its own: a backend of an earlier run may still try to reconnect. It would take
+    // this server for its restarted one, and close it for the processes that it remembers.
+    static NUMBER: AtomicU32 = AtomicU32::new(0);
+    let name = format!("lh-counted-{}-{}", std::process::id(), NUMBER.fetch_add(1, Relaxed));
+    let socket = std::env::temp_dir().join(name);
+    let mut server = start(&socket)?;
     let url = format!("redis+unix://{}", socket.display());
-    measure::one_thread()?.block_on(async {
+    let served = measure::one_thread()?.block_on(async {
         // Its socket is there before it listens.
         while UnixStream::connect(&socket).is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -90,7 +97,11 @@ where
         // It ends without an answer.
         let _ended = redis::cmd("SHUTDOWN").arg("NOSAVE").exec_async(&mut connection).await;
         Outcome::Ok(())
-    })?;
+    });
+    if served.is_err() {
+        server.kill()?;
+    }
+    served?;
     counted_by(&server.wait_with_output()?)
 }
 
