@@ -1,5 +1,5 @@
 # Alerts on Leasehold's metrics: name this file under `rule_files` in the configuration of Prometheus.
-# `job` is the service. `cargo run --example week` shows what fires when.
+# `job` is the service. `cargo run --example alert_drill` shows what fires when.
 groups:
   - name: leasehold
     rules:

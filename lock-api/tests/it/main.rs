@@ -7,6 +7,7 @@ mod backoff;
 mod cancelling;
 mod config;
 mod dyn_compat;
+mod ecosystem;
 mod everyday;
 mod executors;
 mod fenced;

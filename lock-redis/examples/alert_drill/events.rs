@@ -1,4 +1,4 @@
-//! What happens in the week, and what should be seen of it.
+//! What happens in the drill, and what should be seen of it.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! An operator's week: what clients, the log, the metrics and the alerts of `docs/alerts.yml` show when a lock server is full, frozen or
+//! A drill: what clients, the log, the metrics and the alerts of `docs/alerts.yml` show when a lock server is full, frozen or
 //! started again, when an instance of a service is killed, and when nothing is wrong.
 //!
 //! ```sh
-//! cargo run -p leasehold-redis --example week
+//! cargo run -p leasehold-redis --example alert_drill
 //! ```
 //!
 //! It starts servers, instances and a Prometheus of its own, and takes half a minute: here, and in the alert rules, a minute has six
@@ -22,10 +22,10 @@ use clap::{Parser, Subcommand};
 
 use self::{events::EVENTS, prometheus::Prometheus, service::Service};
 
-/// How long a minute of this week is.
+/// How long a minute of this drill is.
 const MINUTE: Duration = Duration::from_secs(6);
 
-/// What clients, log, metrics and alerts show in an operator's week.
+/// What clients, log, metrics and alerts show while servers fail.
 #[derive(Debug, Parser)]
 struct Args {
     #[command(subcommand)]

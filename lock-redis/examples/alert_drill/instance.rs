@@ -28,7 +28,7 @@ pub(crate) struct Args {
     listen: SocketAddr,
 }
 
-/// The usual settings, with the short minutes of this week.
+/// The usual settings, with the short minutes of this drill.
 pub(crate) fn settings(url: &str) -> RedisConfig {
     RedisBackend::builder(url).max_ttl(MINUTE).quarantine_margin(MINUTE / 60)
 }

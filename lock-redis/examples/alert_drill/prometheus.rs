@@ -122,7 +122,7 @@ impl Drop for Prometheus {
     }
 }
 
-/// The alert rules, with the short minutes of this week.
+/// The alert rules, with the short minutes of this drill.
 fn hurried(rules: &str) -> String {
     (1..=10).fold(rules.to_owned(), |rules, minutes| {
         let seconds = MINUTE.as_secs() * minutes;
