@@ -3,7 +3,7 @@
 use leasehold_testkit::{
     check::{Limits, lock::Options},
     history::{
-        Call, Effect, HeldReason, History, HistoryBuilder, LeaseRequest, LeaseView, Mode, OpId,
+        Call, Effect, ContentionReason, History, HistoryBuilder, LeaseRequest, LeaseView, Mode, OpId,
         Outcome,
     },
     model::lock::{Policy, Slack},
@@ -112,7 +112,7 @@ fn outcome(bytes: &mut Bytes<'_>, call: &Call) -> Outcome {
         (_, 7) => Outcome::Error { effect: Effect::Unknown, kind: None },
         (_, 6) => Outcome::Error { effect: Effect::None, kind: None },
         (Call::TryAcquire(_), 0..=2) => {
-            Outcome::Held { reason: bytes.one_of(&[HeldReason::Lease, HeldReason::Queue]) }
+            Outcome::Held { reason: bytes.one_of(&[ContentionReason::Lease, ContentionReason::Queue]) }
         }
         (Call::Acquire { .. }, 0 | 1) => Outcome::TimedOut,
         (Call::TryAcquire(request) | Call::Acquire { request, .. }, _) => {

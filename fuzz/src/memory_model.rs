@@ -7,7 +7,7 @@ use leasehold_memory::{MemoryBackend, state::Retention};
 use leasehold_testkit::{
     check::Limits,
     generate::{
-        Action, Ask, Finding, LeaseRef, Link, Program, Sharing, Step, on_virtual_time_within,
+        Action, LeaseSpec, Finding, LeaseRef, Link, Program, Sharing, Step, on_virtual_time_within,
     },
 };
 
@@ -79,7 +79,7 @@ fn step(bytes: &mut Bytes<'_>, clients: usize) -> Step {
     Step { think: millis(think), action, cut }
 }
 
-fn ask(bytes: &mut Bytes<'_>) -> Ask {
+fn ask(bytes: &mut Bytes<'_>) -> LeaseSpec {
     let ttl = millis(bytes.one_of(&[20, 20, 20, 10, 40, 5, 1]));
     let (sharing, permits) = match bytes.below(8) {
         0..=3 => (Sharing::Exclusive, 1),
@@ -88,7 +88,7 @@ fn ask(bytes: &mut Bytes<'_>) -> Ask {
         _ => (Sharing::Limit(3), 1 + u32::from(bytes.below(3))),
     };
     let hold = if bytes.below(6) == 5 { ttl / 2 } else { Duration::ZERO };
-    Ask { keys: bytes.one_of(&[1, 1, 1, 2, 3]), sharing, permits, ttl, hold }
+    LeaseSpec { keys: bytes.one_of(&[1, 1, 1, 2, 3]), sharing, permits, ttl, hold }
 }
 
 fn lease(bytes: &mut Bytes<'_>, clients: usize) -> LeaseRef {

@@ -73,7 +73,7 @@ pub fn constant_label<B: LockBackend + ?Sized, T>(
 ) -> LockRequest<B, T> {
     let label = label.into();
     let checked = no_template("label", &label, arguments);
-    request.label(label).aimed_at(|target| checked.and(target))
+    request.label(label).map_target(|target| checked.and(target))
 }
 
 /// The same request for one permit of `limit`.

@@ -20,8 +20,8 @@ pub enum Effect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// Someone else had the key for all of the wait, or at the only try of a fail-fast request: give up, or try later. [`Error::held`] says
-    /// who. [`is_contended`](Self::is_contended) is true for this kind only.
+    /// The former name of [`Contended`](Self::Contended), which is the same value.
+    #[deprecated(note = "it says that somebody else has the key: use `ErrorKind::Contended`")]
     Timeout,
     /// The lease ended before the work did. Stop now: only the fencing token protects the resource from what was already sent.
     LeaseLost,
@@ -48,11 +48,17 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
+    /// Someone else had the key for all of the wait, or at the only try of a fail-fast request:
+    /// give up, or try later. [`Error::held`] says who. It can be matched like a variant; its
+    /// [`name`](Self::name) is `timeout`, and `Debug` prints `Timeout`.
+    #[expect(non_upper_case_globals, deprecated, reason = "the new name of a released variant")]
+    pub const Contended: Self = Self::Timeout;
+
     /// A short name, fit for a metric's label.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            Self::Timeout => "timeout",
+            Self::Contended => "timeout",
             Self::LeaseLost => "lease_lost",
             Self::Unavailable => "unavailable",
             Self::Denied => "denied",
@@ -70,13 +76,13 @@ impl ErrorKind {
     /// Whether someone else had the key.
     #[must_use]
     pub const fn is_contended(self) -> bool {
-        matches!(self, Self::Timeout)
+        matches!(self, Self::Contended)
     }
 
     /// Whether the same call may succeed later, without a change by the caller.
     #[must_use]
     pub const fn is_retryable(self) -> bool {
-        matches!(self, Self::Timeout | Self::Unavailable)
+        matches!(self, Self::Contended | Self::Unavailable)
     }
 }
 
@@ -85,7 +91,7 @@ impl ErrorKind {
 /// [`Display`](fmt::Display) prints one line, without the [`source`](StdError::source). Walk the chain of sources for the causes.
 ///
 /// A *backend* reports contention and loss as outcomes, never as errors. The [`Locker`](crate::Locker) turns them into
-/// [`ErrorKind::Timeout`] and [`ErrorKind::LeaseLost`] where the caller asked for a guard.
+/// [`ErrorKind::Contended`] and [`ErrorKind::LeaseLost`] where the caller asked for a guard.
 #[derive(Clone)]
 pub struct Error(Box<Inner>);
 
@@ -269,7 +275,7 @@ impl Error {
         self.0.code.as_deref()
     }
 
-    /// Why the key was not granted, and who had it: for an [`ErrorKind::Timeout`], and for a server that grants nothing yet after a restart
+    /// Why the key was not granted, and who had it: for an [`ErrorKind::Contended`], and for a server that grants nothing yet after a restart
     /// or a failover.
     #[must_use]
     pub fn held(&self) -> Option<&Held> {
@@ -360,7 +366,7 @@ impl StdError for Error {
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         let kind = match error.kind() {
-            ErrorKind::Timeout => io::ErrorKind::TimedOut,
+            ErrorKind::Contended => io::ErrorKind::TimedOut,
             ErrorKind::Denied => io::ErrorKind::PermissionDenied,
             ErrorKind::Invalid => io::ErrorKind::InvalidInput,
             ErrorKind::Unsupported => io::ErrorKind::Unsupported,

@@ -51,11 +51,15 @@ pub use lease::{Expiring, Loss, Lost};
 pub use leasehold_macros::with_lock;
 pub use locker::{Guard, Lease, LockRequest, Locker, ShutdownReport};
 pub use outcome::{
-    Acquire, Contention, Downgrade, Extension, Grant, Held, HeldReason, KeyState, LeaseInfo, Raise,
-    Release, Resume, Revoked, TryAcquire, WaiterInfo,
+    Acquire, Contention, ContentionReason, Downgrade, Extension, Grant, Held, KeyState, LeaseInfo,
+    Raise, Release, Resume, Revoked, TryAcquire, WaiterInfo,
 };
 pub use request::AcquireRequest;
 pub use runtime::Runtime;
 pub use summary::KeySummary;
 pub use time::{Clock, DriftAllowance, Sleep, Timestamp, VirtualClock, sleep, timeout_at};
 pub use value::{FencingToken, Handover, Holder, IntoLockKey, LeaseId, Limit, LockKey, Mode, Ttl};
+
+// Not a type alias, through which variants could not be imported.
+#[deprecated(note = "renamed to `ContentionReason`")]
+pub use outcome::ContentionReason as HeldReason;

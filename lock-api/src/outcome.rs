@@ -38,7 +38,7 @@ pub enum Acquire {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Contention {
     /// Why it was not granted.
-    pub reason: HeldReason,
+    pub reason: ContentionReason,
     /// After how long the key can come free without a release, at the soonest; `None` if the backend can't say.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub retry_after: Option<Duration>,
@@ -52,7 +52,7 @@ pub type Held = Contention;
 impl Contention {
     /// Contention for `reason`, with nothing more known.
     #[must_use]
-    pub const fn because(reason: HeldReason) -> Self {
+    pub const fn because(reason: ContentionReason) -> Self {
         Self { reason, retry_after: None, holders: Vec::new() }
     }
 }
@@ -78,7 +78,7 @@ impl fmt::Display for Contention {
     derive(serde::Serialize, serde::Deserialize),
     serde(rename_all = "snake_case")
 )]
-pub enum HeldReason {
+pub enum ContentionReason {
     /// A live lease is not compatible with the request.
     Lease,
     /// The key may be free, but somebody else waits for it.
@@ -88,7 +88,7 @@ pub enum HeldReason {
     Quarantine,
 }
 
-impl fmt::Display for HeldReason {
+impl fmt::Display for ContentionReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Lease => "lease",

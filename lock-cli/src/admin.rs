@@ -6,7 +6,7 @@ use leasehold::{Config, Error, KeyPage, ListRequest, Locker, Runtime};
 
 use crate::{
     args::{Elect, Inspect, List, Revoke},
-    server::{LAST_WORDS, Patience, Server},
+    server::{LAST_WORDS, OutageTimeout, Server},
     show,
     status::{Failure, say},
 };
@@ -42,13 +42,13 @@ pub(crate) async fn inspect(args: &Inspect, server: &Server) -> Result<u8, Failu
 pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure> {
     let runtime = Runtime::tokio();
     let away = |error: &Error| say(format_args!("can't see who leads, trying again: {error}"));
-    let mut patience = Patience::new(&runtime, Duration::MAX, &away);
-    let backend = crate::server::connect(&server.config()?, &mut patience).await?;
+    let mut outage_timeout = OutageTimeout::new(&runtime, Duration::MAX, &away);
+    let backend = crate::server::connect(&server.config()?, &mut outage_timeout).await?;
     let mut changes = backend.locker(Config::default()).election(&args.name).observe();
     loop {
         match changes.next().await {
             Ok(leader) => {
-                patience.renewed();
+                outage_timeout.renewed();
                 let leader = leader.as_ref();
                 if args.json {
                     show::json(&show::Leads::from(leader))?;
@@ -58,7 +58,7 @@ pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure
                     }))?;
                 }
             }
-            Err(error) => patience.after(error).await?,
+            Err(error) => outage_timeout.after(error).await?,
         }
     }
 }

@@ -192,14 +192,14 @@ fn has_password(url: &str) -> bool {
 }
 
 /// How long a server may be away. Calls `told` at the start of each outage.
-pub(crate) struct Patience<'a> {
+pub(crate) struct OutageTimeout<'a> {
     runtime: &'a Runtime,
     most: Duration,
     since: Option<Timestamp>,
     told: &'a (dyn Fn(&Error) + Sync),
 }
 
-impl<'a> Patience<'a> {
+impl<'a> OutageTimeout<'a> {
     pub(crate) fn new(
         runtime: &'a Runtime,
         most: Duration,
@@ -234,12 +234,12 @@ impl<'a> Patience<'a> {
 /// Connects, as soon as the server can be reached.
 pub(crate) async fn connect(
     config: &Settings,
-    patience: &mut Patience<'_>,
+    outage_timeout: &mut OutageTimeout<'_>,
 ) -> Result<Backend, Error> {
     loop {
         match config.connect().await {
             Ok(backend) => return Ok(backend),
-            Err(error) => patience.after(error).await?,
+            Err(error) => outage_timeout.after(error).await?,
         }
     }
 }

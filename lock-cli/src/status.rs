@@ -131,7 +131,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let status = match error.kind() {
             ErrorKind::Invalid => USAGE,
-            ErrorKind::Timeout => HELD,
+            ErrorKind::Contended => HELD,
             ErrorKind::Unavailable => UNAVAILABLE,
             ErrorKind::Denied => DENIED,
             ErrorKind::LeaseLost => LOST,

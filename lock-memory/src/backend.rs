@@ -273,7 +273,7 @@ impl AdminBackend for MemoryBackend {
         });
         let revoked = revoked.unwrap_or_default();
         for id in &revoked {
-            self.0.revocation_listeners.tell_on(*id, key);
+            self.0.revocation_listeners.notify_revoked_on(*id, key);
         }
         Ok(Revoked { leases: revoked.len() })
     }

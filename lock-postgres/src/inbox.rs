@@ -62,14 +62,14 @@ impl Inbox {
             message.strip_prefix(" revoked ").and_then(|rest| rest.split_once(' '))
             && let (Some(id), Ok(key)) = (LeaseId::from_hex(id), LockKey::new(key))
         {
-            self.revocations.tell_on(id, &key);
+            self.revocations.notify_revoked_on(id, &key);
         }
     }
 
     /// Makes everybody ask, since messages may have been lost.
-    pub(crate) fn tell_missed(&self) {
+    pub(crate) fn notify_may_have_missed(&self) {
         self.waiters().values().for_each(|woken| woken.notify_one());
-        self.revocations.tell_missed();
+        self.revocations.notify_may_have_missed();
     }
 
     fn waiters(&self) -> MutexGuard<'_, BTreeMap<Name, Arc<Notify>>> {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold::{
-    AcquireRequest, Contention, FencingToken, Grant, HeldReason, Holder, KeyState, KeySummary,
-    LeaseId, LeaseInfo, Limit, LockKey, Mode, Timestamp, Ttl, WaiterInfo,
+    AcquireRequest, Contention, ContentionReason, FencingToken, Grant, Holder, KeyState,
+    KeySummary, LeaseId, LeaseInfo, Limit, LockKey, Mode, Timestamp, Ttl, WaiterInfo,
 };
 use serde::{Deserialize, Serialize};
 
@@ -173,9 +173,9 @@ impl From<Held> for Contention {
         let holders = held.holders.iter().flatten().map(|holder| Holder::decode(holder));
         Self {
             reason: match held.reason {
-                Reason::Lease => HeldReason::Lease,
-                Reason::Queue => HeldReason::Queue,
-                Reason::Quarantine => HeldReason::Quarantine,
+                Reason::Lease => ContentionReason::Lease,
+                Reason::Queue => ContentionReason::Queue,
+                Reason::Quarantine => ContentionReason::Quarantine,
             },
             retry_after: held.retry_after.map(Duration::from_micros),
             holders: holders.filter(|holder| *holder != Holder::anonymous()).collect(),

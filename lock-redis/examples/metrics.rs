@@ -69,9 +69,9 @@ async fn work(locker: Locker, runtime: Runtime) {
         |most: u32| Duration::from_millis(1).mul_f64(runtime.entropy().unit() * f64::from(most));
     loop {
         let key = format!("demo:{}", some(4).as_micros() / 1_000);
-        let patience = some(200);
+        let timeout = some(200);
         let body = async |_lease| runtime.sleep(some(50)).await;
-        let done = locker.lock(key).wait(patience).keep_alive().with(body).await;
+        let done = locker.lock(key).wait(timeout).keep_alive().with(body).await;
         match done {
             Err(error) if error.kind() == leasehold::ErrorKind::Closed => return,
             // The library has counted the timeout.

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Nobody in the queue of this shop goes home early.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What became of a crowd.
 #[derive(Debug, Default)]
@@ -64,6 +64,6 @@ async fn buy(shop: Shop, locker: Option<Locker>) -> Result<Sale, Problem> {
     shop.pass_up_to(Duration::from_millis(60)).await; // not all come in the same millisecond
     match locker {
         None => shop.sell().await,
-        Some(locker) => locker.lock(ITEM).wait(PATIENCE).with(|_lease| shop.sell()).await?,
+        Some(locker) => locker.lock(ITEM).wait(TIMEOUT).with(|_lease| shop.sell()).await?,
     }
 }

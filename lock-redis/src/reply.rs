@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{
-    Downgrade, Effect, Error, ErrorKind, Extension, FencingToken, Held, HeldReason, Holder,
+    ContentionReason, Downgrade, Effect, Error, ErrorKind, Extension, FencingToken, Held, Holder,
     KeyState, LeaseId, LeaseInfo, Limit, Mode, Result, Ttl, WaiterInfo,
 };
 use redis::Value;
@@ -267,9 +267,9 @@ fn mode(permits: u32, limit: u32) -> Mode {
 /// Reads the reason, the time until it can change (empty if unknown), and the holders.
 fn held(parts: &[Value]) -> Option<Held> {
     let reason = match number(parts.first()?)? {
-        1 => HeldReason::Lease,
-        2 => HeldReason::Queue,
-        3 => HeldReason::Quarantine,
+        1 => ContentionReason::Lease,
+        2 => ContentionReason::Queue,
+        3 => ContentionReason::Quarantine,
         _ => return None,
     };
     let holders = parts.get(2..)?.iter().filter_map(text).map(Holder::decode);

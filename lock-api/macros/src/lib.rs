@@ -80,7 +80,7 @@ use crate::options::Options;
 ///
 /// What happens if others hold the key, or are ahead in its queue, for all of the wait:
 ///
-/// - `fail`: the function returns the lock's error, `ErrorKind::Timeout`, which names the holder.
+/// - `fail`: the function returns the lock's error, `ErrorKind::Contended`, which names the holder.
 /// - `skip`: the function returns `Ok(None)` or `Ok(())`. For another type, give the value: `skip(value)`.
 /// - `handler`: an async function or closure that gets the `leasehold::Error` (with the key, and who holds it) and gives the function's
 ///   return value. A closure can use the arguments: `|busy| self.queue(order, busy)`.

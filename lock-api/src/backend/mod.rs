@@ -83,7 +83,7 @@ pub trait LockBackend: Any + Debug + Send + Sync {
     /// of the id is live already, with the same mode, limit and permits, it is granted with the *same* token, and its expiry becomes
     /// `max(expiry, now + ttl)`. So a call whose reply was lost can be repeated.
     ///
-    /// Otherwise the answer is [`Held`](TryAcquire::Held), and nothing changed. The reason is [`Queue`](crate::HeldReason::Queue) whenever
+    /// Otherwise the answer is [`Held`](TryAcquire::Held), and nothing changed. The reason is [`Queue`](crate::ContentionReason::Queue) whenever
     /// somebody else waits. An id that was released under a minimum hold is `Held` until that hold is over, and never revived.
     ///
     /// # Errors

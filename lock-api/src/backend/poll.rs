@@ -4,7 +4,7 @@ use std::{future::pending, pin::pin};
 
 use super::{Backoff, LockBackend};
 use crate::{
-    Acquire, AcquireRequest, Effect, Error, ErrorKind, Held, HeldReason, Result, Runtime,
+    Acquire, AcquireRequest, ContentionReason, Effect, Error, ErrorKind, Held, Result, Runtime,
     Timestamp, TryAcquire,
     time::{timeout, timeout_at},
 };
@@ -151,6 +151,6 @@ async fn give_up(backend: &(impl LockBackend + ?Sized), request: &AcquireRequest
 /// When to try next: as planned, or when the lease in the way runs out, if that is known and sooner.
 fn wake_at(held: &Held, planned: Timestamp, now: Timestamp) -> Timestamp {
     let ends = held.retry_after.map(|after| now + after);
-    let ends = ends.filter(|_| held.reason == HeldReason::Lease);
+    let ends = ends.filter(|_| held.reason == ContentionReason::Lease);
     planned.min(ends.unwrap_or(planned))
 }

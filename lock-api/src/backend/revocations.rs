@@ -27,7 +27,7 @@ pub trait RevocationListener: Debug + Send + Sync {
     fn may_have_missed(&self) {}
 }
 
-/// The listeners of a backend. The backend keeps this list, and calls one of its `tell` methods for each event.
+/// The listeners of a backend. The backend keeps this list, and calls one of its `notify` methods for each event.
 #[derive(Debug, Default)]
 pub struct RevocationListeners(Mutex<Vec<Weak<dyn RevocationListener>>>);
 
@@ -40,29 +40,53 @@ impl RevocationListeners {
     }
 
     /// Notifies all listeners that the lease of `id` was revoked.
-    pub fn tell(&self, id: LeaseId) {
+    pub fn notify_revoked(&self, id: LeaseId) {
         self.each(|listener| listener.revoked(id));
     }
 
     /// Notifies all listeners that the lease of `id` was revoked on this key.
-    pub fn tell_on(&self, id: LeaseId, key: &LockKey) {
+    pub fn notify_revoked_on(&self, id: LeaseId, key: &LockKey) {
         self.each(|listener| listener.revoked_on(id, key));
     }
 
     /// Notifies all listeners of a forward step of the clock; see [`RevocationListener::clock_stepped`].
-    pub fn tell_step(&self, by: Duration, seen: Timestamp) {
+    pub fn notify_clock_stepped(&self, by: Duration, seen: Timestamp) {
         self.each(|listener| listener.clock_stepped(by, seen));
     }
 
     /// Notifies all listeners that revocations may have been missed before.
-    pub fn tell_missed(&self) {
+    pub fn notify_may_have_missed(&self) {
         self.each(|listener| listener.may_have_missed());
     }
 
-    fn each(&self, tell: impl Fn(&dyn RevocationListener)) {
+    /// The former name of [`notify_revoked`](Self::notify_revoked).
+    #[deprecated(note = "renamed to `notify_revoked`")]
+    pub fn tell(&self, id: LeaseId) {
+        self.notify_revoked(id);
+    }
+
+    /// The former name of [`notify_revoked_on`](Self::notify_revoked_on).
+    #[deprecated(note = "renamed to `notify_revoked_on`")]
+    pub fn tell_on(&self, id: LeaseId, key: &LockKey) {
+        self.notify_revoked_on(id, key);
+    }
+
+    /// The former name of [`notify_clock_stepped`](Self::notify_clock_stepped).
+    #[deprecated(note = "renamed to `notify_clock_stepped`")]
+    pub fn tell_step(&self, by: Duration, seen: Timestamp) {
+        self.notify_clock_stepped(by, seen);
+    }
+
+    /// The former name of [`notify_may_have_missed`](Self::notify_may_have_missed).
+    #[deprecated(note = "renamed to `notify_may_have_missed`")]
+    pub fn tell_missed(&self) {
+        self.notify_may_have_missed();
+    }
+
+    fn each(&self, notify: impl Fn(&dyn RevocationListener)) {
         let listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         for listener in listeners.iter().filter_map(Weak::upgrade) {
-            tell(&*listener);
+            notify(&*listener);
         }
     }
 }

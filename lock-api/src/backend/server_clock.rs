@@ -75,7 +75,7 @@ impl ServerClock {
                     ?by,
                     "the server's clock stepped forward: leases end that much early"
                 );
-                holders.tell_step(by, sent);
+                holders.notify_clock_stepped(by, sent);
             }
             Step::Back(by) => tracing::warn!(?by, "the server's clock stepped back"),
         }

@@ -4,7 +4,6 @@
 //! and the keeper. [`keeper`] renews leases and reports their loss. [`reaper`] releases what was dropped, and [`again`] has the releases
 //! that failed.
 
-mod again;
 pub(crate) mod keeper;
 mod life;
 mod loss;
@@ -12,6 +11,7 @@ mod lost;
 pub(crate) mod reaper;
 pub(crate) mod record;
 mod renewal;
+mod retry;
 mod worker;
 
 pub(crate) use life::{End, KeepAlive, Terms};

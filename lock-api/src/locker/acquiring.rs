@@ -12,14 +12,14 @@ use tracing::Instrument as _;
 
 use super::{
     Guard,
+    contention::{Conflict, add_key_at_fault, quarantine_error},
     core::Core,
     handover,
-    in_the_way::{InTheWay, add_key_at_fault, quarantine_error},
     request::CheckedRequest,
 };
 use crate::{
-    Acquire, Backoff, Effect, Error, ErrorKind, Grant, Held, HeldReason, LockBackend, LockKey,
-    Result, ResumeRequest, Timestamp, TryAcquire,
+    Acquire, Backoff, ContentionReason, Effect, Error, ErrorKind, Grant, Held, LockBackend,
+    LockKey, Result, ResumeRequest, Timestamp, TryAcquire,
     backend::poll_acquire_with,
     lease::{End, record::Record},
     observe::{AcquisitionReport, Outcome},
@@ -29,9 +29,9 @@ use crate::{
 /// granted together would always be renewed together.
 const MAX_RENEWAL_JITTER: f64 = 0.2;
 
-/// What the backend decided: the guard, or what was in the way. `InTheWay` is boxed: it is large, and would make the result of every grant
+/// What the backend decided: the guard, or what was in the way. `Conflict` is boxed: it is large, and would make the result of every grant
 /// as large.
-type Decision<G> = std::result::Result<G, Box<InTheWay>>;
+type Decision<G> = std::result::Result<G, Box<Conflict>>;
 
 /// The guard, and when its grant arrived.
 type TimedGuard<B> = (Guard<B>, Timestamp);
@@ -48,7 +48,7 @@ impl<B: LockBackend + ?Sized> CheckedRequest<B> {
     pub(super) async fn acquire(self) -> Result<Guard<B>> {
         let (core, waits) = (Arc::clone(&self.core), self.waits());
         let decision = self.ask_backend(IfHeld::FindKey).await?;
-        decision.map_err(|in_the_way| in_the_way.into_error(&core, waits))
+        decision.map_err(|conflict| conflict.into_error(&core, waits))
     }
 
     pub(super) async fn try_acquire(mut self) -> Result<Option<Guard<B>>> {
@@ -82,12 +82,12 @@ impl<B: LockBackend + ?Sized> CheckedRequest<B> {
         let decision = match acquiring.instrument(report.span()).await {
             // After a start or a failover the server is in quarantine: for a while it grants no new locks, even if nobody holds the key. The
             // caller gets an error. If told that the key is held, the caller might leave the work to the holder, but there may be none.
-            Ok(Err(in_the_way)) if in_the_way.held.reason == HeldReason::Quarantine => {
-                Err(quarantine_error(record.request().key(), in_the_way.held))
+            Ok(Err(conflict)) if conflict.held.reason == ContentionReason::Quarantine => {
+                Err(quarantine_error(record.request().key(), conflict.held))
             }
             // Here and in the next case the future is boxed, since it is large and rarely needed.
-            Ok(Err(in_the_way)) if matches!(if_held, IfHeld::FindKey) => {
-                let with_key = Box::pin(in_the_way.find_key(&core, record.request())).await;
+            Ok(Err(conflict)) if matches!(if_held, IfHeld::FindKey) => {
+                let with_key = Box::pin(conflict.find_key(&core, record.request())).await;
                 Ok(Err(Box::new(with_key)))
             }
             Err(error) => Err(Box::pin(add_key_at_fault(&core, record.request(), error)).await),
@@ -96,9 +96,9 @@ impl<B: LockBackend + ?Sized> CheckedRequest<B> {
         let now = || core.runtime().now();
         match &decision {
             Ok(Ok((guard, arrived))) => report.end(*arrived, &Outcome::Granted(guard.token())),
-            Ok(Err(in_the_way)) => {
-                let key = in_the_way.key.as_ref();
-                report.end(now(), &Outcome::Held(key, &in_the_way.held));
+            Ok(Err(conflict)) => {
+                let key = conflict.key.as_ref();
+                report.end(now(), &Outcome::Held(key, &conflict.held));
             }
             Err(error) => report.end(now(), &Outcome::Failed(error)),
         }
@@ -206,9 +206,9 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
     }
 
     /// Returns why the backend did not grant the request. The request certainly holds nothing and no longer waits.
-    fn not_granted(mut self, held: Held) -> Box<InTheWay> {
+    fn not_granted(mut self, held: Held) -> Box<Conflict> {
         self.needs_release = false;
-        Box::new(InTheWay::of(self.record.request(), held))
+        Box::new(Conflict::of(self.record.request(), held))
     }
 
     /// Makes the guard, unless the grant can't be used.

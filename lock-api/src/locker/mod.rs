@@ -2,11 +2,11 @@
 
 mod acquiring;
 mod admin;
+mod contention;
 mod core;
 mod downgrade;
 mod guard;
 mod handover;
-mod in_the_way;
 mod lease;
 mod options;
 mod request;
@@ -111,7 +111,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// Waits for `key` with the defaults.
     ///
     /// # Errors
-    /// [`Timeout`](crate::ErrorKind::Timeout) if somebody else had the key for all of the wait; else as [`LockRequest::acquire`].
+    /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait; else as [`LockRequest::acquire`].
     ///
     /// # Cancellation safety
     /// Nothing stays behind.

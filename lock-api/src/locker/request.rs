@@ -135,12 +135,15 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
     pub(crate) fn one_of(self, limit: Result<Limit>) -> Self {
         match limit {
             Ok(limit) => self.mode(Mode::Shared { limit }),
-            Err(error) => self.aimed_at(|_| Err(error)),
+            Err(error) => self.map_target(|_| Err(error)),
         }
     }
 
     /// The same request for another target.
-    pub(crate) fn aimed_at<U>(self, aim: impl FnOnce(Result<T>) -> Result<U>) -> LockRequest<B, U> {
+    pub(crate) fn map_target<U>(
+        self,
+        aim: impl FnOnce(Result<T>) -> Result<U>,
+    ) -> LockRequest<B, U> {
         LockRequest {
             core: self.core,
             target: aim(self.target),
@@ -268,7 +271,7 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
     /// Waits for the lock. Awaiting the request does the same.
     ///
     /// # Errors
-    /// [`Timeout`](crate::ErrorKind::Timeout) if somebody else had the key for all of the wait, with who it was;
+    /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait, with who it was;
     /// [`Unavailable`](crate::ErrorKind::Unavailable) if the server was in quarantine after a restart for all of the wait, and granted
     /// nothing; [`Invalid`](crate::ErrorKind::Invalid) for a bad argument, before anything is sent; [`Closed`](crate::ErrorKind::Closed)
     /// after a shutdown; or the backend failed.

@@ -8,7 +8,7 @@ use super::{
     emit::{self, OneMore, series},
     failed, metric,
 };
-use crate::{Error, FencingToken, Held, HeldReason, LockKey, Runtime, Timestamp};
+use crate::{ContentionReason, Error, FencingToken, Held, LockKey, Runtime, Timestamp};
 
 /// How an acquisition ended.
 pub(crate) enum Outcome<'a> {
@@ -86,9 +86,9 @@ impl<'a> AcquisitionReport<'a> {
                 self.span.record("token", token.get());
                 tracing::debug!(key = %keys, token = token.get(), ?elapsed, "acquired");
             }
-            Outcome::Held(in_the_way, held) => {
+            Outcome::Held(contended_key, held) => {
                 contended(held.reason);
-                let keys = in_the_way.map_or(keys, |key| Keys(std::slice::from_ref(key)));
+                let keys = contended_key.map_or(keys, |key| Keys(std::slice::from_ref(key)));
                 let reason = held.reason;
                 tracing::debug!(key = %keys, outcome = name, %reason, ?elapsed, "not acquired");
             }
@@ -119,12 +119,12 @@ impl<'a> AcquisitionReport<'a> {
     }
 }
 
-fn contended(reason: HeldReason) {
+fn contended(reason: ContentionReason) {
     let series = match reason {
-        HeldReason::Lease => series!(CONTENTION, "reason" => "lease"),
-        HeldReason::Queue => series!(CONTENTION, "reason" => "queue"),
+        ContentionReason::Lease => series!(CONTENTION, "reason" => "lease"),
+        ContentionReason::Queue => series!(CONTENTION, "reason" => "queue"),
         // A quarantine is an outage, and reported as a failure.
-        HeldReason::Quarantine => return,
+        ContentionReason::Quarantine => return,
     };
     emit::count(series);
 }

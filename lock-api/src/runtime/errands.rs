@@ -7,7 +7,7 @@ use std::{
 };
 
 /// How long a thread waits for its errands at most.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
     static OF_THIS_THREAD: AwaitedOnDrop = AwaitedOnDrop(Arc::default());
@@ -45,7 +45,7 @@ impl Errands {
     }
 
     fn wait(&self) {
-        drop(self.none_open.wait_timeout_while(self.open(), PATIENCE, |open| *open > 0));
+        drop(self.none_open.wait_timeout_while(self.open(), TIMEOUT, |open| *open > 0));
     }
 }
 

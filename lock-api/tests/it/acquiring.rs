@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
-    Config, Effect, ErrorKind, FencingToken, HeldReason, Limit, LockBackend, Locker, Mode, Release,
-    Result,
+    Config, ContentionReason, Effect, ErrorKind, FencingToken, Limit, LockBackend, Locker, Mode,
+    Release, Result,
 };
 use leasehold_memory::MemoryBackend;
 
@@ -27,10 +27,10 @@ async fn a_held_key_is_none_to_a_try_and_a_timeout_to_fail_fast() {
     let _guard = locker.lock("k").label("worker-7").await.unwrap();
     assert!(locker.try_acquire("k").await.unwrap().is_none());
     let error = locker.lock("k").fail_fast().await.unwrap_err();
-    assert_eq!((error.kind(), error.effect()), (ErrorKind::Timeout, Effect::None));
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Contended, Effect::None));
     assert!(error.is_retryable() && error.is_contended());
     let held = error.held().unwrap();
-    assert_eq!(held.reason, HeldReason::Lease);
+    assert_eq!(held.reason, ContentionReason::Lease);
     assert_eq!(held.holders[0].label(), Some("worker-7"));
     assert_eq!(error.retry_after(), Some(secs(30)));
     assert!(error.to_string().contains("worker-7"), "{error}");
@@ -68,7 +68,7 @@ async fn a_timed_acquire_ends_at_its_deadline_exactly() {
         (error.kind(), waiter.runtime().now().since(started))
     });
     clock.advance(secs(10)).await;
-    assert_eq!(waiting.await.unwrap(), (ErrorKind::Timeout, ms(1500)));
+    assert_eq!(waiting.await.unwrap(), (ErrorKind::Contended, ms(1500)));
     assert!(locker.inspect("k").await.unwrap().waiters.is_empty());
 }
 

@@ -41,7 +41,7 @@ async fn waiting_by_backoff_tries_as_often_as_its_policy_says() {
     assert!(!waiting.is_finished());
     assert!(locker.inspect("k").await.unwrap().waiters.is_empty(), "it waits in no queue");
     clock.advance(ms(1)).await;
-    assert_eq!(waiting.await.unwrap(), ErrorKind::Timeout);
+    assert_eq!(waiting.await.unwrap(), ErrorKind::Contended);
     assert_eq!(Faults::count(&faults.tries) - before, 5);
 }
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use leasehold::{
-    AcquireRequest, Effect, Error, ErrorKind, FencingToken, Held, HeldReason, Holder, IntoLockKey,
-    LeaseId, LeaseInfo, Limit, LockKey, Mode, Result, Runtime, Timestamp, Ttl,
+    AcquireRequest, ContentionReason, Effect, Error, ErrorKind, FencingToken, Held, Holder,
+    IntoLockKey, LeaseId, LeaseInfo, Limit, LockKey, Mode, Result, Runtime, Timestamp, Ttl,
 };
 
 pub(crate) const ERROR_KINDS: [ErrorKind; 12] = [
-    ErrorKind::Timeout,
+    ErrorKind::Contended,
     ErrorKind::LeaseLost,
     ErrorKind::Unavailable,
     ErrorKind::Denied,
@@ -224,7 +224,7 @@ fn only_what_was_written_reads_back_as_an_id() {
 #[test]
 fn an_id_is_never_printed_whole() {
     let secret = ID.expose_hex();
-    let held = Held::because(HeldReason::Lease);
+    let held = Held::because(ContentionReason::Lease);
     let error = Error::new(ErrorKind::IdReused, Effect::None, "x").with_held(held);
     for printed in [
         ID.to_string(),
@@ -269,7 +269,7 @@ fn instants_saturate() {
 #[test]
 fn an_error_prints_one_line_with_what_it_knows_and_not_its_source() {
     let held = Held {
-        reason: HeldReason::Queue,
+        reason: ContentionReason::Queue,
         retry_after: Some(Duration::from_millis(5)),
         holders: vec![Holder::new("me").unwrap()],
     };
@@ -289,7 +289,7 @@ fn an_error_prints_one_line_with_what_it_knows_and_not_its_source() {
 
 #[test]
 fn only_what_can_pass_by_itself_is_worth_a_retry() {
-    let retryable = [ErrorKind::Timeout, ErrorKind::Unavailable];
+    let retryable = [ErrorKind::Contended, ErrorKind::Unavailable];
     for kind in ERROR_KINDS {
         assert_eq!(kind.is_retryable(), retryable.contains(&kind), "{kind:?}");
         assert!(kind.name().chars().all(|letter| letter.is_ascii_lowercase() || letter == '_'));

@@ -90,7 +90,7 @@ pub(crate) struct List {
 
 /// Takes a key away from whoever holds it.
 ///
-/// Prints how many leases that were; the exit status is 1 if nobody held it. `leasehold run` ends its command then, but it may work on for
+/// Prints the number of revoked leases; the exit status is 1 if nobody held it. `leasehold run` ends its command then, but it may work on for
 /// a moment beside the next holder: only what checks the fencing token is safe from it.
 #[derive(Debug, Args)]
 pub(crate) struct Revoke {

@@ -15,7 +15,7 @@ use leasehold::{Error, Guard, LockKey, Locker, Loss, Release, Runtime, Timestamp
 
 use crate::{
     args::{Elect, Program, Run},
-    server::{LAST_WORDS, Patience, Server},
+    server::{LAST_WORDS, OutageTimeout, Server},
     show,
     status::{self, Failure, say},
 };
@@ -51,12 +51,12 @@ async fn hold(terms: &Terms, program: &Program, server: &Server) -> Result<u8, F
             say(format_args!("no lock yet, trying again: {error}"));
         }
     };
-    let mut patience = Patience::new(&runtime, terms.server_wait, &away);
+    let mut outage_timeout = OutageTimeout::new(&runtime, terms.server_wait, &away);
     let limit = Limit::from_now(&runtime, terms);
     let backend = tokio::select! {
         biased;
         signal = signals.next() => return Err(Failure::signalled(signal)),
-        backend = crate::server::connect(&settings, &mut patience) => backend?,
+        backend = crate::server::connect(&settings, &mut outage_timeout) => backend?,
         silent = limit.passed() => return Err(silent),
     };
     let locker = backend.locker(terms.config.clone());
@@ -65,7 +65,7 @@ async fn hold(terms: &Terms, program: &Program, server: &Server) -> Result<u8, F
         let got = tokio::select! {
             biased;
             signal = signals.next() => break Err(Failure::signalled(signal)),
-            got = asked.acquire(&mut patience) => got,
+            got = asked.acquire(&mut outage_timeout) => got,
             silent = limit.passed() => break Err(silent),
         };
         let ended = match got {
@@ -154,17 +154,17 @@ async fn leave(
     signals: &mut Signals,
 ) -> Option<i32> {
     let (key, left) = (&terms.key, || valid_until.since(locker.runtime().now()));
-    let patience = match &released {
+    let timeout = match &released {
         Err(error) if error.is_retryable() => terms.release_wait.min(left()),
         Ok(_) | Err(_) => Duration::ZERO,
     };
-    if terms.verbose && !patience.is_zero() {
-        say(format_args!("`{key}` is not released yet, trying again for {}", show::span(patience)));
+    if terms.verbose && !timeout.is_zero() {
+        say(format_args!("`{key}` is not released yet, trying again for {}", show::span(timeout)));
     }
     let (confirmed, signal) = tokio::select! {
         biased;
-        report = locker.shutdown(patience) => (report.unconfirmed == 0, None),
-        signal = signals.next(), if !patience.is_zero() => (false, Some(signal)),
+        report = locker.shutdown(timeout) => (report.unconfirmed == 0, None),
+        signal = signals.next(), if !timeout.is_zero() => (false, Some(signal)),
     };
     match released {
         Ok(Release::Released) => {}

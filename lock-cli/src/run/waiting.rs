@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     backend::Backend,
-    server::{PAUSE, Patience},
+    server::{OutageTimeout, PAUSE},
     status::{Failure, UNAVAILABLE, USAGE, say},
 };
 
@@ -58,12 +58,15 @@ pub(super) struct Asked<'a> {
 
 impl Asked<'_> {
     /// Waits for the key, for as long as the terms say.
-    pub(super) async fn acquire(&self, patience: &mut Patience<'_>) -> Result<Guard, Failure> {
+    pub(super) async fn acquire(
+        &self,
+        outage_timeout: &mut OutageTimeout<'_>,
+    ) -> Result<Guard, Failure> {
         self.refuse_own_key().await?;
         let got = tokio::select! {
             biased;
             got = self.acquire_with_retries() => got,
-            error = self.server_is_away(patience) => Err(error),
+            error = self.server_is_away(outage_timeout) => Err(error),
             never = self.tell_who_holds(), if self.terms.verbose => never,
         };
         got.map_err(|error| if error.is_contended() { self.held(&error) } else { error.into() })
@@ -88,7 +91,7 @@ impl Asked<'_> {
     }
 
     /// Returns when the server has granted nothing for too long.
-    async fn server_is_away(&self, patience: &mut Patience<'_>) -> Error {
+    async fn server_is_away(&self, outage_timeout: &mut OutageTimeout<'_>) -> Error {
         let runtime = self.locker.runtime();
         runtime.sleep(PAUSE).await;
         loop {
@@ -99,11 +102,11 @@ impl Asked<'_> {
             };
             match away {
                 None => {
-                    patience.renewed();
+                    outage_timeout.renewed();
                     runtime.sleep(LOOK).await;
                 }
                 Some(error) => {
-                    if let Err(error) = patience.after(error).await {
+                    if let Err(error) = outage_timeout.after(error).await {
                         return error;
                     }
                 }

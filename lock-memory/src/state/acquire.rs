@@ -1,6 +1,8 @@
 //! Acquiring a lease of one key.
 
-use leasehold::{AcquireRequest, Grant, Held, HeldReason, Holder, Limit, Timestamp, TryAcquire};
+use leasehold::{
+    AcquireRequest, ContentionReason, Grant, Held, Holder, Limit, Timestamp, TryAcquire,
+};
 
 use super::{
     Refusal, State, Turn, WakeUp,
@@ -164,7 +166,11 @@ impl State {
         let others_are_ahead = first.is_some_and(|waiter| waiter.claim.id != request.id());
         let has_name = |holder: &&Holder| **holder != Holder::anonymous();
         Held {
-            reason: if others_are_ahead { HeldReason::Queue } else { HeldReason::Lease },
+            reason: if others_are_ahead {
+                ContentionReason::Queue
+            } else {
+                ContentionReason::Lease
+            },
             retry_after: self
                 .leases
                 .live(now)

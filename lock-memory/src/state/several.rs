@@ -19,7 +19,7 @@ pub fn try_acquire_all(
     states: &mut [&mut State],
 ) -> Result<TryAcquire, Refusal> {
     let mut live = Vec::new();
-    let mut in_the_way = None;
+    let mut contention = None;
     for state in states.iter() {
         let free = match state.look_up_id(now, request)? {
             IdStatus::Live(grant) => {
@@ -29,14 +29,14 @@ pub fn try_acquire_all(
             IdStatus::New => state.is_free_for(now, request),
             IdStatus::Queued | IdStatus::Released => false,
         };
-        if !free && in_the_way.is_none() {
-            in_the_way = Some(state.held(now, request));
+        if !free && contention.is_none() {
+            contention = Some(state.held(now, request));
         }
     }
     if !live.is_empty() {
         return repeat(now, request, states, &live);
     }
-    if let Some(held) = in_the_way {
+    if let Some(held) = contention {
         return Ok(TryAcquire::Held(held));
     }
     let tokens = states.iter().map(|state| mint(now, state.last_token));

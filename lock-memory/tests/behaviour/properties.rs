@@ -217,7 +217,7 @@ fn operation(number: u8, verb: &Verb, now: Timestamp) -> Operation {
     let (request, id) = (request_of(number), id(number));
     match verb {
         Verb::Try => Operation::TryAcquire(request),
-        Verb::Wait(patience) => Operation::Acquire { request, deadline: now + *patience },
+        Verb::Wait(timeout) => Operation::Acquire { request, deadline: now + *timeout },
         Verb::Extend(seconds) => Operation::Extend { id, ttl: ttl(*seconds) },
         Verb::Downgrade => Operation::Downgrade { id },
         Verb::Release => Operation::Release { id },
@@ -233,10 +233,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         Just(Duration::from_micros(1)),
         (1_u64..8).prop_map(secs),
     ];
-    let patience = prop_oneof![Just(Duration::ZERO), (1_u64..30).prop_map(secs)];
+    let timeout = prop_oneof![Just(Duration::ZERO), (1_u64..30).prop_map(secs)];
     let verb = prop_oneof![
         4 => Just(Verb::Try),
-        6 => patience.prop_map(Verb::Wait),
+        6 => timeout.prop_map(Verb::Wait),
         2 => (1_u64..20).prop_map(Verb::Extend),
         2 => Just(Verb::Downgrade),
         4 => Just(Verb::Release),

@@ -1,6 +1,6 @@
 //! Scripts for the state machine: at a second, an operation, and what it answers.
 
-use leasehold::{AcquireRequest, Held, HeldReason, TryAcquire};
+use leasehold::{AcquireRequest, ContentionReason, Held, TryAcquire};
 use leasehold_memory::state::{Operation, Outcome, Refusal, State, Turn, WakeUp};
 
 use crate::support::*;
@@ -55,8 +55,8 @@ fn held_by(held: &Held) -> String {
     format!(
         "{} held{after}",
         match held.reason {
-            HeldReason::Lease => "lease",
-            HeldReason::Queue => "queue",
+            ContentionReason::Lease => "lease",
+            ContentionReason::Queue => "queue",
             _ => "other",
         }
     )

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::support::*;
 use leasehold::{
-    Acquire, AcquireRequest, Clock, ErrorKind, ExtendRequest, Extension, HeldReason, Limit,
+    Acquire, AcquireRequest, Clock, ContentionReason, ErrorKind, ExtendRequest, Extension, Limit,
     LockBackend, Mode, Release, Result, Runtime, Timestamp, TryAcquire, VirtualClock,
 };
 use leasehold_memory::MemoryBackend;
@@ -70,7 +70,7 @@ async fn a_waiter_leaves_at_its_deadline_and_holds_nothing() {
     let Acquire::TimedOut(held) = outcome_of(&clock, second).await.unwrap() else {
         panic!("granted");
     };
-    assert_eq!(held.reason, HeldReason::Lease);
+    assert_eq!(held.reason, ContentionReason::Lease);
     assert_eq!(held.retry_after, Some(secs(7)));
     assert_eq!(held.holders, [by(1).holder().clone()]);
     assert!(backend.inspect(&key("k")).await.unwrap().waiters.is_empty());

@@ -6,8 +6,8 @@ use std::{
 };
 
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Clock, DowngradeBackend,
-    Effect, Error, ErrorKind, Extension, FencingToken, Held, HeldReason, KeyState, LeaseId,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Clock, ContentionReason,
+    DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, Held, KeyState, LeaseId,
     LockBackend, LockKey, Raise, Release, Result, Runtime, Sleep, Timestamp, TryAcquire, Ttl,
     VotingBackend, async_trait, poll_acquire,
 };
@@ -205,7 +205,7 @@ impl LockBackend for Node {
         let request = request.clone();
         self.call(async move |server, data| {
             if server.0.own.now() < server.state().closed_until {
-                return Ok(TryAcquire::Held(Held::because(HeldReason::Quarantine)));
+                return Ok(TryAcquire::Held(Held::because(ContentionReason::Quarantine)));
             }
             data.try_acquire(&request).await
         })

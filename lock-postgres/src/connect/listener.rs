@@ -18,13 +18,13 @@ pub(super) async fn listen(dialer: &Dialer, inbox: &Inbox) {
         inbox.listening.send_replace(Some(link.as_ref().map(drop).map_err(Error::clone)));
         let Ok(mut link) = link else { continue };
         redial.works();
-        inbox.tell_missed();
+        inbox.notify_may_have_missed();
         while let Some(message) = link.notification().await {
             inbox.deliver(&message);
         }
         let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed");
         redial.failed(&ended);
         inbox.listening.send_replace(Some(Err(ended)));
-        inbox.tell_missed();
+        inbox.notify_may_have_missed();
     }
 }

@@ -172,7 +172,7 @@ impl Worker<'_> {
         let link = settings.dialer.dial(|link| preflight::admit(link, settings, install)).await;
         self.redial.attempted(link.as_ref().err());
         if link.is_ok() && again {
-            self.inbox.tell_missed();
+            self.inbox.notify_may_have_missed();
         }
         link
     }

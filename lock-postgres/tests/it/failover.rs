@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{ErrorKind, HeldReason, Locker, Release};
+use leasehold::{ContentionReason, ErrorKind, Locker, Release};
 use leasehold_test_servers::PostgresServer;
 
 use crate::{
@@ -43,7 +43,7 @@ async fn after_a_promotion_one_guard_is_valid_and_tokens_grow_on_a_clock_that_is
     until("it is found", || async { backend.health().await.is_ok() }).await;
     assert!(!backend.health().await.unwrap().quarantine.is_zero());
     let error = locker.try_acquire("lost").await.unwrap_err();
-    assert_eq!(error.held().map(|held| held.reason), Some(HeldReason::Quarantine), "{error}");
+    assert_eq!(error.held().map(|held| held.reason), Some(ContentionReason::Quarantine), "{error}");
     assert!(error.retry_after().is_some_and(|after| after <= WAIT), "{error}");
     let error = locker.resume(handover).fail_fast().acquire().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");

@@ -97,10 +97,10 @@ impl Event {
             let fired = prometheus.fired(self.name);
             self.must.iter().all(|alert| fired.iter().any(|it| it == alert))
         };
-        let mut patience = MINUTE * 2;
-        while !all_fired() && !patience.is_zero() {
+        let mut timeout = MINUTE * 2;
+        while !all_fired() && !timeout.is_zero() {
             pause(SECOND);
-            patience -= SECOND;
+            timeout -= SECOND;
         }
         (self.ends)(&mut service);
         pause(MINUTE * 2);

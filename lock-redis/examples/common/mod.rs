@@ -16,7 +16,7 @@ use leasehold_memory::{FencedMemory, MemoryBackend};
 use leasehold_redis::{FencedRedis, RedisBackend, RedisConfig};
 
 /// How long a recipe may take; each ends within seconds.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Why a recipe has failed.
 pub(crate) type Problem = Box<dyn Error + Send + Sync>;
@@ -113,9 +113,9 @@ pub(crate) fn run(recipe: impl AsyncFnOnce(&Place) -> Result<String, Problem>) -
             Ok(place) => place,
             Err(error) => return say(2, format_args!("could not be run: {error}")),
         };
-        let deadline = place.runtime.now() + PATIENCE;
+        let deadline = place.runtime.now() + TIMEOUT;
         let outcome = timeout_at(place.runtime.clock(), deadline, recipe(&place)).await;
-        let outcome = outcome.unwrap_or_else(|| Err(format!("no end within {PATIENCE:?}").into()));
+        let outcome = outcome.unwrap_or_else(|| Err(format!("no end within {TIMEOUT:?}").into()));
         place.close().await;
         match outcome {
             Ok(held) => say(0, format_args!("ok: {held}")),

@@ -13,7 +13,7 @@ pub(crate) use worker::work;
 use crate::{Problem, args::Args, crowd::Tally, report::Round, shares};
 use worker::{Job, Worker};
 
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A server that was found in order, and a corner of it for this run alone, which is cleared afterwards.
 pub(crate) struct Market {
@@ -81,7 +81,7 @@ impl Market {
 
     fn connect(&self) -> Result<Connection, Problem> {
         let client = redis::Client::open(self.url.as_str())?;
-        client.get_connection_with_timeout(PATIENCE).map_err(|error| self.broke_down(&error))
+        client.get_connection_with_timeout(TIMEOUT).map_err(|error| self.broke_down(&error))
     }
 
     /// Removes what this run put there: names with its own prefix, nothing else.

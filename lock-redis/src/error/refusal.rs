@@ -20,7 +20,7 @@ const BY_WORDS: [Known; 7] = [
     known(
         "No such master with that name",
         ErrorKind::Invalid,
-        "they watch no primary of this name, which stands behind the hosts in the url",
+        "unknown Sentinel master name: check the name after the hosts in the url",
     ),
     known(
         "max number of clients",
@@ -119,11 +119,7 @@ const BY_CODE: [Known; 19] = [
     known("TRYAGAIN", ErrorKind::Unavailable, "the Cluster is moving this key: try again"),
     known("MOVED", ErrorKind::Unavailable, "another node of the Cluster has this key"),
     known("ASK", ErrorKind::Unavailable, "another node of the Cluster is taking over this key"),
-    known(
-        "NOSUB",
-        ErrorKind::Unsupported,
-        "the server takes back no subscription that there is none of (Valkey 8.0.0 and 8.0.1)",
-    ),
+    known("NOSUB", ErrorKind::Unsupported, "not subscribed (Valkey 8.0.0 and 8.0.1)"),
     known("REDIRECT", ErrorKind::Unavailable, "another server has become the primary"),
     known(
         "WRONGTYPE",

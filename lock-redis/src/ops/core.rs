@@ -7,8 +7,9 @@
 use std::{fmt, pin::pin, sync::Arc, time::Duration};
 
 use leasehold::{
-    AcquireRequest, Downgrade, Effect, Error, ErrorKind, ExtendRequest, Extension, Grant,
-    HeldReason, KeyState, LeaseId, LockKey, Release, Result, Revoked, Runtime, Timestamp, Ttl,
+    AcquireRequest, ContentionReason, Downgrade, Effect, Error, ErrorKind, ExtendRequest,
+    Extension, Grant, KeyState, LeaseId, LockKey, Release, Result, Revoked, Runtime, Timestamp,
+    Ttl,
 };
 
 use super::{
@@ -93,7 +94,7 @@ impl Core {
         match &called.answer.acquired {
             // An earlier copy of this call may have been granted. During a quarantine that can't be known.
             AcquireReply::Held { held, .. }
-                if called.repeated && held.reason == HeldReason::Quarantine =>
+                if called.repeated && held.reason == ContentionReason::Quarantine =>
             {
                 let message = "the server restarted before the answer came";
                 Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message))
@@ -146,7 +147,7 @@ impl Core {
                 }
                 AcquireReply::Held { now, held } | AcquireReply::Waiting { now, held, .. } => {
                     self.compare_clocks(link, sent, *now);
-                    if held.reason == HeldReason::Quarantine {
+                    if held.reason == ContentionReason::Quarantine {
                         if Box::pin(link.roll_call().is_quarantine_over(link)).await {
                             continue;
                         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold::{
-    Effect, Error, ErrorKind, Extension, Grant, HeldReason, LeaseId, LockKey, Result, Resume,
+    ContentionReason, Effect, Error, ErrorKind, Extension, Grant, LeaseId, LockKey, Result, Resume,
     ResumeRequest, Ttl,
 };
 
@@ -29,7 +29,7 @@ pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resum
             core.sent_ids.remember_min_hold(request.to());
             Ok(Resume::Granted(Grant { token, ttl, since: sent }))
         }
-        AcquireReply::Held { held, .. } if held.reason == HeldReason::Quarantine => {
+        AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine => {
             let message =
                 "the server is in quarantine after a start or a failover, and resumes no locks yet";
             Err(Error::new(ErrorKind::Unavailable, Effect::None, message).with_held(held))

@@ -4,8 +4,8 @@ use std::{future::pending, sync::Arc, time::Duration};
 
 use futures::future::{Either, select};
 use leasehold::{
-    Acquire, AcquireRequest, DriftAllowance, Effect, Error, ErrorKind, Grant, Held, HeldReason,
-    LeaseId, LockKey, Result, Timestamp, observe,
+    Acquire, AcquireRequest, ContentionReason, DriftAllowance, Effect, Error, ErrorKind, Grant,
+    Held, LeaseId, LockKey, Result, Timestamp, observe,
 };
 
 use super::{
@@ -88,7 +88,7 @@ impl<'a> Place<'a> {
             request,
             deadline,
             anchor: None,
-            held: Held::because(HeldReason::Lease),
+            held: Held::because(ContentionReason::Lease),
             ask_again_at: Timestamp::ORIGIN,
             quarantine_outlasts_deadline: false,
             needs_release: false,
@@ -256,7 +256,7 @@ impl<'a> Place<'a> {
             return;
         }
         match &self.node {
-            Some(node) if self.held.reason == HeldReason::Quarantine => {
+            Some(node) if self.held.reason == ContentionReason::Quarantine => {
                 node.roll_call().wait_until_open(until).await;
             }
             _ => core.runtime.sleep_until(until).await,

@@ -70,7 +70,7 @@ impl Process {
     pub(crate) fn revoked_on(&self, id: LeaseId, key: &LockKey) {
         if self.announced.ids().insert(id) {
             self.leases.lost(id);
-            self.revocations.tell_on(id, key);
+            self.revocations.notify_revoked_on(id, key);
         }
     }
 
@@ -78,14 +78,14 @@ impl Process {
     pub(crate) fn revoked(&self, id: LeaseId) {
         if !self.announced.ids().remove(&id) {
             self.leases.lost(id);
-            self.revocations.tell(id);
+            self.revocations.notify_revoked(id);
         }
     }
 
     /// Called when a subscription begins. Earlier messages may have been lost.
     pub(crate) fn listens(&self) {
         self.announced.ids().clear();
-        self.revocations.tell_missed();
+        self.revocations.notify_may_have_missed();
     }
 }
 

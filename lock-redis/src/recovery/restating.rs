@@ -93,6 +93,6 @@ impl RollCall {
     /// Removes a lost lease, and notifies its holder.
     fn lose(&self, id: LeaseId) {
         self.process.leases.lost(id);
-        self.process.revocations.tell(id);
+        self.process.revocations.notify_revoked(id);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{AcquireRequest, Extension, HeldReason, LockBackend, Mode, Release};
+use leasehold::{AcquireRequest, ContentionReason, Extension, LockBackend, Mode, Release};
 use leasehold_redis::RedisBackend;
 
 use crate::support::{RedisServer, builder, exclusive, granted, held, id, key, shared, ttl};
@@ -109,7 +109,7 @@ async fn a_minimum_hold_ends_when_it_was_to_end() {
         frozen.turn(2_000);
         assert_eq!(frozen.backend.release(key, id).await.unwrap(), Release::Released);
         frozen.turn(5_999);
-        assert_eq!(held(&frozen.backend, &exclusive(name)).await.reason, HeldReason::Lease);
+        assert_eq!(held(&frozen.backend, &exclusive(name)).await.reason, ContentionReason::Lease);
         frozen.turn(6_000);
         let error = frozen.backend.try_acquire(&request).await.unwrap_err();
         assert_eq!(error.kind(), leasehold::ErrorKind::IdReused);
@@ -127,7 +127,7 @@ async fn an_expired_id_may_be_granted_again_with_a_new_token() {
 }
 
 #[tokio::test]
-async fn sums_that_lost_their_leases_mend_themselves() {
+async fn stale_permit_totals_are_repaired() {
     let frozen = Frozen::at(1_000).await;
     granted(&frozen.backend, &shared("k", 3, 3)).await;
     frozen.server.command(&["DEL", "lh:{k}:s", "lh:{k}:x"]);

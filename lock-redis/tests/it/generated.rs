@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use leasehold_redis::RedisBackend;
 use leasehold_testkit::{
     generate::{ServerCheck, check_linearizable},
-    history::{HeldReason, History, Outcome},
+    history::{ContentionReason, History, Outcome},
 };
 
 use crate::support::{RedisServer, defaults};
@@ -34,7 +34,7 @@ async fn a_corrupted_copy_of_a_recorded_history_is_refused() {
 
 /// A copy in which a try that was held by a lease says that it was granted.
 fn corrupted(history: &History) -> Option<History> {
-    let held = Outcome::Held { reason: HeldReason::Lease };
+    let held = Outcome::Held { reason: ContentionReason::Lease };
     let lied = history.operations().iter().find(|op| op.outcome() == Some(&held))?.id;
     Some(history.map(|op| {
         if let (true, Some((_, outcome))) = (op.id == lied, &mut op.returned) {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold::{
-    AcquireRequest, Downgrade, Effect, ErrorKind, Extension, Held, HeldReason, LockBackend, Mode,
-    Release,
+    AcquireRequest, ContentionReason, Downgrade, Effect, ErrorKind, Extension, Held, LockBackend,
+    Mode, Release,
 };
 
 use crate::support::{exclusive, fixture, granted, held, id, key, long, shared, ttl};
@@ -16,7 +16,7 @@ async fn a_free_key_is_granted_and_a_held_one_is_not() {
     let grant = granted(&backend, &first).await;
     assert_eq!(grant.ttl, long());
     let Held { reason, retry_after, holders } = held(&backend, &exclusive("k")).await;
-    assert_eq!(reason, HeldReason::Lease);
+    assert_eq!(reason, ContentionReason::Lease);
     assert!(retry_after.unwrap() <= long().get());
     assert_eq!(holders, [first.holder().clone()]);
 }
@@ -162,7 +162,7 @@ async fn permits_stay_within_the_limit_and_come_back() {
     let (_server, backend) = fixture().await;
     let two = shared("k", 2, 3);
     granted(&backend, &two).await;
-    assert_eq!(held(&backend, &shared("k", 2, 3)).await.reason, HeldReason::Lease);
+    assert_eq!(held(&backend, &shared("k", 2, 3)).await.reason, ContentionReason::Lease);
     let one = shared("k", 1, 3);
     granted(&backend, &one).await;
     held(&backend, &shared("k", 1, 3)).await;

@@ -126,7 +126,7 @@ async fn plain_keys_need_a_few_commands_more() {
     let extended = plain.extend(guard.key(), support::id(), support::long()).await.unwrap();
     assert_eq!(extended, leasehold::Extension::Lost);
     let waiting = locker.lock("order:7").wait(Duration::from_millis(300)).await;
-    assert_eq!(waiting.unwrap_err().kind(), leasehold::ErrorKind::Timeout);
+    assert_eq!(waiting.unwrap_err().kind(), leasehold::ErrorKind::Contended);
     guard.release().await.unwrap();
     assert_eq!(locker.list("").await.unwrap().len(), 1);
     assert_eq!(locker.revoke("order:7").await.unwrap().leases, 1);

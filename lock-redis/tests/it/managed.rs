@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use leasehold::{
-    Effect, Error, ErrorKind, Extension, HeldReason, LockBackend as _, Locker, Release, TryAcquire,
+    ContentionReason, Effect, Error, ErrorKind, Extension, LockBackend as _, Locker, Release,
+    TryAcquire,
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
 
@@ -73,7 +74,7 @@ async fn leases_outlive_restarts(server: &mut RedisServer, service: &StandIn) {
             extended.inspect(|it| assert_eq!(*it, Extension::Extended)).is_ok()
         })
         .await;
-        assert_eq!(held(&other, &exclusive("k")).await.reason, HeldReason::Lease);
+        assert_eq!(held(&other, &exclusive("k")).await.reason, ContentionReason::Lease);
     }
     assert_eq!(Locker::new(other.clone()).list("").await.unwrap().len(), 1);
     let found = other.preflight().await.unwrap().to_string();
@@ -102,7 +103,7 @@ async fn a_stored_mark_shows_at_once_that_the_data_is_gone() {
     let backend = config(service.url()).connect().await.unwrap();
     granted(&backend, &exclusive("k")).await;
     server.command(&["FLUSHALL"]);
-    assert_eq!(held(&backend, &exclusive("k")).await.reason, HeldReason::Lease);
+    assert_eq!(held(&backend, &exclusive("k")).await.reason, ContentionReason::Lease);
 }
 
 #[tokio::test(flavor = "multi_thread")]

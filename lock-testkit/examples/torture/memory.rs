@@ -10,7 +10,7 @@ use std::{
 use leasehold::Runtime;
 use leasehold_memory::{MemoryBackend, state::Retention};
 use leasehold_testkit::{
-    generate::{Program, Ran, on_virtual_time, shrink, virtual_criteria},
+    generate::{CheckedRun, Program, on_virtual_time, shrink, virtual_criteria},
     selftest::broken::nth_program,
 };
 
@@ -25,7 +25,7 @@ fn backend(runtime: Runtime) -> MemoryBackend {
     MemoryBackend::with_retention(runtime, Retention { time, ..Retention::default() })
 }
 
-fn on_memory(program: &Program) -> Ran {
+fn on_memory(program: &Program) -> CheckedRun {
     on_virtual_time(program, backend)
 }
 
@@ -68,7 +68,7 @@ fn one(seed: u64, number: u64, tally: &mut Tally) {
         return;
     }
     if let Some(failure) = shrink(profile, seed.wrapping_add(number), on_memory) {
-        let ran = Ran { history: failure.history, finding: Some(failure.finding) };
+        let ran = CheckedRun { history: failure.history, finding: Some(failure.finding) };
         let seed = format!("{profile}:{}", failure.seed);
         tell(&ran, &virtual_criteria(&failure.program), &failure.program, &seed, "");
     }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use leasehold_testkit::{
-    generate::{Criteria, Program, Ran},
+    generate::{CheckedRun, Criteria, Program},
     history::HistoryError,
     report::{Evidence, Replay},
 };
@@ -30,7 +30,7 @@ const TOLD: u64 = 5;
 
 impl Tally {
     /// Counts a run; whether it is one that should be told.
-    pub(crate) fn count(&mut self, ran: &Ran) -> bool {
+    pub(crate) fn count(&mut self, ran: &CheckedRun) -> bool {
         self.programs += 1;
         self.evidence += Evidence::of(&ran.history);
         self.violations += u64::from(ran.finding.is_some());
@@ -80,7 +80,13 @@ impl Tally {
 }
 
 /// Prints the report on a failed run.
-pub(crate) fn tell(ran: &Ran, criteria: &Criteria, program: &Program, seed: &str, more: &str) {
+pub(crate) fn tell(
+    ran: &CheckedRun,
+    criteria: &Criteria,
+    program: &Program,
+    seed: &str,
+    more: &str,
+) {
     let command =
         format!("cargo run -p leasehold-testkit --example torture -- {more}--replay '{program}'");
     let replay = Replay { seed: Some(seed.to_owned()), command: Some(command) };
@@ -92,7 +98,7 @@ pub(crate) fn tell(ran: &Ran, criteria: &Criteria, program: &Program, seed: &str
 }
 
 /// Writes the history of a failed run where `check_history` can read it.
-fn keep(ran: &Ran, program: &Program) -> Result<PathBuf, HistoryError> {
+fn keep(ran: &CheckedRun, program: &Program) -> Result<PathBuf, HistoryError> {
     let mut hasher = DefaultHasher::new();
     (process::id(), program).hash(&mut hasher);
     let name = format!("leasehold-torture-{:016x}.jsonl", hasher.finish());

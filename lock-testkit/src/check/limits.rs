@@ -37,7 +37,7 @@ impl Default for Limits {
 /// Which bound ended a check without a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Reached {
+pub enum LimitReached {
     /// This many configurations were made.
     Explored(u64),
     /// This many configurations were alive at once.
@@ -48,7 +48,7 @@ pub enum Reached {
     Open(usize),
 }
 
-impl fmt::Display for Reached {
+impl fmt::Display for LimitReached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Explored(count) => write!(f, "{count} configurations explored"),

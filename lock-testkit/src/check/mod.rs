@@ -11,8 +11,12 @@ pub mod linear;
 pub mod lock;
 pub(crate) mod places;
 
-pub use limits::{Limits, Reached};
+pub use limits::{LimitReached, Limits};
 
 #[doc(hidden)]
 #[deprecated = "moved to `selftest`"]
 pub use crate::selftest::{brute, differential};
+
+// Not a type alias, through which variants could not be imported.
+#[deprecated(note = "renamed to `LimitReached`")]
+pub use limits::LimitReached as Reached;

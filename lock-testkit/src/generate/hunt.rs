@@ -5,7 +5,7 @@ use std::fmt;
 use proptest::strategy::ValueTree;
 
 use super::{
-    judge::{Finding, Ran},
+    judge::{CheckedRun, Finding},
     program::Program,
     reduce::reduce,
     strategy::{Profile, programs},
@@ -25,7 +25,7 @@ pub struct Hunt {
 
 /// The result of a [`hunt`].
 #[derive(Clone, Debug, Default)]
-pub struct Hunted {
+pub struct SearchResult {
     /// How many programs were run.
     pub programs: u64,
     /// The counters over the histories of all programs.
@@ -76,11 +76,11 @@ pub fn generate(profile: Profile, seed: u64) -> Program {
 }
 
 /// Runs program after program until one fails. `run` must run a program on the backend and judge it.
-pub fn hunt(hunt: &Hunt, mut run: impl FnMut(&Program) -> Ran) -> Hunted {
-    let mut hunted = Hunted::default();
+pub fn hunt(hunt: &Hunt, mut run: impl FnMut(&Program) -> CheckedRun) -> SearchResult {
+    let mut hunted = SearchResult::default();
     for seed in (0..hunt.programs).map(|number| hunt.first.wrapping_add(number)) {
         let program = generate(hunt.profile, seed);
-        let Ran { history, finding } = run(&program);
+        let CheckedRun { history, finding } = run(&program);
         hunted.evidence += Evidence::of(&history);
         hunted.programs += 1;
         if let Some(finding) = finding {
@@ -104,7 +104,7 @@ pub fn hunt(hunt: &Hunt, mut run: impl FnMut(&Program) -> Ran) -> Hunted {
 pub fn shrink(
     profile: Profile,
     seed: u64,
-    mut run: impl FnMut(&Program) -> Ran,
+    mut run: impl FnMut(&Program) -> CheckedRun,
 ) -> Option<Failure> {
     let tree = tree(profile, seed)?;
     let first = tree.current();

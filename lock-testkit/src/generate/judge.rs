@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::{
     check::{
-        Reached,
+        LimitReached,
         invariants::{Bounds, Broken, broken},
         lock::{self, Impasse, Options, Verdict},
     },
@@ -15,7 +15,7 @@ use crate::{
 
 /// A run and what is wrong with it.
 #[derive(Clone, Debug)]
-pub struct Ran {
+pub struct CheckedRun {
     /// What was recorded.
     pub history: History,
     /// What is wrong with the run, if anything.
@@ -31,7 +31,7 @@ pub enum Finding {
     /// The lock checker can explain every answer, but another guarantee is broken: for example, a waiter was not granted in time.
     Broken(Box<Broken>),
     /// The lock checker gave up without a verdict. That is a failure of the check, not of the backend.
-    Undecided(Reached),
+    Undecided(LimitReached),
     /// Clients wait for something that never happens.
     Stuck(Stuck),
 }
@@ -51,7 +51,7 @@ impl Criteria {
     /// In real time, the recording does not show when a waiter joined the queue. Instead,
     /// [inspections of the key](History::with_seen_waiters) show it.
     #[must_use]
-    pub fn judge(&self, history: History) -> Ran {
+    pub fn judge(&self, history: History) -> CheckedRun {
         let real = !self.options.slack.is_exact();
         let history = if real { history.with_seen_waiters() } else { history };
         let finding = match lock::check(&history, &self.options).verdict {
@@ -59,7 +59,7 @@ impl Criteria {
             Verdict::Unknown(reached) => Some(Finding::Undecided(reached)),
             Verdict::Ok => self.broken(&history).map(Finding::Broken),
         };
-        Ran { history, finding }
+        CheckedRun { history, finding }
     }
 
     /// A guarantee that is broken although the lock checker can explain every answer: a waiter waited beside a free key for too
@@ -73,7 +73,7 @@ impl Criteria {
 
     /// The full report on a run that was judged by these criteria.
     #[must_use]
-    pub fn report(&self, ran: &Ran, replay: Replay) -> String {
+    pub fn report(&self, ran: &CheckedRun, replay: Replay) -> String {
         match &ran.finding {
             Some(finding @ (Finding::Broken(_) | Finding::Stuck(_))) => {
                 let checked = lock::check(&ran.history, &self.options);

@@ -24,12 +24,12 @@ mod text;
 mod virtual_time;
 
 pub use crate::execute::{Stuck, run_until_done};
-pub use hunt::{Failure, Hunt, Hunted, generate, hunt, shrink};
-pub use judge::{Criteria, Finding, Ran};
+pub use hunt::{Failure, Hunt, SearchResult, generate, hunt, shrink};
+pub use judge::{CheckedRun, Criteria, Finding};
 pub use network::Network;
 pub(crate) use network::mix;
 pub use play::Keys;
-pub use program::{Action, Ask, LeaseRef, Link, Program, Sharing, Step};
+pub use program::{Action, LeaseRef, LeaseSpec, Link, Program, Sharing, Step};
 pub use real_time::in_real_time;
 pub use server::{Counterexample, ServerCheck, check_linearizable};
 pub use strategy::{Profile, programs};
@@ -39,3 +39,15 @@ pub use virtual_time::{
     on_virtual_time, on_virtual_time_within, virtual_criteria, virtual_criteria_for,
     virtual_runtime,
 };
+
+/// The former name of [`LeaseSpec`].
+#[deprecated(note = "renamed to `LeaseSpec`")]
+pub type Ask = LeaseSpec;
+
+/// The former name of [`CheckedRun`].
+#[deprecated(note = "renamed to `CheckedRun`")]
+pub type Ran = CheckedRun;
+
+/// The former name of [`SearchResult`].
+#[deprecated(note = "renamed to `SearchResult`")]
+pub type Hunted = SearchResult;

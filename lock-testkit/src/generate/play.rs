@@ -13,7 +13,7 @@ use leasehold::{
 
 use super::{
     network::mix,
-    program::{Action, Ask, LeaseRef, Program, Sharing, Step},
+    program::{Action, LeaseRef, LeaseSpec, Program, Sharing, Step},
 };
 
 /// The keys that the letters of a program mean.
@@ -92,7 +92,7 @@ const REPEATS_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy)]
 struct Asked {
     id: LeaseId,
-    ask: Ask,
+    ask: LeaseSpec,
     first: Timestamp,
 }
 
@@ -189,10 +189,11 @@ impl<'a> Stage<'a> {
         backend: &dyn LockBackend,
         cut: Cut<'_>,
         id: LeaseId,
-        ask: Ask,
+        ask: LeaseSpec,
         wait: Option<Duration>,
     ) {
-        let ask = Ask { ttl: fitted(backend, ask.ttl), hold: fitted(backend, ask.hold), ..ask };
+        let ask =
+            LeaseSpec { ttl: fitted(backend, ask.ttl), hold: fitted(backend, ask.hold), ..ask };
         let Ok(request) = request(self.keys, id, ask) else { return };
         match wait {
             None => cut.call(backend.try_acquire(&request)).await,
@@ -227,7 +228,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Makes a new id, and notes what is asked for under it.
-    fn fresh(&self, client: usize, ask: Ask, backend: &dyn LockBackend) -> LeaseId {
+    fn fresh(&self, client: usize, ask: LeaseSpec, backend: &dyn LockBackend) -> LeaseId {
         let first = backend.runtime().now();
         let mut asked = self.asked();
         let id = self.ids.id(client, asked[client].len() + 1);
@@ -262,16 +263,16 @@ fn fitted(backend: &dyn LockBackend, length: Duration) -> Duration {
     backend.capabilities().longest_ttl().map_or(length, |longest| length.min(longest.get()))
 }
 
-fn in_another_mode(ask: Ask) -> Ask {
+fn in_another_mode(ask: LeaseSpec) -> LeaseSpec {
     match ask.sharing {
-        Sharing::Exclusive => Ask { sharing: Sharing::Shared, ..ask },
+        Sharing::Exclusive => LeaseSpec { sharing: Sharing::Shared, ..ask },
         Sharing::Shared | Sharing::Limit(_) => {
-            Ask { sharing: Sharing::Exclusive, permits: 1, ..ask }
+            LeaseSpec { sharing: Sharing::Exclusive, permits: 1, ..ask }
         }
     }
 }
 
-fn request(keys: &Keys, id: LeaseId, ask: Ask) -> Result<AcquireRequest> {
+fn request(keys: &Keys, id: LeaseId, ask: LeaseSpec) -> Result<AcquireRequest> {
     let mode = match ask.sharing {
         Sharing::Exclusive => Mode::Exclusive,
         Sharing::Shared => Mode::READ,

@@ -70,9 +70,9 @@ pub struct Step {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
     /// One attempt under a fresh id.
-    Try(Ask),
+    Try(LeaseSpec),
     /// Waits under a fresh id, for this long.
-    Wait(Ask, Duration),
+    Wait(LeaseSpec, Duration),
     /// Repeats the acquire of an earlier lease, under its id.
     Again {
         /// The earlier lease.
@@ -96,7 +96,7 @@ pub enum Action {
 
 /// The lease that a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Ask {
+pub struct LeaseSpec {
     /// The keys, one bit each: 1 is `a`, 2 is `b`, …
     pub keys: u8,
     /// With whom the lease shares its keys.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::program::{Action, Ask, Program, Sharing, Step};
+use super::program::{Action, LeaseSpec, Program, Sharing, Step};
 
 /// Replaces `program` by a smaller one as long as a smaller one fails too, with at most `tries` tries.
 pub(super) fn reduce(
@@ -96,6 +96,6 @@ fn plainer(action: &mut Action) {
 /// Makes an acquire ask for one key, exclusively.
 fn plain(step: &mut Step) {
     if let Action::Try(ask) | Action::Wait(ask, _) = &mut step.action {
-        *ask = Ask { keys: 1, sharing: Sharing::Exclusive, permits: 1, ..*ask };
+        *ask = LeaseSpec { keys: 1, sharing: Sharing::Exclusive, permits: 1, ..*ask };
     }
 }

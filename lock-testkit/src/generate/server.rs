@@ -8,7 +8,7 @@ use leasehold::{AcquireRequest, Error, LockBackend, LockKey, Result, Runtime, Tt
 use proptest::strategy::ValueTree as _;
 
 use super::{
-    Criteria, Finding, Profile, Program, Ran, Stuck, generate, in_real_time,
+    CheckedRun, Criteria, Finding, Profile, Program, Stuck, generate, in_real_time,
     reduce::smaller,
     sessions::{TTL, scaled, sessions},
 };
@@ -86,7 +86,7 @@ pub struct Counterexample {
     /// The smallest program found that fails.
     pub program: Program,
     /// Its run.
-    pub ran: Ran,
+    pub ran: CheckedRun,
     /// The criteria by which the run was judged.
     pub criteria: Criteria,
 }
@@ -168,9 +168,9 @@ impl ServerCheck {
 
     /// Runs a program 12 times, because a failure may need luck. Returns a run that failed, if one
     /// did.
-    pub async fn run(&self, program: &Program) -> Ran {
+    pub async fn run(&self, program: &Program) -> CheckedRun {
         let recorded = join_all((0..REPEATS).map(|_| self.record(program))).await;
-        let mut last = Ran { history: History::default(), finding: None };
+        let mut last = CheckedRun { history: History::default(), finding: None };
         for recorded in recorded {
             last = self.judge(recorded);
             if fails(&last) {
@@ -189,21 +189,21 @@ impl ServerCheck {
         Some(timeout_at(self.runtime.clock(), deadline, run).await?.unwrap_or_default())
     }
 
-    fn judge(&self, recorded: Option<History>) -> Ran {
+    fn judge(&self, recorded: Option<History>) -> CheckedRun {
         let stuck = Some(Finding::Stuck(Stuck { tasks: 1 }));
-        let stuck = || Ran { history: History::default(), finding: stuck };
+        let stuck = || CheckedRun { history: History::default(), finding: stuck };
         recorded.map_or_else(stuck, |history| self.criteria.judge(history))
     }
 
     /// Whether the run fails also if the server's clock stepped, or waiters lost their places.
-    fn is_certain(&self, ran: &Ran) -> bool {
+    fn is_certain(&self, ran: &CheckedRun) -> bool {
         let mut lenient = self.criteria;
         lenient.options.slack.jitter_ns = 10_000_000;
         lenient.options.policy = Policy { fifo: false, ..Policy::STRICT };
         matches!(ran.finding, Some(Finding::Stuck(_))) || fails(&lenient.judge(ran.history.clone()))
     }
 
-    async fn shrink(&self, seed: u64, mut program: Program, mut ran: Ran) -> Counterexample {
+    async fn shrink(&self, seed: u64, mut program: Program, mut ran: CheckedRun) -> Counterexample {
         let end = self.runtime.now() + SHRINKING * self.factor.div_ceil(4);
         // An edit that did not help is tried again only after the others.
         let (mut place, mut in_vain) = (0, 0);
@@ -225,7 +225,7 @@ impl ServerCheck {
     }
 }
 
-fn fails(ran: &Ran) -> bool {
+fn fails(ran: &CheckedRun) -> bool {
     ran.finding.as_ref().is_some_and(Finding::is_violation)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold::{Capabilities, Capability};
 use proptest::{collection::vec, prelude::*, sample::select};
 
-use super::program::{Action, Ask, LeaseRef, Program, Sharing, Step};
+use super::program::{Action, LeaseRef, LeaseSpec, Program, Sharing, Step};
 
 /// The usual ttl of a program for a server, before it is [scaled].
 pub(super) const TTL: Duration = Duration::from_millis(40);
@@ -34,24 +34,33 @@ fn work() -> impl Strategy<Value = Work> {
     (0_u8..12, select(vec![0, 0, 1, 1, 1, 2, 2, 2, 3, 8]))
 }
 
-fn ask(has: &Capabilities) -> impl Strategy<Value = Ask> + use<> {
-    let plain =
-        Ask { keys: 1, sharing: Sharing::Exclusive, permits: 1, ttl: TTL, hold: Duration::ZERO };
-    let mut asks = vec![plain, plain, plain, Ask { keys: 2, ..plain }];
+fn ask(has: &Capabilities) -> impl Strategy<Value = LeaseSpec> + use<> {
+    let plain = LeaseSpec {
+        keys: 1,
+        sharing: Sharing::Exclusive,
+        permits: 1,
+        ttl: TTL,
+        hold: Duration::ZERO,
+    };
+    let mut asks = vec![plain, plain, plain, LeaseSpec { keys: 2, ..plain }];
     if has.has(Capability::Shared) {
-        asks.push(Ask { sharing: Sharing::Shared, ..plain });
-        asks.extend([1, 2].map(|permits| Ask { sharing: Sharing::Limit(3), permits, ..plain }));
+        asks.push(LeaseSpec { sharing: Sharing::Shared, ..plain });
+        asks.extend([1, 2].map(|permits| LeaseSpec {
+            sharing: Sharing::Limit(3),
+            permits,
+            ..plain
+        }));
     }
     if has.has(Capability::SeveralKeys) {
-        asks.push(Ask { keys: 3, ..plain });
+        asks.push(LeaseSpec { keys: 3, ..plain });
     }
     if has.has(Capability::MinHold) {
-        asks.push(Ask { hold: TTL / 2, ..plain });
+        asks.push(LeaseSpec { hold: TTL / 2, ..plain });
     }
     select(asks)
 }
 
-fn steps(lease: LeaseRef, (ask, work, end, think): (Ask, Vec<Work>, u8, u32)) -> Vec<Step> {
+fn steps(lease: LeaseRef, (ask, work, end, think): (LeaseSpec, Vec<Work>, u8, u32)) -> Vec<Step> {
     let step = |eighths, action| Step { think: TTL * eighths / 8, action, cut: None };
     // The waiters that a look counts show whether the queue is served in order.
     let mut steps = vec![step(think, Action::Look(0)), step(0, Action::Wait(ask, TTL * 8))];

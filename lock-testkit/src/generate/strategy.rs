@@ -8,7 +8,7 @@ use proptest::{
     sample::select,
 };
 
-use super::program::{Action, Ask, LeaseRef, Link, Program, Sharing, Step};
+use super::program::{Action, LeaseRef, LeaseSpec, Link, Program, Sharing, Step};
 
 /// A kind of programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -288,33 +288,38 @@ impl Maker {
         if self.flavour == Flavour::SeveralKeys { raw.variant % 2 } else { 0 }
     }
 
-    fn ask(&self, raw: &Raw) -> Ask {
+    fn ask(&self, raw: &Raw) -> LeaseSpec {
         let ttl = self.quarters(raw.length);
-        let plain =
-            Ask { keys: 1, sharing: Sharing::Exclusive, permits: 1, ttl, hold: Duration::ZERO };
+        let plain = LeaseSpec {
+            keys: 1,
+            sharing: Sharing::Exclusive,
+            permits: 1,
+            ttl,
+            hold: Duration::ZERO,
+        };
         match self.flavour {
             Flavour::Exclusive => plain,
             Flavour::Shared | Flavour::Queue => match raw.variant {
                 0..4 => plain,
                 4..9 if self.flavour == Flavour::Queue => plain,
-                _ => Ask { sharing: Sharing::Shared, ..plain },
+                _ => LeaseSpec { sharing: Sharing::Shared, ..plain },
             },
             Flavour::Limits => match raw.variant {
                 0 => plain,
-                1..8 => Ask { sharing: Sharing::Limit(2), ..plain },
-                8 => Ask { sharing: Sharing::Limit(2), permits: 2, ..plain },
-                9 => Ask { sharing: Sharing::Limit(3), ..plain },
-                _ => Ask { sharing: Sharing::Shared, ..plain },
+                1..8 => LeaseSpec { sharing: Sharing::Limit(2), ..plain },
+                8 => LeaseSpec { sharing: Sharing::Limit(2), permits: 2, ..plain },
+                9 => LeaseSpec { sharing: Sharing::Limit(3), ..plain },
+                _ => LeaseSpec { sharing: Sharing::Shared, ..plain },
             },
             Flavour::Holds => match raw.variant {
-                0..4 => Ask { hold: ttl / 2, ..plain },
-                4..10 => Ask { hold: ttl, ..plain },
+                0..4 => LeaseSpec { hold: ttl / 2, ..plain },
+                4..10 => LeaseSpec { hold: ttl, ..plain },
                 _ => plain,
             },
             Flavour::SeveralKeys => match raw.variant {
-                0..4 => Ask { keys: 3, ..plain },
+                0..4 => LeaseSpec { keys: 3, ..plain },
                 4..8 => plain,
-                _ => Ask { keys: 2, ..plain },
+                _ => LeaseSpec { keys: 2, ..plain },
             },
         }
     }

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use leasehold::{Capabilities, Capability, LockBackend, Runtime, VirtualClock};
 
 use super::{
-    judge::{Criteria, Finding, Ran},
+    judge::{CheckedRun, Criteria, Finding},
     network::Network,
     play::{Ids, Keys, Stage},
     program::{Link, Program},
@@ -48,7 +48,10 @@ pub fn virtual_criteria_for(program: &Program, capabilities: &Capabilities) -> C
 ///
 /// The backend must do all its work within the calls to it, because nothing runs the tasks that it spawns. A program can repeat
 /// an acquire up to 5 s after its first one, so the backend must remember a given-up id for longer than that.
-pub fn on_virtual_time<B: LockBackend>(program: &Program, start: impl FnOnce(Runtime) -> B) -> Ran {
+pub fn on_virtual_time<B: LockBackend>(
+    program: &Program,
+    start: impl FnOnce(Runtime) -> B,
+) -> CheckedRun {
     on_virtual_time_within(program, Limits::default(), start)
 }
 
@@ -58,12 +61,12 @@ pub fn on_virtual_time_within<B: LockBackend>(
     program: &Program,
     limits: Limits,
     start: impl FnOnce(Runtime) -> B,
-) -> Ran {
+) -> CheckedRun {
     let (stuck, history, capabilities) = record(program, start);
     let mut criteria = virtual_criteria_for(program, &capabilities);
     criteria.options.limits = limits;
     match stuck {
-        Some(stuck) => Ran { history, finding: Some(Finding::Stuck(stuck)) },
+        Some(stuck) => CheckedRun { history, finding: Some(Finding::Stuck(stuck)) },
         None => criteria.judge(history),
     }
 }

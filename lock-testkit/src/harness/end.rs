@@ -37,7 +37,7 @@ impl<'a, S: Subject + ?Sized> End<'a, S> {
     /// Checks whether the answers are linearizable by the model: some order of the operations must explain them all, with each
     /// operation at an instant between its request and its answer. An operation without an answer may have taken effect or not.
     ///
-    /// A check that takes too long is no error. The run then counts as [undecided](super::Hunted::undecided).
+    /// A check that takes too long is no error. The run then counts as [undecided](super::SearchResult::undecided).
     ///
     /// # Errors
     /// A sentence that names an answer which no order explains.

@@ -8,7 +8,7 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Case, Tried, story, table::table};
+use super::{Case, CaseResult, story, table::table};
 use crate::{
     check::lock::{Checked, Options, Verdict, check},
     report::{FaultBand, Replay, Report, html},
@@ -23,7 +23,7 @@ pub struct Failure<Op, Out> {
     /// The smallest case found that fails in the same way.
     pub case: Case<Op>,
     /// The run of the smallest case.
-    pub ran: Tried<Op, Out>,
+    pub ran: CaseResult<Op, Out>,
     /// The size of the first case.
     pub before: Size,
     /// The size of the smallest case.
@@ -94,7 +94,7 @@ impl<Op: fmt::Debug, Out: fmt::Debug> Failure<Op, Out> {
     }
 }
 
-impl<Op, Out> Tried<Op, Out> {
+impl<Op, Out> CaseResult<Op, Out> {
     /// Whether the subject or the service reported the failure, not a check of the simulation.
     fn is_about_the_service(&self) -> bool {
         matches!(self.run.finding(), Some(Finding::Failed(_) | Finding::Deadlock { .. }))

@@ -23,7 +23,7 @@ use crate::{
 /// The result of [`Harness::hunt`].
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Hunted<Op, Out> {
+pub struct SearchResult<Op, Out> {
     /// How many seeds were run, including the one that failed. Each seed has three plans: one of aimed faults; one in which
     /// users think, the store is slow and answers get lost; and one in which requests overlap and are dropped.
     pub plans: u64,
@@ -44,7 +44,7 @@ impl<S: Subject> Harness<S> {
 
     /// Runs the plans of this many seeds, from `first` on, until one breaks the subject. Then shrinks that case: first to fewer
     /// and simpler faults and operations, then to fewer choices other than 0, until no fault and no operation can be left out.
-    pub fn hunt(&self, first: u64, plans: u64) -> Hunted<S::Op, S::Out> {
+    pub fn hunt(&self, first: u64, plans: u64) -> SearchResult<S::Op, S::Out> {
         let mut tally = Tally::default();
         let mut failure = None;
         for number in 0..plans {
@@ -69,20 +69,20 @@ impl<S: Subject> Harness<S> {
             }
         }
         let gaps = tally.gaps(self.points, self.sim.lease_ttl(), !self.unfenced && self.faults > 0);
-        Hunted { plans: tally.plans, undecided: tally.undecided, gaps, failure }
+        SearchResult { plans: tally.plans, undecided: tally.undecided, gaps, failure }
     }
 
     /// For tests: passes if no plan of the first `plans` seeds breaks the subject, and if the plans tried what matters.
     ///
     /// Some hundred seeds are enough for that. If your service is used in a way in which no lease can end under its holder, call
-    /// [`hunt`](Self::hunt) instead, and look at the [gaps](Hunted::gaps) that matter to you.
+    /// [`hunt`](Self::hunt) instead, and look at the [gaps](SearchResult::gaps) that matter to you.
     ///
     /// # Panics
     /// With the report if a plan breaks the subject; its last line is the path of the report as a web page, in the folder for
     /// temporary files. Otherwise with what was never tried: if no lease was granted, no lease ran
     /// out while a client had it, no client reached one of [`Subject::POINTS`], or a check gave up without a verdict.
     pub fn check(&self, plans: u64) {
-        let Hunted { plans, gaps, failure, .. } = self.hunt(0, plans);
+        let SearchResult { plans, gaps, failure, .. } = self.hunt(0, plans);
         if let Some(failure) = failure {
             match failure.write_page() {
                 Ok(path) => panic!("{failure}\npage: {}", path.display()),

@@ -26,9 +26,17 @@ mod wire;
 
 pub use end::End;
 pub use failure::{Failure, Size};
-pub use hunt::Hunted;
+pub use hunt::SearchResult;
 pub use ledger::Called;
-pub use runner::{Case, Harness, Tried};
+pub use runner::{Case, CaseResult, Harness};
 pub use scenario::{Scenario, ScenarioService};
 pub use store::SimStore;
 pub use subject::Subject;
+
+/// The former name of [`CaseResult`].
+#[deprecated(note = "renamed to `CaseResult`")]
+pub type Tried<Op, Out> = CaseResult<Op, Out>;
+
+/// The former name of [`SearchResult`].
+#[deprecated(note = "renamed to `SearchResult`")]
+pub type Hunted<Op, Out> = SearchResult<Op, Out>;

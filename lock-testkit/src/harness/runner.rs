@@ -99,7 +99,7 @@ pub struct Case<Op> {
 /// A run of a subject, and its result.
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Tried<Op, Out> {
+pub struct CaseResult<Op, Out> {
     /// The run, with everything that is wrong with it.
     pub run: Run,
     /// The operations and their answers.
@@ -107,7 +107,7 @@ pub struct Tried<Op, Out> {
 }
 
 /// The result of a run of this subject.
-pub(super) type TriedOf<S> = Tried<<S as Subject>::Op, <S as Subject>::Out>;
+pub(super) type TriedOf<S> = CaseResult<<S as Subject>::Op, <S as Subject>::Out>;
 
 impl<S: Subject> Harness<S> {
     /// Three clients with up to three operations each, and plans of up to three faults of all kinds.
@@ -225,7 +225,7 @@ impl<S: Subject> Harness<S> {
     }
 
     /// Runs a case, and judges it.
-    pub fn run(&self, case: &Case<S::Op>) -> Tried<S::Op, S::Out> {
+    pub fn run(&self, case: &Case<S::Op>) -> CaseResult<S::Op, S::Out> {
         let store = Arc::new(Mutex::new(self.subject.store()));
         let ledger = Arc::new(Ledger::new(&case.programs));
         let Case { seed, plan, choices, .. } = case.clone();
@@ -240,7 +240,7 @@ impl<S: Subject> Harness<S> {
         let calls = ledger.take();
         let store = store.lock().unwrap_or_else(PoisonError::into_inner);
         self.judge(&mut run, &store, &calls);
-        Tried { run, calls }
+        CaseResult { run, calls }
     }
 
     fn judge(&self, run: &mut Run, store: &S::Store, calls: &[Called<S::Op, S::Out>]) {

@@ -2,7 +2,7 @@
 
 use proptest::strategy::ValueTree;
 
-use super::{Case, Failure, Harness, Size, Subject, Tried, runner::TriedOf};
+use super::{Case, CaseResult, Failure, Harness, Size, Subject, runner::TriedOf};
 use crate::sim::{FaultPlan, Parts, Smallest, shrink as shrink_run};
 
 /// A fault plan, and the operations of each client.
@@ -39,7 +39,7 @@ pub(super) fn shrink<S: Subject>(
     let case = |(plan, programs), choices| Case { seed, plan, choices, programs };
     let first = case(tree.current(), Some(found.run.replay.choices.clone()));
     let mut again = |parts: &Generated<S::Op>, choices| {
-        let Tried { run, calls } = harness.run(&case(parts.clone(), choices));
+        let CaseResult { run, calls } = harness.run(&case(parts.clone(), choices));
         (run, calls)
     };
     let smallest = shrink_run(tree, (found.run, found.calls), TRIES, &mut again);
@@ -50,7 +50,7 @@ pub(super) fn shrink<S: Subject>(
         after: Size::of(&smallest),
         first,
         case: smallest,
-        ran: Tried { run, calls },
+        ran: CaseResult { run, calls },
         tried,
         command: harness.command.replace("{seed}", &seed.to_string()),
     }

@@ -183,7 +183,7 @@ fn well_formed(call: &Call) -> Result<(), HistoryError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{HeldReason, LeaseRequest};
+    use crate::history::{ContentionReason, LeaseRequest};
 
     fn try_acquire() -> Call {
         Call::TryAcquire(LeaseRequest::exclusive("c1.1", "k", 10))
@@ -201,8 +201,10 @@ mod tests {
         let mut builder = HistoryBuilder::new();
         let op = builder.invoke(0, "c1", try_acquire()).unwrap();
         assert!(builder.returned(0, op, Outcome::Released).is_err());
-        builder.returned(0, op, Outcome::Held { reason: HeldReason::Lease }).unwrap();
-        assert!(builder.returned(0, op, Outcome::Held { reason: HeldReason::Lease }).is_err());
+        builder.returned(0, op, Outcome::Held { reason: ContentionReason::Lease }).unwrap();
+        assert!(
+            builder.returned(0, op, Outcome::Held { reason: ContentionReason::Lease }).is_err()
+        );
     }
 
     #[test]

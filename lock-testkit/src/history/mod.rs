@@ -23,7 +23,11 @@ pub use builder::HistoryBuilder;
 pub use call::{Call, LeaseRequest, Mode};
 pub use error::HistoryError;
 pub(crate) use event::Kind;
-pub use outcome::{Effect, HeldReason, LeaseView, Outcome};
+pub use outcome::{ContentionReason, Effect, LeaseView, Outcome};
+
+// Not a type alias, through which variants could not be imported.
+#[deprecated(note = "renamed to `ContentionReason`")]
+pub use outcome::ContentionReason as HeldReason;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use super::{Call, Mode};
 /// Why a try was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum HeldReason {
+pub enum ContentionReason {
     /// A live lease is in the way.
     Lease,
     /// Another waiter comes first.
@@ -56,7 +56,7 @@ pub enum Outcome {
     /// `try_acquire`: refused.
     Held {
         /// Why.
-        reason: HeldReason,
+        reason: ContentionReason,
     },
     /// `acquire`: the deadline passed; the caller holds nothing and waits no more.
     TimedOut,
@@ -116,7 +116,7 @@ impl Outcome {
 
     /// Whether the outcome shows that the server was in quarantine.
     pub(crate) fn tells_of_quarantine(&self) -> bool {
-        matches!(self, Self::Held { reason: HeldReason::Quarantine } | Self::Quarantined)
+        matches!(self, Self::Held { reason: ContentionReason::Quarantine } | Self::Quarantined)
     }
 
     /// Whether the outcome shows this fencing token.

@@ -9,10 +9,10 @@ use std::{
 
 use async_trait::async_trait;
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, DowngradeBackend, Effect,
-    Error, ErrorKind, Extension, FencingToken, Grant, HandoverBackend, Held, HeldReason, KeyState,
-    KeySummary, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire,
-    Ttl, VotingBackend,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, ContentionReason,
+    DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, Grant, HandoverBackend,
+    Held, KeyState, KeySummary, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp,
+    TryAcquire, Ttl, VotingBackend,
 };
 
 /// A backend that takes its answers from a list.
@@ -111,7 +111,7 @@ impl Answer {
     /// To a `try_acquire`: somebody holds the key.
     #[must_use]
     pub const fn held() -> Self {
-        Self::TryAcquire(Ok(TryAcquire::Held(Held::because(HeldReason::Lease))))
+        Self::TryAcquire(Ok(TryAcquire::Held(Held::because(ContentionReason::Lease))))
     }
 
     /// To a `try_acquire`: the reply was lost. The lease may have been granted.

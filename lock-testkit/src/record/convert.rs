@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use leasehold::{
-    Acquire, AcquireRequest, Downgrade, Error, Extension, Grant, HeldReason, KeyState, LockKey,
-    Mode, Release, Result, TryAcquire,
+    Acquire, AcquireRequest, ContentionReason, Downgrade, Error, Extension, Grant, KeyState,
+    LockKey, Mode, Release, Result, TryAcquire,
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -43,12 +43,12 @@ fn granted(grant: &Grant) -> Outcome {
     Outcome::Granted { token: grant.token.get(), ttl_ns: nanos(grant.ttl.get()) }
 }
 
-fn reason(reason: HeldReason) -> history::HeldReason {
+fn reason(reason: ContentionReason) -> history::ContentionReason {
     match reason {
-        HeldReason::Queue => history::HeldReason::Queue,
-        HeldReason::Quarantine => history::HeldReason::Quarantine,
+        ContentionReason::Queue => history::ContentionReason::Queue,
+        ContentionReason::Quarantine => history::ContentionReason::Quarantine,
         // A lease, or a reason that is newer than this code: something is in the way.
-        _ => history::HeldReason::Lease,
+        _ => history::ContentionReason::Lease,
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) fn outcomes(answer: &Result<Answer>) -> SmallVec<[Outcome; 1]> {
             Outcome::Held { reason: reason(held.reason) }
         }
         Ok(Answer::Acquire(Acquire::TimedOut(held))) => match held.reason {
-            HeldReason::Quarantine => Outcome::Quarantined,
+            ContentionReason::Quarantine => Outcome::Quarantined,
             _ => Outcome::TimedOut,
         },
         Ok(Answer::Extend(Extension::Extended)) => Outcome::Extended,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::check::lock::check;
-use crate::history::{Call, HeldReason, HistoryBuilder, LeaseRequest, OpId, Outcome};
+use crate::history::{Call, ContentionReason, HistoryBuilder, LeaseRequest, OpId, Outcome};
 use crate::searches::seeds;
 use crate::selftest::differential::random_history;
 
@@ -14,7 +14,7 @@ fn overlapping() -> History {
     };
     let acquire = |lease: &str| Call::TryAcquire(LeaseRequest::exclusive(lease, "orders/42", 100));
     let granted = |token| Outcome::Granted { token, ttl_ns: 100 };
-    let held = || Outcome::Held { reason: HeldReason::Lease };
+    let held = || Outcome::Held { reason: ContentionReason::Lease };
     say(0, "c1", acquire("c1.1"), granted(1));
     say(10, "c2", acquire("c2.1"), held());
     say(200, "c2", acquire("c2.2"), granted(2));

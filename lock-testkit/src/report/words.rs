@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::check::lock::{Impasse, Possible};
-use crate::history::{Call, HeldReason, Mode, Operation, Outcome};
+use crate::check::lock::{CandidateState, Impasse};
+use crate::history::{Call, ContentionReason, Mode, Operation, Outcome};
 
 /// An operation in words, such as `#3 c1 [5 ns, 9 ns] extend c1.1 on "k" ttl 10 ns → lost`
 pub(super) fn operation(op: &Operation) -> String {
@@ -48,9 +48,11 @@ fn outcome(op: &Operation) -> String {
     match op.outcome() {
         None => "no answer".to_owned(),
         Some(Outcome::Granted { token, .. }) => format!("granted with token {token}"),
-        Some(Outcome::Held { reason: HeldReason::Lease }) => "held".to_owned(),
-        Some(Outcome::Held { reason: HeldReason::Queue }) => "held for the queue".to_owned(),
-        Some(Outcome::Held { reason: HeldReason::Quarantine }) => "held in quarantine".to_owned(),
+        Some(Outcome::Held { reason: ContentionReason::Lease }) => "held".to_owned(),
+        Some(Outcome::Held { reason: ContentionReason::Queue }) => "held for the queue".to_owned(),
+        Some(Outcome::Held { reason: ContentionReason::Quarantine }) => {
+            "held in quarantine".to_owned()
+        }
         Some(Outcome::TimedOut) => "timed out".to_owned(),
         Some(Outcome::Quarantined) => "timed out in quarantine".to_owned(),
         Some(Outcome::Extended) => "extended".to_owned(),
@@ -80,7 +82,7 @@ pub(super) fn states(f: &mut fmt::Formatter<'_>, impasse: &Impasse) -> fmt::Resu
     Ok(())
 }
 
-fn leases(state: &Possible) -> String {
+fn leases(state: &CandidateState) -> String {
     if state.leases.is_empty() {
         return "free".to_owned();
     }

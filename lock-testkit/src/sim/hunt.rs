@@ -45,7 +45,7 @@ impl PlanHunt {
 
 /// The result of [`hunt_plans`].
 #[derive(Clone, Debug)]
-pub struct PlanHunted {
+pub struct PlanSearchResult {
     /// How many plans were run, including the one that failed.
     pub plans: u64,
     /// The first plan that failed, after shrinking.
@@ -106,7 +106,7 @@ pub fn generate_plan(
 /// });
 /// assert!(hunted.failure.is_some());
 /// ```
-pub fn hunt_plans(hunt: &PlanHunt, mut run: impl FnMut(&Attempt) -> Run) -> PlanHunted {
+pub fn hunt_plans(hunt: &PlanHunt, mut run: impl FnMut(&Attempt) -> Run) -> PlanSearchResult {
     for number in 0..hunt.plans {
         let seed = hunt.first.wrapping_add(number);
         let Some(tree) = hunt.tree(seed) else { continue };
@@ -120,10 +120,10 @@ pub fn hunt_plans(hunt: &PlanHunt, mut run: impl FnMut(&Attempt) -> Run) -> Plan
             let run = shrink(tree, (found, ()), TRIES, &mut again).run;
             let finding = run.finding().cloned().unwrap_or(finding);
             let failure = PlanFailure { first, finding, run };
-            return PlanHunted { plans: number + 1, failure: Some(Box::new(failure)) };
+            return PlanSearchResult { plans: number + 1, failure: Some(Box::new(failure)) };
         }
     }
-    PlanHunted { plans: hunt.plans, failure: None }
+    PlanSearchResult { plans: hunt.plans, failure: None }
 }
 
 /// One run that [`hunt_plans`] asks for: a [`SimReplay`] whose choices may be missing. If they are, the seed decides them.

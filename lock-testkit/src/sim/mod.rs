@@ -45,7 +45,7 @@ mod world;
 pub(crate) use asking::Asking;
 pub use choices::{Choices, ParseChoicesError};
 pub use coverage::Coverage;
-pub use hunt::{Attempt, PlanFailure, PlanHunt, PlanHunted, generate_plan, hunt_plans};
+pub use hunt::{Attempt, PlanFailure, PlanHunt, PlanSearchResult, generate_plan, hunt_plans};
 pub use node::Node;
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};
 pub(crate) use plan::{ASK, EVERY_ACCESS, is_point};
@@ -60,3 +60,7 @@ pub(crate) use tenure::Ended;
 pub use trace::Trace;
 pub(crate) use trace::{KeyList, Step};
 pub use waits::Wait;
+
+/// The former name of [`PlanSearchResult`].
+#[deprecated(note = "renamed to `PlanSearchResult`")]
+pub type PlanHunted = PlanSearchResult;

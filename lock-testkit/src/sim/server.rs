@@ -9,7 +9,7 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{
-    Acquire, FencingToken, Held, HeldReason, LeaseId, LockBackend, LockKey, Result,
+    Acquire, ContentionReason, FencingToken, Held, LeaseId, LockBackend, LockKey, Result,
     RevocationListener, Runtime, Timestamp, TryAcquire,
 };
 use leasehold_memory::MemoryBackend;
@@ -293,7 +293,7 @@ async fn answer(
 }
 
 fn quarantined(now: Timestamp, until: Timestamp) -> Held {
-    Held { retry_after: Some(until.since(now)), ..Held::because(HeldReason::Quarantine) }
+    Held { retry_after: Some(until.since(now)), ..Held::because(ContentionReason::Quarantine) }
 }
 
 impl fmt::Debug for Server {

@@ -54,7 +54,7 @@ pub enum TestTime {
 pub struct Running<B> {
     pub(crate) backend: B,
     pub(crate) time: TestTime,
-    pub(crate) patience: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     pub(crate) guard: Option<Box<dyn Any + Send>>,
     pub(crate) second: Option<Arc<dyn LockBackend>>,
     pub(crate) restart: Option<Restart>,
@@ -78,7 +78,7 @@ impl<B> Running<B> {
     }
 
     const fn new(backend: B, time: TestTime) -> Self {
-        Self { backend, time, patience: None, guard: None, second: None, restart: None }
+        Self { backend, time, timeout: None, guard: None, second: None, restart: None }
     }
 
     /// Keeps `guard` until the backend was dropped. Use it for what must be cleaned up then, such as a server that the fixture
@@ -116,9 +116,16 @@ impl<B> Running<B> {
     /// With a queue and a [second client](Self::with_second_client), some waiters must also be
     /// woken within 250 ms, unless this is set.
     #[must_use]
-    pub const fn with_patience(mut self, patience: Duration) -> Self {
-        self.patience = Some(patience);
+    pub const fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
         self
+    }
+
+    /// The former name of [`with_timeout`](Self::with_timeout).
+    #[must_use]
+    #[deprecated(note = "renamed to `with_timeout`")]
+    pub const fn with_patience(self, timeout: Duration) -> Self {
+        self.with_timeout(timeout)
     }
 
     /// The same run with another backend: the one that `wrap` makes of the present one. A
@@ -128,7 +135,7 @@ impl<B> Running<B> {
         Running {
             backend: wrap(self.backend),
             time: self.time,
-            patience: self.patience,
+            timeout: self.timeout,
             guard: self.guard,
             second: self.second,
             restart: self.restart,

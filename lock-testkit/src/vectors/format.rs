@@ -183,8 +183,8 @@ impl Vector {
         let lengths = self.steps.iter().flat_map(|step| match &step.operation {
             Operation::TryAcquire(request) => [Some(request.ttl().get()), request.min_hold(), None],
             Operation::Acquire { request, deadline } => {
-                let patience = deadline.checked_sub(step.at);
-                [Some(request.ttl().get()), request.min_hold(), patience]
+                let timeout = deadline.checked_sub(step.at);
+                [Some(request.ttl().get()), request.min_hold(), timeout]
             }
             Operation::Extend { ttl, .. } => [Some(ttl.get()), None, None],
             _ => [None; 3],

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold::{
-    AcquireRequest, Capability, ErrorKind, FencingToken, HeldReason, KeyState, LeaseId, LockKey,
-    Ttl,
+    AcquireRequest, Capability, ContentionReason, ErrorKind, FencingToken, KeyState, LeaseId,
+    LockKey, Ttl,
 };
 
 /// An implementation of the sequential specification, in its empty state.
@@ -96,7 +96,7 @@ pub enum Outcome {
     /// Granted at once, with this token.
     Granted(FencingToken),
     /// Not granted.
-    Held(HeldReason),
+    Held(ContentionReason),
     /// The request waits in the queue.
     Queued,
     /// Not granted, and the request does not wait, because its deadline has passed.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use leasehold_testkit::check::lock::{Options, check};
 use leasehold_testkit::history::{
-    Call, HeldReason, History, HistoryBuilder, LeaseRequest, Outcome,
+    Call, ContentionReason, History, HistoryBuilder, LeaseRequest, Outcome,
 };
 use leasehold_testkit::report::{FaultBand, Replay, Report, html};
 use leasehold_testkit::selftest::differential::{Shape, busy_history};
@@ -40,7 +40,7 @@ pub(crate) fn ten() -> (History, Vec<FaultBand>) {
         let op = builder.invoke(from * MS, client, call).unwrap();
         builder.returned(to * MS, op, outcome).unwrap();
     };
-    let held = || Outcome::Held { reason: HeldReason::Lease };
+    let held = || Outcome::Held { reason: ContentionReason::Lease };
     say("c1", 0, 1, try_acquire("c1.1"), granted(0));
     say("c2", 2, 3, try_acquire("c2.1"), held());
     say("c1", 8, 9, release("c1.1"), Outcome::Released);

@@ -5,7 +5,9 @@ use leasehold_testkit::{
         invariants::{Bounds, broken},
         lock::{Options, Verdict, check},
     },
-    history::{Call, HeldReason, History, HistoryBuilder, LeaseRequest, LeaseView, Mode, Outcome},
+    history::{
+        Call, ContentionReason, History, HistoryBuilder, LeaseRequest, LeaseView, Mode, Outcome,
+    },
 };
 
 const READ: Mode = Mode::Shared { limit: None };
@@ -46,7 +48,7 @@ fn is_allowed(calls: &[(u64, Call, Option<Outcome>)]) -> bool {
 
 #[test]
 fn a_downgraded_writer_is_beside_readers_and_never_beside_a_writer() {
-    let held = Outcome::Held { reason: HeldReason::Lease };
+    let held = Outcome::Held { reason: ContentionReason::Lease };
     let begin = [
         (1, acquire("a", Mode::Exclusive), Some(granted(1))),
         (2, acquire("b", READ), Some(held.clone())),
@@ -96,7 +98,8 @@ fn only_what_lives_and_reads_or_writes_alone_is_downgraded() {
 fn a_downgrade_of_unknown_effect_may_have_happened_until_it_is_settled() {
     let write = (1, acquire("a", Mode::Exclusive), Some(granted(1)));
     let read = |at| (at, acquire("b", READ), Some(granted(2)));
-    let held = |at| (at, acquire("b", READ), Some(Outcome::Held { reason: HeldReason::Lease }));
+    let held =
+        |at| (at, acquire("b", READ), Some(Outcome::Held { reason: ContentionReason::Lease }));
     let unknown = (2, downgrade("a"), None);
     assert!(is_allowed(&[write.clone(), unknown.clone(), read(5)]));
     assert!(is_allowed(&[write.clone(), unknown.clone(), held(5)]));

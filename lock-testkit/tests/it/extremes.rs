@@ -5,7 +5,7 @@ use leasehold_testkit::{
         Limits,
         lock::{Options, check},
     },
-    history::{Call, HeldReason, HistoryBuilder, LeaseRequest, Mode, Outcome},
+    history::{Call, ContentionReason, HistoryBuilder, LeaseRequest, Mode, Outcome},
     selftest::brute::allows,
 };
 
@@ -30,7 +30,7 @@ fn nothing_is_granted_after_the_greatest_token() {
 fn brute_force_gives_up_on_real_time() {
     let mut history = HistoryBuilder::new();
     let op = history.invoke(0, "c1", ask("a")).unwrap();
-    history.returned(u64::MAX / 8, op, Outcome::Held { reason: HeldReason::Lease }).unwrap();
+    history.returned(u64::MAX / 8, op, Outcome::Held { reason: ContentionReason::Lease }).unwrap();
     let limits = Limits { explored: 1_000, ..Limits::default() };
     assert_eq!(allows(&history.finish(), &Options { limits, ..Options::default() }), None);
 }
@@ -62,7 +62,7 @@ fn dropped_reads_do_not_multiply() {
             history.settled(number, dropped).unwrap();
         }
         let writer = history.invoke(refused_at, "c2", ask("w")).unwrap();
-        let held = Outcome::Held { reason: HeldReason::Lease };
+        let held = Outcome::Held { reason: ContentionReason::Lease };
         history.returned(refused_at, writer, held).unwrap();
         history.finish()
     };

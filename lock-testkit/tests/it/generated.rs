@@ -16,7 +16,7 @@ use std::{
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::{MemoryBackend, state::Retention};
 use leasehold_testkit::{
-    generate::{Hunt, Profile, Program, Ran, generate, hunt, on_virtual_time},
+    generate::{CheckedRun, Hunt, Profile, Program, generate, hunt, on_virtual_time},
     history::History,
     report::Evidence,
     selftest::broken::{BrokenBackend, Bug, nth_program},
@@ -124,7 +124,7 @@ fn a_failure_that_does_not_repeat_is_told_all_the_same() {
     let once = |program: &Program| {
         let ran = on_virtual_time(program, start);
         let first = ran.finding.is_some() && !std::mem::replace(&mut failed, true);
-        if first { ran } else { Ran { finding: None, ..ran } }
+        if first { ran } else { CheckedRun { finding: None, ..ran } }
     };
     let failure = hunt(&seeds, once).failure.expect("it failed once");
     assert!(!failure.repeats && failure.program == failure.first);

@@ -2,7 +2,9 @@
 
 use leasehold_testkit::{
     check::lock::{Options, Verdict, check},
-    history::{Call, Effect, HeldReason, HistoryBuilder, LeaseRequest, LeaseView, OpId, Outcome},
+    history::{
+        Call, ContentionReason, Effect, HistoryBuilder, LeaseRequest, LeaseView, OpId, Outcome,
+    },
     model::lock::Slack,
     selftest::differential::{Case, Compared, compare, random_history},
 };
@@ -228,7 +230,7 @@ fn what_a_wait_was_granted_unheard_may_have_run_out_when_it_ends() {
     let (wait, refused) =
         (history.invoke(1, "c2", wait).unwrap(), history.invoke(1, "c1", refused).unwrap());
     history.returned(5, wait, Outcome::Error { effect: Effect::None, kind: None }).unwrap();
-    history.returned(5, refused, Outcome::Held { reason: HeldReason::Lease }).unwrap();
+    history.returned(5, refused, Outcome::Held { reason: ContentionReason::Lease }).unwrap();
     let slack = Slack { jitter_ns: 1, ..Slack::EXACT };
     let options = Options { slack, ..Options::default() };
     let case = Case { history: history.finish(), options, corrupted: true };

@@ -3,11 +3,11 @@
 
 mod blocking;
 mod broken;
-mod conformance_bites;
 mod differential;
 mod downgrades;
 mod enrolled;
 mod extremes;
+mod false_positives;
 mod fenced_stores;
 mod flawed;
 mod generated;
@@ -23,7 +23,6 @@ mod open_calls;
 mod order_in_real_time;
 mod real_redis;
 mod recording;
-mod right;
 mod samples;
 mod scale;
 #[path = "../../src/searches.rs"]
@@ -31,6 +30,7 @@ mod searches;
 mod simulation;
 mod strict_mocks;
 mod suite_list;
+mod suite_mutants;
 mod third_party;
 mod two_clients;
 mod vectors;

@@ -5,7 +5,9 @@ use leasehold_testkit::{
         invariants::{Bounds, Guarantee, broken},
         lock::Options,
     },
-    history::{Call, HeldReason, History, HistoryBuilder, LeaseRequest, LeaseView, OpId, Outcome},
+    history::{
+        Call, ContentionReason, History, HistoryBuilder, LeaseRequest, LeaseView, OpId, Outcome,
+    },
     model::lock::Slack,
     selftest::differential::{Case, Compared, compare},
 };
@@ -104,7 +106,7 @@ fn nothing_stays_in_the_way_for_a_hold_that_never_began() {
     let wait = story.wait(0);
     story.shown(1);
     story.timed_out(3, wait);
-    story.tries(5, Outcome::Held { reason: HeldReason::Lease });
+    story.tries(5, Outcome::Held { reason: ContentionReason::Lease });
     assert!(!is_allowed(story));
 }
 
@@ -119,7 +121,7 @@ fn a_lease_that_was_heard_of_keeps_its_hold() {
         story
     };
     assert!(!is_allowed(end(4, granted(2))));
-    assert!(is_allowed(end(4, Outcome::Held { reason: HeldReason::Lease })));
+    assert!(is_allowed(end(4, Outcome::Held { reason: ContentionReason::Lease })));
     assert!(is_allowed(end(9, granted(2))));
     let found = broken(&end(4, granted(2)).0.finish(), &Options::default(), Bounds::default());
     let guarantees: Vec<_> = found.iter().map(|broken| broken.guarantee).collect();
@@ -136,7 +138,7 @@ fn what_is_released_before_its_waiter_hears_keeps_its_hold_too() {
         story.tries(4, outcome);
         story
     };
-    assert!(is_allowed(end(Outcome::Held { reason: HeldReason::Lease })));
+    assert!(is_allowed(end(Outcome::Held { reason: ContentionReason::Lease })));
     assert!(!is_allowed(end(granted(2))));
 }
 
@@ -160,7 +162,7 @@ fn what_a_dropped_call_was_granted_may_be_released_without_its_hold() {
     };
     for (waits, shown) in [(false, false), (false, true), (true, false), (true, true)] {
         assert!(is_allowed(end(waits, shown, granted(2))), "{waits} {shown}");
-        let held = Outcome::Held { reason: HeldReason::Lease };
+        let held = Outcome::Held { reason: ContentionReason::Lease };
         assert!(is_allowed(end(waits, shown, held)), "{waits} {shown}");
     }
 }

@@ -2,10 +2,10 @@
 
 use leasehold_testkit::{
     check::{
-        Limits, Reached,
+        LimitReached, Limits,
         lock::{Options, Verdict, check},
     },
-    history::{Call, HeldReason, History, HistoryBuilder, LeaseRequest, Mode, Outcome},
+    history::{Call, ContentionReason, History, HistoryBuilder, LeaseRequest, Mode, Outcome},
     model::lock::Slack,
     selftest::differential::{Case, compare, random_history},
 };
@@ -59,7 +59,7 @@ fn what_can_not_be_decided_is_given_up_soon_and_says_why() {
     let history = history(20, |number| extending(5_000 + 7 * number));
     let checked = check(&history, &Options { slack: server, limits, ..Options::default() });
     let Verdict::Unknown(reached) = checked.verdict else { panic!("{:?}", checked.verdict) };
-    assert!(matches!(reached, Reached::Explored(_) | Reached::Compared(_)), "{reached}");
+    assert!(matches!(reached, LimitReached::Explored(_) | LimitReached::Compared(_)), "{reached}");
 }
 
 /// They may have counted too, but one stands for all that are like it.
@@ -118,7 +118,7 @@ fn mostly_open(seed: u64) -> Case {
         let asked = history.invoke(at, "next", Call::TryAcquire(request)).unwrap();
         at += rng.random_range(0..=1);
         let outcome = if number > 0 && rng.random_bool(0.6) {
-            Outcome::Held { reason: HeldReason::Lease }
+            Outcome::Held { reason: ContentionReason::Lease }
         } else {
             token += rng.random_range(1..=3);
             Outcome::Granted { token, ttl_ns }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use leasehold::{LockBackend, Runtime};
 use leasehold_testkit::{
     check::lock::{Options, check},
-    generate::{Criteria, Profile, Program, Ran, generate, in_real_time},
+    generate::{CheckedRun, Criteria, Profile, Program, generate, in_real_time},
     history::{Call, HistoryBuilder, LeaseRequest, OpId, Outcome},
     model::lock::Slack,
     selftest::broken::{BrokenBackend, Bug},
@@ -18,7 +18,7 @@ fn criteria() -> Criteria {
     Criteria { options: Options { slack: SLACK, ..Options::default() }, ..Criteria::default() }
 }
 
-async fn run(program: &Program, start: impl Fn(Runtime) -> BrokenBackend) -> Ran {
+async fn run(program: &Program, start: impl Fn(Runtime) -> BrokenBackend) -> CheckedRun {
     let runtime = Runtime::tokio();
     let backend: Arc<dyn LockBackend> = Arc::new(start(runtime.clone()));
     let history = in_real_time(program, &runtime, &[backend], "").await.unwrap();

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{executor::block_on, poll};
 use leasehold::{
-    Acquire, AcquireRequest, Capability, Downgrade, Effect, Error, ErrorKind, ExtendRequest, Held,
-    HeldReason, LockBackend, LockKey, Locker, Mode, Runtime, Timestamp, Ttl,
+    Acquire, AcquireRequest, Capability, ContentionReason, Downgrade, Effect, Error, ErrorKind,
+    ExtendRequest, Held, LockBackend, LockKey, Locker, Mode, Runtime, Timestamp, Ttl,
 };
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::{
@@ -146,7 +146,7 @@ fn a_wait_that_ends_in_quarantine_says_so() {
     let mut mock = MockLockBackend::new();
     mock.expect_runtime().return_const(Runtime::manual(1).0);
     mock.expect_acquire()
-        .returning(|_, _| Ok(Acquire::TimedOut(Held::because(HeldReason::Quarantine))));
+        .returning(|_, _| Ok(Acquire::TimedOut(Held::because(ContentionReason::Quarantine))));
     let recorder = Recorder::new(mock);
     let asked = request(&recorder, "job");
     block_on(recorder.acquire(&asked, recorder.runtime().now())).unwrap();

@@ -8,10 +8,10 @@ use std::{
 };
 
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, DowngradeBackend, Effect,
-    Error, ErrorKind, Extension, FencingToken, Grant, Held, HeldReason, Holder, KeyState, LeaseId,
-    LeaseInfo, LockBackend, LockKey, Mode, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
-    async_trait, poll_acquire,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, ContentionReason,
+    DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, Grant, Held, Holder,
+    KeyState, LeaseId, LeaseInfo, LockBackend, LockKey, Mode, Release, Result, Runtime, Timestamp,
+    TryAcquire, Ttl, async_trait, poll_acquire,
 };
 use leasehold_testkit::suite::{Erased, Fixture, InArc, InBox, Running};
 
@@ -71,7 +71,7 @@ impl Entry {
             return Ok(granted(lease, request, now));
         }
         if let Some(lease) = &self.lease {
-            let mut held = Held::because(HeldReason::Lease);
+            let mut held = Held::because(ContentionReason::Lease);
             held.retry_after = Some(lease.ends.since(now));
             held.holders = vec![lease.holder.clone()];
             return Ok(TryAcquire::Held(held));

@@ -91,7 +91,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// # Errors
     /// [`Invalid`](crate::ErrorKind::Invalid) for a bad key, ttl or label; [`Closed`](crate::ErrorKind::Closed) after a shutdown;
-    /// [`Timeout`](crate::ErrorKind::Timeout) only if the `Config` has a backoff with a number of attempts; or the backend failed.
+    /// [`Contended`](crate::ErrorKind::Contended) only if the `Config` has a backoff with a number of attempts; or the backend failed.
     /// [`run`](Self::run) tries again after failures that pass.
     ///
     /// # Cancellation safety

@@ -8,7 +8,7 @@ use std::{
 
 use futures::{TryFutureExt as _, future::BoxFuture};
 
-use super::place::{Occupant, Seat};
+use super::slot::{Occupant, SlotRef};
 use crate::{
     Downgrade, Effect, Error, ErrorKind, Extension, Guard, Lease, LockBackend, LockRequest, Mode,
     Release, Result, locker,
@@ -16,18 +16,18 @@ use crate::{
 
 /// A lease of a scope, shared by its guards.
 pub(super) struct Hold<B: LockBackend + ?Sized> {
-    // Dropped in this order: the scope's place for the key must outlive the guard.
+    // Dropped in this order: the scope's slot for the key must outlive the guard.
     guard: Guard<B>,
-    seat: Seat<B>,
+    slot: SlotRef<B>,
     /// How the scope holds the key, and with how many permits.
     share: Mutex<(Mode, u32)>,
 }
 
 impl<B: LockBackend + ?Sized> Hold<B> {
     /// Enters the lease into the scope, so that others in the scope who take the key join it.
-    pub(super) fn new(guard: Guard<B>, seat: Seat<B>, share: (Mode, u32)) -> Arc<Self> {
-        let hold = Arc::new(Self { guard, seat, share: Mutex::new(share) });
-        hold.seat.occupy(Occupant::One(Arc::downgrade(&hold)));
+    pub(super) fn new(guard: Guard<B>, slot: SlotRef<B>, share: (Mode, u32)) -> Arc<Self> {
+        let hold = Arc::new(Self { guard, slot, share: Mutex::new(share) });
+        hold.slot.occupy(Occupant::One(Arc::downgrade(&hold)));
         hold
     }
 
@@ -131,7 +131,7 @@ impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
     /// The release goes on in the background.
     pub async fn finish(self) -> Result<()> {
         match Arc::into_inner(self.0) {
-            Some(Hold { guard, seat: _stays, .. }) => guard.finish().await,
+            Some(Hold { guard, slot: _stays, .. }) => guard.finish().await,
             None => Ok(()),
         }
     }
@@ -145,7 +145,7 @@ impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
     /// The release goes on in the background.
     pub async fn release(self) -> Result<Option<Release>> {
         match Arc::into_inner(self.0) {
-            Some(Hold { guard, seat: _stays, .. }) => guard.release().await.map(Some),
+            Some(Hold { guard, slot: _stays, .. }) => guard.release().await.map(Some),
             None => Ok(None),
         }
     }

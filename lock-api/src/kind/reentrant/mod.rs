@@ -1,17 +1,17 @@
 //! Taking a key again that is held already, within a scope that can be passed from task to task.
 //!
-//! [`place`] has the keys of a scope, [`hold`] the leases on them, and [`request`] takes these.
+//! [`slot`] has the keys of a scope, [`hold`] the leases on them, and [`request`] takes these.
 
 mod hold;
-mod place;
 mod request;
+mod slot;
 
 use std::{fmt, sync::Arc};
 
 pub use hold::ReentrantGuard;
 pub use request::InScope;
 
-use self::place::Places;
+use self::slot::Slots;
 use crate::{
     GuardSet, IntoLockKey, Lease, Limit, LockBackend, LockKey, LockRequest, Locker, Mode, Result,
 };
@@ -64,14 +64,14 @@ use crate::{
 /// ```
 pub struct ReentrantScope<B: LockBackend + ?Sized = dyn LockBackend> {
     locker: Locker<B>,
-    places: Arc<Places<B>>,
+    slots: Arc<Slots<B>>,
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
     /// A new scope, which holds nothing yet. Pass it to the code that may take the same keys again.
     #[must_use]
     pub fn reentrant(&self) -> ReentrantScope<B> {
-        ReentrantScope { locker: self.clone(), places: Arc::default() }
+        ReentrantScope { locker: self.clone(), slots: Arc::default() }
     }
 }
 
@@ -180,7 +180,7 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
     /// Whether this scope still has a guard on `key`. The lease of that guard may be lost.
     #[must_use]
     pub fn holds(&self, key: &str) -> bool {
-        self.places.holds(key)
+        self.slots.holds(key)
     }
 
     /// The locker that the scope takes its leases with.
@@ -192,12 +192,12 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
 
 impl<B: LockBackend + ?Sized> Clone for ReentrantScope<B> {
     fn clone(&self) -> Self {
-        Self { locker: self.locker.clone(), places: Arc::clone(&self.places) }
+        Self { locker: self.locker.clone(), slots: Arc::clone(&self.slots) }
     }
 }
 
 impl<B: LockBackend + ?Sized> fmt::Debug for ReentrantScope<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReentrantScope").field("keys", &self.places.keys()).finish_non_exhaustive()
+        f.debug_struct("ReentrantScope").field("keys", &self.slots.keys()).finish_non_exhaustive()
     }
 }

@@ -12,7 +12,7 @@ use futures::TryFutureExt as _;
 use super::{
     ReentrantGuard, ReentrantScope,
     hold::Hold,
-    place::{Door, Occupant, Seat},
+    slot::{Occupant, SlotLock, SlotRef},
 };
 use crate::{
     AcquireRequest, Effect, Error, ErrorKind, GuardSet, Lease, LeaseSet, LockBackend, LockKey,
@@ -35,7 +35,7 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
     /// Waits for the key, or joins the lease that the scope holds. Awaiting the request does the same.
     ///
     /// # Errors
-    /// [`Timeout`](ErrorKind::Timeout) if somebody outside of the scope held it for all of the wait; [`LeaseLost`](ErrorKind::LeaseLost) if
+    /// [`Contended`](ErrorKind::Contended) if somebody outside of the scope held it for all of the wait; [`LeaseLost`](ErrorKind::LeaseLost) if
     /// the lease that the scope holds is over; [`Invalid`](ErrorKind::Invalid) for a mode that this lease does not cover (a reader can't
     /// become a writer: it would wait for itself), and for a key that the scope holds as one of several; else as for a key without a scope.
     ///
@@ -44,16 +44,16 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
     pub async fn acquire(self) -> Result<ReentrantGuard<B>> {
         let deadline = self.deadline();
         let runtime = self.runtime().clone();
-        let (seat, request) = self.seated()?;
-        let door = timeout_at(runtime.clock(), deadline, seat.lock_door());
-        let _door = match enter(&seat, &request, door).await? {
-            Way::Joined(guard) => return Ok(guard),
-            Way::Shut => return Err(busy(&seat.key)),
-            Way::In(door) => door,
+        let (slot, request) = self.with_slots()?;
+        let lock = timeout_at(runtime.clock(), deadline, slot.lock());
+        let _lock = match enter(&slot, &request, lock).await? {
+            Entry::Joined(guard) => return Ok(guard),
+            Entry::Busy => return Err(busy(&slot.key)),
+            Entry::Vacant(lock) => lock,
         };
         let share = request.share();
         let guard = request.wait(deadline.since(runtime.now())).acquire().await?;
-        Ok(ReentrantGuard::new(Hold::new(guard, seat, share)))
+        Ok(ReentrantGuard::new(Hold::new(guard, slot, share)))
     }
 
     /// Tries once: `None` if somebody outside of the scope holds the key, or another task of the scope waits for it.
@@ -65,15 +65,15 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
     /// As [`acquire`](Self::acquire).
     pub async fn try_acquire(self) -> Result<Option<ReentrantGuard<B>>> {
         self.refuse_wait()?;
-        let (seat, request) = self.seated()?;
-        let _door = match enter(&seat, &request, async { seat.try_lock_door() }).await? {
-            Way::Joined(guard) => return Ok(Some(guard)),
-            Way::Shut => return Ok(None),
-            Way::In(door) => door,
+        let (slot, request) = self.with_slots()?;
+        let _lock = match enter(&slot, &request, async { slot.try_lock() }).await? {
+            Entry::Joined(guard) => return Ok(Some(guard)),
+            Entry::Busy => return Ok(None),
+            Entry::Vacant(lock) => lock,
         };
         let share = request.share();
         let guard = request.try_acquire().await?;
-        Ok(guard.map(|guard| ReentrantGuard::new(Hold::new(guard, seat, share))))
+        Ok(guard.map(|guard| ReentrantGuard::new(Hold::new(guard, slot, share))))
     }
 
     /// Waits for the key, or joins the lease that the scope holds, runs `body` under it, and drops its guard. As without a scope, the body
@@ -95,44 +95,44 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
         })
     }
 
-    fn seated(self) -> Result<(Seat<B>, LockRequest<B>)> {
+    fn with_slots(self) -> Result<(SlotRef<B>, LockRequest<B>)> {
         let InScope { scope, target } = self.target()?;
-        let (seat, key) = (scope.places.seat(target), target.clone());
-        Ok((seat, self.aimed_at(|_| Ok(key))))
+        let (slot, key) = (scope.slots.slot(target), target.clone());
+        Ok((slot, self.map_target(|_| Ok(key))))
     }
 }
 
 /// What a request in a scope has to do for its key.
-enum Way<B: LockBackend + ?Sized> {
+enum Entry<B: LockBackend + ?Sized> {
     /// Nothing: the scope already holds the key, and the request has joined the lease.
     Joined(ReentrantGuard<B>),
     /// Take the key. No other task of the scope does so.
-    In(Door),
+    Vacant(SlotLock),
     /// Give up: another task of the scope is taking the key.
-    Shut,
+    Busy,
 }
 
-/// Joins the lease that the scope holds, or waits for `door` to take the key. Joining does not wait for `door`, which another task may keep
+/// Joins the lease that the scope holds, or waits for `lock` to take the key. Joining does not wait for `lock`, which another task may keep
 /// for long.
 async fn enter<B: LockBackend + ?Sized>(
-    seat: &Seat<B>,
+    slot: &SlotRef<B>,
     request: &LockRequest<B>,
-    door: impl Future<Output = Option<Door>> + Send,
-) -> Result<Way<B>> {
-    if let Some(joined) = join(seat, request).await? {
-        return Ok(Way::Joined(joined));
+    lock: impl Future<Output = Option<SlotLock>> + Send,
+) -> Result<Entry<B>> {
+    if let Some(joined) = join(slot, request).await? {
+        return Ok(Entry::Joined(joined));
     }
-    let Some(door) = door.await else { return Ok(Way::Shut) };
-    let joined = join(seat, request).await?;
-    Ok(joined.map_or(Way::In(door), Way::Joined))
+    let Some(lock) = lock.await else { return Ok(Entry::Busy) };
+    let joined = join(slot, request).await?;
+    Ok(joined.map_or(Entry::Vacant(lock), Entry::Joined))
 }
 
 /// The lease that the scope holds, if it holds one and the request may join it.
 async fn join<B: LockBackend + ?Sized>(
-    seat: &Seat<B>,
+    slot: &SlotRef<B>,
     request: &LockRequest<B>,
 ) -> Result<Option<ReentrantGuard<B>>> {
-    let Some(hold) = seat.hold().map_err(|()| nested(&seat.key))? else {
+    let Some(hold) = slot.hold().map_err(|()| nested(&slot.key))? else {
         return Ok(None);
     };
     hold.covers(request).await?;
@@ -148,10 +148,10 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
     /// # Cancellation safety
     /// Nothing stays behind.
     pub async fn acquire(self) -> Result<GuardSet<B>> {
-        let (seats, request) = self.seated()?;
-        let _doors = lock_all_doors(&seats)?;
+        let (refs, request) = self.with_slots()?;
+        let _locks = lock_all_slots(&refs)?;
         let guards = request.acquire().await?;
-        Ok(occupy_all(seats, guards))
+        Ok(occupy_all(refs, guards))
     }
 
     /// Tries once: `None` if somebody outside of the scope holds any of the keys, and then the request holds none of them.
@@ -163,10 +163,10 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
     /// Nothing stays behind.
     pub async fn try_acquire(self) -> Result<Option<GuardSet<B>>> {
         self.refuse_wait()?;
-        let (seats, request) = self.seated()?;
-        let _doors = lock_all_doors(&seats)?;
+        let (refs, request) = self.with_slots()?;
+        let _locks = lock_all_slots(&refs)?;
         let guards = request.try_acquire().await?;
-        Ok(guards.map(|guards| occupy_all(seats, guards)))
+        Ok(guards.map(|guards| occupy_all(refs, guards)))
     }
 
     /// Waits for all of the keys, runs `body` under them, and releases them; as without a scope.
@@ -187,31 +187,31 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
         })
     }
 
-    fn seated(self) -> Result<AllSeated<B>> {
+    fn with_slots(self) -> Result<WithSlots<B>> {
         let InScope { scope, target } = self.target()?;
         let keys = AcquireRequest::in_order(target.clone())?;
-        let seats = keys.iter().map(|key| scope.places.seat(key)).collect();
-        Ok((seats, self.aimed_at(|_| Ok(keys))))
+        let refs = keys.iter().map(|key| scope.slots.slot(key)).collect();
+        Ok((refs, self.map_target(|_| Ok(keys))))
     }
 }
 
-type AllSeated<B> = (Vec<Seat<B>>, LockRequest<B, Vec<LockKey>>);
+type WithSlots<B> = (Vec<SlotRef<B>>, LockRequest<B, Vec<LockKey>>);
 
-/// Locks all places at once. Fails if the scope holds one of the keys, or is taking it.
-fn lock_all_doors<B: LockBackend + ?Sized>(seats: &[Seat<B>]) -> Result<Vec<Door>> {
-    let each = seats.iter().map(|seat| {
-        let door = seat.try_lock_door().filter(|_| !seat.is_taken());
-        door.ok_or_else(|| nested(&seat.key))
+/// Locks all slots at once. Fails if the scope holds one of the keys, or is taking it.
+fn lock_all_slots<B: LockBackend + ?Sized>(refs: &[SlotRef<B>]) -> Result<Vec<SlotLock>> {
+    let each = refs.iter().map(|slot| {
+        let lock = slot.try_lock().filter(|_| !slot.is_taken());
+        lock.ok_or_else(|| nested(&slot.key))
     });
     each.collect()
 }
 
-fn occupy_all<B: LockBackend + ?Sized>(seats: Vec<Seat<B>>, guards: GuardSet<B>) -> GuardSet<B> {
-    let seats = Arc::new(seats);
-    for seat in &*seats {
-        seat.occupy(Occupant::OneOfSeveral(Arc::downgrade(&seats)));
+fn occupy_all<B: LockBackend + ?Sized>(refs: Vec<SlotRef<B>>, guards: GuardSet<B>) -> GuardSet<B> {
+    let refs = Arc::new(refs);
+    for slot in &*refs {
+        slot.occupy(Occupant::OneOfSeveral(Arc::downgrade(&refs)));
     }
-    guards.until_released(seats)
+    guards.until_released(refs)
 }
 
 fn nested(key: &LockKey) -> Error {
@@ -221,7 +221,7 @@ fn nested(key: &LockKey) -> Error {
 
 fn busy(key: &LockKey) -> Error {
     let message = "timed out waiting for the key, behind another task of this scope";
-    Error::new(ErrorKind::Timeout, Effect::None, message).with_operation("acquire").with_key(key)
+    Error::new(ErrorKind::Contended, Effect::None, message).with_operation("acquire").with_key(key)
 }
 
 impl<B: LockBackend + ?Sized> Future for LockRequest<B, InScope<B>> {

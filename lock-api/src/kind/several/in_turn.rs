@@ -13,7 +13,7 @@ const AT_ONCE: Duration = Duration::from_millis(250);
 
 /// How long the request keeps its keys while it waits for the next one. Then it gives them back and begins again, with twice the time: the
 /// holder of the next key may be waiting for one of these.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits for all keys. While it waits in the queue of a key, it keeps only keys that come before that key in the canonical order. So two
 /// requests never wait for each other.
@@ -23,8 +23,8 @@ pub(super) async fn acquire_in_turn<B: LockBackend + ?Sized>(
     let (runtime, deadline) = (request.runtime().clone(), request.deadline());
     let at_once = AT_ONCE.min(deadline.since(runtime.now()) / 4);
     let keys = AcquireRequest::in_order(request.target()?.clone())?;
-    let aim = request.aimed_at(|_| Ok(()));
-    let (mut kept, mut patience) = (Kept::new(&runtime, aim.effective_ttl()), PATIENCE);
+    let aim = request.map_target(|_| Ok(()));
+    let (mut kept, mut timeout) = (Kept::new(&runtime, aim.effective_ttl()), FIRST_TIMEOUT);
     // Whether `error` only means that a wait until `until` is over, with time left for another. Before `until`, the error is the backend's
     // own decision, and the request ends.
     let goes_on = |error: &crate::Error, until: Timestamp| {
@@ -42,8 +42,8 @@ pub(super) async fn acquire_in_turn<B: LockBackend + ?Sized>(
             1 => deadline,
             _ => deadline.min(now + at_once),
         };
-        let rest = aim.clone().aimed_at(|_| Ok(missing)).wait(until.since(now));
-        let in_the_way = match kept.while_waiting(rest.acquire_together()).await {
+        let rest = aim.clone().map_target(|_| Ok(missing)).wait(until.since(now));
+        let contended_key = match kept.while_waiting(rest.acquire_together()).await {
             Ok(guard) => {
                 kept.push(guard).await;
                 return kept.into_guards().await;
@@ -53,7 +53,7 @@ pub(super) async fn acquire_in_turn<B: LockBackend + ?Sized>(
             }
             Err(error) => return kept.give_back(Err(error)).await,
         };
-        let Some(key) = in_the_way else {
+        let Some(key) = contended_key else {
             kept.begin_again().await?;
             continue;
         };
@@ -61,13 +61,13 @@ pub(super) async fn acquire_in_turn<B: LockBackend + ?Sized>(
             kept.begin_again().await?;
         }
         let holds_nothing = kept.guards.is_empty();
-        let until = if holds_nothing { deadline } else { deadline.min(runtime.now() + patience) };
-        let next = aim.clone().aimed_at(|_| Ok(key)).wait(until.since(runtime.now()));
+        let until = if holds_nothing { deadline } else { deadline.min(runtime.now() + timeout) };
+        let next = aim.clone().map_target(|_| Ok(key)).wait(until.since(runtime.now()));
         match kept.while_waiting(next.acquire()).await {
             Ok(guard) => kept.push(guard).await,
             Err(error) if kept.lets_go_on(&error) || goes_on(&error, until) => {
                 kept.begin_again().await?;
-                patience *= 2;
+                timeout *= 2;
             }
             Err(error) => return kept.give_back(Err(error)).await,
         }

@@ -60,7 +60,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// ```
     ///
     /// # Errors
-    /// [`Timeout`](ErrorKind::Timeout) if one of them was held for all of the wait; else as
+    /// [`Contended`](ErrorKind::Contended) if one of them was held for all of the wait; else as
     /// [`LockRequest::acquire`].
     ///
     /// # Cancellation safety
@@ -78,7 +78,7 @@ impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
     /// Waits for all of the keys. Awaiting the request does the same.
     ///
     /// # Errors
-    /// [`Timeout`](ErrorKind::Timeout) if one of them was held for all of the wait; [`Invalid`](ErrorKind::Invalid) for a bad
+    /// [`Contended`](ErrorKind::Contended) if one of them was held for all of the wait; [`Invalid`](ErrorKind::Invalid) for a bad
     /// argument, before anything is sent; [`Unsupported`](ErrorKind::Unsupported) for a minimum hold where the
     /// keys must be taken one by one; [`Unavailable`](ErrorKind::Unavailable) if one was lost while the next was awaited;
     /// [`Closed`](ErrorKind::Closed) after a shutdown; or the backend failed.

@@ -44,6 +44,6 @@ fn each_key<B: LockBackend + ?Sized>(
         return Err(Error::unsupported("a minimum hold on keys that are taken one by one"));
     }
     let keys = AcquireRequest::in_order(request.target()?.clone())?;
-    let aim = request.aimed_at(|_| Ok(()));
-    Ok(keys.into_iter().map(|key| aim.clone().aimed_at(|_| Ok(key))).collect())
+    let aim = request.map_target(|_| Ok(()));
+    Ok(keys.into_iter().map(|key| aim.clone().map_target(|_| Ok(key))).collect())
 }

@@ -195,7 +195,7 @@ async fn reap<B: LockBackend + ?Sized>(runtime: &Runtime, sending: Sending<'_, B
     }
     match released {
         Some(Err(error)) if error.is_retryable() && runtime.now() < *until => {
-            sending.again(runtime.now());
+            sending.retry(runtime.now());
         }
         Some(Ok(answer)) => sending.done(Some(answer), runtime),
         Some(Err(_)) | None => sending.done(None, runtime),

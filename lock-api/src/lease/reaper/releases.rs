@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use super::count::Count;
 use crate::{
-    LeaseId, LockKey, Release, Runtime, Timestamp, lease::again::Again, observe, runtime::Errand,
+    LeaseId, LockKey, Release, Runtime, Timestamp, lease::retry::Retries, observe, runtime::Errand,
 };
 
 /// The releases that are to be sent, or wait for their answer.
@@ -31,7 +31,7 @@ pub(super) struct Releases<B: ?Sized> {
 struct Queue<B: ?Sized> {
     jobs: VecDeque<Job<B>>,
     /// Jobs that failed, and are tried again later.
-    again: Again<Job<B>>,
+    retries: Retries<Job<B>>,
     /// How many jobs were taken from the queue and have no answer yet.
     running: usize,
     /// The jobs that were taken from the queue, but not sent to the backend yet, with their keys.
@@ -79,8 +79,8 @@ impl<B: ?Sized> Releases<B> {
     /// The next job to send: one that was not tried yet, or a failed one whose pause is over.
     pub(super) fn next(&self, runtime: &Runtime) -> Option<Sending<'_, B>> {
         let mut queue = self.queue();
-        let Queue { jobs, again, .. } = &mut *queue;
-        let job = jobs.pop_front().or_else(|| again.next(|| runtime.now()))?;
+        let Queue { jobs, retries, .. } = &mut *queue;
+        let job = jobs.pop_front().or_else(|| retries.next(|| runtime.now()))?;
         queue.starting.push((job.id, Arc::clone(&job.keys)));
         Some(self.send(&mut queue, job))
     }
@@ -125,7 +125,7 @@ impl<B: ?Sized> Releases<B> {
 
     /// When the failed releases are tried again; `None` if there are none.
     pub(super) fn due(&self) -> Option<Timestamp> {
-        self.queue().again.due()
+        self.queue().retries.due()
     }
 
     /// How many releases have no answer yet.
@@ -139,9 +139,9 @@ impl<B: ?Sized> Releases<B> {
     pub(super) fn matter(&self, runtime: &Runtime) -> bool {
         let elsewhere = self.count.elsewhere();
         let queue = self.queue();
-        let mut again = queue.again.iter();
+        let mut retries = queue.retries.iter();
         elsewhere + queue.jobs.len() + queue.running > 0
-            || again.any(|job| runtime.now() < job.valid_until)
+            || retries.any(|job| runtime.now() < job.valid_until)
     }
 
     /// How many releases the reaper has, without those that guards send themselves.
@@ -152,7 +152,7 @@ impl<B: ?Sized> Releases<B> {
     /// Drops the releases that are left.
     pub(super) fn forget(&self) {
         let mut queue = self.queue();
-        let left = (std::mem::take(&mut queue.jobs), std::mem::take(&mut queue.again));
+        let left = (std::mem::take(&mut queue.jobs), std::mem::take(&mut queue.retries));
         drop(queue);
         // The last job may drop the backend, so the queue is not locked here.
         drop(left);
@@ -161,9 +161,9 @@ impl<B: ?Sized> Releases<B> {
 
 impl<B: ?Sized> Default for Releases<B> {
     fn default() -> Self {
-        let (jobs, again, starting) = (VecDeque::new(), Again::default(), Vec::new());
+        let (jobs, retries, starting) = (VecDeque::new(), Retries::default(), Vec::new());
         Self {
-            queue: Mutex::new(Queue { jobs, again, running: 0, starting }),
+            queue: Mutex::new(Queue { jobs, retries, running: 0, starting }),
             wake: Notify::new(),
             closed: AtomicBool::new(false),
             count: Count::default(),
@@ -173,7 +173,7 @@ impl<B: ?Sized> Default for Releases<B> {
 
 impl<B: ?Sized> Queue<B> {
     fn len(&self) -> usize {
-        self.jobs.len() + self.again.len() + self.running
+        self.jobs.len() + self.retries.len() + self.running
     }
 }
 
@@ -193,7 +193,7 @@ impl<B: ?Sized> Sending<'_, B> {
     /// Ends the job, with the backend's answer, or with `None` if the release is given up.
     pub(super) fn done(mut self, answer: Option<Release>, runtime: &Runtime) {
         let Some(job) = self.job.take() else { return };
-        self.releases.queue().again.answered();
+        self.releases.queue().retries.answered();
         if answer.is_none() {
             self.releases.count.note_unconfirmed();
         }
@@ -204,10 +204,10 @@ impl<B: ?Sized> Sending<'_, B> {
     }
 
     /// Plans another try of this release, which failed.
-    pub(super) fn again(mut self, now: Timestamp) {
+    pub(super) fn retry(mut self, now: Timestamp) {
         if let Some(mut job) = self.job.take() {
             (job.tried, job.errand) = (true, None);
-            self.releases.queue().again.push(job, now);
+            self.releases.queue().retries.push(job, now);
         }
     }
 }

@@ -8,12 +8,13 @@ use super::{
     Quorum,
     asked::Asked,
     leases::{Lease, Place, given_up},
-    patience,
+    node_timeout,
     tally::Tally,
     vote::Vote,
 };
 use crate::{
-    AcquireRequest, Effect, FencingToken, Grant, Held, HeldReason, Raise, Result, TryAcquire, Ttl,
+    AcquireRequest, ContentionReason, Effect, FencingToken, Grant, Held, Raise, Result, TryAcquire,
+    Ttl,
 };
 
 /// How many holders a [`Held`] names.
@@ -47,7 +48,7 @@ impl<'a> Ballot<'a> {
             TryAcquire::Held(held) => Err(held),
         };
         // If the votes are split between several requests, none of these may keep its votes for long.
-        let answered = quorum.hear(&mut votes, &mut asked, patience(ttl), granted).await;
+        let answered = quorum.hear(&mut votes, &mut asked, node_timeout(ttl), granted).await;
         if votes.yes.len() < quorum.needed {
             // The other answers still show whether there is anything to release.
             asked.in_background(&quorum.runtime, ttl.get());
@@ -75,7 +76,7 @@ impl<'a> Ballot<'a> {
         let mut raising = Asked::new(early.chain(late));
         let mut raised = Tally { failed: votes.failed, ..Tally::default() };
         raised.no.extend(votes.no.iter().map(|(node, _)| (*node, ())));
-        quorum.count(&mut raised, &mut raising, patience(ttl), raised_or_lost).await;
+        quorum.count(&mut raised, &mut raising, node_timeout(ttl), raised_or_lost).await;
         raising.in_background(&quorum.runtime, ttl.get());
         if raised.yes.len() < quorum.needed {
             let effect = self.give_back(|node| raised.said_yes(node)).await;
@@ -111,7 +112,7 @@ impl<'a> Ballot<'a> {
         }
         let missing = self.quorum.needed - votes.yes.len();
         let held = votes.no.into_iter().map(|(_, held)| held).collect();
-        Ok(TryAcquire::Held(in_the_way(held, missing)))
+        Ok(TryAcquire::Held(contention(held, missing)))
     }
 
     /// Gives the votes back, and waits for the nodes that are `awaited`. The effect of the try is
@@ -123,7 +124,7 @@ impl<'a> Ballot<'a> {
         loop {
             // The releases are sent even if no answer is awaited.
             let waits = releasing.pending().any(&awaited);
-            let deadline = if waits { now + patience(*ttl) } else { now };
+            let deadline = if waits { now + node_timeout(*ttl) } else { now };
             let answers = releasing.answers(&quorum.runtime, deadline).await;
             if answers.is_empty() {
                 break;
@@ -145,7 +146,7 @@ pub(super) const fn raised_or_lost(answer: Raise) -> Result<(), ()> {
 }
 
 /// Combines what the nodes answered. The request can succeed once `missing` of them grant the key.
-fn in_the_way(mut held: Vec<Held>, missing: usize) -> Held {
+fn contention(mut held: Vec<Held>, missing: usize) -> Held {
     held.sort_by_key(|held| held.retry_after.unwrap_or(Duration::MAX));
     let mut holders = Vec::new();
     for holder in held.iter().flat_map(|held| &held.holders) {
@@ -154,7 +155,7 @@ fn in_the_way(mut held: Vec<Held>, missing: usize) -> Held {
         }
     }
     Held {
-        reason: held.iter().map(|held| held.reason).min().unwrap_or(HeldReason::Lease),
+        reason: held.iter().map(|held| held.reason).min().unwrap_or(ContentionReason::Lease),
         retry_after: held.get(missing - 1).and_then(|held| held.retry_after),
         holders,
     }

@@ -10,7 +10,7 @@ use super::{
     ballot::raised_or_lost,
     leases::{Lease, Place},
     node::Node,
-    patience,
+    node_timeout,
     tally::Tally,
     vote::Vote,
 };
@@ -30,7 +30,7 @@ impl Quorum {
             Extension::Extended => Ok(()),
             Extension::Lost => Err(()),
         };
-        self.count(&mut tally, &mut asked, patience(ttl), sort).await;
+        self.count(&mut tally, &mut asked, node_timeout(ttl), sort).await;
         if tally.no.len() > self.dispensable() {
             self.leases.returned(place, vote);
             self.finish_releasing(self.withdraw(&[Arc::clone(vote)]));
@@ -43,7 +43,7 @@ impl Quorum {
             regaining.in_background(&self.runtime, ttl.get());
             return Ok(Extension::Extended);
         }
-        let deadline = vote.valid_until().min(now + patience(ttl));
+        let deadline = vote.valid_until().min(now + node_timeout(ttl));
         if tally.yes.len() + tally.no.len() < self.needed || now >= deadline {
             return Err(self.unanswered(tally, Effect::Unknown));
         }

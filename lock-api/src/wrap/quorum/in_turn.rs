@@ -8,7 +8,7 @@ use super::{
     MOST_NODES, Quorum, QuorumBackend,
     ballot::Ballot,
     leases::{Place, given_up},
-    patience,
+    node_timeout,
 };
 use crate::{
     AcquireRequest, Effect, Error, ErrorKind, Extension, FencingToken, Grant, LockBackend, Result,
@@ -90,9 +90,9 @@ impl Quorum {
     ) -> Result<TryAcquire> {
         let (node, vote) = (Arc::clone(&self.nodes[number]), Arc::clone(&ballot.vote));
         let Some(deadline) = deadline else {
-            let patience = patience(ballot.ttl);
-            let tried = timeout(self.runtime.clock(), patience, node.vote(vote, ballot.ttl)).await;
-            return tried.unwrap_or_else(|| Err(Error::no_answer("acquire", patience)));
+            let limit = node_timeout(ballot.ttl);
+            let tried = timeout(self.runtime.clock(), limit, node.vote(vote, ballot.ttl)).await;
+            return tried.unwrap_or_else(|| Err(Error::no_answer("acquire", limit)));
         };
         let waiting = pin!(node.wait_for_vote(vote, ballot.ttl, deadline));
         match select(waiting, pin!(self.keep(number, ballot))).await {

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 
 use super::{
-    LONGEST_PATIENCE, QuorumBackend,
+    MAX_NODE_TIMEOUT, QuorumBackend,
     asked::Asked,
     majority,
     tally::{Tally, unanswered},
@@ -83,7 +83,7 @@ impl QuorumBackend {
                 }
             }
             if let (None, Some((_, come))) = (last_call, tally.yes.get(needed - 1)) {
-                last_call = Some(come.runtime().now() + LONGEST_PATIENCE);
+                last_call = Some(come.runtime().now() + MAX_NODE_TIMEOUT);
             }
         }
         let Some((_, like)) = tally.yes.get(needed - 1) else {
@@ -94,7 +94,7 @@ impl QuorumBackend {
         let nodes = connects.into_iter().enumerate().map(|(node, connect)| match come(node) {
             Some((_, come)) => Arc::clone(come),
             None => {
-                let slow = || Error::no_answer("connect", LONGEST_PATIENCE);
+                let slow = || Error::no_answer("connect", MAX_NODE_TIMEOUT);
                 let why = why(node).map_or_else(slow, |(_, error)| error.clone());
                 Absent::awaited(connect, why, &**like)
             }

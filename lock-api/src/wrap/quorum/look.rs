@@ -1,6 +1,6 @@
 //! Combines what the nodes show of a key.
 
-use super::{LONGEST_PATIENCE, Quorum, tally::Tally};
+use super::{MAX_NODE_TIMEOUT, Quorum, tally::Tally};
 use crate::{Effect, KeySummary, LeaseInfo, LockKey, Result};
 
 impl Quorum {
@@ -9,7 +9,7 @@ impl Quorum {
         let mut asked = self.ask(|node| node.summary(key.clone()));
         let mut tally = Tally::default();
         let is_free = |shown: KeySummary| if shown.is_locked() { Err(shown) } else { Ok(()) };
-        if !self.hear(&mut tally, &mut asked, LONGEST_PATIENCE, is_free).await {
+        if !self.hear(&mut tally, &mut asked, MAX_NODE_TIMEOUT, is_free).await {
             return Err(self.unanswered(tally, Effect::None));
         }
         if tally.yes.len() >= self.needed {

@@ -176,12 +176,12 @@ fn majority(nodes: usize) -> Result<usize> {
 }
 
 /// How long a node may take to answer a question about a lease of this ttl.
-fn patience(ttl: Ttl) -> Duration {
-    (ttl.get() / 10).clamp(Duration::from_millis(50), LONGEST_PATIENCE).min(ttl.get())
+fn node_timeout(ttl: Ttl) -> Duration {
+    (ttl.get() / 10).clamp(Duration::from_millis(50), MAX_NODE_TIMEOUT).min(ttl.get())
 }
 
 /// The longest time that a node may take to answer. It applies also where no ttl is known.
-const LONGEST_PATIENCE: Duration = Duration::from_millis(500);
+const MAX_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Refuses a request that a quorum can't serve, and says why.
 fn check(request: &AcquireRequest) -> Result<()> {
@@ -265,7 +265,7 @@ impl LockBackend for QuorumBackend {
             node.server.sign_off().await;
             Ok(())
         });
-        let deadline = quorum.runtime.now() + LONGEST_PATIENCE;
+        let deadline = quorum.runtime.now() + MAX_NODE_TIMEOUT;
         while !leaving.answers(&quorum.runtime, deadline).await.is_empty() {}
     }
 

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{LONGEST_PATIENCE, backlog::Backlog, leases::given_up, vote::Vote};
+use super::{MAX_NODE_TIMEOUT, backlog::Backlog, leases::given_up, vote::Vote};
 use crate::{
     Acquire, AcquireRequest, Effect, Error, Extension, FencingToken, KeySummary, LeaseId,
     LockBackend, LockKey, Raise, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
@@ -27,7 +27,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(server: Arc<dyn LockBackend>, number: u8, runtime: Runtime) -> Self {
-        let round_trip = Mutex::new(LONGEST_PATIENCE);
+        let round_trip = Mutex::new(MAX_NODE_TIMEOUT);
         Self { server, number, runtime, backlog: Backlog::default(), round_trip }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use super::{
-    LONGEST_PATIENCE, Quorum,
+    MAX_NODE_TIMEOUT, Quorum,
     asked::Asked,
     leases::Place,
     node::{Node, RELEASE_TIMEOUT},
@@ -26,7 +26,7 @@ impl Quorum {
             Release::Released => Ok(()),
             Release::NotHeld => Err(()),
         };
-        let heard = self.hear(&mut tally, &mut releasing, LONGEST_PATIENCE, was_held).await;
+        let heard = self.hear(&mut tally, &mut releasing, MAX_NODE_TIMEOUT, was_held).await;
         self.finish_releasing(releasing);
         if !heard {
             return Err(self.unanswered(tally, Effect::Unknown));

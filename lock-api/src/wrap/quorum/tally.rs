@@ -40,10 +40,10 @@ impl Quorum {
         &self,
         tally: &mut Tally<Y, N>,
         asked: &mut Asked<T>,
-        patience: Duration,
+        limit: Duration,
         sort: fn(T) -> Result<Y, N>,
     ) {
-        let deadline = self.runtime.now() + patience;
+        let deadline = self.runtime.now() + limit;
         while tally.yes.len() < self.needed
             && tally.no.len() <= self.dispensable()
             && self.take(tally, asked, deadline, sort).await
@@ -57,12 +57,12 @@ impl Quorum {
         &self,
         tally: &mut Tally<Y, N>,
         asked: &mut Asked<T>,
-        patience: Duration,
+        limit: Duration,
         sort: fn(T) -> Result<Y, N>,
     ) -> bool {
         let began = self.runtime.now();
         while !self.has_answered(tally) {
-            if !self.take(tally, asked, began + patience, sort).await {
+            if !self.take(tally, asked, began + limit, sort).await {
                 return false;
             }
         }
@@ -70,7 +70,7 @@ impl Quorum {
         while self.is_open(tally) {
             let slowest = asked.pending().map(|node| self.nodes[node].round_trip()).max();
             let last_call = (took + took.max(LAST_CALL)).max(2 * slowest.unwrap_or_default());
-            if !self.take(tally, asked, began + last_call.min(patience), sort).await {
+            if !self.take(tally, asked, began + last_call.min(limit), sort).await {
                 break;
             }
         }

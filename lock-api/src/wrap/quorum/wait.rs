@@ -7,7 +7,7 @@ use std::{
 
 use super::{POLLING, QuorumBackend, leases::State};
 use crate::{
-    Acquire, AcquireRequest, Held, HeldReason, Result, Timestamp, TryAcquire,
+    Acquire, AcquireRequest, ContentionReason, Held, Result, Timestamp, TryAcquire,
     backend::wait_by_trying,
 };
 
@@ -42,7 +42,7 @@ impl QuorumBackend {
             return Ok(None);
         }
         Ok(self.0.look(request.key()).await?.exclusive.map(|lease| Held {
-            reason: HeldReason::Lease,
+            reason: ContentionReason::Lease,
             retry_after: lease.known_remaining(),
             holders: vec![lease.holder],
         }))

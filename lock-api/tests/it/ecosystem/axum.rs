@@ -24,7 +24,7 @@ struct Shop {
 /// The lock's errors as answers: somebody else is at it, or the lock server is away.
 fn busy(error: &leasehold::Error) -> (StatusCode, String) {
     let status = match error.kind() {
-        ErrorKind::Timeout => StatusCode::CONFLICT,
+        ErrorKind::Contended => StatusCode::CONFLICT,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
     (status, "please try again".to_owned())

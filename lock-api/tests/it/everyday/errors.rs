@@ -63,7 +63,7 @@ fn an_io_error_says_what_kind_it_is_and_keeps_ours() {
         Err(Error::new(kind, Effect::None, "as it was"))?
     }
     for (ours, theirs) in [
-        (ErrorKind::Timeout, io::ErrorKind::TimedOut),
+        (ErrorKind::Contended, io::ErrorKind::TimedOut),
         (ErrorKind::Denied, io::ErrorKind::PermissionDenied),
         (ErrorKind::Invalid, io::ErrorKind::InvalidInput),
         (ErrorKind::Unsupported, io::ErrorKind::Unsupported),

@@ -94,7 +94,7 @@ async fn a_wait_ends_at_its_deadline_and_leaves_nothing() {
             (error.kind(), waiting.runtime().now().since(asked))
         });
         clock.advance(secs(2)).await;
-        assert_eq!(waiting.await.unwrap(), (ErrorKind::Timeout, ms(1_500)), "{how:?}");
+        assert_eq!(waiting.await.unwrap(), (ErrorKind::Contended, ms(1_500)), "{how:?}");
         holder.release().await.unwrap();
         assert_all_untouched(&locker).await;
     }

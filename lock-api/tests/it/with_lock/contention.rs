@@ -7,9 +7,9 @@ use std::{
 
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Clock as _,
-    DowngradeBackend, Effect, Error, ErrorKind, Extension, Held, HeldReason, KeyState, LeaseId,
-    LockBackend, LockKey, Locker, Release, Runtime, Timestamp, TryAcquire, Ttl, async_trait,
-    with_lock,
+    ContentionReason, DowngradeBackend, Effect, Error, ErrorKind, Extension, Held, KeyState,
+    LeaseId, LockBackend, LockKey, Locker, Release, Runtime, Timestamp, TryAcquire, Ttl,
+    async_trait, with_lock,
 };
 use leasehold_memory::MemoryBackend;
 
@@ -114,11 +114,11 @@ struct Quarantined(MemoryBackend);
 #[async_trait]
 impl LockBackend for Quarantined {
     async fn try_acquire(&self, _: &AcquireRequest) -> leasehold::Result<TryAcquire> {
-        Ok(TryAcquire::Held(Held::because(HeldReason::Quarantine)))
+        Ok(TryAcquire::Held(Held::because(ContentionReason::Quarantine)))
     }
 
     async fn acquire(&self, _: &AcquireRequest, _: Timestamp) -> leasehold::Result<Acquire> {
-        Ok(Acquire::TimedOut(Held::because(HeldReason::Quarantine)))
+        Ok(Acquire::TimedOut(Held::because(ContentionReason::Quarantine)))
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> leasehold::Result<Extension> {
@@ -160,14 +160,14 @@ async fn a_quarantine_is_an_error_and_not_contention() {
     let locker = Locker::new(Quarantined(MemoryBackend::new()));
     let ran = AtomicBool::new(false);
     let error = nightly(&locker, &ran).await.unwrap_err();
-    assert_eq!(error.held().unwrap().reason, HeldReason::Quarantine);
+    assert_eq!(error.held().unwrap().reason, ContentionReason::Quarantine);
     assert!(!ran.load(Ordering::SeqCst));
     // Nor is it for who tries by hand.
     for error in
         [locker.try_acquire("k").await.unwrap_err(), locker.acquire("k").await.unwrap_err()]
     {
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
-        assert_eq!(error.held().unwrap().reason, HeldReason::Quarantine);
+        assert_eq!(error.held().unwrap().reason, ContentionReason::Quarantine);
     }
 }
 

@@ -141,7 +141,7 @@ async fn the_body_never_runs_when_others_hold_the_key_for_all_of_the_wait() {
     let paid = run(&clock, shop.pay(&order(7))).await;
     assert_eq!(shop.locker.runtime().now().since(began), secs(5), "the wait of the attribute");
     let error = paid.unwrap_err().lock();
-    assert_eq!((error.kind(), error.key().unwrap().as_str()), (ErrorKind::Timeout, "payment:7"));
+    assert_eq!((error.kind(), error.key().unwrap().as_str()), (ErrorKind::Contended, "payment:7"));
     assert_eq!(shop.bodies(), 0);
 }
 

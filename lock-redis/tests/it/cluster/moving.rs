@@ -150,7 +150,7 @@ async fn a_server_goes_on_while_the_slot_of_its_list_is_open() {
 
 /// It asks the server that has the key now, keeps its place, and is told by that one.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_moves_with_the_key_and_is_pushed_to() {
+async fn waiter_follows_slot_migration() {
     let cluster = Cluster::start(2, false);
     let backend = RedisBackend::connect(cluster.url()).await.unwrap();
     let locker = Locker::new(backend.clone());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{HeldReason, LockBackend as _, Locker, TryAcquire};
+use leasehold::{ContentionReason, LockBackend as _, Locker, TryAcquire};
 
 use super::config;
 use crate::support::{RedisServer, eventually, exclusive, granted, runtime};
@@ -49,7 +49,7 @@ async fn it_still_remembers_a_holder_that_the_server_forgets() {
     eventually("the holder is awaited", async || match idle.try_acquire(&exclusive("k")).await {
         Ok(TryAcquire::Granted(_)) => panic!("granted twice"),
         Ok(TryAcquire::Held(held)) => {
-            held.reason == HeldReason::Quarantine && held.holders.len() == 1
+            held.reason == ContentionReason::Quarantine && held.holders.len() == 1
         }
         Err(_) => false,
     })

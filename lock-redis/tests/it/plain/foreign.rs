@@ -1,7 +1,8 @@
 //! Our locks and those of other libraries block each other, and nobody touches the other's.
 
 use leasehold::{
-    AdminBackend, ErrorKind, Extension, HeldReason, Holder, LeaseInfo, LockBackend, Locker, Release,
+    AdminBackend, ContentionReason, ErrorKind, Extension, Holder, LeaseInfo, LockBackend, Locker,
+    Release,
 };
 
 use super::{Bare, connect, expire};
@@ -14,7 +15,7 @@ async fn who_comes_late_releases_nothing_of_the_other_side() {
     assert!(other.try_lock("order:7"));
     let mine = exclusive("order:7");
     let by = held(&plain, &mine).await;
-    assert_eq!(by.reason, HeldReason::Lease);
+    assert_eq!(by.reason, ContentionReason::Lease);
     assert!(by.retry_after.is_some());
     let shown = other.value[..16].to_owned();
     assert_eq!(by.holders, [Holder::foreign(shown)]);

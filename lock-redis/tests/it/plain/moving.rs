@@ -29,7 +29,7 @@ use Version::{Both, Careless, OtherLibrary, OwnRecord, Plain, RedisPy, Rslock, T
 
 const TIMES: u64 = 500;
 /// On a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Reads the stock and writes one more: if two do so at once, one is lost.
 fn add_one(client: &mut Client) {
@@ -41,7 +41,7 @@ async fn serve(server: Arc<RedisServer>, version: Version) {
     let (mut client, mut other) = (server.client(), Bare::new(&server));
     let mut rslock = LockManager::new(vec![server.url()]);
     rslock.set_retry(u32::MAX, Duration::from_millis(1));
-    let patient = Config::builder().op_timeout(PATIENCE / 6).wait(PATIENCE).build().unwrap();
+    let patient = Config::builder().op_timeout(TIMEOUT / 6).wait(TIMEOUT).build().unwrap();
     let plain = Locker::with_config(connect(&server).await, patient.clone());
     let record = builder(&server).connect().await.unwrap();
     let kinds: [Arc<dyn LockBackend>; 2] =

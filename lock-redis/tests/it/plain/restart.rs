@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Acquire, AcquireRequest, HeldReason, LockBackend, Release};
+use leasehold::{Acquire, AcquireRequest, ContentionReason, LockBackend, Release};
 use leasehold_redis::{PlainRedis, RedisConfig};
 
 use super::Bare;
@@ -30,7 +30,7 @@ async fn holders_put_their_keys_back_before_anything_new_is_granted() {
     let until = other.runtime().now() + Duration::from_secs(60);
     let acquired = other.acquire(&free, until).await.unwrap();
     assert!(matches!(acquired, Acquire::Granted(_)), "{acquired:?}");
-    assert_eq!(held(&other, &lease("order:7")).await.reason, HeldReason::Lease);
+    assert_eq!(held(&other, &lease("order:7")).await.reason, ContentionReason::Lease);
     assert!(!Bare::new(&server).try_lock("order:7"), "another library takes it");
     let shown = other.inspect(request.key()).await.unwrap().leases.remove(0);
     assert_eq!((shown.token, &shown.holder), (grant.token, request.holder()));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{AcquireRequest, Extension, HeldReason, LockBackend, TryAcquire};
+use leasehold::{AcquireRequest, ContentionReason, Extension, LockBackend, TryAcquire};
 
 use super::{SOON, hold, listen, patient, release, timed, two};
 use crate::support::{
@@ -167,7 +167,7 @@ fn when_nobody_ahead_hears_the_one_that_asks_takes_the_grant() {
     release(&holder, &first);
     assert!(!holder.run(holder.backend.inspect(&key("k"))).unwrap().is_locked());
     // A try may not pass by the one that waits; one that waits itself may, since it hears its own answer.
-    assert_eq!(holder.run(held(&*holder.backend, &exclusive("k"))).reason, HeldReason::Queue);
+    assert_eq!(holder.run(held(&*holder.backend, &exclusive("k"))).reason, ContentionReason::Queue);
     let next = exclusive("k");
     let (_grant, took) = timed(&holder, || holder.granted(holder.wait(&next, SOON * 4)));
     assert!(took < SOON, "{took:?}");
@@ -234,7 +234,7 @@ fn a_try_of_an_id_that_waits_is_judged_at_its_place_and_keeps_it() {
     let behind = exclusive("k");
     let _behind = waiter.queue(&behind, 1);
     holder.run(held(&*holder.backend, &next));
-    assert_eq!(holder.run(held(&*holder.backend, &behind)).reason, HeldReason::Queue);
+    assert_eq!(holder.run(held(&*holder.backend, &behind)).reason, ContentionReason::Queue);
     let state = holder.run(holder.backend.inspect(&key("k"))).unwrap();
     assert_eq!(state.waiters.len(), 2);
     release(&holder, &first);

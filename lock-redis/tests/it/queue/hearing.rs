@@ -131,7 +131,7 @@ fn say_granted(server: &RedisServer, request: &AcquireRequest, ago: Duration) {
 
 /// It may lie for long before an executor that stands still, while its waiter has found the grant by itself.
 #[test]
-fn an_old_word_of_a_grant_gives_nothing_back() {
+fn stale_grant_message_is_ignored() {
     let (server, process, other) = two(patient);
     listen(&process, &other);
     let held = hold(&other, "k");

@@ -58,7 +58,7 @@ fn a_promoted_replica_grants_once_everybody_has_left_the_old_primary() {
     holder.live(SECOND);
     next.live(SECOND);
     let reason = next.run(held(&*next.backend, &lease("free", 1)));
-    assert_eq!(reason.reason, HeldReason::Quarantine, "one is still at the old primary");
+    assert_eq!(reason.reason, ContentionReason::Quarantine, "one is still at the old primary");
     idle.live(SECOND);
     assert!(next.run(opens(&next.backend)) < SECOND);
     next.run(is_held(&next.backend, "k"));

@@ -6,7 +6,7 @@ mod silent;
 
 use std::time::Duration;
 
-use leasehold::{Acquire, AcquireRequest, HeldReason, LockBackend};
+use leasehold::{Acquire, AcquireRequest, ContentionReason, LockBackend};
 use leasehold_redis::{RedisBackend, RedisConfig};
 
 use crate::support::{RedisServer, granted, held, id, key, process::Process, ttl};
@@ -49,7 +49,7 @@ fn listed(server: &RedisServer) -> usize {
 }
 
 async fn is_held(backend: &RedisBackend, name: &str) {
-    assert_eq!(held(backend, &lease(name, 1)).await.reason, HeldReason::Lease, "{name}");
+    assert_eq!(held(backend, &lease(name, 1)).await.reason, ContentionReason::Lease, "{name}");
 }
 
 async fn pass(backend: &RedisBackend, time: Duration) {

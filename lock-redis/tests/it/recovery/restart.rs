@@ -158,7 +158,7 @@ async fn a_full_quarantine_waits_for_every_lease_there_can_have_been() {
     let backend = config().connect().await.unwrap();
     let began = backend.runtime().now();
     let reason = held(&backend, &lease("k", 1)).await;
-    assert_eq!(reason.reason, HeldReason::Quarantine);
+    assert_eq!(reason.reason, ContentionReason::Quarantine);
     let left = reason.retry_after.unwrap();
     assert!(left > SECOND && left < SECOND * 4, "{left:?}");
     opens(&backend).await;
@@ -184,7 +184,7 @@ async fn older_versions_are_waited_for_as_they_do_it_themselves() {
         restart(&mut server, with_data);
         pass(&backend, SECOND * 2).await;
         let held = held(&backend, &lease("free", 1)).await;
-        assert_eq!(held.reason, HeldReason::Quarantine);
+        assert_eq!(held.reason, ContentionReason::Quarantine);
         assert!(held.holders[0].label().unwrap().starts_with("older versions"), "{held}");
         let took = opens(&backend).await;
         assert!(took < SECOND * 5, "with data: {with_data}, {took:?}");

@@ -41,7 +41,7 @@ fn who_comes_back_late_has_its_lease_and_ends_the_wait() {
         restart(&mut server, with_data);
         survivor.live(SECOND * 2);
         let reason = survivor.run(held(&*survivor.backend, &lease("free", 1)));
-        assert_eq!(reason.reason, HeldReason::Quarantine);
+        assert_eq!(reason.reason, ContentionReason::Quarantine);
         assert_eq!(reason.holders[0].pid(), Some(std::process::id()), "{reason}");
         silent.live(SECOND);
         assert!(survivor.run(opens(&survivor.backend)) < SECOND);

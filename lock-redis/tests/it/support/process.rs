@@ -66,13 +66,9 @@ impl Process {
         waiting
     }
 
-    pub fn wait(
-        &self,
-        request: &AcquireRequest,
-        patience: Duration,
-    ) -> JoinHandle<Result<Acquire>> {
+    pub fn wait(&self, request: &AcquireRequest, timeout: Duration) -> JoinHandle<Result<Acquire>> {
         let (backend, request) = (Arc::clone(&self.backend), request.clone());
-        let deadline = backend.runtime().now() + patience;
+        let deadline = backend.runtime().now() + timeout;
         self.runtime.spawn(async move { backend.acquire(&request, deadline).await })
     }
 

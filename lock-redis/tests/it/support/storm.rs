@@ -17,7 +17,7 @@ use super::{eventually, runtime};
 /// They are called `room:0` and so on.
 pub const KEYS: usize = 4;
 const TASKS: usize = 12;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Longer than servers keep their clients waiting for a failover that fails.
 const TTL: Duration = Duration::from_secs(12);
 
@@ -49,8 +49,8 @@ impl Storm {
         let (rooms, seen) = (Arc::<[Room; KEYS]>::default(), Arc::<Seen>::default());
         let mut lockers = Vec::new();
         // A server that hands over answers nobody, for up to ten seconds when the machine is busy.
-        let config = config.response_timeout(PATIENCE).connection_timeout(PATIENCE);
-        let patient = Config::builder().op_timeout(PATIENCE).build().unwrap();
+        let config = config.response_timeout(TIMEOUT).connection_timeout(TIMEOUT);
+        let patient = Config::builder().op_timeout(TIMEOUT).build().unwrap();
         for _ in 0..2 {
             let backend = config.clone().connect().await.unwrap();
             lockers.push(Locker::with_config(backend, patient.clone()));

@@ -2,7 +2,7 @@
 
 use super::facts::{Facts, Stretch};
 use super::{Broken, Guarantee, Invariant};
-use crate::history::{HeldReason, Mode, Operation, Outcome};
+use crate::history::{ContentionReason, Mode, Operation, Outcome};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     guarantee: Guarantee::G5,
@@ -37,7 +37,7 @@ fn latest_ends(taken: &[Stretch]) -> Vec<(u64, Stretch)> {
 
 /// Finds an acquire that was refused because of a lease, although none can have been live.
 fn false_refusal(facts: &Facts<'_>, latest: &Latest<'_>, op: &Operation) -> Option<Broken> {
-    let refused = matches!(op.outcome(), Some(Outcome::Held { reason: HeldReason::Lease }));
+    let refused = matches!(op.outcome(), Some(Outcome::Held { reason: ContentionReason::Lease }));
     let (request, returned) = (op.call.request()?, op.returned_at()?);
     let first_time = request.keys.iter().all(|key| facts.of(key, &request.lease).len() == 1);
     let limited =

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::check::lock;
-use crate::history::{Call, HeldReason, HistoryBuilder, LeaseRequest, Mode, Outcome};
+use crate::history::{Call, ContentionReason, HistoryBuilder, LeaseRequest, Mode, Outcome};
 use crate::searches::seeds;
 use crate::selftest::differential::random_history;
 
@@ -102,7 +102,7 @@ fn g4_success_without_a_lease() {
 
 #[test]
 fn g5_refused_by_nobody() {
-    let held = || Outcome::Held { reason: HeldReason::Lease };
+    let held = || Outcome::Held { reason: ContentionReason::Lease };
     for (at, fine) in [(9, true), (10, false)] {
         let rows = [(0, "c1", acquire("a"), granted(1)), (at, "c2", acquire("b"), held())];
         assert_eq!(guarantees(&told(&rows)).first(), (!fine).then_some(&Guarantee::G5));
@@ -195,7 +195,7 @@ fn g7_nobody_is_woken_in_quarantine() {
         builder.returned(50, next, granted(1)).unwrap();
         builder.finish()
     };
-    let quarantine = Outcome::Held { reason: HeldReason::Quarantine };
+    let quarantine = Outcome::Held { reason: ContentionReason::Quarantine };
     for (told, outcome, fine) in [
         (quarantine, Outcome::TimedOut, true),
         (granted(1), Outcome::Quarantined, true),
@@ -223,7 +223,7 @@ fn g8_refused_and_yet_granted() {
             (11, "c2", extend("b"), Outcome::Extended),
         ]
     };
-    let held = Outcome::Held { reason: HeldReason::Lease };
+    let held = Outcome::Held { reason: ContentionReason::Lease };
     assert_eq!(guarantees(&told(&rows(held))), [Guarantee::G8]);
     let none = Outcome::Error { effect: crate::history::Effect::None, kind: None };
     assert_eq!(guarantees(&told(&rows(none))), [Guarantee::G8]);
@@ -269,7 +269,7 @@ fn g5_a_lease_that_nobody_saw_granted_lives_on_when_it_is_extended() {
     let mut builder = HistoryBuilder::new();
     let dropped = builder.invoke(0, "c1", acquire("a")).unwrap();
     builder.settled(1, dropped).unwrap();
-    let held = Outcome::Held { reason: HeldReason::Lease };
+    let held = Outcome::Held { reason: ContentionReason::Lease };
     for (at, client, call, outcome) in
         [(5, "c1", extend("a"), Outcome::Extended), (12, "c2", acquire("b"), held)]
     {

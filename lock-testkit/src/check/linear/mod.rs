@@ -23,7 +23,7 @@ mod seen;
 use std::collections::BTreeMap;
 
 use self::search::{Progress, Search};
-use super::{Limits, Reached};
+use super::{LimitReached, Limits};
 use crate::model::Model;
 #[doc(hidden)]
 #[deprecated = "moved to `selftest`"]
@@ -67,7 +67,7 @@ pub enum Verdict {
     /// Not linearizable.
     Violation(Refuted),
     /// A limit was reached before there was a verdict.
-    Unknown(Reached),
+    Unknown(LimitReached),
 }
 
 /// Why a history is not linearizable.
@@ -145,7 +145,7 @@ fn take_turns<M: Model>(
         for (part, mut search) in searches {
             let left = limits.explored.saturating_sub(explored);
             if left == 0 {
-                return (Verdict::Unknown(Reached::Explored(explored)), explored);
+                return (Verdict::Unknown(LimitReached::Explored(explored)), explored);
             }
             let before = search.explored();
             let progress = search.run(budget.min(left));

@@ -8,7 +8,7 @@ use crate::model::lock::Span;
 
 /// A state that the backend may have been in just before the violation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Possible {
+pub struct CandidateState {
     /// Its leases.
     pub leases: Vec<PossibleLease>,
     /// Why the operation cannot have its outcome in this state.
@@ -40,7 +40,7 @@ pub struct Impasse {
     /// When it returned (nanoseconds of the recorder's clock).
     pub at_ns: u64,
     /// The possible states just before (at most eight).
-    pub states: Vec<Possible>,
+    pub states: Vec<CandidateState>,
 }
 
 /// How many states are shown at most.
@@ -53,9 +53,9 @@ pub(super) fn impasse<const W: usize>(
     now: i64,
 ) -> Impasse {
     let part = guards.part;
-    let mut states: Vec<Possible> = configs
+    let mut states: Vec<CandidateState> = configs
         .iter()
-        .map(|config| Possible {
+        .map(|config| CandidateState {
             leases: leases(part, config),
             failed: failed(guards, config, number),
         })

@@ -3,7 +3,7 @@
 use super::config::Config;
 use super::open::Open;
 use super::part::{Kind, Op, Part};
-use crate::history::{HeldReason, LeaseView, Mode};
+use crate::history::{ContentionReason, LeaseView, Mode};
 use crate::model::lock::Policy;
 
 /// What an outcome depends on besides the configuration.
@@ -39,10 +39,10 @@ impl<const W: usize> Guards<'_, W> {
         &self,
         config: &Config<W>,
         number: u32,
-        reason: Option<HeldReason>,
+        reason: Option<ContentionReason>,
     ) -> bool {
         let op = &self.part.ops[number as usize];
-        if reason == Some(HeldReason::Quarantine) || config.is_dead(op) {
+        if reason == Some(ContentionReason::Quarantine) || config.is_dead(op) {
             return true;
         }
         let own = |key: &u32| config.find(*key, op.lease);
@@ -58,8 +58,8 @@ impl<const W: usize> Guards<'_, W> {
             self.open.waiting(number, self.part, config, self.policy.tombstones).next().is_some()
         };
         match reason {
-            Some(HeldReason::Lease) if self.policy.honest_reasons => lease(),
-            Some(HeldReason::Queue) if self.policy.honest_reasons => waiter(),
+            Some(ContentionReason::Lease) if self.policy.honest_reasons => lease(),
+            Some(ContentionReason::Queue) if self.policy.honest_reasons => waiter(),
             _ => lease() || waiter(),
         }
     }

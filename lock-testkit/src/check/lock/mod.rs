@@ -34,12 +34,16 @@ mod table;
 mod unseen;
 mod zone;
 
-pub use explain::{Impasse, Possible, PossibleLease};
+pub use explain::{CandidateState, Impasse, PossibleLease};
+
+/// The former name of [`CandidateState`].
+#[deprecated(note = "renamed to `CandidateState`")]
+pub type Possible = CandidateState;
 
 use self::config::Slots;
 use self::part::Part;
 use self::run::{Search, Stop};
-use super::{Limits, Reached};
+use super::{LimitReached, Limits};
 use crate::history::History;
 use crate::model::lock::{Policy, Slack};
 
@@ -62,7 +66,7 @@ pub enum Verdict {
     /// The specification does not allow the history: nothing that may have happened explains one of its outcomes.
     Violation(Box<Impasse>),
     /// A limit was reached before there was a verdict.
-    Unknown(Reached),
+    Unknown(LimitReached),
 }
 
 impl Verdict {
@@ -155,7 +159,7 @@ fn judge(part: &Part, options: &Options, checked: &mut Checked) -> Verdict {
         width if width <= Slots::<1>::CAPACITY => search::<1>(part, options, checked),
         width if width <= Slots::<4>::CAPACITY => search::<4>(part, options, checked),
         width if width <= Slots::<64>::CAPACITY => search::<64>(part, options, checked),
-        width => Verdict::Unknown(Reached::Open(width)),
+        width => Verdict::Unknown(LimitReached::Open(width)),
     }
 }
 

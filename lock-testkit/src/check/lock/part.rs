@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::history::{HeldReason, LeaseView, Mode, OpId};
+use crate::history::{ContentionReason, LeaseView, Mode, OpId};
 use crate::model::lock::Span;
 
 /// The lease of operations that name none: `inspect` and `revoke`.
@@ -29,7 +29,7 @@ pub(super) enum Kind {
         token: u64,
     },
     Held {
-        reason: HeldReason,
+        reason: ContentionReason,
     },
     /// `evidence`: whether it must have been refused at some instant.
     TimedOut {

@@ -9,7 +9,7 @@ use super::moves::Moves;
 use super::open::Open;
 use super::part::{Event, Kind, Part, What};
 use super::table::Table;
-use crate::check::Reached;
+use crate::check::LimitReached;
 
 /// How many comparisons are allowed for each configuration. Where many are alike, comparing them takes most of the time.
 const COMPARISONS: u64 = 20;
@@ -18,7 +18,7 @@ const COMPARISONS: u64 = 20;
 #[derive(Debug)]
 pub(super) enum Stop {
     Violation(Box<Impasse>),
-    Limit(Reached),
+    Limit(LimitReached),
 }
 
 /// The search over one part.
@@ -190,7 +190,7 @@ impl<'a, const W: usize> Search<'a, W> {
             expire(config.clone(), 0, false, to, most, &mut made);
         }
         if made.len() > most {
-            return Err(Stop::Limit(Reached::Alive(made.len())));
+            return Err(Stop::Limit(LimitReached::Alive(made.len())));
         }
         let mut from = config.clone();
         let mut zone = from.zone.clone();
@@ -214,13 +214,13 @@ impl<'a, const W: usize> Search<'a, W> {
     fn within_limits(&self) -> Result<(), Stop> {
         let limits = self.options.limits;
         if self.explored > self.most {
-            return Err(Stop::Limit(Reached::Explored(self.explored)));
+            return Err(Stop::Limit(LimitReached::Explored(self.explored)));
         }
         if self.table.alive() > limits.alive {
-            return Err(Stop::Limit(Reached::Alive(self.table.alive())));
+            return Err(Stop::Limit(LimitReached::Alive(self.table.alive())));
         }
         if let Some(count) = self.table.overdone().or(self.calm.overdone()) {
-            return Err(Stop::Limit(Reached::Compared(count)));
+            return Err(Stop::Limit(LimitReached::Compared(count)));
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ mod write;
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use super::program::{Action, Ask, LeaseRef, Link, Program, Sharing, Step};
+use super::program::{Action, LeaseRef, LeaseSpec, Link, Program, Sharing, Step};
 
 /// Why a text is not a program.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -102,7 +102,7 @@ fn action(words: &mut Words<'_>) -> Result<Action, ParseProgramError> {
     Ok(action)
 }
 
-fn ask(words: &mut Words<'_>) -> Result<Ask, ParseProgramError> {
+fn ask(words: &mut Words<'_>) -> Result<LeaseSpec, ParseProgramError> {
     let mut keys = 0;
     for letter in words.next("keys")?.chars() {
         keys |= 1 << parse_letter(letter)?;
@@ -119,12 +119,12 @@ fn ask(words: &mut Words<'_>) -> Result<Ask, ParseProgramError> {
     };
     let permits = permits.parse().map_err(|_| bad("permits are expected", mode))?;
     let ttl = words.time("a ttl")?;
-    let mut ask = Ask { keys, sharing, permits, ttl, hold: Duration::ZERO };
+    let mut ask = LeaseSpec { keys, sharing, permits, ttl, hold: Duration::ZERO };
     hold(words, &mut ask)?;
     Ok(ask)
 }
 
-fn hold(words: &mut Words<'_>, ask: &mut Ask) -> Result<(), ParseProgramError> {
+fn hold(words: &mut Words<'_>, ask: &mut LeaseSpec) -> Result<(), ParseProgramError> {
     if words.take("hold") {
         ask.hold = words.time("a minimum hold")?;
     }

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::generate::program::{Action, Ask, LeaseRef, Program, Sharing, Step};
+use crate::generate::program::{Action, LeaseRef, LeaseSpec, Program, Sharing, Step};
 
 impl fmt::Display for Program {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -52,7 +52,7 @@ impl fmt::Display for Step {
     }
 }
 
-impl fmt::Display for Ask {
+impl fmt::Display for LeaseSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for key in (0..8).filter(|key| self.keys & (1 << key) != 0) {
             write!(f, "{}", letter(key))?;

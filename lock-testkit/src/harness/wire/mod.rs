@@ -22,7 +22,7 @@ use crate::sim::Node;
 const POINT: &str = "db";
 
 /// How long the server may take for an answer, in real time.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 impl<T> SimStore<T> {
     /// A connection to the real PostgreSQL on this port of the loopback, for a driver that takes a
@@ -64,7 +64,7 @@ type Socket = BufReader<TcpStream>;
 fn open(address: SocketAddr) -> io::Result<Socket> {
     let server = TcpStream::connect(address)?;
     server.set_nodelay(true)?;
-    server.set_read_timeout(Some(PATIENCE))?;
+    server.set_read_timeout(Some(TIMEOUT))?;
     Ok(BufReader::new(server))
 }
 

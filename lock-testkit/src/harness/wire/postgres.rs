@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{PATIENCE, Protocol, Socket, open};
+use super::{Protocol, Socket, TIMEOUT, open};
 
 /// After how long without an answer the server is asked whether the statement waits for a lock.
 const SUSPICIOUS: Duration = Duration::from_millis(20);
@@ -84,7 +84,7 @@ impl Postgres {
             return Ok(true);
         }
         let blockers = format!("SELECT WHERE cardinality(pg_blocking_pids({})) > 0", self.pid);
-        for _ in 0..PATIENCE.as_millis() / SUSPICIOUS.as_millis() {
+        for _ in 0..TIMEOUT.as_millis() / SUSPICIOUS.as_millis() {
             if !self.blocked && arrives(server)? {
                 return Ok(true);
             }
@@ -123,7 +123,7 @@ impl Postgres {
 fn arrives(server: &mut Socket) -> io::Result<bool> {
     server.get_ref().set_read_timeout(Some(SUSPICIOUS))?;
     let filled = server.fill_buf().map(drop);
-    server.get_ref().set_read_timeout(Some(PATIENCE))?;
+    server.get_ref().set_read_timeout(Some(TIMEOUT))?;
     use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
     match filled {
         Err(error) if matches!(error.kind(), Interrupted | TimedOut | WouldBlock) => Ok(false),

@@ -19,4 +19,8 @@ mod step;
 pub use policy::Policy;
 pub use slack::{Slack, Span};
 pub use state::{LiveLease, LockState};
-pub use step::{LockModel, QueueView, Took};
+pub use step::{LockModel, QueueView, StepEffect};
+
+// Not a type alias, through which variants could not be imported.
+#[deprecated(note = "renamed to `StepEffect`")]
+pub use step::StepEffect as Took;

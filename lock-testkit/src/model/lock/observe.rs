@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::ends::{after, intersection, live};
 use super::{LockModel, LockState, QueueView};
-use crate::history::{HeldReason, LeaseRequest, LeaseView, Mode};
+use crate::history::{ContentionReason, LeaseRequest, LeaseView, Mode};
 
 impl LockModel {
     /// Whether a request may be refused in this state (for this reason, if the answer has one).
@@ -12,10 +12,10 @@ impl LockModel {
         &self,
         state: &LockState,
         request: &LeaseRequest,
-        reason: Option<HeldReason>,
+        reason: Option<ContentionReason>,
         queue: QueueView,
     ) -> bool {
-        if reason == Some(HeldReason::Quarantine) || state.is_dead(request) {
+        if reason == Some(ContentionReason::Quarantine) || state.is_dead(request) {
             return true;
         }
         let own = |key: &Arc<str>| state.leases.get(&(Arc::clone(key), Arc::clone(&request.lease)));
@@ -29,8 +29,8 @@ impl LockModel {
         let lease = partly || !request.keys.iter().all(|key| state.compatible(key, request));
         let waiter = queue.possible > 0;
         match reason {
-            Some(HeldReason::Lease) if self.policy.honest_reasons => lease,
-            Some(HeldReason::Queue) if self.policy.honest_reasons => waiter,
+            Some(ContentionReason::Lease) if self.policy.honest_reasons => lease,
+            Some(ContentionReason::Queue) if self.policy.honest_reasons => waiter,
             _ => lease || waiter,
         }
     }

@@ -28,7 +28,7 @@ pub struct QueueView {
 
 /// What an operation did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Took<'a> {
+pub enum StepEffect<'a> {
     /// It had this outcome.
     Outcome(&'a Outcome),
     /// Its outcome is unknown, and this is its effect: a grant with this token (`None`: one that no
@@ -48,7 +48,7 @@ impl LockModel {
         state: &LockState,
         now: i64,
         call: &Call,
-        took: Took<'_>,
+        took: StepEffect<'_>,
         queue: QueueView,
     ) -> Vec<LockState> {
         let mut next = Vec::new();
@@ -65,37 +65,37 @@ impl LockModel {
         state: &LockState,
         now: i64,
         call: &Call,
-        took: Took<'_>,
+        took: StepEffect<'_>,
         queue: QueueView,
         next: &mut Vec<LockState>,
     ) {
         match (call, took) {
             (Call::TryAcquire(request) | Call::Acquire { request, .. }, took) => match took {
-                Took::Outcome(Outcome::Granted { token, ttl_ns }) => {
+                StepEffect::Outcome(Outcome::Granted { token, ttl_ns }) => {
                     let (waits, token) = (call.waits(), Some(*token));
                     self.granted(state, now, request, token, *ttl_ns, waits, queue, next);
                 }
-                Took::Effect(token) => {
+                StepEffect::Effect(token) => {
                     let (waits, ttl) = (call.waits(), request.ttl_ns);
                     self.granted(state, now, request, token, ttl, waits, queue, next);
                 }
-                Took::Outcome(Outcome::Held { reason }) => {
+                StepEffect::Outcome(Outcome::Held { reason }) => {
                     if self.refuses(state, request, Some(*reason), queue) {
                         next.push(state.clone());
                     }
                 }
-                Took::Outcome(Outcome::TimedOut) => {
+                StepEffect::Outcome(Outcome::TimedOut) => {
                     if self.refuses(state, request, None, queue) {
                         next.push(state.clone());
                     }
                 }
-                Took::Outcome(_) => {}
+                StepEffect::Outcome(_) => {}
             },
             (Call::Extend { lease, key, ttl_ns }, took) => {
                 let held = state.held(key, lease).is_some();
                 match took {
-                    Took::Outcome(Outcome::Lost) if !held => next.push(state.clone()),
-                    Took::Outcome(Outcome::Extended) | Took::Effect(_) if held => {
+                    StepEffect::Outcome(Outcome::Lost) if !held => next.push(state.clone()),
+                    StepEffect::Outcome(Outcome::Extended) | StepEffect::Effect(_) if held => {
                         next.push(self.refreshed(
                             state,
                             now,
@@ -110,8 +110,8 @@ impl LockModel {
             (Call::Downgrade { lease, key }, took) => {
                 let held = state.held(key, lease).is_some();
                 match took {
-                    Took::Outcome(Outcome::Lost) if !held => next.push(state.clone()),
-                    Took::Outcome(Outcome::Downgraded) | Took::Effect(_) if held => {
+                    StepEffect::Outcome(Outcome::Lost) if !held => next.push(state.clone()),
+                    StepEffect::Outcome(Outcome::Downgraded) | StepEffect::Effect(_) if held => {
                         next.extend(downgraded(state, key, lease));
                     }
                     _ => {}
@@ -120,18 +120,18 @@ impl LockModel {
             (Call::Release { lease, key }, took) => {
                 let held = state.held(key, lease).is_some();
                 match took {
-                    Took::Outcome(Outcome::NotHeld) if !held => {
+                    StepEffect::Outcome(Outcome::NotHeld) if !held => {
                         let mut state = state.clone();
                         state.dead.insert((Arc::clone(key), Arc::clone(lease)));
                         next.push(state);
                     }
-                    Took::Outcome(Outcome::Released) | Took::Effect(_) if held => {
+                    StepEffect::Outcome(Outcome::Released) | StepEffect::Effect(_) if held => {
                         release(state, now, std::slice::from_ref(key), lease, next);
                     }
                     _ => {}
                 }
             }
-            (Call::Inspect { key }, Took::Outcome(Outcome::State { leases, waiters })) => {
+            (Call::Inspect { key }, StepEffect::Outcome(Outcome::State { leases, waiters })) => {
                 let counted = waiters.is_none_or(|n| (queue.certain..=queue.possible).contains(&n));
                 if counted && let Some(state) = self.shown(state, now, key, leases) {
                     next.push(state);
@@ -141,9 +141,11 @@ impl LockModel {
                 let all = state.on(key).count();
                 let usable = state.on(key).filter(|(_, lease)| !lease.released).count();
                 let fits = match took {
-                    Took::Outcome(Outcome::Revoked { leases }) => (usable..=all).contains(leases),
-                    Took::Effect(_) => true,
-                    Took::Outcome(_) => false,
+                    StepEffect::Outcome(Outcome::Revoked { leases }) => {
+                        (usable..=all).contains(leases)
+                    }
+                    StepEffect::Effect(_) => true,
+                    StepEffect::Outcome(_) => false,
                 };
                 if fits {
                     let mut state = state.clone();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::check::lock::Options;
 use crate::check::places::{joined, overdue};
 use crate::history::{Call, History, LeaseRequest, Operation, Outcome};
-use crate::model::lock::{LockModel, LockState, QueueView, Took};
+use crate::model::lock::{LockModel, LockState, QueueView, StepEffect};
 
 /// What happens at an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,8 +177,13 @@ impl<'a> Rules<'a> {
                 }
                 Call::Inspect { .. } => {}
                 call if !node.used[number] => {
-                    let states =
-                        self.model.step(&node.state, node.now, call, Took::Effect(None), queue);
+                    let states = self.model.step(
+                        &node.state,
+                        node.now,
+                        call,
+                        StepEffect::Effect(None),
+                        queue,
+                    );
                     let mut taken = node.clone();
                     taken.used[number] = true;
                     made.extend(states.into_iter().map(|state| Node { state, ..taken.clone() }));
@@ -188,8 +193,13 @@ impl<'a> Rules<'a> {
             (Some(Outcome::Granted { .. }), call)
                 if call.request().is_some_and(|request| is_without_its_hold(node, request)) => {}
             (Some(outcome), call) if !node.done[number] => {
-                let states =
-                    self.model.step(&node.state, node.now, call, Took::Outcome(outcome), queue);
+                let states = self.model.step(
+                    &node.state,
+                    node.now,
+                    call,
+                    StepEffect::Outcome(outcome),
+                    queue,
+                );
                 let mut taken = node.clone();
                 taken.done[number] = true;
                 if let (Outcome::Granted { .. }, Some(request)) = (outcome, call.request())
@@ -215,7 +225,7 @@ impl<'a> Rules<'a> {
             return;
         }
         let late = matches!(&op.call, Call::Acquire { deadline_ns, .. } if *deadline_ns <= op.invoked.at_ns);
-        let took = Took::Outcome(&Outcome::TimedOut);
+        let took = StepEffect::Outcome(&Outcome::TimedOut);
         let refused = || !self.model.step(&node.state, node.now, &op.call, took, queue).is_empty();
         if late || self.quarantined || node.used[number] || node.ghosts[number] || refused() {
             let mut next = node.clone();
@@ -259,7 +269,7 @@ impl<'a> Rules<'a> {
         if looks && node.state.held(&request.keys[0], &request.lease).is_some() {
             for token in self.tokens.iter().filter(|token| !granted || **token == own) {
                 let call = Call::TryAcquire(request.clone());
-                let took = Took::Effect(*token);
+                let took = StepEffect::Effect(*token);
                 for state in self.model.step(&node.state, node.now, &call, took, queue) {
                     made.push(Node { state, ..node.clone() });
                 }
@@ -306,7 +316,7 @@ impl<'a> Rules<'a> {
             for token in &self.tokens {
                 made.extend(self.unseen_grant(node, &granted, op, request, *token, queue));
                 if op.is_unknown() && node.state.held(&request.keys[0], &request.lease).is_some() {
-                    let took = Took::Effect(*token);
+                    let took = StepEffect::Effect(*token);
                     for state in self.model.step(&node.state, node.now, &op.call, took, queue) {
                         made.push(Node { state, ..taken.clone() });
                     }

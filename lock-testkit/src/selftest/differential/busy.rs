@@ -8,7 +8,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::history::{
-    Call, HeldReason, History, HistoryBuilder, HistoryError, LeaseRequest, LeaseView, OpId, Outcome,
+    Call, ContentionReason, History, HistoryBuilder, HistoryError, LeaseRequest, LeaseView, OpId,
+    Outcome,
 };
 
 /// What a simulated run looks like.
@@ -52,7 +53,8 @@ impl Service {
         match call {
             Call::TryAcquire(request) | Call::Acquire { request, .. } => {
                 if self.live(now).is_some() {
-                    return (!call.waits()).then_some(Outcome::Held { reason: HeldReason::Lease });
+                    return (!call.waits())
+                        .then_some(Outcome::Held { reason: ContentionReason::Lease });
                 }
                 self.token = token;
                 self.holder = Some((Arc::clone(&request.lease), token, now + request.ttl_ns));

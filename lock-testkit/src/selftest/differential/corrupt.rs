@@ -3,7 +3,7 @@
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use crate::history::{Call, HeldReason, History, Operation, Outcome};
+use crate::history::{Call, ContentionReason, History, Operation, Outcome};
 
 /// The history with one operation changed: its outcome, or the ttl that it asked for.
 pub(super) fn one(rng: &mut SmallRng, history: &History) -> History {
@@ -32,7 +32,7 @@ fn lie(op: &mut Operation, choice: u32, amount: u64) {
         *deadline_ns = returned.at_ns.min(*deadline_ns);
     }
     let refused =
-        if waits { Outcome::TimedOut } else { Outcome::Held { reason: HeldReason::Lease } };
+        if waits { Outcome::TimedOut } else { Outcome::Held { reason: ContentionReason::Lease } };
     *outcome = match std::mem::replace(outcome, Outcome::Lost) {
         Outcome::Granted { token, ttl_ns } => match choice {
             0 => refused,

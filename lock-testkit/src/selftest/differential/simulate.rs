@@ -8,9 +8,10 @@ use rand::seq::IndexedRandom;
 
 use crate::check::lock::Options;
 use crate::history::{
-    Call, Effect, HeldReason, History, HistoryBuilder, LeaseRequest, LeaseView, Mode, OpId, Outcome,
+    Call, ContentionReason, Effect, History, HistoryBuilder, LeaseRequest, LeaseView, Mode, OpId,
+    Outcome,
 };
-use crate::model::lock::{LockModel, LockState, QueueView, Took};
+use crate::model::lock::{LockModel, LockState, QueueView, StepEffect};
 
 struct Running {
     op: OpId,
@@ -171,7 +172,7 @@ impl Service<'_> {
     fn serve(&mut self, running: &mut Running) {
         let now = i64::try_from(self.now).unwrap_or(0);
         for outcome in self.outcomes(&running.call) {
-            let took = Took::Outcome(&outcome);
+            let took = StepEffect::Outcome(&outcome);
             let queue = self.queue(running.op);
             let states = self.model.step(&self.state, now, &running.call, took, queue);
             if let Some(state) = states.choose(self.rng) {
@@ -190,7 +191,7 @@ impl Service<'_> {
         let queue = self.queue(running.op);
         let states = if self.state.held(&request.keys[0], &request.lease).is_some() {
             let call = Call::TryAcquire(request.clone());
-            self.model.step(&self.state, now, &call, Took::Effect(Some(token)), queue)
+            self.model.step(&self.state, now, &call, StepEffect::Effect(Some(token)), queue)
         } else if running.outcome.is_none() {
             self.model.grant(&self.state, now, request, Some(token), queue)
         } else {
@@ -213,8 +214,8 @@ impl Service<'_> {
         match call {
             Call::TryAcquire(request) => vec![
                 self.granted(request),
-                Outcome::Held { reason: HeldReason::Lease },
-                Outcome::Held { reason: HeldReason::Queue },
+                Outcome::Held { reason: ContentionReason::Lease },
+                Outcome::Held { reason: ContentionReason::Queue },
             ],
             Call::Acquire { request, .. } => vec![self.granted(request)],
             Call::Extend { .. } => vec![Outcome::Extended, Outcome::Lost],

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use futures::poll;
-use leasehold::{ErrorKind, HeldReason, Release};
+use leasehold::{ContentionReason, ErrorKind, Release};
 
 use crate::suite::trial::Trial;
 
@@ -54,7 +54,7 @@ pub(crate) async fn g8_a_held_key_with_a_passed_deadline_is_timed_out(trial: &Tr
     for deadline in [leasehold::Timestamp::ORIGIN, trial.now()] {
         let request = trial.request(&holder.key, trial.long());
         let waiting = trial.wait_until(&request, deadline);
-        assert_eq!(trial.soon_timed_out(waiting).await.reason, HeldReason::Lease);
+        assert_eq!(trial.soon_timed_out(waiting).await.reason, ContentionReason::Lease);
     }
     assert_eq!(trial.inspect(&holder.key).await.waiters, []);
 }
@@ -68,7 +68,7 @@ pub(crate) async fn g8_a_wait_ends_at_its_deadline(trial: &Trial) {
     assert!(!waiting.is_finished() || trial.now() >= deadline, "timed out too soon");
     trial.pass(trial.short().get()).await;
     let held = trial.soon_timed_out(waiting).await;
-    assert_eq!(held.reason, HeldReason::Lease);
+    assert_eq!(held.reason, ContentionReason::Lease);
     assert!(trial.now() >= deadline, "timed out too soon");
 }
 

@@ -129,8 +129,8 @@ impl<'a> Both<'a> {
     /// Compares every key and every wait. `began` is when the sequence began.
     pub(super) async fn compare_keys(&mut self, began: Timestamp) -> Result<(), String> {
         let waited = std::mem::take(&mut self.waited) || !self.waiters.is_empty();
-        let patience = if waited { self.trial.patience() / 2 } else { Duration::ZERO };
-        let end = self.trial.now() + patience;
+        let timeout = if waited { self.trial.timeout() / 2 } else { Duration::ZERO };
+        let end = self.trial.now() + timeout;
         for waiter in &mut self.waiters {
             waiter.expected = (&mut waiter.reference).now_or_never().map(ending);
         }

@@ -32,7 +32,7 @@ const LONG: Duration = Duration::from_secs(60);
 pub(crate) struct Trial {
     pub(crate) backend: Arc<dyn LockBackend>,
     time: TestTime,
-    patience: Duration,
+    timeout: Duration,
     longest: Ttl,
     namespace: LeaseId,
     holders: AtomicU32,
@@ -55,7 +55,7 @@ pub(crate) struct Lease {
 impl Trial {
     pub(crate) fn new<B: LockBackend>(running: Running<B>) -> Self {
         let longest = running.backend.capabilities().longest_ttl().unwrap_or(Ttl::MAX);
-        let patience = running.patience.unwrap_or(match running.time {
+        let timeout = running.timeout.unwrap_or(match running.time {
             // The end of a long lease must not pass for a wake-up.
             TestTime::Real => LONG.min(longest.get()) / 2,
             TestTime::Virtual(_) if running.backend.capabilities().has(Capability::Queue) => {
@@ -63,7 +63,7 @@ impl Trial {
             }
             TestTime::Virtual(_) => POLLING,
         });
-        let wake_up = running.patience.unwrap_or(Duration::from_millis(250));
+        let wake_up = running.timeout.unwrap_or(Duration::from_millis(250));
         let wake_up = running.second.as_ref().map(|_| wake_up);
         let mut backend: Arc<dyn LockBackend> = Arc::new(running.backend);
         if let Some(second) = running.second {
@@ -74,7 +74,7 @@ impl Trial {
             wake_up,
             restart: running.restart.map(|restart| Arc::new(Mutex::new(restart))),
             time: running.time,
-            patience,
+            timeout,
             longest,
             // Random even if the backend is seeded, because a shared server may hold the keys of other runs.
             namespace: LeaseId::random(&OsEntropy),
@@ -188,12 +188,12 @@ impl Trial {
     }
 
     /// How long after a key became free a waiter may still wait.
-    pub(crate) const fn patience(&self) -> Duration {
-        self.patience
+    pub(crate) const fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     pub(crate) fn wake_up(&self) -> Duration {
-        self.wake_up.unwrap_or(self.patience)
+        self.wake_up.unwrap_or(self.timeout)
     }
 
     /// A deadline that no case reaches.
@@ -259,7 +259,7 @@ impl Trial {
 
     /// Whether a waiter is granted at the instant at which the key becomes free.
     fn is_prompt(&self) -> bool {
-        self.patience.is_zero() || !self.has(Capability::Queue)
+        self.timeout.is_zero() || !self.has(Capability::Queue)
     }
 
     /// Lets all tasks run that can run without time passing. In real time, only yields once.

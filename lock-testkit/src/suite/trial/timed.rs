@@ -103,11 +103,11 @@ impl<'a> Timed<'a> {
     /// Waits until the request is answered, or shown in the queue.
     async fn acquire(&mut self, request: &AcquireRequest, deadline: Duration) -> Outcome {
         let (at, now) = self.last;
-        let patience = deadline.saturating_sub(at);
-        self.calls.wait(request, now + patience);
+        let timeout = deadline.saturating_sub(at);
+        self.calls.wait(request, now + timeout);
         self.asked.push(request.clone());
-        if !patience.is_zero() && deadline < Duration::MAX {
-            self.begins(at, patience, now);
+        if !timeout.is_zero() && deadline < Duration::MAX {
+            self.begins(at, timeout, now);
         }
         loop {
             self.trial.settle().await;
@@ -124,7 +124,7 @@ impl<'a> Timed<'a> {
     }
 
     fn is_patient(&self) -> bool {
-        self.trial.now() < self.last.1 + self.trial.patience
+        self.trial.now() < self.last.1 + self.trial.timeout
     }
 
     fn check_time(&mut self) {

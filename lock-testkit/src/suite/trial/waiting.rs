@@ -64,7 +64,7 @@ impl Trial {
         what: &str,
         accept: impl Fn(&KeyState) -> bool + Send,
     ) -> KeyState {
-        let end = self.now() + self.patience;
+        let end = self.now() + self.timeout;
         loop {
             self.settle().await;
             let state = self.inspect(key).await;
@@ -78,17 +78,17 @@ impl Trial {
 
     /// Waits for the end of a task. Panics if that takes longer than the backend may take.
     pub(crate) async fn soon<T: Send>(&self, task: JoinHandle<T>) -> T {
-        self.within(self.patience, task).await
+        self.within(self.timeout, task).await
     }
 
-    async fn within<T: Send>(&self, patience: Duration, task: JoinHandle<T>) -> T {
-        let end = self.now() + patience;
+    async fn within<T: Send>(&self, timeout: Duration, task: JoinHandle<T>) -> T {
+        let end = self.now() + timeout;
         loop {
             self.settle().await;
             if task.is_finished() {
                 return task.await.unwrap_or_else(|error| panic!("{error}"));
             }
-            assert!(self.now() < end, "still waiting after {patience:?}");
+            assert!(self.now() < end, "still waiting after {timeout:?}");
             self.step().await;
         }
     }
@@ -116,7 +116,7 @@ impl Trial {
 
     pub(crate) async fn finish_within<F>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         clients: impl IntoIterator<Item = F> + Send,
     ) -> Vec<F::Output>
     where
@@ -126,7 +126,7 @@ impl Trial {
         // This polls only the clients that were woken. Polling the others would keep the clock from settling.
         let clients: FuturesUnordered<_> = clients.into_iter().collect();
         let mut ended = pin!(clients.collect::<Vec<_>>());
-        let end = self.now() + patience;
+        let end = self.now() + timeout;
         while self.now() < end {
             let round = async {
                 self.settle().await;
@@ -136,14 +136,14 @@ impl Trial {
                 return outputs;
             }
         }
-        panic!("the clients hang: no end after {patience:?}");
+        panic!("the clients hang: no end after {timeout:?}");
     }
 
     /// Waits until the request is granted. For several keys that may take longer: they have no common queue, so the backend may poll.
     pub(crate) async fn soon_granted(&self, waiting: Waiting, request: &AcquireRequest) -> Lease {
         let polls = request.keys().len() > 1;
-        let patience = if polls { self.patience.max(POLLING) } else { self.patience };
-        match expect_ok(self.within(patience, waiting).await) {
+        let timeout = if polls { self.timeout.max(POLLING) } else { self.timeout };
+        match expect_ok(self.within(timeout, waiting).await) {
             Acquire::Granted(grant) => self.lease(request, grant),
             Acquire::TimedOut(held) => panic!("expected a grant of {request:?}, got {held:?}"),
         }

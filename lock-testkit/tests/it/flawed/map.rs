@@ -8,9 +8,9 @@ use std::{
 
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability,
-    DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, Grant, Held, HeldReason,
-    Holder, KeyState, LeaseId, LeaseInfo, LockBackend, LockKey, Mode, Release, Result, Runtime,
-    Timestamp, TryAcquire, Ttl, async_trait, poll_acquire,
+    ContentionReason, DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, Grant,
+    Held, Holder, KeyState, LeaseId, LeaseInfo, LockBackend, LockKey, Mode, Release, Result,
+    Runtime, Timestamp, TryAcquire, Ttl, async_trait, poll_acquire,
 };
 
 /// What is wrong.
@@ -184,7 +184,7 @@ impl FlawedMap {
         let late = Duration::from_micros(u64::from(self.is(Flaw::RetryAfterTooLate)));
         let shown = if self.is(Flaw::HeldHidesTheHolder) { None } else { Some(&lease.holder) };
         Held {
-            reason: HeldReason::Lease,
+            reason: ContentionReason::Lease,
             retry_after: Some(lease.ends.since(now) + late),
             holders: shown.into_iter().cloned().collect(),
         }
@@ -193,7 +193,7 @@ impl FlawedMap {
     async fn wait(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
         let waited = match self.flaw {
             Some(Flaw::FreeKeyTimesOut) if deadline <= self.runtime.now() => {
-                return Ok(Acquire::TimedOut(Held::because(HeldReason::Lease)));
+                return Ok(Acquire::TimedOut(Held::because(ContentionReason::Lease)));
             }
             Some(Flaw::EndlessWaitOverflows) if deadline == Timestamp::MAX => {
                 poll_acquire(self, request, Timestamp::ORIGIN).await

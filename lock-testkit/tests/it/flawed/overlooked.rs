@@ -8,8 +8,8 @@ use std::{
 };
 
 use leasehold::{
-    Acquire, AcquireRequest, Grant, Held, HeldReason, Holder, LeaseId, LockBackend as _, LockKey,
-    Mode, Release, Result, Timestamp, TryAcquire, Ttl,
+    Acquire, AcquireRequest, ContentionReason, Grant, Held, Holder, LeaseId, LockBackend as _,
+    LockKey, Mode, Release, Result, Timestamp, TryAcquire, Ttl,
 };
 
 use super::wrapped::{Taken, Wrapped};
@@ -126,7 +126,7 @@ impl Wrapped {
             && self.seen.forgotten.lock().unwrap().contains(&me.1)
         {
             self.inner.runtime().sleep_until(deadline).await;
-            return Ok(Acquire::TimedOut(Held::because(HeldReason::Queue)));
+            return Ok(Acquire::TimedOut(Held::because(ContentionReason::Queue)));
         }
         Ok(outcome)
     }

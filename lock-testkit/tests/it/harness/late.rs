@@ -2,7 +2,7 @@
 
 use leasehold::Locker;
 use leasehold_testkit::{
-    harness::{Case, End, Harness, SimStore, Subject, Tried},
+    harness::{Case, CaseResult, End, Harness, SimStore, Subject},
     sim::{Choices, Finding, Kinds, Node},
 };
 use proptest::strategy::{Just, Strategy};
@@ -45,7 +45,7 @@ impl Subject for Numbers {
     }
 }
 
-fn run(plan: &str, programs: Vec<Vec<()>>) -> Tried<(), u32> {
+fn run(plan: &str, programs: Vec<Vec<()>>) -> CaseResult<(), u32> {
     let choices = Some(Choices::default());
     Harness::new(Numbers).run(&Case { seed: 0, plan: plan.parse().unwrap(), choices, programs })
 }

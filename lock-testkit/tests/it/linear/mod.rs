@@ -7,7 +7,7 @@ mod commute;
 use std::sync::Arc;
 
 use leasehold_testkit::check::linear::{Checked, Moment, Recorded, Verdict, check};
-use leasehold_testkit::check::{Limits, Reached};
+use leasehold_testkit::check::{LimitReached, Limits};
 use leasehold_testkit::model::{
     Cas, CasOp, CasRet, Kv, KvOp, KvRet, Model, Mutex, MutexOp, MutexRet, Permits, PermitsOp,
     PermitsRet, Register, RegisterOp, RegisterRet, Window,
@@ -186,7 +186,7 @@ fn a_limit_is_said() {
     let limits = Limits { explored: 5_000, ..Limits::default() };
     let hard = &hard_and_easy()[..19];
     let verdict = check(&Plain, hard, limits).verdict;
-    assert_eq!(verdict, Verdict::Unknown(Reached::Explored(5_000)));
+    assert_eq!(verdict, Verdict::Unknown(LimitReached::Explored(5_000)));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use leasehold::Lease;
 use leasehold_testkit::{
     selftest::broken::{BrokenBackend, Bug},
     sim::{
-        Action, Attempt, Fault, Finding, Kinds, Node, PlanHunt, PlanHunted, Sim, Who,
+        Action, Attempt, Fault, Finding, Kinds, Node, PlanHunt, PlanSearchResult, Sim, Who,
         generate_plan, hunt_plans,
     },
 };
@@ -119,7 +119,7 @@ fn can_be_told(fault: &Fault) -> bool {
     !matches!(fault.action, Action::Crash { .. } | Action::Step { who: Who::Server, .. })
 }
 
-fn hunt_loss(sim: &Sim) -> PlanHunted {
+fn hunt_loss(sim: &Sim) -> PlanSearchResult {
     hunt_plans(&PlanHunt { kinds: Kinds::All, plans: 1_000, ..HUNT }, |attempt| {
         let mut attempt = attempt.clone();
         attempt.plan.faults.retain(can_be_told);

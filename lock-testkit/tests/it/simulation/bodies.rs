@@ -42,20 +42,20 @@ pub(crate) async fn everything(node: Node) {
     let locker = node.locker();
     let runtime = node.runtime();
     let own = format!("job of client {}", node.number());
-    let patience = Duration::from_secs(3);
+    let timeout = Duration::from_secs(3);
     if let Ok(Some(guard)) = locker.lock(own.as_str()).keep_alive().try_acquire().await {
         node.watch(&guard);
         node.point("check").await;
         runtime.sleep(Duration::from_millis(2_500)).await;
         let _released = guard.release().await;
     }
-    if let Ok(guard) = locker.lock("job").wait(patience).acquire().await {
+    if let Ok(guard) = locker.lock("job").wait(timeout).acquire().await {
         node.watch(&guard);
         runtime.sleep(Duration::from_millis(1_100)).await;
         node.point("write").await;
         let _released = guard.release().await;
     }
-    if let Ok(guard) = locker.lock("job").keep_alive().wait(patience).acquire().await {
+    if let Ok(guard) = locker.lock("job").keep_alive().wait(timeout).acquire().await {
         node.watch(&guard);
         runtime.sleep(Duration::from_millis(400)).await;
         drop(guard);

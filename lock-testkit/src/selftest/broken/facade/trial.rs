@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     broken::trial::median,
-    sim::{Attempt, Kinds, PlanHunt, PlanHunted, Run, Sim, hunt_plans},
+    sim::{Attempt, Kinds, PlanHunt, PlanSearchResult, Run, Sim, hunt_plans},
 };
 
 /// The plans that are tried: up to four faults for three clients, of the kinds under which every guarantee must hold.
@@ -50,7 +50,7 @@ pub fn simulate_facade(bug: Option<FacadeBug>, attempt: &Attempt) -> Run {
 }
 
 /// Looks for a plan that shows this bug, and shrinks it.
-pub fn hunt_facade_bug(bug: FacadeBug, hunt: &PlanHunt) -> PlanHunted {
+pub fn hunt_facade_bug(bug: FacadeBug, hunt: &PlanHunt) -> PlanSearchResult {
     hunt_plans(hunt, |attempt| simulate_facade(Some(bug), attempt))
 }
 

@@ -58,9 +58,9 @@ impl Client {
     /// Drops an acquire before its answer can arrive, or just when it arrives.
     async fn drop_on_the_way(&self) {
         let runtime = self.node.runtime();
-        let patience = runtime.now() + self.holder.ttl.get() / 200;
+        let timeout = runtime.now() + self.holder.ttl.get() / 200;
         let trying = self.holder.try_acquire(&self.own, false);
-        let _held = timeout_at(runtime.clock(), patience, trying).await;
+        let _held = timeout_at(runtime.clock(), timeout, trying).await;
     }
 
     async fn try_a_few_times(&self) {

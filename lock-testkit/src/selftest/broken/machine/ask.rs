@@ -1,8 +1,8 @@
 //! Asking for a lease, once.
 
 use leasehold::{
-    AcquireRequest, Effect, Error, ErrorKind, Grant, Held, HeldReason, Holder, LockKey, Result,
-    Timestamp, TryAcquire,
+    AcquireRequest, ContentionReason, Effect, Error, ErrorKind, Grant, Held, Holder, LockKey,
+    Result, Timestamp, TryAcquire,
 };
 
 use super::{Machine, key::Key};
@@ -13,7 +13,7 @@ enum Known {
     /// The id holds all of the keys.
     Live,
     /// The id can't be granted now, but the request may be repeated.
-    Refused(HeldReason),
+    Refused(ContentionReason),
     /// The id is new. It is granted if the request fits.
     New,
 }
@@ -30,10 +30,12 @@ impl Machine {
             self.expire_ahead(now, request);
         }
         let outcome = match self.look_up(request)? {
-            Known::Live if self.has(Bug::RepeatIsHeld) => self.held(HeldReason::Lease, request),
+            Known::Live if self.has(Bug::RepeatIsHeld) => {
+                self.held(ContentionReason::Lease, request)
+            }
             Known::Live => TryAcquire::Granted(self.repeat(now, request)),
             Known::Refused(reason) => self.held(reason, request),
-            Known::New => match self.in_the_way(now, request) {
+            Known::New => match self.contention(now, request) {
                 None => TryAcquire::Granted(self.grant(now, request)),
                 Some(reason) => {
                     self.refuse(now, request);
@@ -56,7 +58,7 @@ impl Machine {
     }
 
     /// A refusal, with the holders of the keys.
-    fn held(&mut self, reason: HeldReason, request: &AcquireRequest) -> TryAcquire {
+    fn held(&mut self, reason: ContentionReason, request: &AcquireRequest) -> TryAcquire {
         let named = |key: &LockKey| {
             let leases = self.key(key).leases.iter();
             leases.map(|lease| lease.holder.clone()).collect::<Vec<_>>()
@@ -98,8 +100,8 @@ impl Machine {
             }
         }
         match live {
-            _ if released => Ok(Known::Refused(HeldReason::Lease)),
-            0 if queued => Ok(Known::Refused(HeldReason::Lease)),
+            _ if released => Ok(Known::Refused(ContentionReason::Lease)),
+            0 if queued => Ok(Known::Refused(ContentionReason::Lease)),
             0 => Ok(Known::New),
             live if live == request.keys().len() => Ok(Known::Live),
             _ => Err(used_before(request)),
@@ -107,9 +109,9 @@ impl Machine {
     }
 
     /// The reason that prevents a new grant, if any.
-    fn in_the_way(&mut self, now: Timestamp, request: &AcquireRequest) -> Option<HeldReason> {
+    fn contention(&mut self, now: Timestamp, request: &AcquireRequest) -> Option<ContentionReason> {
         let count = if self.has(Bug::OnlyFirstKeyChecked) { 1 } else { request.keys().len() };
-        request.keys()[..count].iter().find_map(|key| self.key(key).in_the_way(now, request))
+        request.keys()[..count].iter().find_map(|key| self.key(key).contention(now, request))
     }
 
     /// Grants a request that fits, on all of its keys, under one token.
@@ -153,7 +155,7 @@ impl Machine {
         if self.has(Bug::PartialGrantStays) {
             for key in request.keys() {
                 let key = self.key(key);
-                if key.in_the_way(now, request).is_none() {
+                if key.contention(now, request).is_none() {
                     let token = key.mint(now);
                     key.grant(now, now, request, token);
                 }
@@ -176,7 +178,7 @@ impl Machine {
         request: &AcquireRequest,
     ) -> bool {
         self.settle(now);
-        matches!(self.look_up(request), Ok(Known::New)) && self.in_the_way(now, request).is_none()
+        matches!(self.look_up(request), Ok(Known::New)) && self.contention(now, request).is_none()
     }
 
     /// Sets the end of a lease that was just granted: to never, or to the end of its ttl.
@@ -199,18 +201,18 @@ impl Machine {
 }
 
 impl Key {
-    fn in_the_way(&self, now: Timestamp, request: &AcquireRequest) -> Option<HeldReason> {
+    fn contention(&self, now: Timestamp, request: &AcquireRequest) -> Option<ContentionReason> {
         let readers = !request.mode().is_exclusive() && !self.leases.is_empty();
         let overtakes =
             self.has(Bug::NewcomerBarges) || (self.has(Bug::ReadersStarveWriters) && readers);
         let ahead = !self.queue.is_empty() && !overtakes;
         if ahead && !self.has(Bug::HeldAlwaysForLease) {
-            return Some(HeldReason::Queue);
+            return Some(ContentionReason::Queue);
         }
         let cooling = self.has(Bug::HeldAfterRelease)
             && self.released_at.is_some_and(|at| now.since(at).as_millis() < 2);
         let taken = !self.admits(request.mode(), request.permits());
-        (ahead || taken || cooling).then_some(HeldReason::Lease)
+        (ahead || taken || cooling).then_some(ContentionReason::Lease)
     }
 
     fn repeat(

@@ -1,7 +1,7 @@
 //! Waiting in the queue.
 
 use leasehold::{
-    Acquire, AcquireRequest, Grant, Held, HeldReason, LeaseId, LockKey, Result, Timestamp,
+    Acquire, AcquireRequest, ContentionReason, Grant, Held, LeaseId, LockKey, Result, Timestamp,
     TryAcquire,
 };
 
@@ -88,7 +88,7 @@ impl Machine {
         if !self.has(Bug::TimedOutWaiterIsGranted) {
             self.leave(now, request.keys(), id);
         }
-        Ok(Turn::Over(Acquire::TimedOut(Held::because(HeldReason::Lease))))
+        Ok(Turn::Over(Acquire::TimedOut(Held::because(ContentionReason::Lease))))
     }
 
     /// Ends a wait with this grant. The other calls that wait under the same id get it too, and keep it even if the lease ends

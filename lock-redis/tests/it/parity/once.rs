@@ -10,7 +10,7 @@ async fn a_job_with_a_minimum_hold_runs_on_one_host() {
         let job = async |_lease| {};
         one.lock("job").min_hold(ms(300)).with(job).await.unwrap();
         let error = other.lock("job").min_hold(ms(300)).with(job).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
+        assert_eq!(error.kind(), ErrorKind::Contended, "{error}");
         // Who says how long to wait does wait.
         other.lock("job").min_hold(ms(1)).wait(ms(20_000)).with(job).await.unwrap();
     })

@@ -4,13 +4,13 @@ use futures::future::join_all;
 
 use super::core::Core;
 use crate::{
-    AcquireRequest, Effect, Error, ErrorKind, Held, HeldReason, Holder, KeyState, LeaseInfo,
+    AcquireRequest, ContentionReason, Effect, Error, ErrorKind, Held, Holder, KeyState, LeaseInfo,
     LockBackend, LockKey, Mode, Result, time,
 };
 
 /// Why the request was not granted, and on which key. For several keys the backend does not say which one it was; then `key` is `None`.
 #[derive(Debug)]
-pub(super) struct InTheWay {
+pub(super) struct Conflict {
     pub(super) key: Option<LockKey>,
     pub(super) held: Held,
 }
@@ -18,7 +18,7 @@ pub(super) struct InTheWay {
 /// The most holders that an error names.
 const NAMED_HOLDERS: usize = 5;
 
-impl InTheWay {
+impl Conflict {
     pub(super) fn of(request: &AcquireRequest, held: Held) -> Self {
         let only = request.keys().len() == 1;
         Self { key: only.then(|| request.key().clone()), held }
@@ -70,7 +70,7 @@ impl InTheWay {
             }
             _ => "",
         };
-        let error = Error::new(ErrorKind::Timeout, Effect::None, format!("{what}{by_whom}"));
+        let error = Error::new(ErrorKind::Contended, Effect::None, format!("{what}{by_whom}"));
         let error = error.with_operation("acquire").with_held(held);
         match key {
             Some(key) => error.with_key(&key),
@@ -143,9 +143,9 @@ async fn look<'a, B: LockBackend + ?Sized>(
 /// What keeps the request from a key in this state; `None` if nothing does.
 fn held_by(state: &KeyState, request: &AcquireRequest) -> Option<Held> {
     let reason = if !admits(&state.leases, request) {
-        HeldReason::Lease
+        ContentionReason::Lease
     } else if !state.waiters.is_empty() {
-        HeldReason::Queue
+        ContentionReason::Queue
     } else {
         return None;
     };

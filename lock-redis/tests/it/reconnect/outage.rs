@@ -26,14 +26,14 @@ fn later(
 async fn who_waits_is_granted_as_soon_as_a_restarted_server_answers() {
     let mut server = RedisServer::start();
     let locker = Locker::new(builder(&server).lanes(4).connect().await.unwrap());
-    let patience = Duration::from_secs(20);
+    let timeout = Duration::from_secs(20);
     for began_before in [false, true] {
         if !began_before {
             server.kill();
         }
         let waits = (0..10)
-            .map(|number| locker.lock(format!("{began_before} {number}")).wait(patience).acquire());
-        let several = locker.lock_all(["a", "b"]).wait(patience).acquire();
+            .map(|number| locker.lock(format!("{began_before} {number}")).wait(timeout).acquire());
+        let several = locker.lock_all(["a", "b"]).wait(timeout).acquire();
         let starting = later(server, |server| server.restart_empty());
         let (guards, both) = futures::join!(futures::future::join_all(waits), several);
         for guard in guards {

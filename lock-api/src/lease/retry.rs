@@ -9,7 +9,7 @@ const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::f
 /// Jobs that wait for their next try. They share one pause, because the cause is not a single job: the backend can't be reached. The pauses
 /// grow until it answers again.
 #[derive(Debug)]
-pub(super) struct Again<T> {
+pub(super) struct Retries<T> {
     jobs: VecDeque<T>,
     /// When the jobs are tried again.
     at: Timestamp,
@@ -17,7 +17,7 @@ pub(super) struct Again<T> {
     pauses: u32,
 }
 
-impl<T> Again<T> {
+impl<T> Retries<T> {
     pub(super) fn push(&mut self, job: T, now: Timestamp) {
         if now >= self.at {
             self.at = now + PAUSES.longest_delay(self.pauses);
@@ -53,7 +53,7 @@ impl<T> Again<T> {
     }
 }
 
-impl<T> Default for Again<T> {
+impl<T> Default for Retries<T> {
     fn default() -> Self {
         Self { jobs: VecDeque::new(), at: Timestamp::ORIGIN, pauses: 0 }
     }
@@ -69,24 +69,26 @@ mod tests {
 
     #[test]
     fn what_fails_together_is_tried_again_together_and_ever_more_slowly() {
-        let (mut again, mut now) = (Again::default(), Timestamp::ORIGIN + LONGEST_PAUSE);
+        let (mut retries, mut now) = (Retries::default(), Timestamp::ORIGIN + LONGEST_PAUSE);
         let mut pauses = Vec::new();
-        again.push('a', now);
-        again.push('b', now);
+        retries.push('a', now);
+        retries.push('b', now);
         for _ in 0..TRIES {
-            assert_eq!(again.next(|| now), None);
-            pauses.push(again.at.since(now));
-            now = again.at;
+            assert_eq!(retries.next(|| now), None);
+            pauses.push(retries.at.since(now));
+            now = retries.at;
             // One fails before the other is sent: neither is tried at once.
-            let first = again.next(|| now).unwrap();
-            again.push(first, now);
+            let first = retries.next(|| now).unwrap();
+            retries.push(first, now);
         }
         assert_eq!((pauses[0], pauses[1]), (FIRST_PAUSE, FIRST_PAUSE * 2));
         assert_eq!(pauses.last(), Some(&LONGEST_PAUSE));
-        now = again.at;
-        assert!(again.next(|| now).is_some() && again.next(|| now).is_some() && again.len() == 0);
-        again.answered();
-        again.push('c', now);
-        assert_eq!(again.at.since(now), FIRST_PAUSE);
+        now = retries.at;
+        assert!(
+            retries.next(|| now).is_some() && retries.next(|| now).is_some() && retries.len() == 0
+        );
+        retries.answered();
+        retries.push('c', now);
+        assert_eq!(retries.at.since(now), FIRST_PAUSE);
     }
 }
