@@ -159,24 +159,6 @@ fn path_or_content(file: &Path) -> Result<String, Failure> {
     Ok(content)
 }
 
-/// The text of an error, with the library's settings named as this command takes them.
-pub(crate) fn in_own_words(error: &Error) -> String {
-    let mut text = error.to_string();
-    for (setting, own) in [
-        ("root_certificate", "--cacert"),
-        ("client_certificate", "--cert"),
-        ("client_key", "--key"),
-        ("sentinel_user", "LEASEHOLD_REDIS_SENTINEL_USER"),
-        ("sentinel_password", "LEASEHOLD_REDIS_SENTINEL_PASSWORD"),
-    ] {
-        text = text.replace(&format!("`{setting}`"), own);
-        if !text.contains("variable=") {
-            text = text.replace(&format!("invalid {setting}"), &format!("invalid {own}"));
-        }
-    }
-    text
-}
-
 fn read(file: &Path) -> Result<String, Failure> {
     let text = fs::read_to_string(file);
     text.map_err(|error| Failure::new(UNFIT, format!("can't read {}: {error}", file.display())))

@@ -112,7 +112,7 @@ impl Failure {
 
     /// A setting from the environment, or from a file, that is refused.
     pub(crate) fn setting(error: &Error) -> Self {
-        Self::new(UNFIT, crate::server::in_own_words(error))
+        Self::new(UNFIT, in_own_words(error))
     }
 
     /// Prints the line, and ends by the signal or returns the exit status.
@@ -141,11 +141,29 @@ impl From<Error> for Failure {
             | ErrorKind::Unsupported => UNFIT,
             _ => INTERNAL,
         };
-        let mut line = crate::server::in_own_words(&error);
+        let mut line = in_own_words(&error);
         let cause = error.source().map(ToString::to_string);
         if let Some(cause) = cause.filter(|cause| !line.contains(cause)) {
             line.push_str(&format!(": {cause}"));
         }
         Self::new(status, line)
     }
+}
+
+/// The text of an error, with the library's settings named as this command takes them.
+fn in_own_words(error: &Error) -> String {
+    let mut text = error.to_string();
+    for (setting, own) in [
+        ("root_certificate", "--cacert"),
+        ("client_certificate", "--cert"),
+        ("client_key", "--key"),
+        ("sentinel_user", "LEASEHOLD_REDIS_SENTINEL_USER"),
+        ("sentinel_password", "LEASEHOLD_REDIS_SENTINEL_PASSWORD"),
+    ] {
+        text = text.replace(&format!("`{setting}`"), own);
+        if !text.contains("variable=") {
+            text = text.replace(&format!("invalid {setting}"), &format!("invalid {own}"));
+        }
+    }
+    text
 }

@@ -151,7 +151,7 @@ impl LockBackend for MemoryBackend {
         } else {
             keys.with(runtime.clock(), request.key(), |entry, now| {
                 let (outcome, wake_ups) = entry.state.try_acquire(now, request);
-                (outcome, entry.wakers(&wake_ups))
+                (outcome, entry.waiters.wakers(&entry.state, &wake_ups))
             })
         };
         outcome.map_err(|refusal| {
@@ -172,7 +172,7 @@ impl LockBackend for MemoryBackend {
         let Shared { runtime, keys, .. } = &*self.0;
         let extension = keys.with_existing(runtime.clock(), key, |entry, now| {
             let (extension, wake_ups) = entry.state.extend(now, id, ttl);
-            (extension, entry.wakers(&wake_ups))
+            (extension, entry.waiters.wakers(&entry.state, &wake_ups))
         });
         Ok(extension.unwrap_or(Extension::Lost))
     }
@@ -181,8 +181,8 @@ impl LockBackend for MemoryBackend {
         let Shared { runtime, keys, .. } = &*self.0;
         Ok(keys.with(runtime.clock(), key, |entry, now| {
             let (outcome, wake_ups) = entry.state.release(now, id);
-            let mut wakers = entry.wakers(&wake_ups);
-            entry.add_wakers_of(id, &mut wakers);
+            let mut wakers = entry.waiters.wakers(&entry.state, &wake_ups);
+            entry.waiters.add_wakers_of(id, &mut wakers);
             (outcome, wakers)
         }))
     }
@@ -269,7 +269,7 @@ impl AdminBackend for MemoryBackend {
         let Shared { runtime, keys, .. } = &*self.0;
         let revoked = keys.with_existing(runtime.clock(), key, |entry, now| {
             let (revoked, wake_ups) = entry.state.revoke(now);
-            (revoked, entry.wakers(&wake_ups))
+            (revoked, entry.waiters.wakers(&entry.state, &wake_ups))
         });
         let revoked = revoked.unwrap_or_default();
         for id in &revoked {
@@ -310,7 +310,7 @@ impl MemoryBackend {
         let Shared { runtime, keys, .. } = &*self.0;
         let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
             let (outcome, wake_ups) = change(&mut entry.state, now);
-            (outcome, entry.wakers(&wake_ups))
+            (outcome, entry.waiters.wakers(&entry.state, &wake_ups))
         });
         outcome
             .unwrap_or(Ok(Downgrade::Lost))
@@ -339,7 +339,7 @@ impl HandoverBackend for MemoryBackend {
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
         let (Shared { runtime, keys, .. }, key) = (&*self.0, request.to().key());
         let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
-            (entry.state.take_over(now, request), entry.wakers(&[]))
+            (entry.state.take_over(now, request), entry.waiters.wakers(&entry.state, &[]))
         });
         outcome
             .unwrap_or(Ok(Resume::Lost))

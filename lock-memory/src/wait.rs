@@ -61,7 +61,7 @@ impl<'a> Wait<'a> {
                         None => entry.state.resume(now, request, deadline),
                     },
                 };
-                let mut wakers = entry.wakers(&granted);
+                let mut wakers = entry.waiters.wakers(&entry.state, &granted);
                 let (over, dropped) = match turn {
                     Ok(Turn::Waiting) => {
                         ahead = before.is_none().then_some(entry.waiters.len());
@@ -142,7 +142,7 @@ impl Drop for Wait<'_> {
                     return (removed, Wakers::default());
                 }
                 let granted = entry.state.leave(now, id);
-                (removed, entry.wakers(&granted))
+                (removed, entry.waiters.wakers(&entry.state, &granted))
             });
         drop(dropped_unlocked);
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, task::Waker};
 
 use leasehold::{Grant, LeaseId, Timestamp};
 
-use crate::{keys::Entry, state::WakeUp};
+use crate::state::{State, WakeUp};
 
 /// Wakers to call after the map's entry is unlocked. Calling or dropping a waker may drop a task, and that locks the entry again.
 #[derive(Debug, Default)]
@@ -122,27 +122,25 @@ impl Waiters {
             wakers.push(waiter.waker.clone());
         }
     }
-}
 
-impl Entry {
     /// The tasks to wake after an operation: those that it granted the key, and those that must set an earlier alarm.
-    pub(crate) fn wakers(&mut self, granted: &[WakeUp]) -> Wakers {
-        if self.waiters.are_empty() {
+    pub(crate) fn wakers(&mut self, state: &State, granted: &[WakeUp]) -> Wakers {
+        if self.are_empty() {
             return Wakers::default();
         }
         let mut wakers = Wakers::default();
         for wake_up in granted {
             self.add_wakers_of(wake_up.id, &mut wakers);
-            self.waiters.of_mut(wake_up.id).for_each(|it| it.granted = Some(wake_up.grant));
+            self.of_mut(wake_up.id).for_each(|it| it.granted = Some(wake_up.grant));
         }
-        if let Some(next) = self.state.next_wake() {
-            self.waiters.advance_alarms(next, &mut wakers.0);
+        if let Some(next) = state.next_wake() {
+            self.advance_alarms(next, &mut wakers.0);
         }
         wakers
     }
 
     /// Adds the tasks that wait under this id.
     pub(crate) fn add_wakers_of(&self, id: LeaseId, wakers: &mut Wakers) {
-        wakers.0.extend(self.waiters.of(id).map(|(_, waiter)| waiter.waker.clone()));
+        wakers.0.extend(self.of(id).map(|(_, waiter)| waiter.waker.clone()));
     }
 }

@@ -5,7 +5,11 @@ use std::{cmp::Reverse, fmt};
 use leasehold::{Effect, Error, ErrorKind, Result};
 use serde::{Deserialize, de::DeserializeOwned};
 
-use crate::{config::Checked, connect::Link, error::unexpected, schema};
+use crate::{
+    connect::{Checked, Link},
+    error::unexpected,
+    schema,
+};
 
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

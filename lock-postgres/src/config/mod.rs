@@ -9,7 +9,7 @@ use leasehold::{Error, Result, Runtime, setting};
 
 use crate::{
     Finding, PostgresBackend,
-    connect::{Dialer, Pipeline, connector},
+    connect::{Checked, Dialer, Pipeline, connector},
     preflight,
 };
 use url::Url;
@@ -41,16 +41,6 @@ pub struct PostgresConfig {
     runtime: Runtime,
     /// The prefix of the environment variables, if settings were read from them.
     environment: Option<String>,
-}
-
-/// The settings in the form in which they are used.
-#[derive(Clone)]
-pub(crate) struct Checked {
-    pub(crate) dialer: Dialer,
-    pub(crate) listener: Option<Dialer>,
-    pub(crate) response_timeout: Duration,
-    pub(crate) install: bool,
-    pub(crate) allow_fsync_off: bool,
 }
 
 impl PostgresConfig {

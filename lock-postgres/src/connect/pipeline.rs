@@ -5,9 +5,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use leasehold::{Error, LockKey, Result, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
-use super::worker::{self, Job, Shared};
+use super::{
+    settings::Checked,
+    worker::{self, Job, Shared},
+};
 use crate::{
-    config::Checked,
     error::{id_reused, stopped, unexpected},
     inbox::Inbox,
     protocol::{Answer, Op},

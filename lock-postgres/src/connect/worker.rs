@@ -10,9 +10,8 @@ use leasehold::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Link, listener::listen, redial::Redial};
+use super::{Link, listener::listen, redial::Redial, settings::Checked};
 use crate::{
-    config::Checked,
     error::{no_answer, unexpected},
     inbox::Inbox,
     preflight,

@@ -11,7 +11,7 @@ use std::{fmt, sync::Arc};
 pub use hold::ReentrantGuard;
 pub use request::InScope;
 
-use self::slot::Slots;
+use self::{hold::Hold, slot::Slots};
 use crate::{
     GuardSet, IntoLockKey, Lease, Limit, LockBackend, LockKey, LockRequest, Locker, Mode, Result,
 };
@@ -64,7 +64,7 @@ use crate::{
 /// ```
 pub struct ReentrantScope<B: LockBackend + ?Sized = dyn LockBackend> {
     locker: Locker<B>,
-    slots: Arc<Slots<B>>,
+    slots: Arc<Slots<Hold<B>>>,
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {

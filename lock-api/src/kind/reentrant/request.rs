@@ -95,7 +95,7 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
         })
     }
 
-    fn with_slots(self) -> Result<(SlotRef<B>, LockRequest<B>)> {
+    fn with_slots(self) -> Result<(SlotRef<Hold<B>>, LockRequest<B>)> {
         let InScope { scope, target } = self.target()?;
         let (slot, key) = (scope.slots.slot(target), target.clone());
         Ok((slot, self.map_target(|_| Ok(key))))
@@ -115,7 +115,7 @@ enum Entry<B: LockBackend + ?Sized> {
 /// Joins the lease that the scope holds, or waits for `lock` to take the key. Joining does not wait for `lock`, which another task may keep
 /// for long.
 async fn enter<B: LockBackend + ?Sized>(
-    slot: &SlotRef<B>,
+    slot: &SlotRef<Hold<B>>,
     request: &LockRequest<B>,
     lock: impl Future<Output = Option<SlotLock>> + Send,
 ) -> Result<Entry<B>> {
@@ -129,7 +129,7 @@ async fn enter<B: LockBackend + ?Sized>(
 
 /// The lease that the scope holds, if it holds one and the request may join it.
 async fn join<B: LockBackend + ?Sized>(
-    slot: &SlotRef<B>,
+    slot: &SlotRef<Hold<B>>,
     request: &LockRequest<B>,
 ) -> Result<Option<ReentrantGuard<B>>> {
     let Some(hold) = slot.hold().map_err(|()| nested(&slot.key))? else {
@@ -195,10 +195,10 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
     }
 }
 
-type WithSlots<B> = (Vec<SlotRef<B>>, LockRequest<B, Vec<LockKey>>);
+type WithSlots<B> = (Vec<SlotRef<Hold<B>>>, LockRequest<B, Vec<LockKey>>);
 
 /// Locks all slots at once. Fails if the scope holds one of the keys, or is taking it.
-fn lock_all_slots<B: LockBackend + ?Sized>(refs: &[SlotRef<B>]) -> Result<Vec<SlotLock>> {
+fn lock_all_slots<B: LockBackend + ?Sized>(refs: &[SlotRef<Hold<B>>]) -> Result<Vec<SlotLock>> {
     let each = refs.iter().map(|slot| {
         let lock = slot.try_lock().filter(|_| !slot.is_taken());
         lock.ok_or_else(|| nested(&slot.key))
@@ -206,7 +206,10 @@ fn lock_all_slots<B: LockBackend + ?Sized>(refs: &[SlotRef<B>]) -> Result<Vec<Sl
     each.collect()
 }
 
-fn occupy_all<B: LockBackend + ?Sized>(refs: Vec<SlotRef<B>>, guards: GuardSet<B>) -> GuardSet<B> {
+fn occupy_all<B: LockBackend + ?Sized>(
+    refs: Vec<SlotRef<Hold<B>>>,
+    guards: GuardSet<B>,
+) -> GuardSet<B> {
     let refs = Arc::new(refs);
     for slot in &*refs {
         slot.occupy(Occupant::OneOfSeveral(Arc::downgrade(&refs)));

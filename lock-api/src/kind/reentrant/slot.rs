@@ -7,45 +7,45 @@ use std::{
 
 use tokio::sync::{self, OwnedMutexGuard};
 
-use super::hold::Hold;
-use crate::{LockBackend, LockKey};
+use crate::LockKey;
 
-/// The keys of a scope that somebody uses: held, or being taken.
-pub(super) struct Slots<B: LockBackend + ?Sized>(Mutex<BTreeMap<LockKey, InUse<B>>>);
+/// The keys of a scope that somebody uses: held, or being taken. `H` is a lease that can be
+/// joined.
+pub(super) struct Slots<H>(Mutex<BTreeMap<LockKey, InUse<H>>>);
 
-struct InUse<B: LockBackend + ?Sized> {
+struct InUse<H> {
     refs: usize,
-    slot: Arc<Slot<B>>,
+    slot: Arc<Slot<H>>,
 }
 
 /// A key of a scope.
-struct Slot<B: LockBackend + ?Sized> {
+struct Slot<H> {
     /// Locked while a task of the scope takes the key, so that two such tasks don't wait for each other at the backend.
     lock: Arc<sync::Mutex<()>>,
-    occupant: Mutex<Occupant<B>>,
+    occupant: Mutex<Occupant<H>>,
 }
 
 /// The guard of a slot's lock. While this lives, no other task of the scope takes the key.
 pub(super) type SlotLock = OwnedMutexGuard<()>;
 
 /// The lease that the scope has on a key, as long as its guards live.
-pub(super) enum Occupant<B: LockBackend + ?Sized> {
+pub(super) enum Occupant<H> {
     Nobody,
     /// A lease that can be joined.
-    One(Weak<Hold<B>>),
+    One(Weak<H>),
     /// A lease on several keys, which can't be joined.
-    OneOfSeveral(Weak<Vec<SlotRef<B>>>),
+    OneOfSeveral(Weak<Vec<SlotRef<H>>>),
 }
 
 /// A use of a slot, by a lease or by a task that takes the key. Dropping the last one removes the slot.
-pub(super) struct SlotRef<B: LockBackend + ?Sized> {
-    slots: Arc<Slots<B>>,
+pub(super) struct SlotRef<H> {
+    slots: Arc<Slots<H>>,
     pub(super) key: LockKey,
-    slot: Arc<Slot<B>>,
+    slot: Arc<Slot<H>>,
 }
 
-impl<B: LockBackend + ?Sized> Slots<B> {
-    pub(super) fn slot(self: &Arc<Self>, key: &LockKey) -> SlotRef<B> {
+impl<H> Slots<H> {
+    pub(super) fn slot(self: &Arc<Self>, key: &LockKey) -> SlotRef<H> {
         let mut slots = self.slots();
         let in_use = slots.entry(key.clone()).or_default();
         in_use.refs += 1;
@@ -63,12 +63,12 @@ impl<B: LockBackend + ?Sized> Slots<B> {
         self.slots().keys().cloned().collect()
     }
 
-    fn slots(&self) -> MutexGuard<'_, BTreeMap<LockKey, InUse<B>>> {
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<LockKey, InUse<H>>> {
         lock(&self.0)
     }
 }
 
-impl<B: LockBackend + ?Sized> SlotRef<B> {
+impl<H> SlotRef<H> {
     /// Waits until no other task of the scope is taking the key.
     pub(super) async fn lock(&self) -> SlotLock {
         Arc::clone(&self.slot.lock).lock_owned().await
@@ -80,7 +80,7 @@ impl<B: LockBackend + ?Sized> SlotRef<B> {
     }
 
     /// The lease to join, if there is one; `Err` if there is one that can't be joined.
-    pub(super) fn hold(&self) -> Result<Option<Arc<Hold<B>>>, ()> {
+    pub(super) fn hold(&self) -> Result<Option<Arc<H>>, ()> {
         match &*lock(&self.slot.occupant) {
             Occupant::One(hold) => Ok(hold.upgrade()),
             there if there.is_there() => Err(()),
@@ -92,12 +92,12 @@ impl<B: LockBackend + ?Sized> SlotRef<B> {
         lock(&self.slot.occupant).is_there()
     }
 
-    pub(super) fn occupy(&self, by: Occupant<B>) {
+    pub(super) fn occupy(&self, by: Occupant<H>) {
         *lock(&self.slot.occupant) = by;
     }
 }
 
-impl<B: LockBackend + ?Sized> Occupant<B> {
+impl<H> Occupant<H> {
     fn is_there(&self) -> bool {
         match self {
             Self::Nobody => false,
@@ -107,7 +107,7 @@ impl<B: LockBackend + ?Sized> Occupant<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> Drop for SlotRef<B> {
+impl<H> Drop for SlotRef<H> {
     fn drop(&mut self) {
         let mut slots = self.slots.slots();
         if let Some(in_use) = slots.get_mut(&self.key) {
@@ -119,13 +119,13 @@ impl<B: LockBackend + ?Sized> Drop for SlotRef<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> Default for Slots<B> {
+impl<H> Default for Slots<H> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<B: LockBackend + ?Sized> Default for InUse<B> {
+impl<H> Default for InUse<H> {
     fn default() -> Self {
         let slot = Slot { lock: Arc::default(), occupant: Mutex::new(Occupant::Nobody) };
         Self { refs: 0, slot: Arc::new(slot) }

@@ -3,19 +3,10 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    time::Duration,
 };
 
-use futures::future::join_all;
-
-use super::{node::Node, vote::Vote};
-use crate::{Backoff, Error, LeaseId, Result};
-
-/// The pauses between tries while a node does not answer.
-const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
-
-/// How many releases are sent at once to a node that answers. One that does not gets one at a time.
-const BATCH: usize = 128;
+use super::vote::Vote;
+use crate::LeaseId;
 
 /// The votes that a node has yet to release. Until it does, it refuses their keys to everybody.
 ///
@@ -31,60 +22,39 @@ struct Votes {
 }
 
 impl Backlog {
-    fn votes(&self) -> MutexGuard<'_, Votes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Node {
-    /// Releases the vote in the background, and repeats that until the node answers or the vote has
-    /// run out. Without an executor it only runs out.
-    pub(super) fn release_later(self: &Arc<Self>, vote: Arc<Vote>) {
-        if !self.runtime.can_spawn() {
-            return;
-        }
-        let mut votes = self.backlog.votes();
+    /// Adds a vote. `Some` if no task works on the backlog: the caller starts one, which keeps the
+    /// returned value for as long as it works.
+    pub(super) fn push(&self, vote: Arc<Vote>) -> Option<Arc<()>> {
+        let mut votes = self.votes();
         votes.open.insert(vote.id, vote);
         if votes.worker.strong_count() > 0 {
-            return;
+            return None;
         }
-        let (node, alive) = (Arc::clone(self), Arc::new(()));
+        let alive = Arc::new(());
         votes.worker = Arc::downgrade(&alive);
-        drop(votes);
-        self.runtime.spawn(Box::pin(async move {
-            node.work_off_backlog().await;
-            drop(alive);
-        }));
+        Some(alive)
     }
 
-    async fn work_off_backlog(&self) {
-        let mut failures = 0;
-        while let Some(batch) = self.next_batch(if failures == 0 { BATCH } else { 1 }) {
-            let answers = join_all(batch.iter().map(|vote| self.release(vote))).await;
-            let may_pass = |answer: &Result<()>| answer.as_ref().is_err_and(Error::is_retryable);
-            let failed = batch.into_iter().zip(answers).filter(|(_, answer)| may_pass(answer));
-            let failed: Vec<_> = failed.map(|(vote, _)| (vote.id, vote)).collect();
-            if failed.is_empty() {
-                failures = 0;
-                continue;
-            }
-            self.backlog.votes().open.extend(failed);
-            self.runtime.sleep(PAUSES.delay(failures, self.runtime.entropy())).await;
-            failures = failures.saturating_add(1);
-            let now = self.runtime.now();
-            let is_left = |vote: &Vote| vote.may_be_at(self.number()) && now < vote.expires();
-            self.backlog.votes().open.retain(|_, vote| is_left(vote));
-        }
-    }
-
-    /// Takes some votes out of the backlog. `None` if it is empty: the next vote starts a new task.
-    fn next_batch(&self, most: usize) -> Option<Vec<Arc<Vote>>> {
-        let mut votes = self.backlog.votes();
+    /// Takes some votes out. `None` if there are none: the next vote starts a new task.
+    pub(super) fn next_batch(&self, most: usize) -> Option<Vec<Arc<Vote>>> {
+        let mut votes = self.votes();
         if votes.open.is_empty() {
             votes.worker = Weak::new();
             return None;
         }
         let next = || votes.open.pop_first().map(|(_, vote)| vote);
         Some(std::iter::from_fn(next).take(most).collect())
+    }
+
+    pub(super) fn put_back(&self, failed: Vec<Arc<Vote>>) {
+        self.votes().open.extend(failed.into_iter().map(|vote| (vote.id, vote)));
+    }
+
+    pub(super) fn retain(&self, keep: impl Fn(&Vote) -> bool) {
+        self.votes().open.retain(|_, vote| keep(vote));
+    }
+
+    fn votes(&self) -> MutexGuard<'_, Votes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,9 +5,11 @@ use std::{
     time::Duration,
 };
 
+use futures::future::join_all;
+
 use super::{MAX_NODE_TIMEOUT, backlog::Backlog, leases::given_up, vote::Vote};
 use crate::{
-    Acquire, AcquireRequest, Effect, Error, Extension, FencingToken, KeySummary, LeaseId,
+    Acquire, AcquireRequest, Backoff, Effect, Error, Extension, FencingToken, KeySummary, LeaseId,
     LockBackend, LockKey, Raise, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
     time::timeout,
 };
@@ -15,13 +17,19 @@ use crate::{
 /// How long a node has to answer a release, before that is sent again.
 pub(super) const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The pauses between tries while a node does not answer.
+const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
+
+/// How many releases are sent at once to a node that answers. One that does not gets one at a time.
+const BATCH: usize = 128;
+
 /// A server and its number. Calls own their arguments, so that they can go on in the background.
 pub(super) struct Node {
     pub(super) server: Arc<dyn LockBackend>,
     number: u8,
     /// That of the quorum. The server may have another clock.
     pub(super) runtime: Runtime,
-    pub(super) backlog: Backlog,
+    backlog: Backlog,
     round_trip: Mutex<Duration>,
 }
 
@@ -128,6 +136,39 @@ impl Node {
             vote.set_released_at(self.number());
         }
         Ok(())
+    }
+
+    /// Releases the vote in the background, and repeats that until the node answers or the vote has
+    /// run out. Without an executor it only runs out.
+    pub(super) fn release_later(self: &Arc<Self>, vote: Arc<Vote>) {
+        if !self.runtime.can_spawn() {
+            return;
+        }
+        let Some(alive) = self.backlog.push(vote) else { return };
+        let node = Arc::clone(self);
+        self.runtime.spawn(Box::pin(async move {
+            node.work_off_backlog().await;
+            drop(alive);
+        }));
+    }
+
+    async fn work_off_backlog(&self) {
+        let mut failures = 0;
+        while let Some(batch) = self.backlog.next_batch(if failures == 0 { BATCH } else { 1 }) {
+            let answers = join_all(batch.iter().map(|vote| self.release(vote))).await;
+            let may_pass = |answer: &Result<()>| answer.as_ref().is_err_and(Error::is_retryable);
+            let failed = batch.into_iter().zip(answers).filter(|(_, answer)| may_pass(answer));
+            let failed: Vec<_> = failed.map(|(vote, _)| vote).collect();
+            if failed.is_empty() {
+                failures = 0;
+                continue;
+            }
+            self.backlog.put_back(failed);
+            self.runtime.sleep(PAUSES.delay(failures, self.runtime.entropy())).await;
+            failures = failures.saturating_add(1);
+            let now = self.runtime.now();
+            self.backlog.retain(|vote| vote.may_be_at(self.number()) && now < vote.expires());
+        }
     }
 
     pub(super) async fn summary(self: Arc<Self>, key: LockKey) -> Result<KeySummary> {

@@ -1,0 +1,15 @@
+//! The settings of the connections.
+
+use std::time::Duration;
+
+use super::link::Dialer;
+
+/// The settings in the form in which they are used.
+#[derive(Clone)]
+pub(crate) struct Checked {
+    pub(crate) dialer: Dialer,
+    pub(crate) listener: Option<Dialer>,
+    pub(crate) response_timeout: Duration,
+    pub(crate) install: bool,
+    pub(crate) allow_fsync_off: bool,
+}
