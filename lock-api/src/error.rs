@@ -160,7 +160,8 @@ impl Error {
     }
 
     /// The backend did not answer within `timeout`: it may still carry out the operation.
-    pub(crate) fn no_answer(operation: &'static str, timeout: Duration) -> Self {
+    #[must_use]
+    pub fn no_answer(operation: &'static str, timeout: Duration) -> Self {
         let message = format!("no answer within {timeout:?}");
         Self::new(ErrorKind::Unavailable, Effect::Unknown, message).with_operation(operation)
     }

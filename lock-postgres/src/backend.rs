@@ -18,7 +18,7 @@ use leasehold::{
 use crate::{
     PostgresConfig,
     connect::{BATCH, Pipeline},
-    error::{no_answer, unexpected},
+    error::unexpected,
     protocol::{Answer, By, Op, Page, key_state},
     wait,
 };
@@ -183,7 +183,7 @@ impl BatchBackend for PostgresBackend {
         deadline: Timestamp,
     ) -> Vec<Result<Extension>> {
         let (runtime, mut answers) = (self.runtime(), Vec::with_capacity(leases.len()));
-        let late = no_answer(deadline.since(runtime.now())).with_operation("extend");
+        let late = Error::no_answer("extend", deadline.since(runtime.now()));
         // A batch at a time, so that other calls don't wait for all of them.
         for batch in leases.chunks(BATCH) {
             let each = batch.iter().map(|lease| self.extend(&lease.key, lease.id, lease.ttl));

@@ -1,6 +1,6 @@
 //! Turns the driver's errors into ours.
 
-use std::{error::Error as _, fmt::Debug, io, time::Duration};
+use std::{error::Error as _, fmt::Debug, io};
 
 use leasehold::{Effect, Error, ErrorKind};
 use tokio_postgres::error::{DbError, Severity};
@@ -45,10 +45,6 @@ fn broken(error: &tokio_postgres::Error) -> Error {
         Some(Some(_)) | None => ErrorKind::Unavailable,
     };
     Error::new(kind, Effect::Unknown, message)
-}
-
-pub(crate) fn no_answer(timeout: Duration) -> Error {
-    Error::new(ErrorKind::Unavailable, Effect::Unknown, format!("no answer within {timeout:?}"))
 }
 
 pub(crate) fn unexpected(answer: &impl Debug) -> Error {

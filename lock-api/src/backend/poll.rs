@@ -104,7 +104,7 @@ pub(crate) async fn wait_by_trying<
 pub(crate) struct Tries {
     pub(crate) last: Result<TryAcquire>,
     /// The error of the latest try that may still take effect.
-    unsure: Option<Error>,
+    pub(crate) unsure: Option<Error>,
 }
 
 /// Tries until the key is granted, another try can't help, or the deadline or the attempts are

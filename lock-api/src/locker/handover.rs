@@ -1,10 +1,12 @@
 //! Moves a lock to another process: the giver detaches it, and the receiver resumes it.
 
+use std::future::pending;
+
 use super::{Guard, LockRequest, Locker, core::Core};
 use crate::{
     Backoff, Effect, Error, ErrorKind, Extension, Grant, Handover, LockBackend, Result, Resume,
-    ResumeRequest, Timestamp,
-    backend::{check_movable, handover_of, not_exclusive},
+    ResumeRequest, Timestamp, TryAcquire,
+    backend::{Tries, check_movable, handover_of, not_exclusive, try_until},
     observe,
 };
 
@@ -109,25 +111,21 @@ pub(super) async fn resume<B: LockBackend + ?Sized>(
 ) -> Result<Grant> {
     let (backend, runtime) = (handover_of(core.backend())?, core.runtime());
     let timeout = core.config().op_timeout_for(request.to().ttl());
-    let mut delays = policy.delays(runtime.entropy());
-    // The effect of all tries together.
-    let mut effect = Effect::None;
-    loop {
-        let error = match core.within(timeout, "resume", backend.resume(request)).await {
-            Ok(Resume::Granted(grant)) => return Ok(grant),
-            Ok(Resume::Lost) => return Err(stale()),
-            Err(error) => error,
-        };
-        if error.effect() == Effect::Unknown {
-            effect = Effect::Unknown;
+    let try_once = || async {
+        match core.within(timeout, "resume", backend.resume(request)).await? {
+            Resume::Granted(grant) => Ok(TryAcquire::Granted(grant)),
+            Resume::Lost => Err(stale()),
         }
-        let now = runtime.now();
-        match delays.next() {
-            Some(delay) if error.is_retryable() && now < deadline => {
-                runtime.sleep_until(deadline.min(now + delay)).await;
-            }
-            _ => return Err(error.with_effect(effect)),
+    };
+    let Tries { last, unsure } =
+        try_until(runtime, deadline, &policy, pending::<()>, try_once).await;
+    match last {
+        Ok(TryAcquire::Granted(grant)) => Ok(grant),
+        Ok(TryAcquire::Held(_)) => Err(stale()),
+        Err(error) if unsure.is_some() && !error.is_lease_lost() => {
+            Err(error.with_effect(Effect::Unknown))
         }
+        Err(error) => Err(error),
     }
 }
 

@@ -6,11 +6,11 @@ use futures::{
     FutureExt as _, StreamExt as _,
     stream::{self, BoxStream},
 };
-use leasehold::{Effect, Result, Runtime, timeout_at};
+use leasehold::{Effect, Error, Result, Runtime, timeout_at};
 use tokio_postgres::{AsyncMessage, Client, Config, Row, types::Type};
 
 use super::tls::Connector;
-use crate::error::{failed, no_answer, unexpected};
+use crate::error::{failed, unexpected};
 
 /// Polling this does the connection's reading and writing.
 type Socket = BoxStream<'static, Result<AsyncMessage, tokio_postgres::Error>>;
@@ -40,7 +40,7 @@ impl Dialer {
         });
         let deadline = self.runtime.now() + self.timeout;
         let dialed = timeout_at(self.runtime.clock(), deadline, dialing).await;
-        dialed.unwrap_or_else(|| Err(no_answer(self.timeout))).map_err(|error| {
+        dialed.unwrap_or_else(|| Err(Error::no_answer("connect", self.timeout))).map_err(|error| {
             error.with_effect(Effect::None).with_context(format_args!("can't use {}", self.server))
         })
     }

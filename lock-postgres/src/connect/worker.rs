@@ -4,7 +4,7 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use leasehold::{
-    Result, ServerClock, Timestamp,
+    Error, Result, ServerClock, Timestamp,
     observe::{self, backend::Link as Purpose},
     timeout_at,
 };
@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Link, listener::listen, redial::Redial, settings::Checked};
 use crate::{
-    error::{no_answer, unexpected},
+    error::unexpected,
     inbox::Inbox,
     preflight,
     protocol::{Answer, Op, RUN, Reply},
@@ -189,7 +189,7 @@ impl Worker<'_> {
             Some(row) => row.and_then(|row| read(&row, batch.len())).map(|reply| (reply, link)),
             None => {
                 dialer.abandon(link);
-                Err(no_answer(*response_timeout))
+                Err(Error::no_answer("batch", *response_timeout))
             }
         };
         let (reply, link) = reply.inspect_err(|error| self.redial.failed(error))?;

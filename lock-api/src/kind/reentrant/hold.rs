@@ -18,14 +18,14 @@ use crate::{
 pub(super) struct Hold<B: LockBackend + ?Sized> {
     // Dropped in this order: the scope's slot for the key must outlive the guard.
     guard: Guard<B>,
-    slot: SlotRef<Hold<B>>,
+    slot: SlotRef<Self>,
     /// How the scope holds the key, and with how many permits.
     share: Mutex<(Mode, u32)>,
 }
 
 impl<B: LockBackend + ?Sized> Hold<B> {
     /// Enters the lease into the scope, so that others in the scope who take the key join it.
-    pub(super) fn new(guard: Guard<B>, slot: SlotRef<Hold<B>>, share: (Mode, u32)) -> Arc<Self> {
+    pub(super) fn new(guard: Guard<B>, slot: SlotRef<Self>, share: (Mode, u32)) -> Arc<Self> {
         let hold = Arc::new(Self { guard, slot, share: Mutex::new(share) });
         hold.slot.occupy(Occupant::One(Arc::downgrade(&hold)));
         hold

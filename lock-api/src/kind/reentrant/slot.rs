@@ -70,8 +70,8 @@ impl<H> Slots<H> {
 
 impl<H> SlotRef<H> {
     /// Waits until no other task of the scope is taking the key.
-    pub(super) async fn lock(&self) -> SlotLock {
-        Arc::clone(&self.slot.lock).lock_owned().await
+    pub(super) fn lock(&self) -> impl Future<Output = SlotLock> + use<H> {
+        Arc::clone(&self.slot.lock).lock_owned()
     }
 
     /// As [`lock`](Self::lock) without waiting; `None` if another task is taking the key.

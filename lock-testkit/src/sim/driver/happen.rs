@@ -43,7 +43,7 @@ impl Driver<'_> {
                 let listeners = link.map(|link| Arc::clone(&link.listeners));
                 drop(state);
                 if let Some(listeners) = listeners {
-                    listeners.tell(id);
+                    listeners.notify_revoked(id);
                 }
             }
             Event::Fault(place) => self.world.strike_timed(place),
