@@ -106,7 +106,10 @@ impl Event {
         pause(MINUTE * 2);
         service.stop();
         Report {
-            event: self,
+            name: self.name,
+            what: self.what,
+            must: self.must,
+            may: self.may,
             lines: service.lines.since(began),
             counted: prometheus.counted(self.name),
             fired: prometheus.fired(self.name),

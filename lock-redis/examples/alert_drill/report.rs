@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use crate::events::Event;
-
 /// How many lines the log of an ordinary day may have, over all instances.
 const FEW: usize = 9;
 
@@ -11,7 +9,11 @@ const FEW: usize = 9;
 const DETAILS: [&str; 5] = [" key=", " server=", ", operation=", ", key=", " token="];
 
 pub(crate) struct Report {
-    pub(crate) event: &'static Event,
+    pub(crate) name: &'static str,
+    pub(crate) what: &'static str,
+    /// The alerts that have to fire, and those that may.
+    pub(crate) must: &'static [&'static str],
+    pub(crate) may: &'static [&'static str],
     /// What the instances said, and how long after the event began.
     pub(crate) lines: Vec<(Duration, String)>,
     pub(crate) counted: Vec<String>,
@@ -21,7 +23,7 @@ pub(crate) struct Report {
 impl Report {
     /// Whether all was as it should be.
     pub(crate) fn print(&self) -> bool {
-        let Event { name, what, must, may, .. } = self.event;
+        let Self { name, what, must, may, .. } = self;
         println!("\n== {name}: {what}");
         for (who, heading) in [("client: ", "clients"), ("log: ", "log")] {
             println!("{heading}: {} lines", self.said(who).count());

@@ -1,7 +1,7 @@
 //! Requests of clients to a store: the data that the locks protect, not the lock server. The store carries out every request that
 //! reaches it, even if the client has crashed since.
 
-use std::{fmt, future, sync::Arc, time::Duration};
+use std::{future, sync::Arc, time::Duration};
 
 use futures::channel::oneshot;
 
@@ -11,16 +11,8 @@ use super::{
     plan::{Change, EVERY_ACCESS, Leg},
     trace::Step,
     way::Way,
-    world::Event,
+    world::{Errand, Event},
 };
-
-/// A delayed request to a store.
-pub(super) struct Errand {
-    pub(super) client: u32,
-    pub(super) name: Arc<str>,
-    /// What the store does when the request arrives.
-    pub(super) work: Box<dyn FnOnce() + Send>,
-}
 
 /// How faults change the request or the reply of an access.
 fn way(leg: Leg, changes: &[(Leg, Change)], ttl: Duration) -> Way {
@@ -159,11 +151,5 @@ impl Drop for Sent<'_> {
         if self.waits && world.state().lives(*client, *life) {
             world.step(Step::Abandons { client: *client, name: self.name.into() });
         }
-    }
-}
-
-impl fmt::Debug for Errand {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of client {}", self.name, self.client)
     }
 }

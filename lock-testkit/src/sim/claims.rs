@@ -1,51 +1,14 @@
 //! Claims: the leases that clients believe they hold, compared with those on the server.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::time::Duration;
 
 use leasehold::{Clock as _, FencingToken, LockKey, Timestamp};
 
 use super::{
+    ledger::{Claim, Probe},
     outcome::Finding,
     world::{Event, World},
 };
-
-/// Everything that clients claim to hold.
-#[derive(Debug, Default)]
-pub(super) struct Claims {
-    all: Vec<Claim>,
-    /// When each key was last revoked.
-    pub(super) revoked: BTreeMap<LockKey, Timestamp>,
-}
-
-/// Returns until when the client believes in its lease, by its own clock; `None` if it no longer does.
-pub(super) type Probe = Box<dyn Fn() -> Option<Timestamp> + Send>;
-
-pub(super) struct Claim {
-    client: u32,
-    life: u32,
-    key: LockKey,
-    token: FencingToken,
-    /// `None` while it is being called, and when the claim is not checked any more.
-    probe: Option<Probe>,
-    /// Whether the client no longer believes in the lease. The next message that it receives can change that.
-    ended: bool,
-}
-
-impl Claims {
-    /// Takes the ended claims of a client that has received a message, as indices. They must be checked again, because after the
-    /// message the client may believe in these leases again.
-    pub(super) fn take_ended(&mut self, client: u32) -> Vec<usize> {
-        let ended = |claim: &mut Claim| {
-            claim.client == client && std::mem::take(&mut claim.ended) && claim.probe.is_some()
-        };
-        let claims = self.all.iter_mut().enumerate();
-        claims.filter_map(|(number, claim)| ended(claim).then_some(number)).collect()
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.all.len()
-    }
-}
 
 impl World {
     /// Records that a client claims to hold a key. The claim is checked now, and at the last instant for which `probe` confirms it.
@@ -197,12 +160,5 @@ impl World {
         let state = self.state();
         let note = state.grants.get(&(key.clone(), token));
         note.is_none_or(|note| at.is_some_and(|at| note.asked <= at))
-    }
-}
-
-impl fmt::Debug for Claim {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { client, key, token, .. } = self;
-        write!(f, "client {client} claims {key} by {token}")
     }
 }

@@ -25,6 +25,7 @@ mod clock;
 mod coverage;
 mod driver;
 mod hunt;
+mod ledger;
 mod machine;
 mod message;
 mod network;
@@ -56,7 +57,7 @@ pub use plan::{
 pub use settings::Storm;
 pub(crate) use shrink::{Parts, Smallest, shrink};
 pub use simulation::Sim;
-pub(crate) use tenure::Ended;
+pub(crate) use trace::Ended;
 pub use trace::Trace;
 pub(crate) use trace::{KeyList, Step};
 pub use waits::Wait;

@@ -6,7 +6,7 @@ use super::{
     armed::Occasion,
     outcome::FaultNote,
     plan::{Action, Change, Fault, Leg, Who},
-    tenure::Ended,
+    trace::Ended,
     trace::Step,
     world::{Event, Order, Over, SERVER, State, World},
 };

@@ -1,66 +1,14 @@
 //! The leases on the server, each with a number. Reports show them beside what the clients believe.
 
-use std::{collections::BTreeMap, fmt};
-
-use leasehold::{AcquireRequest, Grant, LeaseId, LockKey, Mode, Release, Timestamp, Ttl};
+use leasehold::{AcquireRequest, Grant, LeaseId, Mode, Release, Timestamp, Ttl};
 
 use super::{
+    ledger::Tenure,
     message::Reply,
-    trace::{KeyList, Step},
+    trace::{Ended, KeyList, Step},
     world::{Letter, State, World},
 };
 use crate::call::{Answer, Ask};
-
-/// A lease that its client has not released yet, or that the server has not ended yet.
-#[derive(Clone, Debug)]
-pub(super) struct Tenure {
-    number: u32,
-    client: u32,
-    life: u32,
-    keys: Vec<LockKey>,
-    exclusive: bool,
-    /// When it runs out, in true time, if the server's clock is not set.
-    until: Timestamp,
-    /// Whether the client has sent a release.
-    given_back: bool,
-    /// Whether the server has ended the lease.
-    over: bool,
-}
-
-/// The leases of a run.
-#[derive(Debug, Default)]
-pub(super) struct Tenures {
-    open: BTreeMap<LeaseId, Tenure>,
-    count: u32,
-}
-
-impl Tenures {
-    /// Whether the lease of this id had not run out at this instant.
-    pub(super) fn lasts_beyond(&self, id: LeaseId, instant: Timestamp) -> bool {
-        self.open.get(&id).is_some_and(|tenure| tenure.until > instant)
-    }
-}
-
-/// How the server ended a lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Ended {
-    RanOut,
-    Released,
-    Revoked,
-    /// The server lost its data, or its clock was set.
-    Forgotten,
-}
-
-impl fmt::Display for Ended {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::RanOut => "ran out",
-            Self::Released => "was released",
-            Self::Revoked => "was revoked",
-            Self::Forgotten => "was forgotten",
-        })
-    }
-}
 
 impl State {
     /// Updates the leases after the server's answer to a request.

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold::LockKey;
 
-use super::{plan::Operation, tenure::Ended};
+use super::plan::Operation;
 
 /// Everything that a run decided and did, in order. Two runs with one seed have the same trace, byte for byte.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -14,6 +14,27 @@ pub struct Trace(Vec<Line>);
 struct Line {
     at_ns: u64,
     step: Step,
+}
+
+/// How the server ended a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Ended {
+    RanOut,
+    Released,
+    Revoked,
+    /// The server lost its data, or its clock was set.
+    Forgotten,
+}
+
+impl fmt::Display for Ended {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::RanOut => "ran out",
+            Self::Released => "was released",
+            Self::Revoked => "was revoked",
+            Self::Forgotten => "was forgotten",
+        })
+    }
 }
 
 /// One step of a run.

@@ -1,46 +1,12 @@
 //! Who waits for which key, and cycles of such waits.
 
-use std::{collections::BTreeMap, time::Duration};
+use leasehold::{LeaseId, Mode, Timestamp};
 
-use leasehold::{AcquireRequest, LeaseId, Mode, Timestamp};
-
-use super::{outcome::Finding, world::State};
-
-/// The code that asked for a lease: a task of tokio, or else one request to a client's service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Owner {
-    client: u32,
-    task: Option<tokio::task::Id>,
-    request: Option<usize>,
-}
-
-/// A request for a lease that its client has not released yet.
-#[derive(Debug)]
-struct Asked {
-    owner: Owner,
-    request: AcquireRequest,
-    since: Timestamp,
-    phase: Phase,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    Waiting,
-    /// Between two tries, or refused for good.
-    Refused,
-    Holding,
-}
-
-/// The requests of a run, if it looks for deadlocks.
-#[derive(Debug, Default)]
-pub(super) struct Waits {
-    /// How long a cycle must last to be a deadlock; `None` if none is looked for. Code that gives
-    /// up sooner avoids deadlocks on purpose.
-    least: Option<Duration>,
-    /// The request to a service that is being polled.
-    pub(super) request: Option<usize>,
-    asked: BTreeMap<LeaseId, Asked>,
-}
+use super::{
+    ledger::{Asked, Owner, Phase},
+    outcome::Finding,
+    world::State,
+};
 
 /// One link of a [deadlock](Finding::Deadlock).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,25 +18,6 @@ pub struct Wait {
     pub holds: String,
     /// The key for which it waits.
     pub wants: String,
-}
-
-impl Waits {
-    pub(super) const fn new(least: Option<Duration>) -> Self {
-        Self { least, request: None, asked: BTreeMap::new() }
-    }
-
-    /// Records that a client asks for a lease, perhaps once more.
-    pub(super) fn asks(&mut self, client: u32, request: &AcquireRequest, now: Timestamp) {
-        if self.least.is_none() {
-            return;
-        }
-        let owner = Owner { client, task: tokio::task::try_id(), request: self.request };
-        let new = || Asked { owner, request: request.clone(), since: now, phase: Phase::Waiting };
-        let asked = self.asked.entry(request.id()).or_insert_with(new);
-        if asked.phase == Phase::Refused {
-            asked.phase = Phase::Waiting;
-        }
-    }
 }
 
 impl State {

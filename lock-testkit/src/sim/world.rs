@@ -12,20 +12,17 @@ use leasehold::{
 };
 
 use super::{
-    access::Errand,
     armed::Armed,
     choices::Chooser,
-    claims::Claims,
     clock::LocalClock,
     coverage::Coverage,
+    ledger::{Claims, Tenures, Waits},
     machine,
     message::Reply,
     outcome::{FaultNote, Finding},
     plan::Change,
     settings::Settings,
-    tenure::Tenures,
     trace::{Step, Trace},
-    waits::Waits,
 };
 use crate::{call::Ask, execute::Incoming};
 
@@ -96,6 +93,20 @@ pub(super) enum Event {
     Claim(usize),
     /// A delayed request reaches a store, which is not the lock server.
     Errand(Errand),
+}
+
+/// A delayed request to a store.
+pub(super) struct Errand {
+    pub(super) client: u32,
+    pub(super) name: Arc<str>,
+    /// What the store does when the request arrives.
+    pub(super) work: Box<dyn FnOnce() + Send>,
+}
+
+impl std::fmt::Debug for Errand {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} of client {}", self.name, self.client)
+    }
 }
 
 /// A request from a client to the server.

@@ -13,11 +13,10 @@ use super::Driver;
 use crate::{
     execute::panic_words,
     sim::{
-        access::Errand,
         message::Reply,
         outcome::Finding,
         trace::Step,
-        world::{Event, Letter, Over, SERVER},
+        world::{Errand, Event, Letter, Over, SERVER},
     },
 };
 

@@ -16,14 +16,14 @@ use crate::{
     sim::{
         armed::Armed,
         choices::Chooser,
-        claims::Claims,
         clock::LocalClock,
         coverage::Coverage,
+        ledger::Claims,
+        ledger::Tenures,
+        ledger::Waits,
         plan::Action,
         server::Server,
-        tenure::Tenures,
         trace::Trace,
-        waits::Waits,
         world::{Event, Events, Host, Link, SERVER, State, Tasks, World},
     },
 };
