@@ -63,3 +63,8 @@ pub use value::{FencingToken, Handover, Holder, IntoLockKey, LeaseId, Limit, Loc
 // Not a type alias, through which variants could not be imported.
 #[deprecated(note = "renamed to `ContentionReason`")]
 pub use outcome::ContentionReason as HeldReason;
+
+/// The examples of `#[with_lock]` run.
+#[cfg(all(doctest, feature = "macros"))]
+#[doc = include_str!("../macros/src/with_lock.md")]
+struct WithLock;
