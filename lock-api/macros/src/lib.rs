@@ -15,7 +15,8 @@ use syn::{ItemFn, parse_macro_input};
 
 use crate::options::Options;
 
-#[doc = include_str!("with_lock.md")]
+// The examples need the library, whose doctests run them.
+#[cfg_attr(not(doctest), doc = include_str!("with_lock.md"))]
 #[proc_macro_attribute]
 pub fn with_lock(options: TokenStream, function: TokenStream) -> TokenStream {
     let function = parse_macro_input!(function as ItemFn);
