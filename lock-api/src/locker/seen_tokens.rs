@@ -97,7 +97,9 @@ impl SeenTokens {
             return Err(greatest.token);
         }
         if newer.len() >= GENERATION {
-            *older = std::mem::take(newer);
+            // The table is kept, so that it does not grow again step by step.
+            std::mem::swap(older, newer);
+            newer.clear();
         }
         let greatest = before.filter(|before| before.token >= token).unwrap_or(arrived);
         newer.insert(key.clone(), greatest);

@@ -2,20 +2,25 @@
 
 use std::{
     cell::Cell,
-    future::{pending, poll_fn},
-    panic::{AssertUnwindSafe, resume_unwind},
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
-    task::{Poll, ready},
+    sync::{Arc, OnceLock},
+    task::Waker,
     thread::{self, ThreadId},
 };
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::future::BoxFuture;
 use tokio::{
     runtime::{Builder, Handle},
-    sync::{mpsc, oneshot},
+    sync::mpsc,
+    task::yield_now,
 };
 
-use super::Spawn;
+use super::{
+    Spawn,
+    call::{Due, call},
+};
+
+/// How many jobs the thread does before it turns to its sockets, timers and other tasks.
+const BATCH: usize = 128;
 
 thread_local! {
     /// The id of this thread, if it is a background thread.
@@ -35,9 +40,16 @@ pub(super) struct Background(OnceLock<Thread>);
 struct Thread {
     id: ThreadId,
     executor: Handle,
-    /// Tasks from other threads, which start in this order. Spawning them from there would take a
-    /// system call for each, even while the thread is awake.
-    tasks: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
+    jobs: Arc<Jobs>,
+}
+
+/// What the thread has to do, in this order. Spawning from another thread would take a system call
+/// for each task, even while this one is awake.
+pub(super) type Jobs = mpsc::UnboundedSender<Job>;
+
+pub(super) enum Job {
+    Spawn(BoxFuture<'static, ()>),
+    Poll(Arc<dyn Due>),
 }
 
 impl Background {
@@ -59,22 +71,18 @@ impl Background {
     }
 
     /// Runs `task` on the thread, as [`Runtime::run`](super::Runtime::run) says.
-    pub(super) async fn run<T: Send + 'static>(&self, task: BoxFuture<'static, T>) -> T {
-        let call = Call { task: Arc::new(Mutex::new(Some(task))), executor: self.executor() };
-        let (task, (sender, output)) = (Arc::clone(&call.task), oneshot::channel());
-        self.spawn(Box::pin(drive(task, sender)));
-        match output.await {
-            Ok(Ok(output)) => output,
-            Ok(Err(panic)) => resume_unwind(panic),
-            // The thread lives as long as `self`.
-            Err(_) => pending().await,
-        }
+    pub(super) fn run<F>(&self, task: F) -> impl Future<Output = F::Output>
+    where
+        F: Future<Output: Send> + Unpin + Send + 'static,
+    {
+        let Thread { jobs, executor, .. } = self.thread();
+        call(task, jobs, executor)
     }
 }
 
 impl Spawn for Background {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        let _it_lives_as_long_as_self = self.thread().tasks.send(task);
+        let _it_lives_as_long_as_self = self.thread().jobs.send(Job::Spawn(task));
     }
 }
 
@@ -82,59 +90,41 @@ impl Thread {
     fn start() -> std::io::Result<Self> {
         let runtime =
             Builder::new_current_thread().enable_all().thread_name("leasehold-blocking").build()?;
-        let (executor, (tasks, mut sent)) = (runtime.handle().clone(), mpsc::unbounded_channel());
-        let dispatcher = executor.spawn(async move {
-            while let Some(task) = sent.recv().await {
-                tokio::spawn(task);
-            }
-        });
+        let (executor, (jobs, sent)) = (runtime.handle().clone(), mpsc::unbounded_channel());
+        let dispatcher = executor.spawn(dispatch(sent));
         let thread = thread::Builder::new().name("leasehold".to_owned()).spawn(move || {
             BACKGROUND.set(Some(thread::current().id()));
             drop(runtime.block_on(dispatcher));
             runtime.shutdown_background();
         })?;
-        Ok(Self { id: thread.thread().id(), executor, tasks })
+        Ok(Self { id: thread.thread().id(), executor, jobs: Arc::new(jobs) })
     }
 }
 
-/// A task that the thread polls and its caller can drop. `None` once it is over.
-type Shared<T> = Arc<Mutex<Option<BoxFuture<'static, T>>>>;
-
-/// The caller's side of a task on the thread.
-struct Call<'a, T> {
-    task: Shared<T>,
-    executor: &'a Handle,
-}
-
-impl<T> Drop for Call<'_, T> {
-    /// The task is dropped here and not later on the thread, so that it has cleaned up before
-    /// whatever its caller does next.
-    fn drop(&mut self) {
-        let unfinished = locked(&self.task).take();
-        if let Some(task) = unfinished {
-            let _entered = self.executor.enter();
-            drop(task);
+/// Does the jobs of the thread, until nobody can send any more.
+async fn dispatch(mut sent: mpsc::UnboundedReceiver<Job>) {
+    let (mut batch, mut answered, mut has_spawned) = (Vec::new(), Vec::new(), false);
+    while sent.recv_many(&mut batch, BATCH).await > 0 {
+        let is_full = batch.len() == BATCH;
+        for job in batch.drain(..) {
+            match job {
+                Job::Spawn(task) => {
+                    tokio::spawn(task);
+                    has_spawned = true;
+                }
+                Job::Poll(call) => {
+                    // A task starts before a later call: it may free the key that the call asks for.
+                    if std::mem::take(&mut has_spawned) {
+                        yield_now().await;
+                    }
+                    answered.extend(call.poll());
+                }
+            }
+        }
+        // All at once: otherwise the callers' threads would go back to sleep after each answer.
+        answered.drain(..).for_each(Waker::wake);
+        if is_full {
+            yield_now().await;
         }
     }
-}
-
-/// Polls `task` until it has ended or its caller is gone.
-async fn drive<T>(task: Shared<T>, mut caller: oneshot::Sender<thread::Result<T>>) {
-    let output = poll_fn(|context| {
-        let mut task = locked(&task);
-        let Some(running) = task.as_mut() else { return Poll::Ready(None) };
-        if let Poll::Ready(output) = AssertUnwindSafe(running).catch_unwind().poll_unpin(context) {
-            *task = None;
-            return Poll::Ready(Some(output));
-        }
-        ready!(caller.poll_closed(context));
-        Poll::Ready(None)
-    });
-    if let Some(output) = output.await {
-        let _dropped_if_the_caller_is_gone = caller.send(output);
-    }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,6 +1,7 @@
 //! Time, randomness and background tasks, in one handle.
 
 mod background;
+mod call;
 mod entropy;
 mod errands;
 mod exclusive;
@@ -159,14 +160,18 @@ impl Runtime {
     ///
     /// # Cancellation safety
     /// As if `task` were awaited directly: it is dropped before the drop of this future returns. But
-    /// it may have ended by then, and then its output is dropped, possibly on the other thread.
-    pub async fn run<T: Send + 'static>(
+    /// it may have ended by then, and then its output is dropped.
+    pub fn run<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
-    ) -> T {
-        match self.background.as_deref().filter(|thread| !thread.is_here()) {
-            Some(thread) => thread.run(Box::pin(task.in_current_span())).await,
-            None => Box::pin(task).await,
+    ) -> impl Future<Output = T> + Send {
+        // At once: an `async fn` would copy the task, which is large, into each future around it.
+        let task = Box::pin(task);
+        async move {
+            match self.background.as_deref().filter(|thread| !thread.is_here()) {
+                Some(thread) => thread.run(task.in_current_span()).await,
+                None => task.await,
+            }
         }
     }
 

@@ -97,24 +97,24 @@ pub(super) struct BackgroundClock(Arc<Readings>);
 
 #[derive(Debug)]
 struct Readings {
-    suspension: Suspension,
+    /// The boot-time clock at the origin, where there is one.
+    boot_origin: Option<Duration>,
     origin: Instant,
     thread: Arc<Background>,
 }
 
 impl BackgroundClock {
     pub(super) fn new(thread: Arc<Background>) -> Self {
-        Self(Arc::new(Readings {
-            suspension: Suspension::from_now(),
-            origin: Instant::now(),
-            thread,
-        }))
+        Self(Arc::new(Readings { boot_origin: boot_time(), origin: Instant::now(), thread }))
     }
 }
 
 impl Clock for BackgroundClock {
     fn now(&self) -> Timestamp {
-        self.0.suspension.now(|| self.0.origin.elapsed())
+        // The boot-time clock is the monotonic one plus the suspended time, in one reading.
+        let since_boot = boot_time().zip(self.0.boot_origin);
+        let elapsed = since_boot.map(|(now, origin)| now.saturating_sub(origin));
+        Timestamp::ORIGIN + elapsed.unwrap_or_else(|| self.0.origin.elapsed())
     }
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {

@@ -1,13 +1,14 @@
 //! Tasks and timers on the background thread, whatever the caller's executor does.
 
 use std::{
-    future::pending,
+    future::{pending, poll_fn},
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Arc, mpsc},
+    task::Poll,
     thread,
 };
 
-use futures::{FutureExt as _, executor::block_on};
+use futures::{FutureExt as _, executor::block_on, future::join_all};
 use leasehold::{Locker, Runtime};
 use leasehold_memory::MemoryBackend;
 
@@ -65,6 +66,69 @@ fn a_task_is_dropped_when_the_drop_of_its_caller_returns() {
     has_started.recv().unwrap();
     drop(call);
     assert_eq!(Arc::strong_count(&held), 1);
+}
+
+#[test]
+fn an_output_is_dropped_when_the_drop_of_its_caller_returns() {
+    let (runtime, held) = (Runtime::background(), Arc::new(()));
+    let mut call = Box::pin(runtime.run(std::future::ready(Arc::clone(&held))));
+    let at_once = (&mut call).now_or_never();
+    block_on(runtime.run(async {}));
+    drop((at_once, call));
+    assert_eq!(Arc::strong_count(&held), 1);
+}
+
+/// Far more than tokio lets one task do before it has to yield.
+#[test]
+fn tasks_get_to_their_first_wait_in_the_order_of_their_start() {
+    let (runtime, (order, seen)) = (Runtime::background(), mpsc::channel());
+    let task = |number: u32| {
+        let order = order.clone();
+        async move {
+            for _ in 0..number % 50 {
+                tokio::task::consume_budget().await;
+            }
+            order.send(number).unwrap();
+        }
+    };
+    // The thread finds them all at once.
+    let (go, gate) = mpsc::channel();
+    runtime.spawn(Box::pin(async move { gate.recv().unwrap() }));
+    let mut calls = Vec::new();
+    for number in 0..1_000 {
+        if number % 100 == 0 {
+            runtime.spawn(Box::pin(task(number)));
+        } else {
+            let mut call = Box::pin(runtime.run(task(number)));
+            assert!((&mut call).now_or_never().is_none());
+            calls.push(call);
+        }
+    }
+    go.send(()).unwrap();
+    block_on(join_all(calls));
+    assert!(seen.try_iter().eq(0..1_000));
+}
+
+#[test]
+fn a_task_that_is_always_ready_to_go_on_does_not_stop_the_timers() {
+    let runtime = Runtime::background();
+    let mut sleep = runtime.sleep(ms(20));
+    block_on(runtime.run(poll_fn(move |context| {
+        context.waker().wake_by_ref();
+        sleep.poll_unpin(context)
+    })));
+}
+
+#[test]
+fn a_waker_that_is_left_on_the_thread_does_not_keep_it_running() {
+    let (runtime, (alive, ended)) = (Runtime::background(), mpsc::channel::<()>());
+    let waker = block_on(runtime.run(poll_fn(|context| Poll::Ready(context.waker().clone()))));
+    runtime.spawn(Box::pin(async move {
+        pending::<()>().await;
+        drop((alive, waker));
+    }));
+    drop(runtime);
+    assert_eq!(ended.recv_timeout(secs(30)), Err(mpsc::RecvTimeoutError::Disconnected));
 }
 
 #[test]

@@ -41,18 +41,19 @@ impl RedisBackend {
         &self,
         request: &AcquireRequest,
         deadline: Option<Timestamp>,
-        operation: impl FnOnce(Arc<Queue>, AcquireRequest) -> F + Send,
+        operation: impl FnOnce(Arc<Queue>, AcquireRequest) -> F + Send + 'static,
     ) -> Result<T>
     where
         F: Future<Output = (Result<T>, AcquireRequest)> + Send + 'static,
     {
-        let queue = self.queue(deadline).await?;
-        let (core, answering) = (Arc::clone(&queue.core), operation(queue, request.clone()));
-        let answering = async move {
-            let (answer, request) = answering.await;
+        let (queue, request) = (self.queue(deadline).await?, request.clone());
+        let answering = self.runtime().run(async move {
+            let core = Arc::clone(&queue.core);
+            // Made in here: a future that is moved in takes its room twice.
+            let (answer, request) = operation(queue, request).await;
             (answer, Undelivered::new(core, request, deadline.is_some()))
-        };
-        let (answer, undelivered) = self.runtime().run(answering).await;
+        });
+        let (answer, undelivered) = answering.await;
         undelivered.delivered();
         answer
     }
@@ -108,9 +109,10 @@ impl LockBackend for RedisBackend {
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
         if request.keys().len() > 1 {
-            return poll_acquire(self, request, deadline).await;
+            // In a box, this does not make the future of every acquire larger.
+            return Box::pin(poll_acquire(self, request, deadline)).await;
         }
-        let waiting = self.grant(request, Some(deadline), |queue, request| async move {
+        let waiting = self.grant(request, Some(deadline), move |queue, request| async move {
             (queue.acquire(&request, deadline).await, request)
         });
         waiting.await.map_err(about("acquire", request.key()))

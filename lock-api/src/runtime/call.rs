@@ -1,0 +1,130 @@
+//! A task that the background thread polls for a caller on another thread.
+//!
+//! Every operation of a backend is such a call, so it is lighter than a task of tokio with a channel
+//! for its output. Unlike that, it can also be dropped by its caller.
+
+use std::{
+    future::poll_fn,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    pin::{Pin, pin},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, Wake, Waker},
+    thread,
+};
+
+use tokio::{runtime::Handle, task::unconstrained};
+
+use super::background::{Job, Jobs};
+
+/// The thread's side of a call.
+pub(super) trait Due: Send + Sync {
+    /// Polls the task. If that ends it, this returns the waker of its caller.
+    fn poll(self: Arc<Self>) -> Option<Waker>;
+}
+
+/// A call is its task's waker: waking it puts it among the jobs of the thread.
+struct Call<F: Future> {
+    state: Mutex<State<F>>,
+    is_queued: AtomicBool,
+    /// Weak, since a waker that is left on the thread must not keep the thread running.
+    jobs: Weak<Jobs>,
+}
+
+struct State<F: Future> {
+    /// `None` once it has ended, or its caller is gone.
+    task: Option<F>,
+    output: Option<thread::Result<F::Output>>,
+    caller: Option<Waker>,
+}
+
+/// Has `task` polled by the thread that does these `jobs` on this `executor`.
+pub(super) async fn call<F>(task: F, jobs: &Arc<Jobs>, executor: &Handle) -> F::Output
+where
+    F: Future<Output: Send> + Unpin + Send + 'static,
+{
+    let caller = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+    let state = Mutex::new(State { task: Some(task), output: None, caller: Some(caller) });
+    let call = Arc::new(Call { state, is_queued: false.into(), jobs: Arc::downgrade(jobs) });
+    let (caller, mut is_sent) = (Caller { call, executor }, false);
+    let output = poll_fn(|context| {
+        // Without a look at the state, which the thread is about to lock.
+        if !std::mem::replace(&mut is_sent, true) {
+            caller.call.wake_by_ref();
+            return Poll::Pending;
+        }
+        let mut state = caller.call.state();
+        if let Some(waker) = &mut state.caller {
+            waker.clone_from(context.waker());
+        }
+        state.output.take().map_or(Poll::Pending, Poll::Ready)
+    });
+    output.await.unwrap_or_else(|panic| resume_unwind(panic))
+}
+
+impl<F: Future> Call<F> {
+    fn state(&self) -> MutexGuard<'_, State<F>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<F: Future<Output: Send> + Unpin + Send + 'static> Wake for Call<F> {
+    fn wake(self: Arc<Self>) {
+        if !self.is_queued.swap(true, Ordering::AcqRel)
+            && let Some(jobs) = self.jobs.upgrade()
+        {
+            let _received_while_there_is_a_sender = jobs.send(Job::Poll(self));
+        }
+    }
+}
+
+impl<F: Future<Output: Send> + Unpin + Send + 'static> Due for Call<F> {
+    fn poll(self: Arc<Self>) -> Option<Waker> {
+        // A swap, so that the poll sees what was done before each wake that found the call queued.
+        self.is_queued.swap(false, Ordering::AcqRel);
+        let waker = Waker::from(Arc::clone(&self));
+        let mut state = self.state();
+        // Taken out, so that a panic of its drop is caught too.
+        let mut task = state.task.take()?;
+        let polled = catch_unwind(AssertUnwindSafe(|| {
+            // All calls share the budget of one task of tokio. A call that found it used up could be
+            // overtaken by a later one.
+            let polled =
+                pin!(unconstrained(Pin::new(&mut task))).poll(&mut Context::from_waker(&waker));
+            if polled.is_pending() {
+                state.task = Some(task);
+            } else {
+                drop(task);
+            }
+            polled
+        }));
+        state.output = Some(match polled {
+            Ok(Poll::Pending) => return None,
+            Ok(Poll::Ready(output)) => Ok(output),
+            Err(panic) => Err(panic),
+        });
+        state.caller.take()
+    }
+}
+
+/// The caller's side of a call.
+struct Caller<'a, F: Future> {
+    call: Arc<Call<F>>,
+    executor: &'a Handle,
+}
+
+impl<F: Future> Drop for Caller<'_, F> {
+    /// The task or its output is dropped here and not later on the thread, so that it has cleaned up
+    /// before whatever its caller does next.
+    fn drop(&mut self) {
+        let mut state = self.call.state();
+        let (task, output, _caller) = (state.task.take(), state.output.take(), state.caller.take());
+        drop(state);
+        if task.is_some() || output.is_some() {
+            let _entered = self.executor.enter();
+            drop((task, output));
+        }
+    }
+}
