@@ -18,7 +18,9 @@ impl Ticket<'_> {
     /// The argument for a call at `now`. However late the call is, the ticket does not last beyond `until`.
     pub(crate) fn arg(&self, now: Timestamp) -> String {
         let left = self.ttl.min(self.until.since(now));
-        format!("{} {}", left.as_micros().max(1), self.channel)
+        let mut arg = String::with_capacity(21 + self.channel.len());
+        let _infallible = write!(arg, "{} ", left.as_micros().max(1));
+        arg + self.channel
     }
 }
 
@@ -80,7 +82,8 @@ impl AcquireArgs {
 
 /// The request as the record will have it: id, minimum hold in µs, `-` for no extras, holder.
 pub(crate) fn claim(request: &AcquireRequest) -> String {
-    let mut claim = String::with_capacity(96);
+    let holder = request.holder().encode();
+    let mut claim = String::with_capacity(64 + holder.len());
     push_id(&mut claim, request.id());
     match request.min_hold() {
         None => claim.push_str(" 0 - "),
@@ -89,7 +92,7 @@ pub(crate) fn claim(request: &AcquireRequest) -> String {
             let _infallible = write!(claim, " {} - ", hold.as_nanos().div_ceil(1_000));
         }
     }
-    claim.push_str(&request.holder().encode());
+    claim.push_str(&holder);
     claim
 }
 

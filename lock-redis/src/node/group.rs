@@ -5,7 +5,7 @@ use std::{
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     task::Poll,
     time::Duration,
@@ -25,11 +25,9 @@ use crate::{
     scripts::Op,
 };
 
-/// If this many other operations are in flight, an operation waits to be sent with others. If there are fewer, it is sent at once, as a
-/// group of one.
-const FEW: usize = 4;
-/// How many groups are in flight at once. The server works on one while the callers of the other go on.
-const SENDERS: usize = 2;
+/// How many groups are in flight at once. With more, a slow server would get many small groups, each
+/// of which costs it the start of a script. With fewer, callers would wait for a distant one's answers.
+const SENDERS: usize = 4;
 /// How many operations one script takes at most, so that it does not block the server for long.
 const MOST: usize = 64;
 
@@ -67,9 +65,10 @@ pub(crate) struct Groups {
 #[derive(Debug)]
 struct Shared {
     connection: Connection,
-    /// How many operations wait, and how many are in flight in groups.
+    /// How many operations wait.
     unsent: AtomicUsize,
-    sent: AtomicUsize,
+    /// Whether the last group had several operations. Their callers tend to come back together.
+    is_busy: AtomicBool,
 }
 
 /// Where the senders take waiting operations from.
@@ -80,8 +79,8 @@ impl Groups {
     pub(super) fn start(connection: &Connection, script_path: ScriptPath, dialer: &Dialer) -> Self {
         let (waiting, members) = mpsc::unbounded_channel();
         let members = Arc::new(Mutex::new(members));
-        let (under_way, unsent, sent) = Default::default();
-        let shared = Arc::new(Shared { connection: connection.clone(), unsent, sent });
+        let (under_way, unsent, is_busy) = Default::default();
+        let shared = Arc::new(Shared { connection: connection.clone(), unsent, is_busy });
         for _ in 0..SENDERS {
             dialer.runtime.spawn(Box::pin(send(Arc::clone(&shared), Arc::clone(&members))));
         }
@@ -92,13 +91,12 @@ impl Groups {
 async fn send(shared: Arc<Shared>, waiting: Waiting) {
     loop {
         let mut members = waiting.lock().await;
-        let Some(Taken { all, questions, group }) = next(&shared, &mut members).await else {
+        let Some(Taken { all, questions, group }) = next(&mut members).await else {
             return;
         };
-        let size = group.len();
+        shared.is_busy.store(group.len() > 1, Relaxed);
         let (parts, mut callers): (Vec<_>, Vec<_>) =
             group.into_iter().filter_map(|member| Some((member.part?, member.answer))).unzip();
-        shared.sent.fetch_add(size, Relaxed);
         // The first poll writes the group. `members` is still locked, so that no later operation can overtake it.
         let mut deciding = pin!(decide(&shared.connection, &parts));
         let written = poll!(deciding.as_mut());
@@ -111,7 +109,6 @@ async fn send(shared: Arc<Shared>, waiting: Waiting) {
             Poll::Ready(answers) => answers,
             Poll::Pending => deciding.await,
         };
-        shared.sent.fetch_sub(size, Relaxed);
         match answers {
             Ok(answers) => {
                 for (caller, answer) in callers.into_iter().zip(answers) {
@@ -144,14 +141,12 @@ struct Taken {
 }
 
 /// Takes the next operations to send. `None` when the connection is no longer used.
-async fn next(shared: &Shared, waiting: &mut mpsc::UnboundedReceiver<Member>) -> Option<Taken> {
+async fn next(waiting: &mut mpsc::UnboundedReceiver<Member>) -> Option<Taken> {
     let first = waiting.recv().await?;
     // Callers that were just answered can add their next operation to this group.
     tokio::task::yield_now().await;
-    // Leaves a share for the other sender.
-    let share = (1 + waiting.len() + shared.sent.load(Relaxed)).div_ceil(SENDERS).min(MOST);
     let others = iter::from_fn(|| waiting.try_recv().ok());
-    let mut taken: Vec<_> = iter::once(first).chain(others).take(share).collect();
+    let mut taken: Vec<_> = iter::once(first).chain(others).take(MOST).collect();
     let all = taken.len();
     // An acquire whose caller is gone is not sent. A release is sent in any case.
     taken.retain(|member| member.is_release() || !member.answer.is_closed());
@@ -169,17 +164,19 @@ impl Member {
 }
 
 impl Groups {
-    /// Sends an operation to `group.lua`, which has the fast paths, together with others if many are in flight.
+    /// Sends an operation to `group.lua`, which has the fast paths: at once if it is the only one, and
+    /// otherwise together with others.
     pub(crate) async fn run_fast(&self, part: Part) -> Answer {
-        let few = match self.script_path {
-            ScriptPath::General => return Ok(None),
-            ScriptPath::Usual => FEW,
-            ScriptPath::Alone => usize::MAX,
-            ScriptPath::Grouped => 0,
-        };
         let others = self.under_way.fetch_add(1, Relaxed);
         let _under_way = UnderWay(self);
-        if others < few && self.shared.unsent.load(Relaxed) == 0 {
+        let Shared { unsent, is_busy, .. } = &*self.shared;
+        let alone = match self.script_path {
+            ScriptPath::General => return Ok(None),
+            ScriptPath::Usual => others == 0 && !is_busy.load(Relaxed),
+            ScriptPath::Alone => true,
+            ScriptPath::Grouped => false,
+        };
+        if alone && unsent.load(Relaxed) == 0 {
             let mut answers = decide(&self.shared.connection, &[part]).await?;
             return Ok(answers.pop().flatten());
         }
@@ -208,7 +205,12 @@ impl Groups {
         let answered = tokio::time::timeout(self.timeout, answered).await;
         match answered {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) | Err(_) => Err(silent()),
+            Ok(Err(_)) => Err(silent()),
+            Err(_) => {
+                // The senders would have reported a silent server by now, so their executor hangs.
+                self.shared.connection.abandon();
+                Err(silent())
+            }
         }
     }
 }

@@ -8,7 +8,7 @@
 local call, sub, byte, find = redis.pcall, string.sub, string.byte, string.find
 local head, released, reply, floor, greatest = ARGV[1], '0000000000000000', now, nil, nil
 local releases = 2 * #KEYS + 1 - #ARGV
-local word, terms, ttl, ticket, times, decide = releases + 2, nil, nil, nil, nil, nil
+local word, terms, ttl, gap, granted, decide = releases + 2, nil, nil, nil, nil, nil
 
 -- The server has lost its data, behind a proxy that kept the connection.
 if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= sub(head, 7) then
@@ -34,21 +34,21 @@ for i = 1, #KEYS do
   else
     local claim = ARGV[word + 1]
     if ARGV[word] ~= terms then
-      terms, times = ARGV[word], nil
-      local gap = find(terms, ' ', 1, true)
-      ttl, ticket = gap and sub(terms, 1, gap - 1) or terms, gap and sub(terms, gap + 1) or ''
+      terms, granted = ARGV[word], nil
+      gap = find(terms, ' ', 1, true)
+      ttl = gap and sub(terms, 1, gap - 1) or terms
     end
     word = word + 2
     if v == false then floor = floor or redis.call('GET', FLOOR) or '' end
     -- Free, and known to this epoch.
     if v == false and floor < now or v and find(v, released, 49, true) == 49 and find(v, head, 1, true) == 1 and byte(v, 131) ~= 45
       and sub(v, 32, 47) < now and not find(v, sub(claim, 1, 16), 83, true) then
-      times = times or now .. ' ' .. string.format('%016d', now + ttl) .. ' ' .. now .. ' '
+      granted = granted or head .. ' ' .. now .. string.format(' %016d ', now + ttl) .. now .. ' '
       -- The id that was released moves up to those that are gone.
       local gone = v and sub(v, 99, 146) or '------------------------------------------------'
-      done = call('SET', key, head .. ' ' .. times .. gone .. claim{{in_use}}).ok
+      done = call('SET', key, granted .. gone .. claim{{in_use}}).ok
     end
-    args = done or {claim, ttl, head, ticket}
+    args = done or {claim, ttl, head, gap and sub(terms, gap + 1) or ''}
   end
   if not done then
     -- Made only where it is needed: what a function shares with its surroundings is costly.

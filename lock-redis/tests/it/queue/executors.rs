@@ -133,3 +133,16 @@ fn an_attempt_to_connect_that_stands_still_is_made_elsewhere() {
         answer.is_some_and(|answer| answer.is_ok())
     });
 }
+
+/// Operations that come together wait for a task on the connection's executor.
+#[test]
+fn a_connection_whose_executor_stands_still_is_replaced_after_a_group() {
+    let server = RedisServer::start();
+    let process = Process::start(builder(&server).response_timeout(Duration::from_millis(300)));
+    let elsewhere = Process::start_with(Arc::clone(&process.backend));
+    let (backend, [a, b]) = (&elsewhere.backend, [exclusive("a"), exclusive("b")]);
+    let tries = futures::future::join(backend.try_acquire(&a), backend.try_acquire(&b));
+    let (alone, in_a_group) = elsewhere.run(tries);
+    assert!(alone.is_err() && in_a_group.is_err(), "{alone:?}, {in_a_group:?}");
+    until("it is connected", || elsewhere.run(backend.try_acquire(&exclusive("c"))).is_ok());
+}
