@@ -104,7 +104,7 @@ impl RedisConfig {
             address_map: AddressMap::default(),
             client_name: None,
             prefix: "lh".to_owned(),
-            lanes: 2,
+            lanes: 1,
             response_timeout: Duration::from_millis(500),
             connection_timeout: Duration::from_secs(1),
             user_timeout: Duration::from_secs(5),
@@ -163,8 +163,9 @@ impl RedisConfig {
         self
     }
 
-    /// How many connections the keys are spread over: 1 to 16, default 2. Each is shared by all tasks. More of them isolate keys from
-    /// each other, but make nothing faster.
+    /// How many connections the keys are spread over: 1 to 16, default 1. Each is shared by all
+    /// tasks. More of them isolate keys from each other, but cost speed: only operations on the same
+    /// connection are sent as one script.
     pub const fn lanes(mut self, lanes: usize) -> Self {
         self.lanes = lanes;
         self

@@ -32,11 +32,11 @@ async fn every_connection_has_the_programs_name_or_the_given_one() {
     let program = std::env::current_exe().unwrap();
     let program = program.file_name().unwrap().to_str().unwrap();
     let clock = named.runtime().clone();
-    // Two lanes, and the one that listens.
-    while names(&server).len() < 4 {
+    // The locker has one for commands, and one that listens.
+    while names(&server).len() < 3 {
         clock.sleep(Duration::from_millis(5)).await;
     }
-    assert_eq!(names(&server), ["checkout-7", program, program, program]);
+    assert_eq!(names(&server), ["checkout-7", program, program]);
     drop(guard);
     let error = RedisConfig::new("redis://localhost").client_name("a name").validate().unwrap_err();
     assert!(error.to_string().contains("client_name"), "{error}");
