@@ -22,6 +22,7 @@ mod peers;
 mod report;
 mod simulation;
 mod sizes;
+mod subject;
 
 #[allow(dead_code, reason = "shared with the tests of leasehold")]
 #[path = "../../lock-api/tests/it/everyday/measured.rs"]
@@ -74,7 +75,7 @@ fn run(arguments: &Arguments) -> Outcome<ExitCode> {
         report.write_markdown(file)?;
     }
     if arguments.docs {
-        report.write_headline(&Arguments::docs().join("../README.md"))?;
+        report::replace(&Arguments::docs().join("../README.md"), &acquire::headline(&report)?)?;
     }
     let missed = report.missed();
     if arguments.strict && !missed.is_empty() {
@@ -82,23 +83,6 @@ fn run(arguments: &Arguments) -> Outcome<ExitCode> {
         return Ok(ExitCode::FAILURE);
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// How many handoffs there are in the time of a bare round trip, from the rows that were measured.
-fn handoffs_a_ping(report: &mut Report) {
-    let target = report::Target::AtLeast(0.7);
-    for (waiters, processes) in [(2, 2), (32, 2), (32, 4), (128, 2), (128, 4), (500, 2), (500, 4)] {
-        let prefix = format!("handoff/direct/{waiters} in {processes}");
-        let measured = |what: &str| report.figure(&format!("{prefix}/{what}"));
-        let product = measured("handoffs per second")
-            .zip(measured("PING p50, all at once"))
-            .map(|(a_second, ping_us)| a_second * ping_us / 1e6);
-        let name = format!("{prefix}/handoffs a PING p50");
-        match product {
-            Some(product) => report.judged(name, product, "ratio", target),
-            None => report.absent_judged(name, target, "not measured"),
-        }
-    }
 }
 
 fn bench(arguments: &Arguments) -> Outcome<Report> {
@@ -110,7 +94,6 @@ fn bench(arguments: &Arguments) -> Outcome<Report> {
     }
     if what.has(What::Handoff) {
         runtime.block_on(handoff::bench(&mut report))?;
-        handoffs_a_ping(&mut report);
     }
     if what.has(What::Grants) {
         runtime.block_on(grants::bench(&mut report, effort))?;

@@ -5,12 +5,12 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{Locker, async_trait};
 use leasehold_redis::RedisBackend;
 
-use super::subject::{Bare, Connection, Pairs};
 use crate::{
     Outcome,
     effort::Effort,
     measure,
     report::{Report, Target},
+    subject::{Bare, Connection, Pairs},
 };
 
 /// Waits for the key, as callers do who have time.

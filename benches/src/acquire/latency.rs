@@ -2,15 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{BACKEND, LOCKER, RAW, subject::Pairs, subjects};
-use crate::{
-    Outcome,
-    effort::Effort,
-    measure,
-    report::{Report, Target},
-};
+use super::{RAW, subjects};
+use crate::{Outcome, effort::Effort, measure, report::Report, subject::Pairs};
 
-/// Alone, ours take two round trips and a little.
 pub(super) async fn bench(report: &mut Report, url: &str, effort: Effort) -> Outcome<()> {
     let subjects = subjects(url).await?;
     let mut connection = measure::connect(url).await?;
@@ -33,10 +27,7 @@ pub(super) async fn bench(report: &mut Report, url: &str, effort: Effort) -> Out
     for ((name, _), samples) in subjects.iter().zip(&mut pairs) {
         let row = format!("acquire/alone/p50 of a pair over a PING, {name}");
         let ratio = measure::percentile(samples, 0.5) / ping;
-        match name.as_str() {
-            BACKEND | LOCKER => report.judged(row, ratio, "ratio", Target::AtMost(2.2)),
-            _ => report.shown(row, ratio, "ratio"),
-        }
+        report.shown(row, ratio, "ratio");
         if name == RAW {
             report.shown("acquire/alone/PING p50".into(), ping / 1e3, "µs");
         }

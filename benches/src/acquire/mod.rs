@@ -1,10 +1,10 @@
 //! Uncontended: one acquire and one release, on keys that nobody else wants.
 
 mod crowd;
+mod headline;
 mod latency;
 mod pooled;
 mod rate;
-mod subject;
 mod trips;
 
 use std::sync::Arc;
@@ -13,20 +13,18 @@ use leasehold::Locker;
 use leasehold_redis::RedisBackend;
 use leasehold_test_servers::RedisServer;
 
-use self::rate::{Rates, interleaved};
-pub(crate) use self::{
-    rate::Keys,
-    subject::{Bare, Connection, Pairs, TTL, TTL_MS},
-};
+pub(crate) use self::headline::headline;
+use self::rate::{Keys, Rates, interleaved};
 use crate::{
     Outcome,
     effort::Effort,
     peers,
     report::{Report, Target},
+    subject::{Bare, Connection, Pairs},
 };
 
 /// How many tasks take locks at once, and the target for a locker over the bare commands.
-pub(crate) const TASKS: [(usize, f64); 4] = [(1, 0.75), (16, 1.0), (64, 1.1), (256, 0.9)];
+const TASKS: [(usize, f64); 4] = [(1, 0.75), (16, 1.0), (64, 1.1), (256, 0.9)];
 
 /// The backend alone, and as users have it.
 const BACKEND: &str = "leasehold";
@@ -44,6 +42,7 @@ pub(crate) async fn bench(report: &mut Report, effort: Effort) -> Outcome<()> {
     connections(report, &url, effort).await?;
     others(report, &url, &peers::ALL[..1], 16, effort).await?;
     others(report, &url, peers::ALL, 64, effort).await?;
+    others(report, &url, &peers::ALL[..1], 256, effort).await?;
     // Last, since the records of fresh keys expire during whatever follows.
     rates(report, &url, effort).await
 }
@@ -60,7 +59,7 @@ async fn subjects(url: &str) -> Outcome<Vec<(String, Arc<dyn Pairs>)>> {
 }
 
 /// The name of the row that compares a locker with the bare commands.
-pub(crate) fn over_raw(tasks: usize, keys: Keys) -> String {
+fn over_raw(tasks: usize, keys: Keys) -> String {
     format!("acquire/{tasks} tasks, {keys} keys/pairs a second, {LOCKER} over {RAW}")
 }
 

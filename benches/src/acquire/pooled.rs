@@ -10,12 +10,12 @@ use redis::Script;
 use super::{
     BACKEND,
     rate::{Keys, interleaved},
-    subject::{DELETE_IF_MINE, Pairs, TTL_MS, delete_if_mine, done},
 };
 use crate::{
     Outcome,
     effort::Effort,
     report::{Report, Target},
+    subject::{DELETE_IF_MINE, Pairs, TTL_MS, delete_if_mine, done},
 };
 
 const POOLED: &str = "bb8(16), checked out";

@@ -2,14 +2,13 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
-use super::subject::Pairs;
-use crate::{Outcome, effort::Effort, measure, peers::Program};
+use crate::{Outcome, effort::Effort, measure, peers::Program, subject::Pairs};
 
 const KEYS_PER_TASK: u64 = 16;
 
 /// Which keys the tasks lock.
 #[derive(Clone, Copy)]
-pub(crate) enum Keys {
+pub(super) enum Keys {
     /// Each has a few, and takes them in turns.
     Reused,
     /// No key is locked twice, as with the numbers of orders.

@@ -14,8 +14,8 @@ use crate::{
     report::{Report, Target},
 };
 
-/// Two that carry commands, one that listens, and one to spare.
-const FEW: f64 = 4.0;
+/// One that carries commands, one that listens, and one for long answers.
+const FEW: f64 = 3.0;
 
 pub(super) async fn bench(report: &mut Report, effort: Effort) -> Outcome<()> {
     let waiters = effort.pick(500, 20);

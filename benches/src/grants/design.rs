@@ -8,22 +8,13 @@ use leasehold_redis::RedisBackend;
 use redis::{Script, aio::MultiplexedConnection};
 use tokio::sync::Notify;
 
-use super::baton::Baton;
 use crate::{
-    Outcome,
-    acquire::{TTL, TTL_MS},
-    measure,
+    Outcome, measure,
+    subject::{Baton, TTL, TTL_MS, Turns},
 };
 
 const DELETE_AND_TELL: &str = "if redis.call('GET', KEYS[1]) == ARGV[1] then \
 redis.call('DEL', KEYS[1]) redis.call('PUBLISH', 'freed', '') end";
-
-/// One that waits for a key, again and again.
-#[async_trait]
-pub(crate) trait Turns: Send + Sync {
-    /// Waits for the key, holds it as the baton says, and releases it.
-    async fn turn(&self, baton: &Baton) -> Outcome<()>;
-}
 
 /// Ours: the releasing script grants the next waiter.
 pub(super) struct Direct(RedisBackend);

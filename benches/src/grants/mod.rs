@@ -1,6 +1,5 @@
 //! From a release to the next grant, with waiters in the queue; and how many connections those who wait take.
 
-mod baton;
 mod connections;
 mod design;
 mod scripts;
@@ -10,18 +9,15 @@ use std::sync::Arc;
 use leasehold_test_servers::RedisServer;
 
 use self::design::{Direct, Notified};
-pub(crate) use self::{baton::Baton, design::Turns};
 use crate::{
     Outcome,
     effort::Effort,
     measure, peers,
     report::{Report, Target},
+    subject::{Baton, Samples, Turns},
 };
 
 const WAITERS: [usize; 3] = [2, 8, 64];
-
-/// The samples of one design, in ns.
-type Samples = Vec<u64>;
 
 pub(crate) async fn bench(report: &mut Report, effort: Effort) -> Outcome<()> {
     connections::bench(report, effort).await?;

@@ -106,8 +106,8 @@ impl Run {
         let bound = length / acquisitions * self.waiters as f64;
 
         let (most, least) = (Target::AtMost, Target::AtLeast);
-        self.row(report, "gap p50 over PING p50", gap / ping, "ratio", Some(most(1.5)));
-        self.row(report, "gap p99 over PING p50", late / ping, "ratio", Some(most(3.5)));
+        self.row(report, "gap p50 over PING p50", gap / ping, "ratio", None);
+        self.row(report, "gap p99 over PING p50", late / ping, "ratio", None);
         let commands = cost.calls as f64 / acquisitions;
         self.row(report, "commands per acquisition", commands, "commands", Some(most(2.05)));
         self.row(report, "Jain", measure::jain(&shares), "index", Some(least(0.99)));

@@ -15,9 +15,8 @@ use leasehold_test_servers::server::binary;
 
 use super::{counted_by, valgrind};
 use crate::{
-    Outcome,
-    acquire::{Bare, Connection, Pairs},
-    measure,
+    Outcome, measure,
+    subject::{Bare, Connection, Pairs},
 };
 
 const KEYS_PER_TASK: usize = 16;

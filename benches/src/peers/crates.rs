@@ -8,8 +8,7 @@ use rslock::LockManager;
 
 use crate::{
     Outcome,
-    acquire::{Pairs, TTL},
-    grants::{Baton, Turns},
+    subject::{Baton, Pairs, TTL, Turns},
 };
 
 pub(super) struct Rslock(LockManager);

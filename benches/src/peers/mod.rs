@@ -12,7 +12,10 @@ pub(crate) use program::Program;
 #[cfg(feature = "peers")]
 pub(crate) use setup::go;
 
-use crate::{Outcome, acquire::Pairs, grants::Turns};
+use crate::{
+    Outcome,
+    subject::{Pairs, Turns},
+};
 
 /// Another library.
 pub(crate) struct Peer {

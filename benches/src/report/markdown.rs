@@ -13,7 +13,7 @@ pub(super) fn write(rows: &[Row], machine: &Machine, file: &Path) -> Outcome<()>
 }
 
 /// Puts this text between the marks of a page.
-pub(super) fn replace(file: &Path, text: &str) -> Outcome<()> {
+pub(crate) fn replace(file: &Path, text: &str) -> Outcome<()> {
     let page = std::fs::read_to_string(file)
         .map_err(|error| format!("can't read {}: {error}", file.display()))?;
     std::fs::write(file, put_into(&page, text)?)?;

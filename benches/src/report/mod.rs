@@ -8,12 +8,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use machine::Machine;
+pub(crate) use self::{machine::Machine, markdown::replace};
 
-use crate::{
-    Outcome,
-    acquire::{Keys, TASKS, over_raw},
-};
+use crate::Outcome;
 
 /// Every figure of a run, printed as it comes.
 #[derive(Serialize, Deserialize)]
@@ -198,39 +195,11 @@ impl Report {
     pub(crate) fn write_markdown(&self, file: &Path) -> Outcome<()> {
         markdown::write(&self.rows, &self.machine, file)
     }
-
-    /// Writes a locker's rate over that of the bare commands, for all numbers of tasks.
-    pub(crate) fn write_headline(&self, file: &Path) -> Outcome<()> {
-        markdown::replace(file, &self.headline()?)
-    }
-
-    fn headline(&self) -> Outcome<String> {
-        let tasks = TASKS.map(|(tasks, _)| tasks.to_string()).join(" | ");
-        let mut table = format!("| Tasks at once | {tasks} |\n|---|---|---|---|---|\n");
-        for keys in [Keys::Fresh, Keys::Reused] {
-            table += &format!("| {keys} keys |");
-            for (tasks, _) in TASKS {
-                let row = over_raw(tasks, keys);
-                let ratio = self.figure(&row).ok_or_else(|| format!("`{row}` was not measured"))?;
-                table += &format!(" {ratio:.2} |");
-            }
-            table += "\n";
-        }
-        Ok(table)
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_readme_shows_the_figures_that_were_measured() -> Outcome<()> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let headline = Report::read(&root.join("docs/performance.json"))?.headline()?;
-        assert!(std::fs::read_to_string(root.join("README.md"))?.contains(&headline), "{headline}");
-        Ok(())
-    }
 
     #[test]
     fn a_bound_itself_is_met_on_either_side() {

@@ -1,4 +1,4 @@
-//! What is compared: each takes a key and gives it back.
+//! Each of these takes a key and gives it back.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use crate::Outcome;
 pub(crate) const TTL: Duration = Duration::from_millis(TTL_MS);
 pub(crate) const TTL_MS: u64 = 30_000;
 
-pub(super) const DELETE_IF_MINE: &str =
+pub(crate) const DELETE_IF_MINE: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0";
 const SET_WITH_FENCE: &str = "if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then \
 local t = redis.call('TIME') local n = t[1] * 1000000 + t[2] \
@@ -63,7 +63,7 @@ impl Bare {
     }
 
     /// The same with a token from the server's clock.
-    pub(super) fn fenced(connection: Connection) -> Self {
+    pub(crate) fn fenced(connection: Connection) -> Self {
         Self { connection, runtime: Runtime::tokio(), fenced: true }
     }
 }
@@ -88,7 +88,7 @@ impl Pairs for Bare {
 }
 
 /// Whether it was.
-pub(super) async fn delete_if_mine(
+pub(crate) async fn delete_if_mine(
     connection: &mut MultiplexedConnection,
     script: &str,
     name: &str,

@@ -8,11 +8,22 @@ use std::{
     time::Duration,
 };
 
-use super::{Samples, design::Turns};
+use leasehold::async_trait;
+
 use crate::{Outcome, measure};
 
 /// How long each holder holds: everybody else waits again by then.
 const HOLD: Duration = Duration::from_millis(3);
+
+/// The samples of one design, in ns.
+pub(crate) type Samples = Vec<u64>;
+
+/// One that waits for a key, again and again.
+#[async_trait]
+pub(crate) trait Turns: Send + Sync {
+    /// Waits for the key, holds it as the baton says, and releases it.
+    async fn turn(&self, baton: &Baton) -> Outcome<()>;
+}
 
 /// Seen by every waiter of a round.
 pub(crate) struct Baton {
@@ -27,7 +38,7 @@ pub(crate) struct Baton {
 
 impl Baton {
     /// This many waiters, half on either client, hand a key on this often.
-    pub(super) async fn round(
+    pub(crate) async fn round(
         clients: &[Arc<dyn Turns>; 2],
         waiters: usize,
         turns: u64,
