@@ -1,4 +1,4 @@
 //! libFuzzer's entry to [`leasehold_fuzz::history`].
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| leasehold_fuzz::history(data));
+leasehold_fuzz::entry!(history);

@@ -1,4 +1,4 @@
 //! libFuzzer's entry to [`leasehold_fuzz::lock_key`].
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| leasehold_fuzz::lock_key(data));
+leasehold_fuzz::entry!(lock_key);

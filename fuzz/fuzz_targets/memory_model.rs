@@ -1,4 +1,4 @@
 //! libFuzzer's entry to [`leasehold_fuzz::memory_model`].
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| leasehold_fuzz::memory_model(data));
+leasehold_fuzz::entry!(memory_model);

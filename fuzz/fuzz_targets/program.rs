@@ -1,4 +1,4 @@
 //! libFuzzer's entry to [`leasehold_fuzz::program`].
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| leasehold_fuzz::program(data));
+leasehold_fuzz::entry!(program);

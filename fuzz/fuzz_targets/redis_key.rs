@@ -1,4 +1,4 @@
 //! libFuzzer's entry to [`leasehold_fuzz::redis_key`].
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| leasehold_fuzz::redis_key(data));
+leasehold_fuzz::entry!(redis_key);

@@ -3,8 +3,8 @@
 use leasehold_testkit::{
     check::{Limits, lock::Options},
     history::{
-        Call, Effect, ContentionReason, History, HistoryBuilder, LeaseRequest, LeaseView, Mode, OpId,
-        Outcome,
+        Call, ContentionReason, Effect, History, HistoryBuilder, LeaseRequest, LeaseView, Mode,
+        OpId, Outcome,
     },
     model::lock::{Policy, Slack},
     selftest::differential::{Case, compare},
@@ -111,9 +111,9 @@ fn outcome(bytes: &mut Bytes<'_>, call: &Call) -> Outcome {
     match (call, choice) {
         (_, 7) => Outcome::Error { effect: Effect::Unknown, kind: None },
         (_, 6) => Outcome::Error { effect: Effect::None, kind: None },
-        (Call::TryAcquire(_), 0..=2) => {
-            Outcome::Held { reason: bytes.one_of(&[ContentionReason::Lease, ContentionReason::Queue]) }
-        }
+        (Call::TryAcquire(_), 0..=2) => Outcome::Held {
+            reason: bytes.one_of(&[ContentionReason::Lease, ContentionReason::Queue]),
+        },
         (Call::Acquire { .. }, 0 | 1) => Outcome::TimedOut,
         (Call::TryAcquire(request) | Call::Acquire { request, .. }, _) => {
             Outcome::Granted { token, ttl_ns: request.ttl_ns }

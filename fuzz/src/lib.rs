@@ -45,3 +45,21 @@ pub use program::program;
 pub use redis_key::redis_key;
 pub use redis_reply::redis_reply;
 pub use redis_url::redis_url;
+
+/// Makes a program of a target. Under cargo-fuzz, libFuzzer runs it; otherwise it runs the files
+/// that its arguments name, such as an input that crashed.
+#[macro_export]
+macro_rules! entry {
+    ($body:ident) => {
+        #[cfg(fuzzing)]
+        libfuzzer_sys::fuzz_target!(|data: &[u8]| $crate::$body(data));
+
+        #[cfg(not(fuzzing))]
+        fn main() -> std::io::Result<()> {
+            for file in std::env::args_os().skip(1) {
+                $crate::$body(&std::fs::read(file)?);
+            }
+            Ok(())
+        }
+    };
+}

@@ -7,7 +7,7 @@ use leasehold_memory::{MemoryBackend, state::Retention};
 use leasehold_testkit::{
     check::Limits,
     generate::{
-        Action, LeaseSpec, Finding, LeaseRef, Link, Program, Sharing, Step, on_virtual_time_within,
+        Action, Finding, LeaseRef, LeaseSpec, Link, Program, Sharing, Step, on_virtual_time_within,
     },
 };
 
