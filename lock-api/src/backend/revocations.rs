@@ -18,6 +18,12 @@ pub trait RevocationListener: Debug + Send + Sync {
         self.revoked(id);
     }
 
+    /// The lease of `id` can't be relied on: the server is out of reach, and a replica may take over
+    /// without it. It still has to be released. By default this calls [`revoked`](Self::revoked).
+    fn unconfirmed(&self, id: LeaseId) {
+        self.revoked(id);
+    }
+
     /// The backend's clock stepped forward, by `by` at the most. The answer to a request that was sent at `seen` showed it. A lease that
     /// was granted or extended by a request sent before `seen` ends `by` sooner than the backend had said. Must not block.
     fn clock_stepped(&self, by: Duration, seen: Timestamp);
@@ -57,6 +63,11 @@ impl RevocationListeners {
     /// Notifies all listeners that revocations may have been missed before.
     pub fn notify_may_have_missed(&self) {
         self.each(|listener| listener.may_have_missed());
+    }
+
+    /// Notifies all listeners of a lease that is [unconfirmed](RevocationListener::unconfirmed).
+    pub fn notify_unconfirmed(&self, id: LeaseId) {
+        self.each(|listener| listener.unconfirmed(id));
     }
 
     /// The former name of [`notify_revoked`](Self::notify_revoked).

@@ -142,6 +142,13 @@ impl Drop for Keeper {
 
 /// Never let a record notify its holder while the schedule is locked: the holder may call the keeper, which locks the schedule.
 impl Shared {
+    fn lose(&self, id: LeaseId, loss: Loss) {
+        if let Some(record) = self.record(id) {
+            record.end(End::Lost(loss), self.now());
+            self.schedule().update(id);
+        }
+    }
+
     fn schedule(&self) -> MutexGuard<'_, Schedule> {
         self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -183,10 +190,11 @@ impl Shared {
 
 impl RevocationListener for Shared {
     fn revoked(&self, id: LeaseId) {
-        if let Some(record) = self.record(id) {
-            record.end(End::Lost(Loss::Revoked), self.now());
-            self.schedule().update(id);
-        }
+        self.lose(id, Loss::Revoked);
+    }
+
+    fn unconfirmed(&self, id: LeaseId) {
+        self.lose(id, Loss::Unconfirmed);
     }
 
     fn revoked_on(&self, id: LeaseId, key: &LockKey) {

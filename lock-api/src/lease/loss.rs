@@ -21,6 +21,9 @@ pub enum Loss {
     Revoked,
     /// The locker was shut down, and its guard was still alive near the end of the shutdown's timeout.
     Shutdown,
+    /// The backend's server was out of reach before its replicas had confirmed the lease. One of them
+    /// may take over without it.
+    Unconfirmed,
 }
 
 impl Loss {
@@ -32,6 +35,7 @@ impl Loss {
             Self::Refused => "refused",
             Self::Revoked => "revoked",
             Self::Shutdown => "shutdown",
+            Self::Unconfirmed => "unconfirmed",
         }
     }
 }
@@ -43,6 +47,9 @@ impl fmt::Display for Loss {
             Self::Refused => "the backend says that the lease is over",
             Self::Revoked => "the lease was revoked",
             Self::Shutdown => "the locker was shut down",
+            Self::Unconfirmed => {
+                "the server is out of reach, and its replicas may not have the lease"
+            }
         })
     }
 }

@@ -65,6 +65,7 @@ pub(super) fn lost(loss: Loss) {
         Loss::Refused => series!(LOST, "cause" => "refused"),
         Loss::Revoked => series!(LOST, "cause" => "revoked"),
         Loss::Shutdown => series!(LOST, "cause" => "shutdown"),
+        Loss::Unconfirmed => series!(LOST, "cause" => "unconfirmed"),
     };
     emit::count(series);
 }

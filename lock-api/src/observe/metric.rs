@@ -96,7 +96,7 @@ metrics! {
         "Renewals by the keep-alive, by outcome.",
     RENEW_LAG: Histogram Seconds "leasehold_renew_lag_seconds" []
         "Delay of renewals against their plan.",
-    LOST: Counter Count "leasehold_lost_total" ["cause" &["expired", "refused", "revoked", "shutdown"]]
+    LOST: Counter Count "leasehold_lost_total" ["cause" &["expired", "refused", "revoked", "shutdown", "unconfirmed"]]
         "Leases that ended before their holder gave them up.",
     FAILURES: Counter Count "leasehold_failures_total" ["operation" OPERATIONS, "kind" KINDS]
         "Operations that failed, by the kind of the error.",

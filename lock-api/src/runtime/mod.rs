@@ -151,6 +151,20 @@ impl Runtime {
         self.spawner.spawn(task);
     }
 
+    /// Runs the last task of something that is being dropped, if a task can be started. The end of
+    /// `main` would cut off a [`background`](Self::background) thread, so the calling thread waits
+    /// for this task, a second at most: here, or within a tokio task when the thread ends.
+    pub fn spawn_before_exit(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if self.can_spawn() {
+            let errand = self.errand();
+            self.spawn(Box::pin(async move {
+                task.await;
+                drop(errand);
+            }));
+            self.wait_for_errands();
+        }
+    }
+
     /// Runs `task` and returns its output: on the thread of a [`background`](Self::background)
     /// runtime, and with any other runtime as a part of the caller.
     ///

@@ -84,7 +84,7 @@ impl<'a> Watched<'a> {
 
     /// Stops all processes of the command: with TERM, and with KILL when `kill_after` has passed or the lease is over.
     async fn stop(&mut self) -> io::Result<End> {
-        if self.guard.loss() != Some(Loss::Expired) {
+        if !self.guard.loss().is_some_and(leaves_no_time) {
             self.job.stop();
             let (time_is_up, ran_out) =
                 (self.runtime.sleep(self.terms.kill_after), ran_out(self.guard));
@@ -159,10 +159,15 @@ impl<'a> Watched<'a> {
     }
 }
 
-/// Returns when the lease has expired, because the server may then grant the key to another. After a revocation it does not return: the key
+/// Whether the key may be granted to another from now on, but has not been so far.
+const fn leaves_no_time(loss: Loss) -> bool {
+    matches!(loss, Loss::Expired | Loss::Unconfirmed)
+}
+
+/// Returns when the lease is lost in such a way. After a revocation it does not return: the key
 /// may be granted already, and the command still gets its time to end.
 async fn ran_out(guard: &Guard) {
-    if guard.lost().await != Loss::Expired {
+    if !leaves_no_time(guard.lost().await) {
         std::future::pending::<()>().await;
     }
 }

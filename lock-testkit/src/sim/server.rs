@@ -97,6 +97,10 @@ impl RevocationListener for Forwarder {
         self.0.revoked_on(id, key);
     }
 
+    fn unconfirmed(&self, id: LeaseId) {
+        self.0.unconfirmed(id);
+    }
+
     fn clock_stepped(&self, by: Duration, seen: Timestamp) {
         self.0.clock_stepped(by, seen);
     }
