@@ -132,6 +132,11 @@ impl Keyspace {
         self.keyless_name("here")
     }
 
+    /// The name of the notes in which these processes say what they hold.
+    pub(crate) fn notes(&self) -> String {
+        self.keyless_name("notes")
+    }
+
     /// The name of the key's record.
     pub(crate) fn record(&self, key: &str) -> String {
         if self.plain {
@@ -147,7 +152,8 @@ impl Keyspace {
 
     /// The names that `roll.lua` uses in this epoch of the server.
     pub(crate) fn roll(&self, mark: &str) -> Vec<String> {
-        let mut names = vec![self.life(), self.here(), self.keyless_name("awaited")];
+        let [awaited, noted] = ["awaited", "noted"].map(|name| self.keyless_name(name));
+        let mut names = vec![self.life(), self.here(), awaited, self.notes(), noted];
         if !self.is_on_node() {
             names.push(self.keyless_name(&["epoch:", mark].concat()));
         }

@@ -6,7 +6,7 @@ use leasehold::{
     ContentionReason, Downgrade, Effect, Error, ErrorKind, Extension, FencingToken, Held, Holder,
     KeyState, LeaseId, LeaseInfo, Limit, Mode, Result, Ttl, WaiterInfo,
 };
-use redis::Value;
+use redis::{Value, from_redis_value_ref};
 
 use crate::error::{caught, unexpected_reply};
 
@@ -139,13 +139,22 @@ pub(crate) struct Listed {
     pub(crate) closed: u64,
     /// Until when this process is listed.
     pub(crate) until: u64,
-    /// Processes that may hold leases and have not reconnected, and until when they may. Ordered by that time.
+    /// Processes that may hold leases and have not reconnected, and until when they are awaited.
     pub(crate) awaited: Vec<(String, u64)>,
-    /// All listed processes, if the client asked for them.
-    pub(crate) others: Vec<(String, u64)>,
+    /// All other processes, if the client asked for them.
+    pub(crate) others: Vec<Entry>,
     /// Whether the server grants new locks, and has no replica.
     pub(crate) alone: bool,
+    /// From when leases may be extended during the quarantine. Zero if that is not known.
+    pub(crate) extends_from: u64,
+    /// Absent processes whose leases must be restated now, with their notes.
+    pub(crate) absent: Vec<(String, String)>,
+    /// The server's `INFO replication`, from before the call has written anything.
+    pub(crate) replication: String,
 }
+
+/// A listed process: its name, until when it may hold leases, and its note or empty text.
+pub(crate) type Entry = (String, u64, String);
 
 /// Reads the answer of `roll.lua`.
 pub(crate) fn rolled(answer: &Value) -> Result<Rolled> {
@@ -162,25 +171,17 @@ pub(crate) fn rolled(answer: &Value) -> Result<Rolled> {
                 since: at(2)?,
                 closed: at(3)?,
                 until: at(4)?,
-                awaited: processes(parts.get(5)?)?,
-                others: processes(parts.get(6)?)?,
+                awaited: from_redis_value_ref(parts.get(5)?).ok()?,
+                others: from_redis_value_ref(parts.get(6)?).ok()?,
                 alone: at(7)? == 1,
+                extends_from: at(8)?,
+                absent: from_redis_value_ref(parts.get(9)?).ok()?,
+                replication: text(parts.get(10)?)?.to_owned(),
             }),
             _ => return None,
         })
     };
     read().ok_or_else(|| unexpected_reply(answer))
-}
-
-/// Reads a list in which names and times alternate.
-fn processes(value: &Value) -> Option<Vec<(String, u64)>> {
-    let Value::Array(parts) = value else {
-        return None;
-    };
-    parts
-        .chunks(2)
-        .map(|two| Some((text(two.first()?)?.to_owned(), number(two.get(1)?)?)))
-        .collect()
 }
 
 /// Reads the answer of `inspect.lua`.

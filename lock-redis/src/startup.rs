@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::{
     config::RedisConfig,
-    ops::{Core, RefusalLog, SentIds},
+    ops::{self, Core, RefusalLog, SentIds},
     queue::Queue,
     recovery::{Process, SHORT_QUARANTINE},
     topology::Nodes,
@@ -56,11 +56,6 @@ impl Startup {
         self.connected.get()
     }
 
-    /// The longest ttl: the quarantine after a restart must outlast every earlier lease.
-    pub(crate) fn max_ttl(&self) -> Option<Duration> {
-        self.config.quarantine().map(|_| self.config.max_ttl)
-    }
-
     /// One attempt to connect, with all checks of the server.
     pub(crate) async fn connect(&self) -> Result<Arc<Queue>> {
         let config = &self.config;
@@ -72,7 +67,7 @@ impl Startup {
             process: Arc::clone(&self.process),
             keyspace: config.keyspace()?,
             sent_ids: SentIds::new(config.runtime.clone(), max_transit),
-            max_ttl: self.max_ttl(),
+            max_ttl: config.longest_ttl(),
             ticket_ttl: config.ticket_ttl,
             response_timeout: config.response_timeout,
             max_transit,
@@ -133,6 +128,15 @@ impl Startup {
             // Whatever the attempt has sent, the caller's operation was not.
             error.with_effect(Effect::None)
         })
+    }
+}
+
+/// The last clone of a backend is gone, as when the last locker is dropped at the end of `main`.
+impl Drop for Startup {
+    fn drop(&mut self) {
+        if let Some(signing_off) = self.queue().and_then(|queue| ops::sign_off(&queue.core)) {
+            self.config.runtime.spawn_before_exit(signing_off);
+        }
     }
 }
 

@@ -6,7 +6,6 @@ use std::{
 };
 
 use async_trait::async_trait;
-use futures::future::join_all;
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Downgrade,
     DowngradeBackend, Effect, Error, ErrorKind, ExtendRequest, Extension, FencingToken, Grant,
@@ -83,20 +82,6 @@ async fn try_acquire(core: &Core, request: &AcquireRequest) -> Result<TryAcquire
     }
 }
 
-/// Removes this process from each server's list of processes that may hold leases.
-async fn sign_off(core: Arc<Core>) {
-    let leaving = core.nodes.all().into_iter().map(|node| async move {
-        let link = node.first_link().await?;
-        node.roll_call().leave(&link).await
-    });
-    for error in join_all(leaving).await.into_iter().filter_map(Result::err) {
-        tracing::debug!(
-            %error,
-            "could not remove this process from the server's list: after a restart, the server may wait for it"
-        );
-    }
-}
-
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for RedisBackend {
@@ -157,7 +142,7 @@ impl LockBackend for RedisBackend {
         if !self.startup.queue().is_some_and(|queue| queue.core.nodes.is_cluster()) {
             capabilities = capabilities.with(Capability::SeveralKeys);
         }
-        match self.startup.max_ttl().and_then(|longest| Ttl::new(longest).ok()) {
+        match self.startup.config.longest_ttl().and_then(|longest| Ttl::new(longest).ok()) {
             Some(longest) => capabilities.with_longest_ttl(longest),
             None => capabilities,
         }
@@ -181,8 +166,8 @@ impl LockBackend for RedisBackend {
 
     /// Removes this process from each server's list of processes that may hold leases.
     async fn sign_off(&self) {
-        if let Some(queue) = self.startup.queue() {
-            self.runtime().run(sign_off(Arc::clone(&queue.core))).await;
+        if let Some(signing_off) = self.startup.queue().and_then(|it| ops::sign_off(&it.core)) {
+            self.runtime().run(signing_off).await;
         }
     }
 

@@ -64,7 +64,7 @@ pub struct RedisConfig {
     tombstone_ttl: Option<Duration>,
     retention: Option<Duration>,
     pub(crate) ticket_ttl: Duration,
-    pub(crate) max_ttl: Duration,
+    max_ttl: Option<Duration>,
     quarantined: bool,
     pub(crate) full_quarantine: bool,
     pub(crate) quarantine_margin: Duration,
@@ -111,7 +111,7 @@ impl RedisConfig {
             tombstone_ttl: None,
             retention: None,
             ticket_ttl: Duration::from_secs(3),
-            max_ttl: Duration::from_secs(60),
+            max_ttl: None,
             quarantined: true,
             full_quarantine: false,
             quarantine_margin: Duration::from_secs(12),
@@ -215,15 +215,19 @@ impl RedisConfig {
         self
     }
 
-    /// The longest ttl that a lease can have: 1 ms to 30 days, default 60 s. All clients of a prefix must use the same value, since the
-    /// length of a [full quarantine](Self::full_quarantine) depends on it. Without quarantine there is no such limit.
+    /// The longest ttl that a lease can have: 1 ms to 30 days. By default there is no such limit,
+    /// except under a [full quarantine](Self::full_quarantine). Its length depends on this, so there
+    /// the default is 60 s, and all clients of a prefix must use the same value. Without quarantine
+    /// this has no effect.
     pub const fn max_ttl(mut self, ttl: Duration) -> Self {
-        self.max_ttl = ttl;
+        self.max_ttl = Some(ttl);
         self
     }
 
-    /// How long an old primary may go on granting locks after a failover, and how far its clock may be ahead: up to 1 h, default 12 s. If a
-    /// process does not reconnect after a failover, new locks wait until its last lease has ended, and then for this time.
+    /// How long an old primary may go on granting locks after a failover, and how far its clock may
+    /// be ahead: up to 1 h, default 12 s. The keys of a process that does not reconnect stay taken
+    /// this much longer than its leases. With replicas behind one address, all new locks wait for
+    /// such a process for up to this time and 4 s more.
     pub const fn quarantine_margin(mut self, margin: Duration) -> Self {
         self.quarantine_margin = margin;
         self
@@ -232,8 +236,9 @@ impl RedisConfig {
     /// After each start and each failover, the server grants no new locks until every earlier lease must have ended. That takes `max_ttl`
     /// plus 2 % plus the [margin](Self::quarantine_margin), by default 73 s. All clients of a prefix must use the same setting.
     ///
-    /// By default, new locks wait only until all processes that may hold locks have reconnected: about a second. A holder that can't
-    /// reconnect in time is then overlooked if the server has forgotten it and no other process remembers it.
+    /// By default, new locks wait only until all processes that may hold locks have reconnected,
+    /// and some seconds for those that don't. A lease of such a process is then overlooked if the
+    /// server has lost it and no note names it.
     pub const fn full_quarantine(mut self) -> Self {
         self.full_quarantine = true;
         self

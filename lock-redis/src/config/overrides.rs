@@ -65,7 +65,7 @@ impl Given {
         set(&mut config.tombstone_ttl, self.tombstone_ttl.map(Some));
         set(&mut config.retention, self.retention.map(Some));
         set(&mut config.ticket_ttl, self.ticket_ttl);
-        set(&mut config.max_ttl, self.max_ttl);
+        set(&mut config.max_ttl, self.max_ttl.map(Some));
         set(&mut config.quarantined, self.quarantine);
         set(&mut config.full_quarantine, self.full_quarantine);
         set(&mut config.quarantine_margin, self.quarantine_margin);

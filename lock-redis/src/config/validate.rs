@@ -38,7 +38,7 @@ impl RedisConfig {
         let day = Duration::from_secs(24 * 60 * 60);
         within("tombstone_ttl", self.max_transit(), self.least_tombstone(), day)?;
         within("ticket_ttl", self.ticket_ttl, milli * 100, minute)?;
-        within("max_ttl", self.max_ttl, Ttl::MIN.get(), Ttl::MAX.get())?;
+        within("max_ttl", self.outlasted_ttl(), Ttl::MIN.get(), Ttl::MAX.get())?;
         within("quarantine_margin", self.quarantine_margin, Duration::ZERO, minute * 60)?;
         within(
             "retention",
@@ -70,15 +70,27 @@ impl RedisConfig {
         self.response_timeout + self.user_timeout + Duration::from_secs(5)
     }
 
+    /// The longest ttl that a lease can have, if there is a limit.
+    pub(crate) fn longest_ttl(&self) -> Option<Duration> {
+        let is_limited = self.quarantined && (self.max_ttl.is_some() || self.full_quarantine);
+        is_limited.then(|| self.outlasted_ttl())
+    }
+
+    /// The ttl that a full quarantine outlasts. Versions without a roll call have no longer one.
+    fn outlasted_ttl(&self) -> Duration {
+        self.max_ttl.unwrap_or(Duration::from_secs(60))
+    }
+
     /// How long a full quarantine lasts: until every lease from before a restart has ended. `None` without quarantine.
     pub(crate) fn quarantine(&self) -> Option<Duration> {
-        let whole = self.max_ttl + self.max_ttl / 50 + self.quarantine_margin;
+        let whole = self.outlasted_ttl() + self.outlasted_ttl() / 50 + self.quarantine_margin;
         self.quarantined.then_some(whole)
     }
 
     /// How long records are kept: the retention, but at least one longest lease and the quarantine after it.
     fn kept(&self) -> Duration {
-        let longest = self.quarantine().map_or(Duration::ZERO, |whole| self.max_ttl + whole);
+        let longest =
+            self.quarantine().map_or(Duration::ZERO, |whole| self.outlasted_ttl() + whole);
         self.retention.unwrap_or(MIN_RETENTION).max(longest)
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct Epoch {
     met: Timestamp,
     /// Whether every lease of this process was restated in it.
     settled: AtomicBool,
+    /// Whether its latest releases were restated too.
+    releases: AtomicBool,
     /// Whether the server grants new locks.
     open: AtomicBool,
     /// Whether this process has turned to another epoch. Then no answer from this one counts any more.
@@ -72,11 +74,14 @@ pub(crate) struct LastAnswer {
     /// How many processes may hold leases and have not come back, and who some of them are.
     pub(crate) awaited: usize,
     pub(crate) names: Vec<Holder>,
+    /// From when no old primary serves an awaited process any more, if that is known.
+    pub(crate) extends_from: Option<Timestamp>,
 }
 
 impl LastAnswer {
-    /// Reads an answer. The call was sent at `sent`.
-    pub(crate) fn of(listed: &Listed, sent: Timestamp) -> Self {
+    /// Reads an answer. The call was sent at `sent`, and answered at `now`.
+    pub(crate) fn of(listed: &Listed, sent: Timestamp, now: Timestamp) -> Self {
+        let not_yet = Duration::from_micros(listed.extends_from.saturating_sub(listed.now));
         let latest = listed.awaited.iter().map(|(_, ends)| *ends).max().unwrap_or_default();
         let names = listed.awaited.iter().rev().take(NAMED).map(|(name, _)| who(name));
         Self {
@@ -86,6 +91,7 @@ impl LastAnswer {
             closed: if listed.closed == 0 { 0 } else { listed.closed.max(latest) },
             awaited: listed.awaited.len(),
             names: names.collect(),
+            extends_from: (listed.extends_from != 0).then(|| now + not_yet),
         }
     }
 
@@ -99,7 +105,7 @@ impl LastAnswer {
 }
 
 /// The process with this name in the lists.
-fn who(name: &str) -> Holder {
+pub(crate) fn who(name: &str) -> Holder {
     match name.split_once(' ') {
         Some((_id, holder)) => Holder::decode(holder),
         // An entry for older versions, which keep no list.
@@ -114,6 +120,7 @@ impl Epoch {
             origin,
             met,
             settled: AtomicBool::new(false),
+            releases: AtomicBool::new(false),
             open: AtomicBool::new(false),
             over: AtomicBool::new(false),
             closed: AtomicBool::new(false),
@@ -163,6 +170,14 @@ impl Epoch {
 
     pub(crate) fn settle(&self) {
         self.settled.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn has_releases(&self) -> bool {
+        self.releases.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn got_releases(&self) {
+        self.releases.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn restated(&self) -> usize {

@@ -28,6 +28,10 @@ pub(crate) struct Facts {
     pub(crate) scripts_need_replicas: bool,
     /// How long such a replica may be silent; needs `CONFIG GET`.
     pub(crate) max_lag: Option<Duration>,
+    /// Whether Sentinels watch it.
+    pub(crate) watched: bool,
+    /// For how long it must be silent before its Sentinels or its Cluster replace it.
+    pub(crate) failover_timeout: Option<Duration>,
     /// By how much the server's wall clock is ahead of ours (or behind), at the least.
     pub(crate) clock: Option<Offset>,
     /// How long a quarantine lasts at least. `None` without quarantine.

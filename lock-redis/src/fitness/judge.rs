@@ -12,6 +12,9 @@ use crate::config::{Stores, UnsafeSettings};
 const NOTED: Duration = Duration::from_secs(1);
 /// From this difference on, there is a warning: a synchronized clock is never that far off.
 const FAR_APART: Duration = Duration::from_secs(60);
+/// A renewed lease of the default ttl has 20 s left at least. A failover takes up to one and a half
+/// times its timeout, and the quarantine up to this long.
+const SLOW_FAILOVER: Duration = Duration::from_secs(8);
 
 fn finding(
     check: Check,
@@ -45,7 +48,14 @@ pub(crate) fn at_connect(facts: &Facts, policy: UnsafeSettings) -> Preflight {
 
 /// The findings that need the server's settings or its clock.
 pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
-    let all = [unread(facts), persistence(facts), stored_mark(facts), lag(facts), clock(facts)];
+    let all = [
+        unread(facts),
+        persistence(facts),
+        stored_mark(facts),
+        lag(facts),
+        slow_failover(facts),
+        clock(facts),
+    ];
     all.into_iter().flatten().collect()
 }
 
@@ -126,28 +136,50 @@ fn replicas(facts: &Facts) -> Option<Finding> {
     if facts.replicas == 0 || facts.replica.is_some() {
         return None;
     }
-    let goes_on =
-        "a primary that was cut off goes on granting what the promoted replica grants too";
-    let minimum = "`min-replicas-to-write 1` and `min-replicas-max-lag 3`";
     let count = facts.replicas;
+    if facts.min_replicas && facts.scripts_need_replicas {
+        return (count == 1).then(|| {
+            let reason = "`min-replicas-to-write` with one replica: once that has taken over, it refuses every write until it has a replica itself, and all leases are lost";
+            finding(Check::Replicas, Severity::Warn, reason, "add a second replica")
+        });
+    }
+    let lacks = match facts.min_replicas {
+        true => ", and a server that lets scripts write without them",
+        false => " and no `min-replicas-to-write`",
+    };
+    let (severity, goes_on) = if facts.watched && facts.quarantine.is_some() {
+        (Severity::Note, "accepting fenced writes, and the locks of older versions")
+    } else {
+        (Severity::Warn, "granting what the promoted replica grants too")
+    };
+    let upgrade = if facts.scripts_need_replicas { "" } else { "use Redis from 6.2.7 on, " };
+    let second = if count == 1 { "add a second replica, then " } else { "" };
+    Some(finding(
+        Check::Replicas,
+        severity,
+        format!("{count} replica(s){lacks}: a primary that was cut off goes on {goes_on}"),
+        format!("{upgrade}{second}set `min-replicas-to-write 1` and `min-replicas-max-lag 3`"),
+    ))
+}
+
+/// Warns of a failover that takes longer than a renewed lease of the default ttl lasts.
+fn slow_failover(facts: &Facts) -> Option<Finding> {
+    let timeout = facts.failover_timeout.filter(|it| *it > SLOW_FAILOVER && facts.replicas > 0)?;
+    let (setting, remedy) = match facts.cluster {
+        true => ("cluster-node-timeout", "CONFIG SET cluster-node-timeout 5000` on each node"),
+        false => (
+            "down-after-milliseconds",
+            "SENTINEL SET <name> down-after-milliseconds 5000` on each Sentinel",
+        ),
+    };
+    let ttl = (timeout * 3 / 2 + SLOW_FAILOVER) * 3 / 2;
     Some(finding(
         Check::Replicas,
         Severity::Warn,
-        if facts.min_replicas {
-            if facts.scripts_need_replicas {
-                return None;
-            }
-            format!(
-                "{count} replica(s), and a server that lets scripts write without them: {goes_on}"
-            )
-        } else {
-            format!("{count} replica(s) and no `min-replicas-to-write`: {goes_on}")
-        },
-        if facts.scripts_need_replicas {
-            format!("set {minimum}")
-        } else {
-            format!("use Redis from 6.2.7 on, set {minimum}")
-        },
+        format!(
+            "`{setting}` is {timeout:?}: when the primary dies, new locks wait for longer than that, and leases with the default ttl can be lost"
+        ),
+        format!("`{remedy}, or a ttl of at least {} s", ttl.as_secs()),
     ))
 }
 
@@ -277,7 +309,7 @@ mod tests {
         let of = |scripts_need_replicas, max_lag| {
             let max_lag = Some(Duration::from_secs(max_lag));
             found(&Facts {
-                replicas: 1,
+                replicas: 2,
                 min_replicas: true,
                 scripts_need_replicas,
                 max_lag,
@@ -287,6 +319,27 @@ mod tests {
         assert_eq!(of(true, 3), []);
         assert_eq!(of(false, 3), [(Check::Replicas, Severity::Warn)]);
         assert_eq!(of(true, 1), [(Check::Replicas, Severity::Warn)]);
+    }
+
+    #[test]
+    fn a_minimum_of_replicas_needs_a_second_one() {
+        let one = Facts { replicas: 1, ..fit() };
+        assert!(replicas(&one).unwrap().remedy.starts_with("add a second replica, then"));
+        assert_eq!(
+            replicas(&Facts { min_replicas: true, ..one }).unwrap().severity,
+            Severity::Warn
+        );
+    }
+
+    #[test]
+    fn the_default_timeouts_of_sentinels_and_clusters_are_too_long() {
+        let of = |cluster, seconds| {
+            let failover_timeout = Some(Duration::from_secs(seconds));
+            slow_failover(&Facts { cluster, replicas: 1, failover_timeout, ..fit() })
+        };
+        assert!(of(false, 30).unwrap().reason.contains("`down-after-milliseconds` is 30s"));
+        assert!(of(true, 15).unwrap().remedy.contains("cluster-node-timeout 5000"));
+        assert_eq!(of(true, 5), None);
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub(crate) struct Connector(Arc<Inner>);
 
 struct Inner {
     dialer: Arc<Dialer>,
-    resolver: Box<dyn Resolver>,
+    resolver: Arc<dyn Resolver>,
     admission: Admission,
     script_path: ScriptPath,
     server: Arc<ServerState>,
@@ -46,11 +46,19 @@ impl Connector {
         resolver: impl Resolver + 'static,
     ) -> Result<Self> {
         let shard = resolver.shard();
-        let (address, clock) = (Address::new(address), ServerClock::default());
-        let roll_call = RollCall::new(config, process, shard.unwrap_or_default())?;
+        let (address, clock) = (Arc::new(Address::new(address)), ServerClock::default());
+        let resolver = Arc::new(resolver);
+        let majority = Arc::clone(&resolver);
+        let roll_call = RollCall::new(
+            config,
+            process,
+            shard.unwrap_or_default(),
+            majority,
+            Arc::clone(&address),
+        )?;
         Ok(Self(Arc::new(Inner {
             dialer: Arc::clone(dialer),
-            resolver: Box::new(resolver),
+            resolver,
             admission: Admission::new(config, shard.is_some()),
             script_path: config.script_path(shard.is_some()),
             server: Arc::new(ServerState { address, roll_call, clock }),
@@ -116,7 +124,7 @@ impl Connector {
         &self.0.server.address
     }
 
-    pub(super) fn resolver(&self) -> &dyn Resolver {
+    pub(crate) fn resolver(&self) -> &dyn Resolver {
         &*self.0.resolver
     }
 

@@ -19,7 +19,7 @@ use crate::{
 /// What all connections to a server know of it.
 #[derive(Debug)]
 pub(crate) struct ServerState {
-    pub(super) address: Address,
+    pub(super) address: Arc<Address>,
     /// The roll call at the server, which tells it which processes may hold leases.
     pub(super) roll_call: RollCall,
     /// The server's clock, as all its answers show it.

@@ -8,6 +8,7 @@ mod group;
 mod in_flight;
 mod lane;
 mod link;
+mod notes;
 mod outage;
 mod pool;
 mod probe;

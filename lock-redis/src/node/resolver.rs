@@ -1,5 +1,7 @@
 //! Who knows the current address of a server.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use leasehold::Result;
 use redis::aio::MultiplexedConnection;
@@ -7,11 +9,12 @@ use redis::aio::MultiplexedConnection;
 use crate::{
     connection::{Address, Connection},
     info::ServerInfo,
+    recovery::Majority,
 };
 
 /// Follows a server when another one takes its place. The defaults suit an address that never changes.
 #[async_trait]
-pub(crate) trait Resolver: Send + Sync {
+pub(crate) trait Resolver: Majority {
     /// Updates the address. Called before a connection is made, and when the server says that
     /// another one has its keys.
     async fn resolve(&self, _address: &Address) -> Result<()> {
@@ -26,6 +29,11 @@ pub(crate) trait Resolver: Send + Sync {
     /// Looks for a failover that this connection does not show. Called every few seconds.
     async fn watch(&self, _address: &Address, _connection: &Connection) {}
 
+    /// For how long the primary must be silent before it is replaced, if the resolver knows that.
+    fn failover_timeout(&self) -> Option<Duration> {
+        None
+    }
+
     /// The number of the server's shard, if it is a primary of a Cluster.
     fn shard(&self) -> Option<usize> {
         None
@@ -39,3 +47,5 @@ pub(crate) trait Resolver: Send + Sync {
 pub(crate) struct Fixed;
 
 impl Resolver for Fixed {}
+
+impl Majority for Fixed {}

@@ -10,10 +10,17 @@ use std::{
     time::Duration,
 };
 
-use futures::future::{Either, select};
+use futures::{
+    FutureExt as _,
+    future::{Either, select, select_all},
+};
 use leasehold::Result;
 
-use super::{server::Node, sweep::sweep};
+use super::{
+    notes::{give_up_unconfirmed, keep_note},
+    server::Node,
+    sweep::sweep,
+};
 use crate::{connection::Ended, error::may_have_another_server};
 
 /// How often the server is checked, and this process renews its entry in the list.
@@ -30,8 +37,14 @@ impl Node {
             return;
         }
         let (running, node) = (Running(Arc::clone(&self.is_watched)), Weak::clone(&self.me));
+        let takes_notes = self.roll_call().takes_notes();
         self.connector.runtime().spawn(Box::pin(async move {
-            select(pin!(watch(Weak::clone(&node))), pin!(sweep(node))).await;
+            let node = || Weak::clone(&node);
+            let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
+            if takes_notes {
+                duties.extend([keep_note(node()).boxed(), give_up_unconfirmed(node()).boxed()]);
+            }
+            select_all(duties).await;
             drop(running);
         }));
     }
@@ -41,6 +54,7 @@ impl Node {
         let (resolver, address) = (self.connector.resolver(), self.connector.address());
         let checked = async {
             resolver.watch(address, &*self.first_link().await?).await;
+            self.roll_call().was_located().await;
             // The server may have moved just now. A new connection restates this process's leases.
             let link = self.first_link().await?;
             *ended = Some(link.ended());

@@ -1,8 +1,9 @@
-//! Undoes abandoned acquires in the background.
+//! What is left to do when a caller is gone: abandoned acquires, and the end of the process.
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::{AcquireRequest, Backoff, LeaseId, LockKey, Ttl};
+use futures::future::join_all;
+use leasehold::{AcquireRequest, Backoff, LeaseId, LockKey, Result, Ttl};
 
 use super::{core::Core, sent_ids::ReleaseKind};
 use crate::node::Resend;
@@ -60,4 +61,19 @@ async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
         }
         core.runtime.sleep(pauses.next().unwrap_or_default()).await;
     }
+}
+
+/// Removes this process from each server's list, unless it still holds something there. After a
+/// restart, nobody has to wait for it then. `None` if no server lists it.
+pub(crate) fn sign_off(core: &Core) -> Option<impl Future<Output = ()> + Send + use<>> {
+    let mut nodes = core.nodes.all();
+    nodes.retain(|node| node.roll_call().may_be_listed());
+    (core.process.sign_off() && !nodes.is_empty()).then_some(async move {
+        let beats = nodes.iter().map(|node| async move {
+            node.roll_call().beat(&*node.first_link().await?).await
+        });
+        for error in join_all(beats).await.into_iter().filter_map(Result::err) {
+            tracing::debug!(%error, "not signed off: after a restart, the server waits for a moment");
+        }
+    })
 }

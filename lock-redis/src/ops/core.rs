@@ -39,7 +39,7 @@ pub(crate) struct Core {
     pub(crate) runtime: Runtime,
     /// Logs refusals that a person has to fix.
     pub(crate) refusal_log: RefusalLog,
-    /// The longest ttl that a lease can have, since the quarantine is only long enough for this. `None` without quarantine.
+    /// The longest ttl that a lease can have, if there is a limit.
     pub(crate) max_ttl: Option<Duration>,
     /// How long a waiter keeps its place in the queue without asking again.
     pub(crate) ticket_ttl: Duration,
@@ -113,7 +113,7 @@ impl Core {
         // The first round may find that the server has restarted, and the second that its quarantine has just ended. Only a server that
         // restarts each time needs more than three.
         for _ in 0..3 {
-            link.roll_call().ensure_server_knows_leases(link).await?;
+            link.roll_call().ensure_usable(link).await?;
             let sent = self.runtime.now();
             let epoch = link.epoch();
             let quarantine_or_check = link.quarantine_or_check(&epoch, sent);
@@ -132,7 +132,6 @@ impl Core {
                 let op = if args.resumes.is_some() { Op::Resume } else { Op::Acquire };
                 link.run(op, &args.keys, &args_in_order).await
             });
-            let run = pin!(link.roll_call().run_as_listed_holder(link, sent, request.ttl(), run));
             let answer = link.run_if_fit(sent, run).await?;
             let Some(mut acquired) = reply::acquired(&answer, request.ttl())? else {
                 Box::pin(link.refresh_epoch()).await?;
@@ -145,7 +144,11 @@ impl Core {
                     self.refusal_log.check_token(*token, *now);
                     link.roll_call().granted(link, &epoch, request, args, &grant).await?;
                 }
-                AcquireReply::Held { now, held } | AcquireReply::Waiting { now, held, .. } => {
+                AcquireReply::Waiting { now, .. } => {
+                    self.compare_clocks(link, sent, *now);
+                    link.roll_call().list_waiter(link, sent, request.ttl()).await;
+                }
+                AcquireReply::Held { now, held } => {
                     self.compare_clocks(link, sent, *now);
                     if held.reason == ContentionReason::Quarantine {
                         if Box::pin(link.roll_call().is_quarantine_over(link)).await {
@@ -193,7 +196,7 @@ impl Core {
         };
         loop {
             let extending = self.nodes.call(&first.key, &records[0], resend, |link| async move {
-                link.roll_call().ensure_server_knows_leases(&link).await?;
+                link.roll_call().ensure_usable(&link).await?;
                 let epoch = link.epoch();
                 if !link.roll_call().may_extend(&epoch) {
                     return Ok(ExtendAnswer::NotYet(link));
@@ -232,9 +235,8 @@ impl Core {
         how: ReleaseKind,
         resend: Resend,
     ) -> Result<Release> {
-        match how {
-            ReleaseKind::Plain | ReleaseKind::Tombstone => self.process.released(id),
-            ReleaseKind::Abandon => self.process.lost(id),
+        if how == ReleaseKind::Abandon {
+            self.process.abandoned(id);
         }
         // The script gets the id and how to release it as one argument.
         let mut id_and_how = String::with_capacity(40);
@@ -245,6 +247,7 @@ impl Core {
             ReleaseKind::Abandon => " leave ",
         });
         let (id_and_how, record) = (&id_and_how, &self.keyspace.record(key));
+        let empties_note = self.process.releasing(id, record);
         let releasing = self.nodes.call(key, record, resend, |link| async move {
             let epoch = link.epoch();
             let quarantine = epoch.quarantine_arg();
@@ -258,18 +261,36 @@ impl Core {
             let args = [id_and_how.as_bytes(), mark_and_quarantine.as_bytes()];
             reply::released(&link.run(Op::Release, &[record], &args).await?)
         });
-        let released = releasing.await;
+        let releasing = pin!(releasing);
+        let released = if empties_note {
+            Box::pin(futures::future::join(releasing, self.update_note(record))).await.0
+        } else {
+            releasing.await
+        };
         if matches!(&released, Err(error) if error.effect() == Effect::Unknown) {
             self.sent_ids.add_unanswered_release(id);
         }
         let released = released?;
         // An earlier copy of this release, which had no answer, may have ended the lease.
-        let sent_before = self.sent_ids.take_unanswered_release(id) || released.repeated;
+        let restated = self.process.released(id, record);
+        let sent_before =
+            self.sent_ids.take_unanswered_release(id) || released.repeated || restated;
         Ok(match released.answer {
             Freed::Now => Release::Released,
             Freed::Before if sent_before => Release::Released,
             Freed::Before | Freed::Not => Release::NotHeld,
         })
+    }
+
+    /// Writes the note of this process at the server of a record now. Otherwise, and if this fails,
+    /// that follows in a moment.
+    pub(crate) async fn update_note(&self, record: &str) {
+        if let Some(node) = self.nodes.of(record)
+            && let Ok(link) = node.first_link().await
+            && let Err(error) = node.roll_call().update_note(&link).await
+        {
+            tracing::debug!(%error, "the note was not updated");
+        }
     }
 
     /// Reduces a shared lease to this number of permits. Without a number, turns an exclusive lease into a shared one.
@@ -339,9 +360,7 @@ impl Core {
     pub(crate) fn check_ttl(&self, ttl: Ttl) -> Result<()> {
         match self.max_ttl {
             Some(most) if ttl.get() > most => {
-                let bound = format!(
-                    "at most {most:?}, the max_ttl of RedisConfig, which must be the same in every process"
-                );
+                let bound = format!("at most {most:?}, the max_ttl of RedisConfig");
                 Err(Error::invalid("ttl", ttl, bound))
             }
             Some(_) | None => Ok(()),

@@ -10,11 +10,12 @@ use leasehold::{
 use super::core::{Answered, Core};
 use crate::{args::AcquireArgs, node::Resend, reply::AcquireReply};
 
-/// Extends a lease, and forgets it. Otherwise this process would restate it after a restart, also
-/// when its next holder has released it.
+/// Extends a lease, and forgets it. Otherwise it would be restated after a restart, by this process
+/// or from its note, also when its next holder has released it.
 pub(crate) async fn detach(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
     let extension = core.extend(key, id, ttl).await?;
     core.process.lost(id);
+    core.update_note(&core.keyspace.record(key)).await;
     Ok(extension)
 }
 

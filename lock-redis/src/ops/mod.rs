@@ -12,7 +12,7 @@ mod votes;
 
 pub(crate) use self::core::{Answered, Core};
 pub(crate) use batch::extend_many;
-pub(crate) use cleanup::{Undelivered, leave};
+pub(crate) use cleanup::{Undelivered, leave, sign_off};
 pub(crate) use handover::{detach, resume};
 pub(crate) use list::list;
 pub(crate) use refusal_log::RefusalLog;

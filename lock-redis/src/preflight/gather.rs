@@ -24,12 +24,16 @@ pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<
         }
     }
     let max_lag = setting(connection, "min-replicas-max-lag").await;
+    let facts = Facts::read(&info);
+    let node_timeout =
+        if facts.cluster { setting(connection, "cluster-node-timeout").await } else { None };
     Ok(Facts {
+        failover_timeout: node_timeout.and_then(|it| Some(Duration::from_millis(it.parse().ok()?))),
         append_sync: setting(connection, "appendfsync").await,
         snapshots: setting(connection, "save").await,
         max_lag: max_lag.and_then(|lag| Some(Duration::from_secs(lag.parse().ok()?))),
         clock: clock_offset(connection, runtime).await,
-        ..Facts::read(&info)
+        ..facts
     })
 }
 

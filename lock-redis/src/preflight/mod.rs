@@ -12,6 +12,7 @@ use crate::{
     backend::RedisBackend,
     fitness::{self, Preflight},
     node::Connector,
+    recovery::Setup,
 };
 pub(crate) use quorum::of_quorum;
 use seen::{Seen, together};
@@ -62,6 +63,8 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     let mut facts = gather::facts(&link, runtime).await?;
     facts.quarantine = link.roll_call().grace();
     (facts.stores, facts.stored_mark) = (connector.stores(), link.dialect().stored_mark);
+    facts.watched = connector.resolver().setup() == Setup::Sentinels;
+    facts.failover_timeout = facts.failover_timeout.or(connector.resolver().failover_timeout());
     let mut findings = fitness::by_info(&facts);
     findings.extend(fitness::by_settings(&facts));
     findings.extend(permissions::check(&link, &link.keyspace(), connector.user()).await?);

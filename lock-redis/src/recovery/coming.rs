@@ -1,10 +1,13 @@
 //! Finds out which epoch a server is in when a new connection is made, and for a while refuses an old primary that another server took over from.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use leasehold::{Effect, Result};
 
-use super::{memory::Memory, roll::RollCall};
+use super::{
+    memory::Memory,
+    roll::{Call, RollCall},
+};
 use crate::{
     connection::{Connection, Epoch, EpochOrigin},
     error::{has_moved, unavailable},
@@ -38,7 +41,7 @@ impl RollCall {
         if epoch.is_settled() {
             return Ok(());
         }
-        match self.report(connection, &epoch, &mut memory, Duration::ZERO).await {
+        match self.report(connection, &epoch, &mut memory, Call::Heartbeat).await {
             Err(error) if error.effect() == Effect::None && error.code().is_some() => Ok(()),
             reported => reported,
         }

@@ -1,46 +1,105 @@
 //! What operations report to the roll call, and when their answers count.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use leasehold::{AcquireRequest, Effect, FencingToken, Grant, LeaseId, Result, Timestamp, Ttl};
 
-use super::roll::{RollCall, epoch_over};
+use super::{
+    roll::{Call, RollCall, epoch_over},
+    trust::Setup,
+};
 use crate::{
     args::AcquireArgs,
     connection::{Connection, Epoch},
+    error::unavailable,
+    scripts::NOTED_AHEAD,
 };
 
-/// How much later than its request a lease may begin.
+/// How much later than a waiter's last call its lease may begin.
 const ON_ITS_WAY: Duration = Duration::from_secs(1);
 
 impl RollCall {
-    /// Runs an operation that may grant or extend a lease with this ttl. If the server does not list this process for that long, a roll
-    /// call is sent in the same round trip.
-    pub(crate) async fn run_as_listed_holder<T>(
-        &self,
-        connection: &Connection,
-        now: Timestamp,
-        ttl: Ttl,
-        run: Pin<&mut impl Future<Output = Result<T>>>,
-    ) -> Result<T> {
-        let lasts = ttl.get() + ON_ITS_WAY;
-        if self.grace.is_none() || self.lists(now + lasts) {
-            return run.await;
-        }
-        // If the roll call fails, that is noticed later, and only if a lease was granted.
-        Box::pin(futures::future::join(self.extend_listing(connection, lasts), run)).await.1
-    }
-
-    /// Makes sure that the server lists this process until a lease with this ttl has ended. No caller may receive the lease before that.
-    async fn ensure_listed(&self, connection: &Connection, ttl: Ttl) -> Result<()> {
-        if self.lists(self.runtime.now() + ttl.get()) {
+    /// Called before a grant or an extension is asked for. An error if it would not count, so that
+    /// nothing is sent.
+    pub(crate) async fn ensure_usable(&self, connection: &Connection) -> Result<()> {
+        self.ensure_server_knows_leases(connection).await?;
+        if !self.unvouched.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let said = Box::pin(self.extend_listing(connection, ttl.get())).await;
-        said.map_err(|error| error.with_effect(Effect::Unknown))
+        let (no_write, no_lease) = (Timestamp::ORIGIN, Duration::ZERO);
+        let vouching = Box::pin(self.cover(connection, no_write, no_lease, &[]));
+        vouching.await.map_err(|error| error.with_effect(Effect::None))
     }
 
-    /// Takes note of a lease that the server granted in this epoch. An error if the epoch is over.
+    /// Lists this process for a waiter with this ttl, so that a grant can be pushed to it. If that
+    /// fails, the waiter asks for its lease itself.
+    pub(crate) async fn list_waiter(&self, connection: &Connection, sent: Timestamp, ttl: Ttl) {
+        let lasts = ttl.get() + ON_ITS_WAY;
+        if self.grace.is_some() && !(self.lists(sent + lasts) && self.counts(sent)) {
+            let _noticed_with_the_grant = Box::pin(self.cover(connection, sent, lasts, &[])).await;
+        }
+    }
+
+    /// Whether the answer to a write counts that was sent at `sent`.
+    fn counts(&self, sent: Timestamp) -> bool {
+        let mut trust = self.trust();
+        let doubted = trust.as_mut().filter(|trust| trust.has_replicas);
+        doubted.is_none_or(|trust| trust.accepted(sent, self.runtime.now()))
+    }
+
+    /// Whether a lease with this ttl must be in a note before its holder relies on it. Otherwise the
+    /// note follows in a moment.
+    fn needs_note_first(&self, ttl: Duration) -> bool {
+        !self.lists(self.runtime.now() + ttl) || (self.takes_notes && ttl > NOTED_AHEAD)
+    }
+
+    /// Whether a holder may rely on a lease with this ttl at once. Its call was sent at `sent`.
+    fn is_covered(&self, sent: Timestamp, ttl: Duration) -> bool {
+        !self.needs_note_first(ttl) && self.counts(sent)
+    }
+
+    /// Brings about that holders may rely on these leases: the server lists this process until they
+    /// have ended, has them in its note if that can't wait, and is still the primary.
+    async fn cover(
+        &self,
+        connection: &Connection,
+        sent: Timestamp,
+        ttl: Duration,
+        ids: &[LeaseId],
+    ) -> Result<()> {
+        let (began, note_first) = (self.runtime.now(), self.needs_note_first(ttl));
+        let mut memory = self.lock_memory().await?;
+        // The call of another operation may have done all that.
+        if !self.lists(began + ttl)
+            || (note_first && self.takes_notes && !self.process.leases.are_noted(ids))
+            || (!self.counts(sent) && memory.last_listed() < began)
+        {
+            self.call_or_restate(connection, &mut memory, Call::Grant(ttl)).await?;
+        }
+        drop(memory);
+        if !self.counts(sent) {
+            self.ask_majority().await;
+        }
+        let counts = self.counts(sent);
+        self.unvouched.store(!counts, Ordering::Relaxed);
+        if counts {
+            return Ok(());
+        }
+        let who = match self.majority.setup() {
+            Setup::Cluster => "the Cluster's primaries",
+            Setup::Sentinels | Setup::Address => "the Sentinels",
+        };
+        Err(unavailable(format!(
+            "this server may have been replaced: a replica no longer follows it, and no majority \
+             of {who} names it as the primary"
+        )))
+    }
+
+    /// Records a lease that the server granted in this epoch. No caller may receive the lease if
+    /// this fails.
     pub(crate) async fn granted(
         &self,
         connection: &Connection,
@@ -55,12 +114,20 @@ impl RollCall {
         if !self.process.leases.granted(self.number, epoch, request, args, grant) {
             return Err(epoch_over());
         }
-        self.ensure_listed(connection, grant.ttl)
-            .await
-            .inspect_err(|_| self.process.leases.lost(request.id()))
+        if self.is_covered(grant.since, grant.ttl.get()) {
+            return Ok(());
+        }
+        let ids = [request.id()];
+        Box::pin(self.cover(connection, grant.since, grant.ttl.get(), &ids)).await.map_err(
+            |error| {
+                self.process.leases.lost(request.id());
+                error.with_effect(Effect::Unknown)
+            },
+        )
     }
 
-    /// Takes note of a lease that a waiter was granted, by a message from the epoch with this mark. Returns whether the waiter may have it.
+    /// Records a lease that a waiter was granted, by a message from the epoch with this mark.
+    /// Returns whether the waiter may have it.
     pub(crate) fn accept_grant(
         &self,
         mark: &str,
@@ -76,14 +143,14 @@ impl RollCall {
         if epoch.mark() != mark || !leases.granted(self.number, &epoch, request, args, grant) {
             return false;
         }
-        let listed = self.lists(self.runtime.now() + grant.ttl.get());
-        if !listed {
-            self.process.leases.lost(request.id());
+        let covered = self.is_covered(grant.since, grant.ttl.get());
+        if !covered {
+            leases.lost(request.id());
         }
-        listed
+        covered
     }
 
-    /// Takes note of leases that were extended or lost in this epoch. The answered call was sent at `sent`.
+    /// Records leases that were extended or lost in this epoch. The answered call was sent at `sent`.
     pub(crate) async fn extended(
         &self,
         connection: &Connection,
@@ -94,33 +161,29 @@ impl RollCall {
         if self.grace.is_none() {
             return Ok(());
         }
-        let mut longest = None;
+        let (mut ids, mut longest) = (Vec::new(), Duration::ZERO);
         for (id, ttl, extended) in leases {
             if extended {
-                longest = longest.max(Some(ttl));
+                ids.push(id);
+                longest = longest.max(ttl.get());
                 self.process.leases.extended(id, sent, ttl);
             } else {
                 self.process.leases.lost(id);
             }
         }
-        if let Some(longest) = longest {
-            self.ensure_listed(connection, longest).await?;
+        if !ids.is_empty() && !self.is_covered(sent, longest) {
+            let covered = Box::pin(self.cover(connection, sent, longest, &ids)).await;
+            covered.map_err(|error| error.with_effect(Effect::Unknown))?;
         }
         if epoch.is_over() { Err(epoch_over()) } else { Ok(()) }
     }
 
-    /// Takes note of a token that the server raised in this epoch. An error if the epoch is over.
+    /// Records a token that the server raised in this epoch. An error if the epoch is over.
     pub(crate) fn raised(&self, epoch: &Epoch, id: LeaseId, token: FencingToken) -> Result<()> {
         if self.grace.is_none() {
             return Ok(());
         }
-        self.process.leases.raised(id, token);
+        self.process.leases.raised(id, token, self.runtime.now());
         if epoch.is_over() { Err(epoch_over()) } else { Ok(()) }
-    }
-
-    /// Removes this process from the server's list. It holds nothing and is about to end, so nobody has to wait for it after a restart.
-    pub(crate) async fn leave(&self, connection: &Connection) -> Result<()> {
-        self.process.leases.forget_longest();
-        self.beat(connection).await
     }
 }

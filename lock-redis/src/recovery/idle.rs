@@ -1,10 +1,11 @@
 //! A process that holds nothing sends no heartbeats to a server without replicas.
 //!
 //! The server does not list it, and lists it again with its next acquire. It only reads the list of the
-//! others, so that it can still bring that back if the server loses its data.
+//! others and their notes, so that it can still bring them back if the server loses its data.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use futures::future::try_join_all;
 use leasehold::Result;
 
 use super::{memory::Memory, roll::RollCall};
@@ -14,6 +15,8 @@ use crate::{connection::Connection, error::unexpected_reply, reply};
 const CHECK_EPOCH: Duration = Duration::from_secs(20);
 /// How often it makes a whole roll call anyway, which tells it the server's time and its replicas.
 const CALL_ANYWAY: Duration = Duration::from_secs(300);
+/// Up to this many listed processes, reading their notes takes fewer commands than a roll call.
+const FEW: usize = 16;
 
 impl RollCall {
     /// Whether this process has nothing to tell the server.
@@ -39,7 +42,7 @@ impl RollCall {
             return Ok(false);
         }
         let mut others = None;
-        if memory.asks_for_others(self.runtime.entropy()) {
+        if memory.asks_for_others(sent, self.runtime.entropy()) {
             let mut read = redis::cmd("ZRANGEBYSCORE");
             read.arg(keyspace.here()).arg(memory.latest(sent)).arg("(inf").arg("WITHSCORES");
             let answer = connection.command(&read).await?;
@@ -55,9 +58,16 @@ impl RollCall {
             }
             memory.epoch_checked = sent;
         }
-        if let Some(others) = others {
-            memory.remember(others.iter(), sent);
+        let Some(others) = others else { return Ok(true) };
+        if others.len() > FEW {
+            return Ok(false);
         }
+        let notes = &keyspace.notes();
+        let with_notes = others.into_iter().map(|(name, ends)| async move {
+            let note = connection.command(redis::cmd("HGET").arg(notes).arg(&name)).await?;
+            Result::<_>::Ok((name, ends, reply::text(&note).unwrap_or_default().to_owned()))
+        });
+        memory.remember(try_join_all(with_notes).await?, sent);
         Ok(true)
     }
 }

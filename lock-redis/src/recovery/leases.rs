@@ -1,4 +1,5 @@
-//! The leases that this process holds, or may be about to get. A server that may have lost them gets them again: they are restated.
+//! The leases that this process holds or has just released. A server that may have lost them gets
+//! them again: they are restated.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -11,108 +12,143 @@ use std::{
 };
 
 use leasehold::{AcquireRequest, FencingToken, Grant, LeaseId, Timestamp, Ttl};
+use tokio::sync::watch;
 
-use crate::{args::AcquireArgs, connection::Epoch};
+use super::{
+    held::{Cover, Held},
+    note::Claim,
+    releases::Releases,
+};
+use crate::{args::AcquireArgs, connection::Epoch, scripts::DOUBT};
 
 /// The leases that this process has received, on all servers of a backend.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
-    held: Mutex<HashMap<LeaseId, Held>>,
+    table: Mutex<Table>,
+    changed: watch::Sender<()>,
     /// How many waiters there are. Each may be granted a lease at any moment.
     waiting: AtomicUsize,
     /// The longest ttl ever in use, in ns.
     longest_ever: AtomicU64,
 }
 
-#[derive(Debug)]
-struct Held {
-    /// The server that has the lease, by the number of its roll call.
-    at: usize,
-    args: Arc<AcquireArgs>,
-    token: FencingToken,
-    ttl: Duration,
-    hold: Duration,
-    since: Timestamp,
-    /// Its end, as its holder knows it.
-    until: Timestamp,
-    /// The permits that it has kept, if it was downgraded.
-    permits: Option<u32>,
-    /// It was released, but lasts for its minimum hold.
-    released: bool,
-    /// Whether the server knows of it in the current epoch.
-    is_there: bool,
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    pub(super) held: HashMap<LeaseId, Held>,
+    releases: Releases,
+    /// The servers whose note names a lease that is no longer held there.
+    pub(super) outdated: BTreeSet<usize>,
+    /// The servers at which the call that corrects this has no answer.
+    pub(super) unanswered: BTreeSet<usize>,
+    /// Whether a task waits for the next change. So most changes wake nobody.
+    watched: bool,
 }
 
-impl Held {
-    /// Its current mode, as in [`AcquireArgs`].
-    fn mode(&self) -> String {
-        let asked = &self.args.mode;
-        let Some(permits) = self.permits else { return asked.clone() };
-        let limit = asked.split_once('.').map_or("0", |(_, limit)| limit);
-        format!("s{permits}.{limit}")
-    }
-}
-
-/// One lease on one key, as arguments of `restate.lua`.
+/// One lease on one key, with its state as `restate.lua` names it.
 pub(super) struct Restated {
     pub(super) id: LeaseId,
-    pub(super) key: String,
-    pub(super) args: [String; 3],
+    pub(super) claim: Claim,
+    pub(super) state: char,
+}
+
+impl Table {
+    fn remove(&mut self, id: LeaseId) -> Option<Held> {
+        let held = self.held.remove(&id)?;
+        if held.cover.sent {
+            self.outdated.insert(held.at);
+        }
+        Some(held)
+    }
+
+    /// The leases that are held, and those whose release or minimum hold is not over.
+    fn all(&mut self) -> impl Iterator<Item = &mut Held> {
+        let leaving = self.releases.open.values_mut().map(|open| &mut open.lease);
+        self.held.values_mut().chain(leaving)
+    }
 }
 
 impl Leases {
-    fn held(&self) -> MutexGuard<'_, HashMap<LeaseId, Held>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends an epoch of this server. Its answers no longer count, and in the next epoch the server knows none of the leases yet.
+    /// The table, for a change that notes may have to follow.
+    pub(super) fn change(&self) -> MutexGuard<'_, Table> {
+        let mut table = self.table();
+        if mem::take(&mut table.watched) {
+            self.changed.send_replace(());
+        }
+        table
+    }
+
+    /// Is notified of the next change.
+    pub(super) fn next_change(&self) -> watch::Receiver<()> {
+        let mut table = self.table();
+        table.watched = true;
+        self.changed.subscribe()
+    }
+
+    /// Ends an epoch of this server. Its answers no longer count, and in the next epoch the server
+    /// knows none of the leases yet.
     pub(super) fn leave(&self, at: usize, epoch: &Epoch) {
-        let mut held = self.held();
+        let mut table = self.table();
         epoch.end();
-        held.values_mut().filter(|held| held.at == at).for_each(|held| held.is_there = false);
+        table.all().filter(|held| held.at == at).for_each(|held| held.is_there = false);
     }
 
-    /// Takes note of leases that were restated in this epoch. If an attempt to restate very many leases is cut off, the next attempt leaves
-    /// these out.
+    /// Records leases that were restated in this epoch. If an attempt to restate very many leases
+    /// is cut off, the next attempt leaves these out.
     pub(super) fn are_there(&self, epoch: &Epoch, restated: &[Restated]) {
-        let mut held = self.held();
+        let mut table = self.table();
         if !epoch.is_over() {
             for lease in restated {
-                if let Some(held) = held.get_mut(&lease.id) {
-                    held.is_there = true;
-                }
+                let held = match lease.state {
+                    '-' => table.held.get_mut(&lease.id),
+                    _ => table.releases.open.get_mut(&lease.id).map(|open| &mut open.lease),
+                };
+                held.into_iter().for_each(|held| held.is_there = true);
             }
         }
     }
 
-    /// Called when keys have moved to other servers. `at` says which server has a record now. Returns the servers that must learn of a
-    /// lease.
-    pub(super) fn move_to(&self, at: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
-        let mut held = self.held();
-        let moved = held.values_mut().filter_map(|held| {
-            let now = at(held.args.keys.first()?).filter(|now| *now != held.at)?;
-            (held.at, held.is_there) = (now, false);
-            Some(now)
+    /// Called when keys have moved to other servers. `at` says which server has a record now.
+    /// Returns the servers that must learn of a lease.
+    pub(super) fn move_to(
+        &self,
+        at: impl Fn(&str) -> Option<usize>,
+        now: Timestamp,
+    ) -> BTreeSet<usize> {
+        let mut table = self.change();
+        let moved = table.all().filter_map(|held| {
+            let next = at(held.args.keys.first()?).filter(|next| *next != held.at)?;
+            (held.at, held.is_there) = (next, false);
+            revise(&mut held.cover, now);
+            Some(next)
         });
         moved.collect()
     }
 
-    pub(super) fn has(&self, id: LeaseId) -> bool {
-        self.held().contains_key(&id)
+    /// Whether this lease, or its minimum hold, should be on the server.
+    pub(super) fn has(&self, id: LeaseId, now: Timestamp) -> bool {
+        let table = self.table();
+        let hold_ends = || table.releases.open.get(&id)?.lease.hold_ends(now);
+        table.held.contains_key(&id) || hold_ends().is_some()
     }
 
     /// Whether this process has a lease or a minimum hold on this server, or waits for one anywhere.
     pub(super) fn has_any(&self, at: usize, now: Timestamp) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
-            || self.held().values().any(|held| held.at == at && held.until > now)
+            || self.table().all().any(|held| held.is_live(at, now))
     }
 
-    /// Whether this server must still learn of a lease. A released one does not count, since its release is sent anyway.
+    /// Whether this server must still learn of a lease. A released one does not count, since its
+    /// release is sent anyway.
     pub(super) fn has_news(&self, at: usize) -> bool {
-        self.held().values().any(|held| held.at == at && !held.is_there && !held.released)
+        self.table().held.values().any(|held| held.at == at && !held.is_there)
     }
 
-    /// Registers a waiter for a lease with this ttl. Until the returned value is dropped, this process counts as a holder.
+    /// Registers a waiter for a lease with this ttl. Until the returned value is dropped, this
+    /// process counts as a holder.
     pub(super) fn wait(&self, ttl: Ttl) -> Waiting<'_> {
         self.uses(ttl.get());
         self.waiting.fetch_add(1, Ordering::Relaxed);
@@ -126,7 +162,7 @@ impl Leases {
         }
     }
 
-    /// Takes note of a lease that was granted in this epoch. False if the epoch is over.
+    /// Records a lease that was granted in this epoch. False if the epoch is over.
     pub(super) fn granted(
         &self,
         at: usize,
@@ -138,69 +174,105 @@ impl Leases {
         let lease = Held {
             at,
             args: Arc::clone(args),
+            keys: u64::MAX >> (64 - args.keys.len().clamp(1, 64)),
             token: grant.token,
             ttl: grant.ttl.get(),
             hold: request.min_hold().unwrap_or_default(),
             since: grant.since,
             until: grant.since + grant.ttl.get(),
             permits: None,
-            released: false,
             is_there: true,
+            // No caller gets it unless its grant counts as contact.
+            cover: Cover { confirmed: grant.since + DOUBT, ..Cover::default() },
         };
         self.uses(lease.ttl);
-        let mut held = self.held();
-        // `leave` ends an epoch under the same lock. So it either sees this lease, or the epoch is over here.
+        let mut table = self.change();
+        // `leave` ends an epoch under the same lock. So it either sees this lease, or the epoch is
+        // over here.
         let counts = !epoch.is_over();
-        if counts {
-            held.insert(request.id(), lease);
+        if counts && table.held.insert(request.id(), lease).is_some_and(|first| first.cover.sent) {
+            table.outdated.insert(at);
         }
         counts
     }
 
-    /// Takes note of an extended lease. The answered call was sent at `sent`.
+    /// Records an extended lease. The answered call was sent at `sent`.
     pub(super) fn extended(&self, id: LeaseId, sent: Timestamp, ttl: Ttl) {
-        if let Some(held) = self.held().get_mut(&id) {
+        if let Some(held) = self.change().held.get_mut(&id) {
             held.ttl = held.ttl.max(ttl.get());
             held.until = held.until.max(sent + ttl.get());
         }
     }
 
-    pub(super) fn raised(&self, id: LeaseId, token: FencingToken) {
-        if let Some(held) = self.held().get_mut(&id) {
-            held.token = held.token.max(token);
+    pub(super) fn raised(&self, id: LeaseId, token: FencingToken, now: Timestamp) {
+        if let Some(held) = self.change().held.get_mut(&id).filter(|held| held.token < token) {
+            held.token = token;
+            revise(&mut held.cover, now);
         }
     }
 
     /// Changes the permits that a lease keeps. Returns the old value.
-    pub(super) fn set_permits(&self, id: LeaseId, permits: Option<u32>) -> Option<u32> {
-        mem::replace(&mut self.held().get_mut(&id)?.permits, permits)
+    pub(super) fn set_permits(
+        &self,
+        id: LeaseId,
+        permits: Option<u32>,
+        now: Timestamp,
+    ) -> Option<u32> {
+        let mut table = self.change();
+        let held = table.held.get_mut(&id)?;
+        revise(&mut held.cover, now);
+        mem::replace(&mut held.permits, permits)
     }
 
-    /// Takes note of a released lease. It lasts until its minimum hold is over.
-    pub(super) fn released(&self, id: LeaseId, now: impl FnOnce() -> Timestamp) {
-        let mut all = self.held();
-        if let Some(held) = all.get_mut(&id)
-            && !held.hold.is_zero()
-            && held.since + held.hold > now()
-        {
-            held.until = held.since + held.hold;
-            (held.released, held.is_there) = (true, false);
-        } else {
-            all.remove(&id);
+    /// Called before the release of one key is sent. Returns whether a note names this lease, and
+    /// nothing that is still held.
+    pub(super) fn releasing(&self, id: LeaseId, record: &str) -> bool {
+        let mut table = self.change();
+        let Some(mut lease) = table.remove(id) else { return false };
+        let (at, is_noted, bit) = (lease.at, lease.cover.sent, lease.bit(record) & lease.keys);
+        if lease.keys != bit {
+            table.held.insert(id, Held { keys: lease.keys & !bit, ..lease.clone() });
+        }
+        if bit != 0 {
+            lease.keys = bit;
+            table.releases.begin(id, lease);
+        }
+        is_noted && !table.held.values().any(|held| held.at == at && held.cover.sent)
+    }
+
+    /// Called when that release is answered. Returns whether it was restated in the meantime.
+    pub(super) fn released(
+        &self,
+        id: LeaseId,
+        record: &str,
+        now: impl FnOnce() -> Timestamp,
+    ) -> bool {
+        self.table().releases.end(id, record, now)
+    }
+
+    /// Ends a lease that no caller has received, with its minimum hold.
+    pub(super) fn abandoned(&self, id: LeaseId) {
+        let mut table = self.change();
+        let open = table.releases.open.remove(&id).map(|open| open.lease);
+        for lease in [table.remove(id), open].into_iter().flatten() {
+            table.releases.push(Held { hold: Duration::ZERO, ..lease });
         }
     }
 
-    /// Removes a lease that is over, or that no caller has received.
+    /// Removes a lease that is over, or that is not this process's to release.
     pub(super) fn lost(&self, id: LeaseId) {
-        self.held().remove(&id);
+        let mut table = self.change();
+        table.remove(id);
+        table.releases.open.remove(&id);
     }
 
-    /// The longest ttl of this process's leases on that server, and of what it may be waiting for on any server. Zero if there is neither.
+    /// The longest ttl of this process's leases on that server, and of what it may be waiting for
+    /// on any server. Zero if there is neither.
     pub(super) fn longest(&self, at: usize, now: Timestamp) -> Duration {
-        let mut all = self.held();
-        all.retain(|_, held| held.until > now);
-        let there = all.values().filter(|held| held.at == at && !held.released);
-        let held = there.map(|held| held.ttl).max();
+        let mut table = self.table();
+        table.held.retain(|_, held| held.until > now);
+        table.releases.expire(now);
+        let held = table.held.values().filter(|it| it.is_live(at, now)).map(|it| it.ttl).max();
         let waits = self.waiting.load(Ordering::Relaxed) > 0;
         held.max(waits.then(|| self.longest_ever())).unwrap_or_default()
     }
@@ -210,31 +282,47 @@ impl Leases {
         Duration::from_nanos(self.longest_ever.load(Ordering::Relaxed))
     }
 
-    /// Forgets the longest ttl, since this process is about to end.
-    pub(super) fn forget_longest(&self) {
-        self.longest_ever.store(0, Ordering::Relaxed);
+    /// Forgets the longest ttl, since this process is about to end. Returns whether there was one.
+    pub(super) fn forget_longest(&self) -> bool {
+        self.longest_ever.swap(0, Ordering::Relaxed) > 0
     }
 
-    /// The leases that this server must learn of in its current epoch. `new`: the epoch is new, so it does not know of released ones
-    /// either.
+    /// The leases that this server must learn of in its current epoch. `new`: the epoch is new, so
+    /// it knows neither minimum holds nor releases without an answer.
     pub(super) fn restated(&self, at: usize, now: Timestamp, new: bool) -> Vec<Restated> {
-        let all = self.held();
-        let live = all.iter().filter(|(_, held)| {
-            held.at == at && held.until > now && !held.is_there && (new || !held.released)
-        });
-        live.flat_map(|(id, held)| {
-            let micros = |time: Duration| time.as_micros();
-            let (left, age) = (held.until.since(now), now.since(held.since));
-            let released = if held.released { 'r' } else { '-' };
-            let numbers = format!("{} {} {} {released}", held.token, micros(left), micros(age));
-            held.args.keys.iter().map(move |key| Restated {
-                id: *id,
-                key: key.clone(),
-                args: [held.args.claim.clone(), numbers.clone(), held.mode()],
-            })
-        })
-        .collect()
+        let (table, mut all) = (&mut *self.table(), Vec::new());
+        let is_unknown = |held: &Held| held.is_live(at, now) && !held.is_there;
+        let mut add = |id, held: &Held, state, until| {
+            all.extend(held.claims(now, until).map(|claim| Restated { id, claim, state }));
+        };
+        for (id, held) in table.held.iter().filter(|(_, held)| is_unknown(held)) {
+            add(*id, held, '-', held.until);
+        }
+        let open = table.releases.open.iter_mut();
+        for (id, open) in open.filter(|(_, open)| new && is_unknown(&open.lease)) {
+            open.restated = true;
+            match open.lease.hold_ends(now) {
+                Some(end) => add(*id, &open.lease, 'r', end),
+                None => add(*id, &open.lease, 'u', now),
+            }
+        }
+        all
     }
+
+    /// The answered releases that this server may have lost.
+    pub(super) fn releases(&self, at: usize, now: Timestamp) -> Vec<Claim> {
+        let mut table = self.table();
+        let all = table.releases.compact(now).iter();
+        let over = all.filter(|held| held.at == at && held.hold_ends(now).is_none());
+        over.flat_map(|held| held.claims(now, now)).collect()
+    }
+}
+
+/// Earlier notes no longer describe this lease. It gets the usual time for the next confirmation.
+fn revise(cover: &mut Cover, now: Timestamp) {
+    cover.revision = cover.revision.wrapping_add(1);
+    cover.noted = Timestamp::ORIGIN;
+    cover.confirmed = cover.confirmed.min(now + DOUBT);
 }
 
 /// A registered waiter. Until this is dropped, this process counts as a holder.

@@ -8,6 +8,7 @@ use redis::ConnectionAddr;
 use crate::{
     connection::{Epoch, Grants},
     key::Keyspace,
+    scripts::GRACE,
 };
 
 /// Processes that come back after a restart usually do so within this time.
@@ -38,7 +39,8 @@ pub(super) fn report_answer(
     } else {
         observe::backend::quarantine_left(left);
     }
-    if grants == Grants::Awaits && now.since(epoch.met()) > COME_BACK && epoch.say_awaits() {
+    let lasts = now.since(epoch.met()) > COME_BACK && left > GRACE;
+    if grants == Grants::Awaits && lasts && epoch.say_awaits() {
         let last = epoch.last_answer();
         let names: Vec<_> = last.names.iter().map(ToString::to_string).collect();
         tracing::warn!(

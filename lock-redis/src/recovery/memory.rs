@@ -4,17 +4,32 @@ use std::time::Duration;
 
 use leasehold::{Timestamp, runtime::Entropy};
 
-use crate::{connection::micros, reply::Listed};
+use crate::{
+    connection::micros,
+    reply::{Entry, Listed},
+};
 
 /// About how many processes remember all others, so that they can restore a list that the server has lost.
 const REMEMBER: f64 = 32.0;
+
+/// How old the remembered list is at least before it is read again. During a quarantine, heartbeats
+/// come much faster.
+const FRESH: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     /// Until when the server lists this process, in the server's own words.
     listed: String,
-    /// The other processes, and until when they may hold leases.
-    others: Vec<(String, Timestamp)>,
+    /// The other processes, until when they may hold leases, and their notes.
+    others: Vec<(String, Timestamp, String)>,
+    /// When they were read.
+    others_read: Option<Timestamp>,
+    /// How many notes this process has written.
+    pub(super) notes: u64,
+    /// The absent processes whose leases must be restated, with their notes.
+    pub(super) absent: Vec<(String, String)>,
+    /// Those for which that is done, as an argument of the next call.
+    pub(super) restated_for: String,
     /// The mark of the last epoch in which this process was listed, and when that epoch was first recorded.
     epoch: (String, u64),
     /// When the server was last seen to be in that epoch.
@@ -56,43 +71,37 @@ impl Memory {
     }
 
     /// Whether this process should ask for the whole list this time.
-    pub(super) fn asks_for_others(&self, entropy: &dyn Entropy) -> bool {
-        self.others.is_empty() || entropy.unit() * (self.others.len() as f64) < REMEMBER
+    pub(super) fn asks_for_others(&self, now: Timestamp, entropy: &dyn Entropy) -> bool {
+        self.others_read.is_none_or(|read| now.since(read) >= FRESH)
+            && (self.others.is_empty() || entropy.unit() * (self.others.len() as f64) < REMEMBER)
     }
 
-    /// The other processes, each followed by the time for which it may hold leases.
+    /// The other processes, each followed by the time for which it may hold leases, and its note.
     pub(super) fn others(&self, now: Timestamp) -> impl Iterator<Item = String> {
-        let live = self.others.iter().filter(move |(_, until)| *until > now);
-        live.flat_map(move |(name, until)| [name.clone(), micros(until.since(now)).to_string()])
+        let live = self.others.iter().filter(move |(_, until, _)| *until > now);
+        live.flat_map(move |(name, until, note)| {
+            [name.clone(), micros(until.since(now)).to_string(), note.clone()]
+        })
     }
 
-    /// Takes note of an answer. The call was sent at `sent`. `asked`: the whole list was asked for, in which this process has this name.
-    pub(super) fn note(
-        &mut self,
-        mark: &str,
-        listed: &Listed,
-        sent: Timestamp,
-        asked: Option<&String>,
-    ) {
+    /// Records an answer. The call was sent at `sent`. `asked`: the whole list was asked for.
+    pub(super) fn answered(&mut self, mark: &str, listed: Listed, sent: Timestamp, asked: bool) {
         self.latest = (listed.now, sent);
         self.epoch = (mark.to_owned(), listed.since);
         self.listed = listed.until.to_string();
         self.epoch_checked = sent;
-        if let Some(own) = asked {
-            let all = listed.others.iter().chain(&listed.awaited);
-            self.remember(all.filter(|(name, _)| name != own), sent);
+        self.absent = listed.absent;
+        if asked {
+            self.remember(listed.others, sent);
         }
     }
 
     /// Replaces the other processes by these, each with its end on the server's clock.
-    pub(super) fn remember<'a>(
-        &mut self,
-        all: impl Iterator<Item = &'a (String, u64)>,
-        now: Timestamp,
-    ) {
+    pub(super) fn remember(&mut self, all: Vec<Entry>, now: Timestamp) {
         let latest = self.latest(now);
         let until = |ends: u64| now + Duration::from_micros(ends.saturating_sub(latest));
-        self.others = all.map(|(name, ends)| (name.clone(), until(*ends))).collect();
+        self.others = all.into_iter().map(|(name, ends, note)| (name, until(ends), note)).collect();
+        self.others_read = Some(now);
     }
 
     /// Whether this value of `:life` names the last epoch in which this process was listed.

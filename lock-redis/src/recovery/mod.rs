@@ -1,21 +1,34 @@
-//! The roll call: after a restart or a failover, processes tell the server again which leases they hold, before it grants new locks.
+//! The roll call: after a restart or a failover, processes restate their leases before the server
+//! grants new locks.
 //!
-//! A server lists the processes that may hold leases, and until when. A restart or a failover begins a new epoch of the server, with a
-//! quarantine in which it waits for the listed processes.
+//! A server lists the processes that may hold leases, each with a note of what it holds. A restart
+//! or a failover begins a new epoch of the server, with a quarantine in which it waits for the
+//! listed processes. For one that stays absent, the others restate what its note names.
 //!
-//! [`Process`] has the leases of this process on all servers. [`RollCall`] is its roll call at one server.
+//! [`Process`] has the leases of this process on all servers. [`RollCall`] is its roll call at one
+//! server.
 
+mod call;
 mod coming;
+mod cover;
+mod held;
 mod holding;
 mod idle;
 mod leases;
 mod log;
 mod memory;
+mod note;
 mod opening;
 mod process;
+mod releases;
+mod replicas;
 mod restating;
 mod roll;
+mod trust;
+mod upkeep;
 
 pub(crate) use leases::Waiting;
 pub(crate) use process::Process;
 pub(crate) use roll::{RollCall, SHORT_QUARANTINE};
+pub(crate) use trust::{Majority, Setup};
+pub(crate) use upkeep::Upkeep;

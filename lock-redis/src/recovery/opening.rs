@@ -4,8 +4,14 @@ use std::time::Duration;
 
 use leasehold::{Timestamp, timeout_at};
 
-use super::{log::COME_BACK, roll::RollCall};
-use crate::connection::{Connection, Epoch, Grants};
+use super::{
+    log::COME_BACK,
+    roll::{Call, RollCall},
+};
+use crate::{
+    connection::{Connection, Epoch, Grants},
+    scripts::{GRACE, VOUCHED_FOR},
+};
 
 /// An answer that is newer than this is used instead of asking again.
 const NEWS: Duration = Duration::from_millis(50);
@@ -24,7 +30,7 @@ impl RollCall {
         if !is_new()
             && let Ok(mut memory) = self.lock_memory().await
             && !is_new()
-            && let Err(error) = self.call_or_restate(connection, &mut memory, Duration::ZERO).await
+            && let Err(error) = self.call_or_restate(connection, &mut memory, Call::Update).await
         {
             tracing::debug!(%error, "the server does not say whether it grants by now");
         }
@@ -34,15 +40,26 @@ impl RollCall {
     /// Waits until leases may be extended. False if that is not before `until`. After a failover, the old primary may go on for a while. It
     /// would not know of an extension, and could grant the key to somebody else.
     pub(crate) async fn wait_to_extend(&self, until: Timestamp) -> bool {
-        let epoch = self.epoch();
-        if self.may_extend(&epoch) {
-            return true;
+        let mut answers = self.grants.subscribe();
+        loop {
+            let (from, now) = (self.extends_from(&self.epoch()), self.runtime.now());
+            if now >= from || now >= until {
+                return now >= from;
+            }
+            timeout_at(self.runtime.clock(), from.min(until), answers.changed()).await;
         }
-        self.wait_until_open(until.min(epoch.met() + self.margin)).await || self.may_extend(&epoch)
     }
 
     pub(crate) fn may_extend(&self, epoch: &Epoch) -> bool {
-        epoch.is_open() || self.runtime.now() >= epoch.met() + self.margin
+        epoch.is_open() || self.runtime.now() >= self.extends_from(epoch)
+    }
+
+    fn extends_from(&self, epoch: &Epoch) -> Timestamp {
+        if epoch.is_open() {
+            return Timestamp::ORIGIN;
+        }
+        let latest = epoch.met() + self.margin;
+        epoch.last_answer().extends_from.map_or(latest, |from| from.min(latest))
     }
 
     /// Waits until the quarantine is over. False if that is not before `until`.
@@ -62,7 +79,12 @@ impl RollCall {
 
     /// Waits until the quarantine is over, unless the server waits for other processes. So the first lock on a new server is granted, not
     /// refused.
-    pub(crate) async fn wait_for_short_quarantine(&self, until: Timestamp) {
+    pub(crate) async fn wait_for_short_quarantine(&self, mut until: Timestamp) {
+        // After a failover by Sentinels it is longer.
+        let left = self.remaining_quarantine();
+        if self.takes_notes && left <= GRACE + VOUCHED_FOR {
+            until = until.max(self.runtime.now() + left + GRACE);
+        }
         let mut grants = self.grants.subscribe();
         let decided = grants.wait_for(|grants| *grants != Grants::Soon);
         let _late = timeout_at(self.runtime.clock(), until, decided).await;
@@ -78,8 +100,8 @@ impl RollCall {
         let grants = *self.grants.borrow();
         match grants {
             Grants::All => None,
-            Grants::Awaits => Some(WHILE_CLOSED),
-            Grants::Soon => {
+            Grants::Awaits if self.remaining_quarantine().is_zero() => Some(WHILE_CLOSED),
+            Grants::Awaits | Grants::Soon => {
                 let left = self.remaining_quarantine() + Duration::from_millis(5);
                 Some(left.mul_f64(1.25).min(WHILE_CLOSED))
             }

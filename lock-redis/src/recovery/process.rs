@@ -43,14 +43,35 @@ impl Process {
     /// Takes note that a lease will keep only so many permits. From now on others may get the rest, so the lease must not be restated with
     /// more. Returns the old value, in case the server refuses.
     pub(crate) fn set_permits(&self, id: LeaseId, permits: Option<u32>) -> Option<u32> {
-        if self.keeps_list { self.leases.set_permits(id, permits) } else { None }
+        if self.keeps_list {
+            self.leases.set_permits(id, permits, self.runtime.now())
+        } else {
+            None
+        }
     }
 
-    /// Takes note of a lease that its holder releases.
-    pub(crate) fn released(&self, id: LeaseId) {
+    /// Called before a holder's release is sent. Returns whether the note should be written with
+    /// it: this was its last lease, and the process may end next.
+    pub(crate) fn releasing(&self, id: LeaseId, record: &str) -> bool {
+        self.keeps_list && self.leases.releasing(id, record)
+    }
+
+    /// Called when that release is answered. Returns whether it was restated in the meantime.
+    pub(crate) fn released(&self, id: LeaseId, record: &str) -> bool {
+        self.keeps_list && self.leases.released(id, record, || self.runtime.now())
+    }
+
+    /// Called before a lease is released that no caller has received.
+    pub(crate) fn abandoned(&self, id: LeaseId) {
         if self.keeps_list {
-            self.leases.released(id, || self.runtime.now());
+            self.leases.abandoned(id);
         }
+    }
+
+    /// Lets the next heartbeats remove this process from the servers' lists, unless it holds
+    /// something. Returns whether it has used a lock since this was last called.
+    pub(crate) fn sign_off(&self) -> bool {
+        self.leases.forget_longest()
     }
 
     /// Removes a lease that nobody holds any more.
@@ -63,7 +84,7 @@ impl Process {
     /// Called when keys have moved to other servers. `at` says which server has a record now, by the number of its roll call. Returns the
     /// servers that must learn of a lease.
     pub(crate) fn move_to(&self, at: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
-        self.leases.move_to(at)
+        self.leases.move_to(at, self.runtime.now())
     }
 
     /// Notifies the holder of a lease that was revoked on this key. This process has revoked it, or a message has named the key.

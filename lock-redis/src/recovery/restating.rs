@@ -1,13 +1,19 @@
-//! Restates leases: stores them again on a server that may have lost them, or to which their slots have moved.
+//! Restates leases and releases: stores them again on a server that may have lost them, or to which
+//! their slots have moved.
 
 use std::time::Duration;
 
-use futures::StreamExt as _;
-use leasehold::{Extension, LeaseId, Result};
+use futures::{StreamExt as _, TryStreamExt as _};
+use leasehold::{Extension, Result};
 
-use super::{leases::Restated, memory::Memory, roll::RollCall};
+use super::{
+    leases::Restated,
+    memory::Memory,
+    note::{self, Claim},
+    roll::{Call, RollCall},
+};
 use crate::{
-    connection::{Connection, Epoch},
+    connection::{Connection, Epoch, who},
     error::has_moved,
     reply,
     scripts::Op,
@@ -27,50 +33,45 @@ impl RollCall {
         connection: &Connection,
         epoch: &Epoch,
         memory: &mut Memory,
-        least: Duration,
+        call: Call,
     ) -> Result<()> {
         let restated =
             self.process.leases.restated(self.number, self.runtime.now(), !epoch.is_settled());
-        let at_once = if connection.is_in_cluster() { 1 } else { RESTATED_AT_ONCE };
-        let each: Vec<_> =
-            restated.chunks(at_once).map(|some| self.restate(connection, epoch, some)).collect();
-        let mut done = futures::stream::iter(each).buffered(RESTATING);
-        while let Some(done) = done.next().await {
-            done?;
-        }
-        self.call(connection, epoch, memory, least).await?;
+        let chunks = restated.chunks(at_once(connection));
+        let each: Vec<_> = chunks.map(|some| self.restate_own(connection, epoch, some)).collect();
+        futures::stream::iter(each).buffered(RESTATING).try_collect::<()>().await?;
+        self.call(connection, epoch, memory, call).await?;
         epoch.settle();
         Ok(())
     }
 
-    async fn restate(
+    async fn restate_own(
         &self,
         connection: &Connection,
         epoch: &Epoch,
         some: &[Restated],
     ) -> Result<()> {
-        let keys: Vec<_> = some.iter().map(|lease| lease.key.clone()).collect();
-        let args = some.iter().flat_map(|lease| &lease.args);
-        let args: Vec<_> = args.map(String::as_bytes).collect();
-        let answer = match connection.run(Op::RestateLeases, &keys, &args).await {
-            Ok(answer) => answer,
-            // Another server has the key now.
-            Err(error) if has_moved(&error) => return Ok(()),
-            Err(error) => return Err(error),
-        };
-        let (_now, stand) = reply::extended(&answer, keys.len())?;
-        for (lease, stands) in some.iter().zip(stand) {
+        let claims: Vec<_> = some.iter().map(|lease| (&lease.claim, lease.state)).collect();
+        let stand = restate(connection, epoch, &claims).await?;
+        if stand.is_empty() {
+            return Ok(());
+        }
+        let (leases, now) = (&self.process.leases, self.runtime.now());
+        for (lease, stands) in some.iter().zip(stand).filter(|(lease, _)| lease.state == '-') {
             match stands {
-                // The lease was released during this call, which may have arrived later and restored it.
-                Ok(Extension::Extended) if !self.process.leases.has(lease.id) => {
+                // It was released during this call, which may have arrived later and restored it.
+                Ok(Extension::Extended) if !leases.has(lease.id, now) => {
                     self.take_back(connection, lease);
                 }
                 Ok(Extension::Extended) => {}
                 // Another lease has taken its place, or it could not be restored.
-                Ok(Extension::Lost) | Err(_) => self.lose(lease.id),
+                Ok(Extension::Lost) | Err(_) => {
+                    leases.lost(lease.id);
+                    self.process.revocations.notify_revoked(lease.id);
+                }
             }
         }
-        self.process.leases.are_there(epoch, some);
+        leases.are_there(epoch, some);
         epoch.restate(some.len());
         Ok(())
     }
@@ -78,7 +79,7 @@ impl RollCall {
     /// Releases a lease that nobody holds, after its own release was answered.
     fn take_back(&self, connection: &Connection, lease: &Restated) {
         let (runtime, connection) = (self.runtime.clone(), connection.clone());
-        let (key, id) = (lease.key.clone(), [&lease.id.expose_hex(), " leave "].concat());
+        let (key, id) = (lease.claim.key.clone(), [&lease.id.expose_hex(), " leave "].concat());
         self.runtime.spawn(Box::pin(async move {
             runtime.sleep(AFTER_ITS_RELEASE).await;
             let epoch = connection.epoch();
@@ -90,9 +91,88 @@ impl RollCall {
         }));
     }
 
-    /// Removes a lost lease, and notifies its holder.
-    fn lose(&self, id: LeaseId) {
-        self.process.leases.lost(id);
-        self.process.revocations.notify_revoked(id);
+    /// Restates the latest releases, once in each epoch. Exclusion does not depend on that, so it
+    /// comes after the roll call, and leaves the server time for those of other processes.
+    pub(super) async fn restate_releases(&self, connection: &Connection) -> Result<()> {
+        let epoch = connection.epoch();
+        if !epoch.has_releases() {
+            let releases = self.process.leases.releases(self.number, self.runtime.now());
+            let in_flight = RESTATED_AT_ONCE / at_once(connection);
+            restate_all(connection, &epoch, &releases, 'x', in_flight).await?;
+            epoch.got_releases();
+        }
+        Ok(())
+    }
+
+    /// Restates the leases of the absent processes that the last answer has named, so that the
+    /// server need not wait for them. One whose leases can't be restated is awaited further.
+    pub(super) async fn restate_for_absent(
+        &self,
+        connection: &Connection,
+        memory: &mut Memory,
+    ) -> Result<()> {
+        let epoch = connection.epoch();
+        loop {
+            // The time of the answer is the earliest possible, so no lease ends too soon.
+            let now = epoch.last_answer().at;
+            for (name, text) in std::mem::take(&mut memory.absent) {
+                let Some((number, claims)) = note::read(&text, now) else { continue };
+                let (server, process) = (connection.address().to_string(), who(&name));
+                match restate_all(connection, &epoch, &claims, '-', RESTATING).await {
+                    Ok(()) => {
+                        let leases = claims.len();
+                        tracing::info!(server, %process, leases, "restated for an absent process");
+                        memory.restated_for += &format!("{number} {name}\n");
+                    }
+                    Err(error) => tracing::debug!(server, %process, %error, "can't restate for it"),
+                }
+            }
+            if memory.restated_for.is_empty() {
+                return Ok(());
+            }
+            self.call(connection, &epoch, memory, Call::Update).await?;
+        }
+    }
+}
+
+fn at_once(connection: &Connection) -> usize {
+    if connection.is_in_cluster() { 1 } else { RESTATED_AT_ONCE }
+}
+
+/// Restates all in one state. A lease that is over is no error.
+async fn restate_all(
+    connection: &Connection,
+    epoch: &Epoch,
+    claims: &[Claim],
+    state: char,
+    in_flight: usize,
+) -> Result<()> {
+    let claims: Vec<_> = claims.iter().map(|claim| (claim, state)).collect();
+    let chunks = claims.chunks(at_once(connection));
+    let each: Vec<_> = chunks.map(|some| restate(connection, epoch, some)).collect();
+    let mut answers = futures::stream::iter(each).buffered(in_flight.min(RESTATING));
+    while let Some(answers) = answers.try_next().await? {
+        // A release that fails on its key leaves only that key taken.
+        if let Some(error) = answers.into_iter().find_map(Result::err).filter(|_| state != 'x') {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// One call of `restate.lua`. No answers if another server has the key now.
+async fn restate(
+    connection: &Connection,
+    epoch: &Epoch,
+    some: &[(&Claim, char)],
+) -> Result<Vec<Result<Extension>>> {
+    let keys: Vec<_> = some.iter().map(|(claim, _)| claim.key.as_str()).collect();
+    let words: Vec<_> = some.iter().flat_map(|(claim, state)| claim.args(*state)).collect();
+    let words = words.iter().map(String::as_str).chain([epoch.mark()]);
+    let args: Vec<_> = words.map(str::as_bytes).collect();
+    match connection.run(Op::RestateLeases, &keys, &args).await {
+        Ok(answer) => Ok(reply::extended(&answer, keys.len())?.1),
+        Err(error) if has_moved(&error) => Ok(Vec::new()),
+        Err(error) => Err(error),
     }
 }

@@ -34,6 +34,19 @@ const EXTRA_RETENTION: Duration = Duration::from_secs(1_000);
 /// 24 h, and it must outlive the lease.
 pub(crate) const MAX_FAST_TTL: Duration = Duration::from_secs(24 * 60 * 60 - 60);
 
+/// How long the quarantine of a new epoch lasts at least, so that holders can come back.
+pub(crate) const GRACE: Duration = Duration::from_secs(1);
+
+/// With Sentinels or in a Cluster: for how long a primary's grants count after it was vouched for.
+pub(crate) const VOUCHED_FOR: Duration = Duration::from_secs(3);
+
+/// After this long without contact, a process gives up the leases that no confirmed note covers.
+pub(crate) const DOUBT: Duration = Duration::from_secs(4);
+
+/// A note covers the renewals of a lease in advance, up to this ttl. A longer lease is noted each
+/// time, before its holder relies on it.
+pub(crate) const NOTED_AHEAD: Duration = Duration::from_secs(60);
+
 /// The text of the `.lua` files. First the shared parts, in the order in which they build on each other.
 mod part {
     pub(super) const CLOCK: &str = include_str!("clock.lua");
@@ -60,7 +73,7 @@ mod part {
     pub(super) const RESUME: &str = include_str!("resume.lua");
     pub(super) const RAISE: &str = include_str!("raise.lua");
     pub(super) const TRIAL: &str = include_str!("trial.lua");
-    pub(super) const ROLL: &str = include_str!("roll.lua");
+    pub(super) const ROLL: &str = concat!(include_str!("notes.lua"), include_str!("roll.lua"));
     pub(super) const RESTATE: &str = include_str!("restate.lua");
     pub(super) const GROUP: &str = include_str!("group.lua");
 }
@@ -91,7 +104,7 @@ pub(crate) enum Op {
     TryCommands,
     /// Updates the server's list of processes that may hold leases. After a restart, the server waits for them before it grants new leases.
     RollCall,
-    /// Stores leases of this process again, after the server may have lost them.
+    /// Stores leases and releases again, after the server may have lost them.
     RestateLeases,
     /// Any number of releases, and of exclusive acquires of one key each. Each is decided for itself: by a fast path, or else by
     /// the whole script.
@@ -187,6 +200,10 @@ impl Text {
             .replace("{{keep}}", &keep.as_millis().to_string())
             .replace("{{tombstone}}", &settings.tombstone_ttl.as_micros().to_string())
             .replace("{{ordinary}}", &MAX_FAST_TTL.as_micros().to_string())
+            .replace("{{grace}}", &GRACE.as_micros().to_string())
+            .replace("{{vouched}}", &VOUCHED_FOR.as_micros().to_string())
+            .replace("{{doubt}}", &DOUBT.as_micros().to_string())
+            .replace("{{ahead}}", &NOTED_AHEAD.as_micros().to_string())
             .replace("{{grants}}", GRANTS_PER_SCRIPT)
             .replace("{{dead}}", DEAD_PER_SCRIPT)
             .replace("{{cluster}}", if settings.cluster { "true" } else { "false" })

@@ -1,46 +1,74 @@
--- KEYS: one record per lease. ARGV, three for each: its claim as in `acquire.lua`; `<token> <left> <age>`, in µs, and `r` if it
--- was released under its minimum hold, else `-`; its mode. Answers {now, …} with 1 it stands, 0 it is over, or the text of what failed.
--- A lease that the server knows gets the later of both ends. One that it has forgotten comes back, unless a newer one was granted since.
-local reply = {now}
-for i, key in ipairs(KEYS) do
-  local ok, answer = pcall(function()
-    local want = { mark = BLANK }
-    want.id, want.hold, want.holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
-    local token, left, age, released = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([r-])$')
-    local permits, limit = string.match(ARGV[3 * i], '^s(%d+)%.(%d+)$')
-    want.permits, want.limit = tonumber(permits), tonumber(limit)
-    want.ttl, want.granted, token = tonumber(left), at - age, tonumber(token)
-    if released == 'r' then want.hold = 'r' end
+-- KEYS: one record per lease. ARGV, three for each: its claim as in `acquire.lua`;
+-- `<token> <left> <age> <state>`, in µs; its mode. Last the epoch's mark.
+-- The state: `-` held, `r` released under its minimum hold, `x` released, `u` its release has no
+-- answer yet. Answers {now, …} with 1 done, 0 the lease is over, or the text of what failed.
+local mark = ARGV[#ARGV]
 
-    local r = load(key)
-    expire(r)
-    local function answered(what)
-      if r.dirty then save(r) end
-      return what
-    end
-    local known = find(r, want.id)
-    if known then
-      if known.hold == 'r' and released ~= 'r' then return answered(0) end
-      local ends = released == 'r' and at + left or math.max(known.expiry, at + left)
-      move_end(r, want.id, known, ends, released == 'r' and 'r' or known.hold)
-      -- Another server of a quorum may have granted the greater one.
-      if not known.permits then r.last = math.max(r.last, token) end
-      r.dirty = true
-      return answered(1)
-    end
-    local beside = want.permits and not alone(r) and fits(r, want)
-    local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
-    if over or (r.last > token and not beside) then return answered(0) end
-    if not beside and r.used > 0 then
-      -- They were over before this one was granted.
-      redis.call('DEL', r.key .. ':s', r.key .. ':x')
-      r.used, r.limit, r.finite, r.latest = 0, 0, 0, 0
-    end
-    local last = math.max(r.last, token)
-    grant(r, want, token)
-    r.last = last
-    return answered(1)
-  end)
+-- Whether a shared lease stands beside the others. The server may still have some that were
+-- released, so it stands even beyond the limit, unless its place was granted in this epoch.
+local function stands_beside(r, want, token)
+  if not want.permits or alone(r) then return false end
+  local same_limit = want.limit == 0 or r.limit == 0 or want.limit == r.limit
+  return fits(r, want) or (same_limit and (r.mark ~= mark or r.last <= token))
+end
+
+-- A lease that the server knows gets the later of both ends. One that it has forgotten comes back,
+-- unless a newer one was granted since.
+local function hold(r, want, token)
+  local known = find(r, want.id)
+  if known then
+    if known.hold == 'r' and want.hold ~= 'r' then return 0 end
+    local ends = want.hold == 'r' and at + want.ttl or math.max(known.expiry, at + want.ttl)
+    move_end(r, want.id, known, ends, want.hold == 'r' and 'r' or known.hold)
+    -- Another server of a quorum may have granted the greater one.
+    if not known.permits then r.last = math.max(r.last, token) end
+    r.dirty = true
+    return 1
+  end
+  local beside = stands_beside(r, want, token)
+  local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
+  if over or (r.last > token and not beside) then return 0 end
+  if not beside and r.used > 0 then
+    -- They were over before this one was granted.
+    redis.call('DEL', r.key .. ':s', r.key .. ':x')
+    r.used, r.limit, r.finite, r.latest = 0, 0, 0, 0
+  end
+  local last = math.max(r.last, token)
+  want.mark = r.mark
+  grant(r, want, token)
+  r.last = last
+  return 1
+end
+
+-- A release ends its lease, and an exclusive one also the older leases that the server still has.
+-- One without an answer is recorded in any case, so that it finds its lease released.
+local function release(r, want, token, answered)
+  local ends_older = not want.permits and r.mark ~= mark and (alone(r) or r.used > 0)
+  if answered and not ends_older and not find(r, want.id) then return 1 end
+  if hold(r, want, token) == 0 then return 0 end
+  drop(r, want.id, find(r, want.id))
+  return 1
+end
+
+local function restate(i)
+  local token, left, age, state = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-])$')
+  local want = { ttl = math.max(tonumber(left), 1), granted = at - age }
+  want.id, want.hold, want.holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
+  local permits, limit = string.match(ARGV[3 * i], '^s(%d+)%.(%d+)$')
+  want.permits, want.limit = tonumber(permits), tonumber(limit)
+  if state == 'r' then want.hold = 'r' end
+
+  local r = load(KEYS[i])
+  expire(r)
+  local act = (state == 'x' or state == 'u') and release or hold
+  local answer = act(r, want, tonumber(token), state == 'x')
+  if r.dirty then save(r) end
+  return answer
+end
+
+local reply = {now}
+for i = 1, #KEYS do
+  local ok, answer = pcall(restate, i)
   if not ok and type(answer) == 'table' then answer = answer.err end
   reply[#reply + 1] = answer
 end

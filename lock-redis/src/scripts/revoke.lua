@@ -23,8 +23,9 @@ if #reply > 1 then
     redis.pcall('PUBLISH', ARGV[3], 'revoked ' .. reply[i])
     tombstones[i - 1] = 'revoked ' .. reply[i]
   end
-  -- A holder may miss the message. It must not restate its lease for as long as it can believe in it.
-  bury(r, tombstones, ends)
+  -- A holder may miss the message. Nobody must restate its lease for as long as it can believe in
+  -- it, or its note names it.
+  bury(r, tombstones, ends + {{ahead}})
   if r.count > 0 and not distrust({r}, ARGV[1], ARGV[2]) then serve(r, ARGV[1]) end
 end
 if r.dirty then save(r) end

@@ -1,14 +1,27 @@
--- The roll call: who may hold something is listed, and when a new life of the server's data begins, those who were listed are
--- awaited before anything new is granted. Both lists: the process, and until when it may hold something, in µs.
--- KEYS: 1 this life, `<mark> <since> <until when it is closed, 0 if it grants>` (in a Cluster also when that was written) or an operator's `open`; 2 who is here; 3 who is
--- awaited; 4 what older versions leave when they connect.
--- ARGV: 1 the mark; 2 since when the client knows this life, `new` if it comes, `back` if it comes from a later one, `kept <since>` if it
--- knows it as open from a list that had another name; 3 its name;
--- 4 until when it was listed last; 5 for how long it may hold something; 6 the same where an old primary may go on; 7 how long a new
--- life stays closed at the least; 8 the latest time that it has seen; 9 for how long an older version may hold something; 10 `all` to be told who is
--- listed; and by turns a process that it remembers, and for how long that may hold something.
--- Answers {0} if this is another life, {1} if it began anew since the client came, else {2, now, since, closed, listed until, awaited, others,
--- 1 if it grants and has no replica}.
+-- The roll call: who may hold something is listed, and when a new epoch of the server begins, those
+-- who were listed are awaited before anything new is granted. Both lists: the process, and until
+-- when it may hold something, in µs.
+-- KEYS: 1 this epoch, `<mark> <since> <until when it is closed, 0 if it grants>` (in a Cluster also
+-- when that was written) or an operator's `open`; 2 who is here; 3 who is awaited; 4 and 5 see
+-- `notes.lua`; 6 what older versions leave when they connect.
+-- ARGV:
+--  1 the mark
+--  2 since when the client knows this epoch; `new` if it comes, `back` if it comes from a later one,
+--    `kept <since>` if it knows it as open from a list that had another name
+--  3 its name
+--  4 until when it was listed last, if this call may shorten that
+--  5 for how long it may hold something; 6 the same where an old primary may go on
+--  7 how long a new epoch stays closed at the least
+--  8 the latest time that it has seen
+--  9 for how long an older version may hold something
+-- 10 `all` to get all processes with their notes
+-- 11 its note from the number on; empty if it neither writes nor reads notes
+-- 12 the setup for that note; 13 the same if the server has replicas
+-- 14 a line `<number of the note> <process>` for each absent process whose leases it has restated
+-- and three for each process that it remembers: name, for how long that may hold something, note.
+-- Answers {0} if this is another epoch, {1} if it began again since the client came, else {2, now,
+-- since, closed, listed until, awaited, others, 1 if it grants and has no replica, from when leases
+-- may be extended (0: unknown), the notes to restate, `INFO replication`}.
 local at, knows, name = tonumber(now), ARGV[2], ARGV[3]
 local life, here, awaited = KEYS[1], KEYS[2], KEYS[3]
 local replication = server_is(ARGV[1])
@@ -26,6 +39,8 @@ end
 if {{cluster}} then
   redis.call('ZADD', here, 'inf', '-')
   redis.call('ZADD', awaited, 'inf', '-')
+  redis.call('ZADD', noted, 'inf', '-')
+  redis.call('HSET', notes, '-', '')
 end
 
 local text = redis.call('GET', life) or ''
@@ -33,10 +48,9 @@ local mark, since, closed, written = string.match(text, '^(%x+) (%d+) (%d+) ?(%d
 if text == 'open' then
   mark, since, closed = ARGV[1], string.match(knows, '^%d+$') or now, '0'
 end
--- The same process names its history anew when a first replica comes, and loses nothing by that.
-if mark and string.sub(mark, 1, 12) == string.sub(ARGV[1], 1, 12) and string.find(replication, 'second_repl_offset:-1', 1, true) then
-  mark = ARGV[1]
-end
+local promoted = not string.find(replication, 'second_repl_offset:-1', 1, true)
+-- The same process gives its history a new name when a first replica comes, and loses nothing.
+if mark and string.sub(mark, 1, 12) == string.sub(ARGV[1], 1, 12) and not promoted then mark = ARGV[1] end
 local known = mark == ARGV[1]
 -- Those who may hold something on the server that had this slot before: what they hold here was not lost.
 if mark and not known and moved_here(mark, written) then
@@ -58,27 +72,41 @@ if not known or (knows == 'back' and closed == '0') then
 end
 
 if closed ~= '0' then
-  for i = 11, #ARGV, 2 do
-    local ends = at + ARGV[i + 1]
-    if not redis.call('ZSCORE', here, ARGV[i]) and ends > tonumber(redis.call('ZSCORE', awaited, ARGV[i]) or 0) then
-      redis.call('ZADD', awaited, string.format('%d', ends), ARGV[i])
+  for i = 15, #ARGV, 3 do
+    local other, ends, note = ARGV[i], at + ARGV[i + 1], read_note(ARGV[i + 2])
+    if not redis.call('ZSCORE', here, other) and (not note or store_note(other, note, ends))
+      and ends > tonumber(redis.call('ZSCORE', awaited, other) or 0) then
+      redis.call('ZADD', awaited, string.format('%d', ends), other)
     end
   end
+  -- An absent process stays listed, so that the next epoch finds its note again.
+  for number, other in string.gmatch(ARGV[14], '(%d+) ([^\n]+)') do
+    local ends, note = redis.call('ZSCORE', awaited, other), stored_note(other)
+    if ends and note and note.number == tonumber(number) then
+      redis.call('ZREM', awaited, other)
+      redis.call('ZADD', here, ends, other)
+    end
+  end
+  -- A process that nobody knows may use the old primary until it next asks the Sentinels.
+  local grace = ARGV[7] + (ARGV[12] == 'sentinels' and promoted and {{vouched}} or 0)
   -- Tokens go on growing where the clock of the last server was ahead, by a minute at the most.
-  local least = math.max(since + ARGV[7], math.min(tonumber(ARGV[8]), since + 60000000))
+  local least = math.max(since + grace, math.min(tonumber(ARGV[8]), since + 60000000))
   closed = string.format('%d', math.max(tonumber(closed), least))
 end
 
 -- Late copies of a call neither take off nor shorten what was listed since.
 local listed = redis.call('ZSCORE', here, name)
-local alone = closed == '0' and string.find(replication, 'connected_slaves:0', 1, true)
+local replicas = not string.find(replication, 'connected_slaves:0', 1, true)
+local alone = closed == '0' and not replicas
 local lasts = tonumber(alone and ARGV[5] or ARGV[6])
 local ends = lasts > 0 and at + lasts or 0
 if listed and listed ~= ARGV[4] then ends = math.max(ends, tonumber(listed)) end
+local own = read_note('n1 ' .. now .. ' ' .. ARGV[replicas and 13 or 12] .. ' ' .. ARGV[11])
+if own then store_note(name, own, math.max(ends, tonumber(ARGV[4]) or 0)) end
 ends = string.format('%d', ends)
 redis.call('ZREM', awaited, name)
 if ends == '0' then redis.call('ZREM', here, name) else redis.call('ZADD', here, ends, name) end
-if KEYS[4] and redis.call('GET', KEYS[4]) then redis.call('ZADD', here, string.format('%d', at + ARGV[9]), 'older') end
+if KEYS[6] and redis.call('GET', KEYS[6]) then redis.call('ZADD', here, string.format('%d', at + ARGV[9]), 'older') end
 
 redis.call('ZREMRANGEBYSCORE', here, '-inf', now)
 redis.call('ZREMRANGEBYSCORE', awaited, '-inf', now)
@@ -88,5 +116,38 @@ redis.call('SET', life, ARGV[1] .. ' ' .. since .. ' ' .. closed .. ({{cluster}}
 if {{stored_mark}} then redis.call('SET', '{{prefix}}:mark', ARGV[1]{{in_use}}) end
 keep_in_use(here, '{{keep}}')
 keep_in_use(awaited, '{{keep}}')
-local others = ARGV[10] == 'all' and list(here, 0) or {}
-return {2, now, since, closed, ends, missing, others, alone and 1 or 0}
+tidy_notes()
+
+-- An answer has about this many bytes of notes at most.
+local room = 512 * 1024
+
+-- Who has a note is awaited only until it can no longer rely on a lease that its note lacks.
+local extends, absent = own and #missing < 198 and since + {{grace}}, {}
+for i = 1, own and closed ~= '0' and #missing or 0, 2 do
+  local note = note_for(missing[i], missing[i + 1])
+  local served = note and served_until(note, tonumber(since))
+  extends = extends and served and math.max(extends, served)
+  if note then
+    local due = math.max(served + {{doubt}}, note.written + note.rest)
+    if at >= due and room > 0 and (note.empty or note.kind == own.kind) then
+      absent[#absent + 1], absent[#absent + 2], room = missing[i], note.text, room - #note.text
+    end
+    -- If its leases are still not restated a while later, nobody is able to.
+    if at < due + {{doubt}} then missing[i + 1] = string.format('%d', math.min(due, missing[i + 1])) end
+  end
+end
+
+-- If not all notes fit, each caller gets other ones.
+local others = {}
+for _, key in ipairs(ARGV[10] == 'all' and {awaited, here} or {}) do
+  local all = list(key, 0)
+  for step = 1, #all / 2 do
+    local i = (at + step) % (#all / 2) * 2 + 1
+    if all[i] ~= name then
+      local note = own and room > 0 and note_for(all[i], all[i + 1])
+      room = room - (note and #note.text or 0)
+      others[#others + 1] = {all[i], all[i + 1], note and note.text or ''}
+    end
+  end
+end
+return {2, now, since, closed, ends, missing, others, alone and 1 or 0, extends or 0, absent, replication}

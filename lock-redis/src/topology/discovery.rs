@@ -24,6 +24,7 @@ use crate::{
     info::ServerInfo,
     key::slot,
     node::{Connector, Node, Resolver},
+    recovery::{Majority, Setup},
 };
 
 /// How old the map may be when a connection is made again. A failover takes longer than this.
@@ -243,6 +244,37 @@ fn foreign_node() -> Error {
 struct Shard {
     cluster: Weak<Cluster>,
     number: usize,
+}
+
+#[async_trait]
+impl Majority for Shard {
+    fn setup(&self) -> Setup {
+        Setup::Cluster
+    }
+
+    /// Asks all primaries, on the connections that exist.
+    async fn vouch_for(&self, primary: &ConnectionAddr, address: &Address) -> Option<Timestamp> {
+        let cluster = self.cluster.upgrade()?;
+        let (id, mut missing) = {
+            let state = cluster.state();
+            let shard = state.map.shards.iter().find(|shard| shard.number == self.number)?;
+            let id = (address.get() == *primary).then(|| shard.primary.id.clone())?;
+            (id, state.map.shards.len() / 2 + 1)
+        };
+        let (asked, nodes) = (cluster.runtime().now(), cluster.nodes());
+        let each =
+            nodes.iter().map(|node| async { Report::ask_on(&*node.first_link().await?).await });
+        let mut reports: FuturesUnordered<_> = each.collect();
+        while missing > 0 {
+            let Ok(report) = reports.next().await? else { continue };
+            if report.ranges.iter().any(|range| range.primary.id == id) {
+                missing -= 1;
+            } else if report.is_complete() && cluster.learn(&report).is_ok() {
+                return None;
+            }
+        }
+        Some(asked)
+    }
 }
 
 #[async_trait]

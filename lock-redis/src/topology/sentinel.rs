@@ -17,6 +17,7 @@ use crate::{
     error::{unavailable, unexpected_reply},
     info::ServerInfo,
     node::Resolver,
+    recovery::{Majority, Setup},
 };
 
 /// For how long the result of a search serves all connections of a backend. In an outage each of
@@ -41,6 +42,10 @@ struct Known {
     search: Option<(Timestamp, Result<()>)>,
     /// The number of the latest failover that a Sentinel has reported.
     failover: u64,
+    /// The primary that a majority has named last, and when they were asked.
+    vouched: Option<(ConnectionAddr, Timestamp)>,
+    /// The `down-after-milliseconds` in the last answer.
+    down_after: Option<Duration>,
     /// The epoch mark of the primary that was connected last.
     primary: Option<String>,
 }
@@ -86,6 +91,22 @@ impl Resolver for Sentinels {
         // If no Sentinel answers, the current primary stays in use.
         let _unchanged = self.resolve(address).await;
     }
+
+    fn failover_timeout(&self) -> Option<Duration> {
+        self.known().down_after
+    }
+}
+
+#[async_trait]
+impl Majority for Sentinels {
+    fn setup(&self) -> Setup {
+        Setup::Sentinels
+    }
+
+    async fn vouch_for(&self, primary: &ConnectionAddr, address: &Address) -> Option<Timestamp> {
+        self.resolve(address).await.ok()?;
+        self.known().vouched.as_ref().filter(|(named, _)| named == primary).map(|(_, asked)| *asked)
+    }
 }
 
 impl Sentinels {
@@ -106,6 +127,7 @@ impl Sentinels {
     /// Asks all Sentinels at once, and waits for a majority. The answer with the latest failover
     /// counts.
     async fn search(&self) -> Result<ConnectionAddr> {
+        let asked = self.dialer.runtime.now();
         let mut asking: FuturesUnordered<_> = self.at.iter().map(|at| self.ask(at)).collect();
         let (mut answers, mut newest, mut failed) = (0, None::<(u64, ConnectionAddr)>, None);
         while let Some(answer) = asking.next().await {
@@ -128,9 +150,13 @@ impl Sentinels {
         }
         // A minority may be cut off together with the old primary. It counts only if it knows of
         // the latest failover.
-        let (enough, latest) = (answers * 2 > self.at.len(), &mut self.known().failover);
-        if let Some((failover, address)) = newest.filter(|(it, _)| enough || it >= latest) {
-            *latest = failover.max(*latest);
+        let (enough, mut known) = (answers * 2 > self.at.len(), self.known());
+        if let Some((failover, address)) = newest.filter(|(it, _)| enough || *it >= known.failover)
+        {
+            if enough {
+                known.vouched = Some((address.clone(), asked));
+            }
+            known.failover = failover.max(known.failover);
             return Ok(address);
         }
         let error = failed.unwrap_or_else(|| unavailable("too few answer"));
@@ -152,7 +178,9 @@ impl Sentinels {
             return Err(unexpected_reply(&Value::Nil));
         };
         let known = redis::from_redis_value_ref::<HashMap<String, String>>(fields);
-        let failover = known.ok().and_then(|known| known.get("config-epoch")?.parse().ok());
+        let number = |name| known.as_ref().ok()?.get(name)?.parse().ok();
+        let failover = number("config-epoch");
+        self.known().down_after = number("down-after-milliseconds").map(Duration::from_millis);
         // During a failover, the first answer already has the new number, but still the old
         // address. So the address is read from the second answer.
         let address = redis::from_redis_value_ref::<(String, u16)>(address).ok();

@@ -58,7 +58,7 @@ impl Member {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SlotRange {
     slots: RangeInclusive<usize>,
-    primary: Member,
+    pub(super) primary: Member,
     replicas: Vec<Member>,
 }
 

@@ -1,6 +1,5 @@
 //! The Redis backend keeps every promise of the contract, on a real server.
 
-use leasehold::LockBackend as _;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::suite::{Erased, Fixture, Running};
 
@@ -16,8 +15,8 @@ impl Fixture for OnARealServer {
         let mut server = RedisServer::start();
         let connect = || (self.0)(defaults(server.url())).connect();
         let (first, second) = futures::try_join!(connect(), connect()).unwrap();
-        // Only the quarantine, which comes with a longest ttl, protects leases that the server lost.
-        let may_lose_data = first.capabilities().longest_ttl().is_some();
+        // Only the roll call, which records the server's epoch, protects leases that the server lost.
+        let may_lose_data = server.command(&["EXISTS", "lh:life"]).int() == 1;
         Running::on_real_time(first).with_second_client(second).with_restart(move || {
             if may_lose_data { server.restart_empty() } else { server.restart_with_data() }
         })

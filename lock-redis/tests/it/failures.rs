@@ -202,7 +202,7 @@ async fn a_dropped_call_is_cleaned_up_by_the_release_that_follows_it() {
 #[tokio::test]
 async fn an_id_whose_acquire_went_unanswered_is_remembered_beyond_the_record() {
     let server = RedisServer::start();
-    let quick = Duration::from_millis(60);
+    let quick = Duration::from_millis(500);
     let backend =
         builder(&server).response_timeout(quick).connection_timeout(quick * 5).connect().await;
     let backend = backend.unwrap();

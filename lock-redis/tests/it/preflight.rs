@@ -99,6 +99,12 @@ async fn replicas_without_a_minimum_are_warned_of() {
     assert_eq!(finding.severity, Severity::Warn);
     assert!(finding.remedy.contains("min-replicas-to-write 1"), "{finding}");
     primary.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    assert_eq!(only(&preflight(&primary).await, Check::Replicas).remedy, "add a second replica");
+    let port = primary.command(&["CONFIG", "GET", "port"]).list().remove(1).text();
+    let _second = RedisServer::start_with(&["--replicaof", "127.0.0.1", &port]);
+    crate::support::server::until("it is connected", || {
+        primary.info("replication", "connected_slaves").unwrap() == "2"
+    });
     let found = preflight(&primary).await;
     assert_eq!(found.findings(), [], "{found}");
 }

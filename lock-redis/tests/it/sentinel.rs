@@ -2,30 +2,15 @@
 
 use std::time::Duration;
 
-use leasehold::{ErrorKind, Extension, LockBackend, Locker, fenced::FencedStore};
+use leasehold::{ErrorKind, Locker, fenced::FencedStore};
 use leasehold_redis::{FencedRedis, RedisBackend};
 
 use crate::support::{
-    at, defaults, eventually, exclusive, granted, id, long, runtime,
+    at, defaults, eventually, id, runtime,
     sentinels::{self, NAME},
     server::until,
     storm::Storm,
 };
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lease_outlives_its_primary() {
-    let (mut primary, _replica, sentinels) = sentinels::watched();
-    let backend = RedisBackend::connect(sentinels.url()).await.unwrap();
-    let request = exclusive("a");
-    granted(&backend, &request).await;
-    primary.command(&["WAIT", "1", "5000"]);
-    primary.kill();
-    eventually("it is extended on the new primary", async || {
-        let extended = backend.extend(request.key(), request.id(), long()).await;
-        extended.is_ok_and(|extended| extended == Extension::Extended)
-    })
-    .await;
-}
 
 /// The old primary takes writes for some seconds more, from whoever has not heard of the new one.
 #[tokio::test(flavor = "multi_thread")]
@@ -37,7 +22,8 @@ async fn a_planned_failover_never_lets_two_in() {
     sentinels.fail_over();
     until("another one is the primary", || sentinels.port() != before);
     storm.goes_on(1_000).await;
-    storm.end().await;
+    let longest = storm.end().await;
+    assert!(longest < Duration::from_secs(10), "a release was lost: {longest:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

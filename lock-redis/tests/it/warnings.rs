@@ -61,7 +61,12 @@ async fn each_refusal_that_needs_a_person_is_a_warning_once() {
     let server = RedisServer::start();
     let config = RedisBackend::builder(server.url()).response_timeout(Duration::from_secs(5));
     let plain = support::builder(&server).runtime(support::runtime()).connect().await.unwrap();
-    let careful = config.runtime(support::runtime()).connect().await.unwrap();
+    let careful = config
+        .max_ttl(Duration::from_secs(60))
+        .runtime(support::runtime())
+        .connect()
+        .await
+        .unwrap();
     granted(&plain, &shared("shared", 1, 2)).await;
     server.command(&["SET", "lh:{foreign}", "something else"]);
     let (log, _listening) = listening();
@@ -80,7 +85,7 @@ async fn each_refusal_that_needs_a_person_is_a_warning_once() {
     refused(&plain, shared("shared", 1, 3), ["shared", "limit"]).await;
     refused(&plain, exclusive("foreign"), ["lh:{foreign}", "not Leasehold's"]).await;
     let long = AcquireRequest::new(key("long"), id(), ttl(61_000));
-    refused(&careful, long, ["max_ttl", "same in every process"]).await;
+    refused(&careful, long, ["max_ttl", "at most 60s"]).await;
     server.command(&["CONFIG", "SET", "maxmemory", "1"]);
     refused(&plain, exclusive("k"), ["OOM", "raise its `maxmemory`"]).await;
     server.command(&["CONFIG", "SET", "maxmemory", "0"]);

@@ -235,6 +235,20 @@ impl Cluster {
         self.nodes[number].server.kill();
     }
 
+    /// Waits until all others know that this replica has taken over from a primary that was
+    /// [killed](Self::kill). From then on they are patient again.
+    pub fn until_replaced(&self, replica: usize, killed: usize) {
+        let others = || self.nodes.iter().filter(|node| node.id != self.nodes[killed].id);
+        until("all know of the next primary", || {
+            others().all(|node| {
+                let state = node.server.command(&["CLUSTER", "INFO"]).text();
+                let is_named = node.slots().iter().any(|(_, ids)| ids[0] == self.nodes[replica].id);
+                state.contains("cluster_state:ok") && is_named
+            })
+        });
+        others().for_each(|node| node.judges(PATIENT));
+    }
+
     /// Begins to move a slot.
     pub fn open(&self, slot: usize, to: usize) -> Moving<'_> {
         let (cluster, from, to) = (self, &self.nodes[self.owner(slot)], &self.nodes[to]);

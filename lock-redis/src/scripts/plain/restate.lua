@@ -1,22 +1,34 @@
--- Called and answered as the `restate.lua` of records. A lease that the server has forgotten comes back, unless somebody else holds
--- the key or a newer lease was granted since.
+-- Called and answered as the `restate.lua` of records. A lease that the server has forgotten comes
+-- back, unless another library holds the key or a newer lease was granted since. Older leases were
+-- over before it was granted, so it replaces them, and its release ends them.
 local reply = {now}
 for i, key in ipairs(KEYS) do
   local id, hold, holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
-  local token, left, age, state = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([r-])$')
+  local token, left, age, state = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-])$')
   local last, gone = beside(key) .. ':plain', beside(key) .. ':gone:' .. id
   local seen = redis.call('MGET', key, last, gone)
   token, left = string.format('%016d', token), millis(left)
-  local known, _, _, _, now_is = string.match(seen[1] or '', LEASE)
-  local stands = known == id and now_is == state
-  if stands then
-    if state == '-' then left = math.max(left, redis.call('PTTL', key)) end
-    redis.call('PEXPIRE', key, left)
-  elseif not seen[1] and not (seen[3] and state == '-') and (seen[2] or '') <= token then
+  local known, its_token, _, _, its_state = string.match(seen[1] or '', LEASE)
+  local older = known and known ~= id and its_token < token
+  if older then redis.call('DEL', key) end
+  local free = (older or not seen[1]) and (seen[2] or '') <= token
+  local done = false
+  if state == 'x' or state == 'u' then
+    local live = known == id and its_state == '-'
+    if live then redis.call('DEL', key) end
+    done = live or older or (free and state == 'u' and not seen[3])
+    if done then redis.call('SET', gone, 'r', 'PX', millis({{tombstone}})) end
+    left = 0
+  elseif known == id and its_state == '-' and state == '-' then
+    left = math.max(left, redis.call('PTTL', key))
+    done = redis.call('PEXPIRE', key, left)
+  elseif (known == id and state == 'r') or (free and not (seen[3] and state == '-')) then
     local value = table.concat({id, token, string.format('%016d', at - age), hold, state, holder}, ' ')
-    stands = redis.call('SET', key, value, 'NX', 'PX', left)
+    if known == id then redis.call('DEL', key) end
+    done = redis.call('SET', key, value, 'NX', 'PX', left)
+    if done and state == 'r' then redis.call('SET', gone, 'r', 'PX', left + millis({{tombstone}})) end
   end
-  if stands then keep_token(key, token, left) end
-  reply[i + 1] = stands and 1 or 0
+  if done then keep_token(key, (seen[2] or '') > token and seen[2] or token, left) end
+  reply[i + 1] = done and 1 or 0
 end
 return reply

@@ -9,8 +9,9 @@ end
 local gone = beside(key) .. ':gone:' .. id
 -- Where a Cluster is moving the slot, this fails before anything is written.
 redis.call('GET', gone)
--- Its holder may miss the message, and must not restate the lease for as long as it can believe in it.
-keep_token(key, string.format('%016d', token + 1), redis.call('PTTL', key))
+-- Its holder may miss the message. Nobody must restate the lease for as long as it can believe in
+-- it, or its note names it.
+keep_token(key, string.format('%016d', token + 1), redis.call('PTTL', key) + millis({{ahead}}))
 redis.call('DEL', key)
 redis.call('SET', gone, 'r', 'PX', millis({{tombstone}}))
 redis.pcall('PUBLISH', ARGV[3], 'revoked ' .. id)

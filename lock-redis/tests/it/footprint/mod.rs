@@ -19,7 +19,9 @@ fn config(url: String) -> RedisConfig {
 /// The names on a server that belong to a key.
 fn of_keys(server: &RedisServer) -> Vec<String> {
     let is_fixed = |name: &String| {
-        ["lh:floor", "lh:life", "lh:here", "lh:awaited"].iter().any(|it| name.starts_with(it))
+        ["lh:floor", "lh:life", "lh:here", "lh:awaited", "lh:notes", "lh:noted"]
+            .iter()
+            .any(|it| name.starts_with(it))
     };
     server.names().into_iter().filter(|name| !is_fixed(name)).collect()
 }

@@ -7,10 +7,10 @@ use leasehold::{Extension, TryAcquire};
 use super::*;
 
 /// An address that leads now to one server, now to another.
-struct Address(tempfile::TempDir);
+pub(super) struct Address(tempfile::TempDir);
 
 impl Address {
-    fn of(server: &RedisServer) -> Self {
+    pub(super) fn of(server: &RedisServer) -> Self {
         let address = Self(tempfile::tempdir().unwrap());
         address.lead_to(server);
         address
@@ -20,18 +20,22 @@ impl Address {
         self.0.path().join("s")
     }
 
-    fn lead_to(&self, server: &RedisServer) {
+    pub(super) fn lead_to(&self, server: &RedisServer) {
         let _none = std::fs::remove_file(self.path());
         symlink(server.url().replace("redis+unix://", ""), self.path()).unwrap();
     }
 
+    pub(super) fn url(&self) -> String {
+        format!("redis+unix://{}", self.path().display())
+    }
+
     fn config(&self) -> RedisConfig {
-        at(format!("redis+unix://{}", self.path().display())).quarantine_margin(SECOND * 6)
+        at(self.url()).quarantine_margin(SECOND * 6)
     }
 }
 
 /// Every connection to the server ends, as when it steps down.
-fn hang_up(server: &RedisServer) {
+pub(super) fn hang_up(server: &RedisServer) {
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
     server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
 }

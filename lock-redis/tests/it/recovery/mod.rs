@@ -1,6 +1,9 @@
 //! A server that may have lost data: who holds something says so again, and new locks come a second later.
 
+mod doubt;
+mod drill;
 mod failover;
+mod releases;
 mod restart;
 mod silent;
 

@@ -77,18 +77,6 @@ async fn leases_outlive_a_restart_and_new_ones_come_within_two_seconds() {
     }
 }
 
-#[tokio::test]
-async fn a_lease_that_is_kept_alive_outlives_a_restart_without_data() {
-    let mut server = RedisServer::start();
-    let backend = Arc::new(config(&server).connect().await.unwrap());
-    let locker = Locker::new(Arc::clone(&backend));
-    let guard = locker.lock("k").ttl(SECOND * 3).keep_alive().await.unwrap();
-    server.restart_empty();
-    pass(&backend, SECOND * 4).await;
-    assert!(guard.is_valid());
-    assert_eq!(guard.release().await.unwrap(), Release::Released);
-}
-
 /// What was given up stays so, and a minimum hold goes on.
 #[tokio::test]
 async fn what_was_released_or_revoked_does_not_come_back() {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold::{ErrorKind, Extension, Locker, TryAcquire};
+use leasehold::{AdminBackend as _, ErrorKind, Extension, Locker, TryAcquire};
 
 use super::*;
 
@@ -13,22 +13,86 @@ fn holder(server: &RedisServer, request: &AcquireRequest) -> Process {
     process
 }
 
+/// As if an older version had listed them.
+fn without_notes(server: &RedisServer) {
+    server.command(&["DEL", "lh:notes"]);
+}
+
 #[test]
-fn who_does_not_come_back_is_waited_for_until_its_lease_is_over() {
+fn a_process_without_a_note_is_waited_for_until_its_lease_is_over() {
     for with_data in [true, false] {
         let mut server = RedisServer::start();
-        let request = lease("k", 3);
+        let request = lease("k", 6);
         let silent = holder(&server, &request);
+        without_notes(&server);
         // Either the server knows who was there, or somebody who has heard of it.
         let survivor = (!with_data).then(|| Process::start(config(&server)));
         restart(&mut server, with_data);
         let survivor = survivor.unwrap_or_else(|| Process::start(config(&server)));
         let took = survivor.run(opens(&survivor.backend));
         // The restart itself took a part of the lease.
-        assert!(took > SECOND * 2 && took < SECOND * 9, "with data: {with_data}, {took:?}");
+        assert!(took > SECOND * 6 && took < SECOND * 12, "with data: {with_data}, {took:?}");
         let extended = silent.run(silent.backend.extend(&key("k"), request.id(), ttl(3_000)));
         assert_eq!(extended.unwrap(), Extension::Lost);
     }
+}
+
+/// The survivor only reads the list, and the holder stands still from its grant on.
+#[test]
+fn an_idle_process_restates_for_the_absent_over_two_restarts() {
+    let mut server = RedisServer::start();
+    let survivor = Process::start(config(&server));
+    let _silent = holder(&server, &lease("k", 3_600));
+    for _ in 0..2 {
+        survivor.live(SECOND * 7);
+        server.restart_empty();
+        let took = survivor.run(opens(&survivor.backend));
+        assert!(took < SECOND * 7, "{took:?}");
+        survivor.run(is_held(&survivor.backend, "k"));
+        let left = survivor.run(survivor.backend.inspect(&key("k"))).unwrap().leases[0].remaining;
+        assert!(left > SECOND * 3_500 && left < SECOND * 3_612, "{left:?}");
+    }
+}
+
+#[test]
+fn a_revoked_lease_is_not_restated_from_its_note() {
+    let mut server = RedisServer::start();
+    let _silent = holder(&server, &lease("k", 3_600));
+    let admin = Process::start(config(&server));
+    assert_eq!(admin.run(admin.backend.revoke(&key("k"))).unwrap().leases, 1);
+    server.restart_with_data();
+    assert!(admin.run(opens(&admin.backend)) < SECOND * 7);
+    admin.run(granted(&*admin.backend, &lease("k", 1)));
+}
+
+#[test]
+fn all_keys_wait_for_the_leases_that_a_note_has_no_room_for() {
+    let mut server = RedisServer::start();
+    let silent = Process::start(config(&server));
+    let many: Vec<_> = (0..400).map(|it| lease(&format!("{it:0>400}"), 60)).collect();
+    silent.run(futures::future::join_all(many.iter().map(|it| granted(&*silent.backend, it))));
+    silent.live(SECOND);
+    let note = server.command(&["HVALS", "lh:notes"]).list().remove(0).text();
+    assert!((128 * 1024..130 * 1024).contains(&note.len()), "{}", note.len());
+    server.restart_with_data();
+    let next = Process::start(config(&server));
+    let left = next.run(held(&*next.backend, &lease("free", 1))).retry_after.unwrap();
+    assert!(left > SECOND * 45, "{left:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn short_holds_cost_no_notes() {
+    let server = RedisServer::start();
+    let locker = Locker::new(config(&server).connect().await.unwrap());
+    let (clock, before) = (locker.runtime(), server.calls("hset"));
+    let (began, mut pairs) = (clock.now(), 0);
+    while clock.now().since(began) < SECOND * 2 {
+        locker.acquire("k").await.unwrap().finish().await.unwrap();
+        pairs += 1;
+    }
+    // The first pair and each heartbeat write some, and a busy machine makes a few holds long.
+    let notes = server.calls("hset") - before;
+    assert!(notes <= 10 + pairs / 100, "{notes} notes for {pairs} pairs");
 }
 
 #[test]
@@ -56,6 +120,7 @@ fn who_comes_back_late_has_its_lease_and_ends_the_wait() {
 fn a_wait_that_can_not_be_enough_fails_at_once_and_says_for_whom() {
     let mut server = RedisServer::start();
     let _silent = holder(&server, &lease("k", 60));
+    without_notes(&server);
     server.restart_with_data();
     let next = Process::start(config(&server));
     let locker = Locker::new(Arc::clone(&next.backend));

@@ -59,6 +59,11 @@ impl Sentinels {
         count.unwrap().trim().parse().unwrap()
     }
 
+    /// Whether all of them see the primary at this port.
+    pub fn all_name(&self, port: &str) -> bool {
+        self.0.iter().all(|sentinel| sentinel.primary()("port") == port)
+    }
+
     /// Where the first one sees the primary.
     pub fn port(&self) -> u16 {
         self.0[0].primary()("port").parse().unwrap()

@@ -1,0 +1,54 @@
+//! The tasks that keep this process's note at a server current, and that give up unconfirmed leases.
+//!
+//! They are two, since the second must be on time while the first waits for the server.
+
+use std::{sync::Weak, time::Duration};
+
+use super::server::Node;
+use crate::recovery::Upkeep;
+
+/// How often each looks at the leases, at most. A change reaches the note within this time.
+const TICK: Duration = Duration::from_millis(200);
+
+/// Ends when nothing else uses the node.
+pub(super) async fn keep_note(weak: Weak<Node>) -> Option<()> {
+    let runtime = weak.upgrade()?.connector.runtime().clone();
+    let mut changed = runtime.now();
+    loop {
+        let (node, mut next) = (weak.upgrade()?, runtime.now() + TICK);
+        let mut change = node.roll_call().next_change();
+        let upkeep = node.roll_call().upkeep(&mut changed);
+        if upkeep == Upkeep::Update {
+            let updating = async { node.roll_call().update_note(&*node.first_link().await?).await };
+            if let Err(error) = updating.await {
+                tracing::debug!(%error, "the note was not updated");
+            }
+        }
+        drop(node);
+        if upkeep == Upkeep::Nothing {
+            change.changed().await.ok()?;
+            changed = runtime.now();
+            next = changed + TICK;
+        }
+        runtime.sleep_until(next).await;
+    }
+}
+
+/// Ends when nothing else uses the node.
+pub(super) async fn give_up_unconfirmed(weak: Weak<Node>) -> Option<()> {
+    let runtime = weak.upgrade()?.connector.runtime().clone();
+    loop {
+        let node = weak.upgrade()?;
+        let mut change = node.roll_call().next_change();
+        let deadline = node.roll_call().give_up_unconfirmed();
+        if let Some(deadline) = deadline {
+            node.roll_call().keep_contact(deadline).await;
+        }
+        drop(node);
+        if deadline.is_none() {
+            change.changed().await.ok()?;
+        }
+        let next = runtime.now() + TICK;
+        runtime.sleep_until(deadline.map_or(next, |deadline| deadline.min(next))).await;
+    }
+}

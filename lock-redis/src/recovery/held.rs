@@ -1,0 +1,86 @@
+//! One lease of this process.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold::{FencingToken, Timestamp};
+
+use super::note::Claim;
+use crate::args::AcquireArgs;
+
+#[derive(Clone, Debug)]
+pub(super) struct Held {
+    /// The server that has the lease, by the number of its roll call.
+    pub(super) at: usize,
+    pub(super) args: Arc<AcquireArgs>,
+    /// Which of the keys in `args` this is about, a bit for each. They are released one by one.
+    pub(super) keys: u64,
+    pub(super) token: FencingToken,
+    pub(super) ttl: Duration,
+    pub(super) hold: Duration,
+    pub(super) since: Timestamp,
+    /// Its end, as its holder knows it.
+    pub(super) until: Timestamp,
+    /// The permits that it has kept, if it was downgraded.
+    pub(super) permits: Option<u32>,
+    /// Whether the server knows of it in the current epoch.
+    pub(super) is_there: bool,
+    pub(super) cover: Cover,
+}
+
+/// How far the notes of this process cover a lease.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Cover {
+    /// Whether it is in a note that was sent.
+    pub(super) sent: bool,
+    /// Counts the changes after which earlier notes no longer describe it.
+    pub(super) revision: u32,
+    /// Its end in the last note that the server has stored.
+    pub(super) noted: Timestamp,
+    /// Until when it can be relied on without contact: its end in the last note that the server's
+    /// replicas have confirmed.
+    pub(super) confirmed: Timestamp,
+    /// Whether its holder was notified that it can't rely on the lease.
+    pub(super) doubted: bool,
+}
+
+impl Held {
+    pub(super) fn is_live(&self, at: usize, now: Timestamp) -> bool {
+        self.at == at && self.until > now
+    }
+
+    /// The names of its records.
+    pub(super) fn records(&self) -> impl Iterator<Item = &String> {
+        let all = self.args.keys.iter().enumerate();
+        all.filter(|(place, _)| self.keys & (1 << place) != 0).map(|(_, record)| record)
+    }
+
+    /// The bit of this record in `keys`; zero for another record.
+    pub(super) fn bit(&self, record: &str) -> u64 {
+        self.args.keys.iter().position(|it| it == record).map_or(0, |place| 1 << place)
+    }
+
+    /// The end of its minimum hold, if that is still to come.
+    pub(super) fn hold_ends(&self, now: Timestamp) -> Option<Timestamp> {
+        Some(self.since + self.hold).filter(|end| !self.hold.is_zero() && *end > now)
+    }
+
+    /// What to restate on each of its keys, so that it lasts until `until`.
+    pub(super) fn claims(&self, now: Timestamp, until: Timestamp) -> impl Iterator<Item = Claim> {
+        self.records().map(move |key| Claim {
+            key: key.clone(),
+            holder: self.args.claim.clone(),
+            token: self.token.get(),
+            left: until.since(now),
+            age: now.since(self.since),
+            mode: self.mode(),
+        })
+    }
+
+    /// Its current mode, as in [`AcquireArgs`].
+    fn mode(&self) -> String {
+        let asked = &self.args.mode;
+        let Some(permits) = self.permits else { return asked.clone() };
+        let limit = asked.split_once('.').map_or("0", |(_, limit)| limit);
+        format!("s{permits}.{limit}")
+    }
+}

@@ -1,0 +1,100 @@
+//! The releases of this process. A server that has lost one would keep its key taken.
+
+use std::collections::{HashMap, HashSet};
+
+use leasehold::{LeaseId, Timestamp};
+
+use super::held::Held;
+
+/// How many answered releases are restated at most.
+const MOST: usize = 4096;
+
+#[derive(Debug, Default)]
+pub(super) struct Releases {
+    /// Those that have no answer yet, or whose minimum hold goes on.
+    pub(super) open: HashMap<LeaseId, Open>,
+    /// The answered ones, the latest last.
+    done: Vec<Held>,
+}
+
+#[derive(Debug)]
+pub(super) struct Open {
+    pub(super) lease: Held,
+    /// The keys without an answer, as in [`Held::keys`].
+    unanswered: u64,
+    /// Whether the release may have taken effect by being restated.
+    pub(super) restated: bool,
+}
+
+impl Releases {
+    /// Called before the release of these keys is sent.
+    pub(super) fn begin(&mut self, id: LeaseId, mut lease: Held) {
+        (lease.until, lease.is_there) = (lease.until.max(lease.since + lease.hold), false);
+        let keys = lease.keys;
+        let open = self.open.entry(id).or_insert(Open { lease, unanswered: 0, restated: false });
+        open.lease.keys |= keys;
+        open.unanswered |= keys;
+    }
+
+    /// Called when the release of one key is answered. Returns whether it was restated before.
+    pub(super) fn end(
+        &mut self,
+        id: LeaseId,
+        record: &str,
+        now: impl FnOnce() -> Timestamp,
+    ) -> bool {
+        let Some(mut open) = self.open.remove(&id) else { return false };
+        let bit = open.lease.bit(record) & open.unanswered;
+        let restated = open.restated && bit != 0;
+        open.unanswered &= !bit;
+        if bit == 0 || open.unanswered != 0 {
+            self.open.insert(id, open);
+        } else if !open.lease.hold.is_zero()
+            && let Some(end) = open.lease.hold_ends(now())
+        {
+            self.push(open.lease.clone());
+            open.lease.until = end;
+            self.open.insert(id, open);
+        } else {
+            self.push(open.lease);
+        }
+        restated
+    }
+
+    /// Adds a lease that is over.
+    pub(super) fn push(&mut self, lease: Held) {
+        if self.done.len() >= 2 * MOST {
+            // No clock is read on this path: the time of the grant is recent enough.
+            self.compact(lease.since);
+        }
+        self.done.push(lease);
+    }
+
+    /// The answered releases that still matter: those of leases that would not have ended yet. An exclusive
+    /// one stands for all earlier ones of its key.
+    pub(super) fn compact(&mut self, now: Timestamp) -> &[Held] {
+        let mut covered = HashSet::with_capacity(self.done.len());
+        let (mut kept, mut count) = (vec![false; self.done.len()], 0);
+        for (lease, keep) in self.done.iter().zip(&mut kept).rev() {
+            if count == MOST {
+                break;
+            }
+            *keep = lease.until > now && !lease.records().all(|key| covered.contains(key));
+            count += usize::from(*keep);
+            if *keep && lease.permits.is_none() && lease.args.mode == "x" {
+                covered.extend(lease.records());
+            }
+        }
+        let mut kept = kept.into_iter();
+        self.done.retain(|_| kept.next().unwrap_or_default());
+        &self.done
+    }
+
+    /// Forgets the open releases of leases that have ended, and all others once none matters.
+    pub(super) fn expire(&mut self, now: Timestamp) {
+        self.open.retain(|_, open| open.lease.until > now);
+        if self.done.iter().rev().all(|lease| lease.until <= now) {
+            self.done = Vec::new();
+        }
+    }
+}

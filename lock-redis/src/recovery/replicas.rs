@@ -1,0 +1,149 @@
+//! What the replicas of a server have confirmed, as its `INFO replication` shows.
+//!
+//! Each replica reports its offset once a second. That takes longer than `WAIT`, but needs neither
+//! a permission nor a connection of its own.
+
+use std::{collections::VecDeque, time::Duration};
+
+use leasehold::Timestamp;
+
+use crate::info::field;
+
+/// A roll call writes more than this to the replicas. A `SELECT` in front of it writes less.
+const WITHIN_THE_CALL: u64 = 64;
+
+/// How many notes wait for their confirmation at most.
+const PENDING: usize = 8;
+
+/// The replication of a primary, at one moment.
+#[derive(Debug, Default)]
+pub(super) struct Replication {
+    /// How many replicas are connected, also those that still load their first copy.
+    pub(super) connected: usize,
+    offset: u64,
+    /// Of each replica that follows: its offset, and the whole seconds since it has reported that.
+    online: Vec<(u64, u64)>,
+    /// How many replicas are connected that `INFO` says nothing more of.
+    unknown: usize,
+}
+
+impl Replication {
+    pub(super) fn read(info: &str) -> Self {
+        let number = |name| field(info, name).and_then(|text| text.parse::<u64>().ok());
+        let connected = number("connected_slaves").and_then(|it| it.try_into().ok()).unwrap_or(0);
+        let mut replication = Self {
+            connected,
+            offset: number("master_repl_offset").unwrap_or(0),
+            ..Self::default()
+        };
+        for replica in 0..connected {
+            let line = field(info, &format!("slave{replica}")).unwrap_or_default();
+            let part = |name: &str| line.split(',').find_map(|part| part.strip_prefix(name));
+            let number = |name| part(name).and_then(|text| text.parse().ok());
+            match (part("state="), number("offset=").zip(number("lag="))) {
+                (Some("online"), Some(reported)) => replication.online.push(reported),
+                (Some("online") | None, _) => replication.unknown += 1,
+                (Some(_loading), _) => {}
+            }
+        }
+        replication
+    }
+}
+
+/// The replicas of a server in one epoch, and the notes that they have still to confirm.
+#[derive(Debug, Default)]
+pub(super) struct Replicas<Note> {
+    /// When more than none, more than one, and so on were last seen.
+    last_seen: Vec<Timestamp>,
+    /// Each note with the offset from before it was written.
+    pending: VecDeque<(u64, Note)>,
+}
+
+impl<Note> Replicas<Note> {
+    /// How many must confirm: the most that were seen within `margin`. One that has just left may
+    /// be the next primary.
+    pub(super) fn expected(
+        &mut self,
+        seen: &Replication,
+        now: Timestamp,
+        margin: Duration,
+    ) -> usize {
+        let count = seen.online.len() + seen.unknown;
+        self.last_seen.resize(self.last_seen.len().max(count), now);
+        self.last_seen[..count].fill(now);
+        self.last_seen.retain(|last| now.since(*last) <= margin);
+        self.last_seen.len()
+    }
+
+    /// Within what time all expected replicas have reported. `None` if there is none, or one is gone.
+    pub(super) fn reported_within(&self, seen: &Replication) -> Option<Duration> {
+        let lag = seen.online.iter().map(|(_, lag)| *lag).max().filter(|_| self.are_all(seen))?;
+        Some(Duration::from_secs(lag.saturating_add(1)))
+    }
+
+    fn are_all(&self, seen: &Replication) -> bool {
+        seen.online.len() >= self.last_seen.len()
+    }
+
+    /// Adds the note that was written right after `seen`. Returns the latest one that all expected
+    /// replicas have.
+    pub(super) fn confirm(&mut self, seen: &Replication, note: Note) -> Option<Note> {
+        self.pending.truncate(PENDING - 1);
+        self.pending.push_back((seen.offset, note));
+        if !self.are_all(seen) {
+            return None;
+        }
+        let everywhere = seen.online.iter().map(|(offset, _)| *offset).min().unwrap_or(u64::MAX);
+        let count =
+            self.pending.partition_point(|(before, _)| before + WITHIN_THE_CALL <= everywhere);
+        self.pending.drain(..count).next_back().map(|(_, note)| note)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MARGIN: Duration = Duration::from_secs(12);
+
+    /// What `replicas` confirm at this second, when the primary is at `offset` and writes a note
+    /// with that number.
+    fn call(replicas: &mut Replicas<u64>, second: u64, offset: u64, lines: &[&str]) -> Option<u64> {
+        let mut info = format!("connected_slaves:{}\r\n", lines.len());
+        for (number, line) in lines.iter().enumerate() {
+            info += &format!("slave{number}:ip=127.0.0.1,port=1,{line}\r\n");
+        }
+        let seen = Replication::read(&format!("{info}master_repl_offset:{offset}\r\n"));
+        replicas.expected(&seen, Timestamp::ORIGIN + Duration::from_secs(second), MARGIN);
+        replicas.confirm(&seen, offset)
+    }
+
+    fn at(offset: u64) -> String {
+        format!("state=online,offset={offset},lag=0")
+    }
+
+    #[test]
+    fn the_slowest_replica_decides() {
+        let replicas = &mut Replicas::default();
+        assert_eq!(call(replicas, 0, 1_000, &[&at(1_000), &at(1_000)]), None);
+        assert_eq!(call(replicas, 0, 2_000, &[&at(2_000), &at(1_023)]), None, "only a SELECT");
+        assert_eq!(call(replicas, 1, 3_000, &[&at(3_000), &at(2_000)]), Some(1_000));
+    }
+
+    #[test]
+    fn a_replica_that_has_left_is_missed_for_the_margin() {
+        let replicas = &mut Replicas::default();
+        assert_eq!(call(replicas, 0, 1_000, &[&at(0), &at(0)]), None);
+        assert_eq!(call(replicas, 12, 2_000, &[&at(2_000)]), None);
+        assert_eq!(call(replicas, 13, 3_000, &[&at(3_000)]), Some(2_000));
+        assert_eq!(call(replicas, 25, 4_000, &[]), None);
+        assert_eq!(call(replicas, 26, 5_000, &[]), Some(5_000));
+    }
+
+    #[test]
+    fn a_loading_replica_is_not_waited_for_but_one_without_an_offset_is() {
+        let loading = "state=wait_bgsave,offset=0,lag=0";
+        assert_eq!(call(&mut Replicas::default(), 0, 1_000, &[loading]), Some(1_000));
+        assert_eq!(call(&mut Replicas::default(), 0, 1_000, &["state=online"]), None);
+    }
+}

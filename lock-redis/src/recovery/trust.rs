@@ -1,0 +1,119 @@
+//! How long this process relies on a primary whose replica may have taken over.
+//!
+//! The next primary waits only some seconds for an absent process, and then knows just what the
+//! notes say. So a process that has lost contact gives up each lease that no confirmed note covers.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use leasehold::Timestamp;
+use redis::ConnectionAddr;
+
+use super::{
+    cover::Covered,
+    replicas::{Replicas, Replication},
+};
+use crate::{
+    connection::Address,
+    scripts::{DOUBT, VOUCHED_FOR},
+};
+
+/// Who decides which server is the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Setup {
+    /// Somebody whom this process can't ask.
+    Address,
+    Sentinels,
+    Cluster,
+}
+
+/// Those who decide a failover. The defaults suit a plain address.
+#[async_trait]
+pub(crate) trait Majority: Send + Sync {
+    fn setup(&self) -> Setup {
+        Setup::Address
+    }
+
+    /// If most of them still name this primary: an instant before they were asked. If they name
+    /// another one, `address` is updated.
+    async fn vouch_for(&self, _primary: &ConnectionAddr, _address: &Address) -> Option<Timestamp> {
+        None
+    }
+}
+
+impl std::fmt::Debug for dyn Majority {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.setup().fmt(f)
+    }
+}
+
+/// What is known of the primary of one epoch.
+#[derive(Debug)]
+pub(super) struct Trust {
+    pub(super) mark: String,
+    pub(super) primary: ConnectionAddr,
+    setup: Setup,
+    /// Whether it has had a replica. Until then nobody can take over, and it is trusted fully.
+    pub(super) has_replicas: bool,
+    replicas: Replicas<Vec<Covered>>,
+    /// When it was last known to be the primary, by all its replicas or by a majority.
+    vouched: Option<Timestamp>,
+    /// The last vouch, or the last write that it has accepted and that counts.
+    contact: Timestamp,
+}
+
+impl Trust {
+    /// For an epoch whose first roll call was sent at `sent`.
+    pub(super) fn new(mark: &str, primary: &ConnectionAddr, setup: Setup, sent: Timestamp) -> Self {
+        Self {
+            mark: mark.to_owned(),
+            primary: primary.clone(),
+            setup,
+            has_replicas: false,
+            replicas: Replicas::default(),
+            vouched: None,
+            contact: sent,
+        }
+    }
+
+    /// Records a write that was sent at `sent` and accepted. Returns whether it counts: an old
+    /// primary may accept writes for long, without knowing that it was replaced.
+    pub(super) fn accepted(&mut self, sent: Timestamp, now: Timestamp) -> bool {
+        let counts = !self.has_replicas
+            || self.setup == Setup::Address
+            || self.vouched.is_some_and(|vouched| now <= vouched + VOUCHED_FOR);
+        if counts {
+            self.contact = self.contact.max(sent);
+        }
+        counts
+    }
+
+    pub(super) fn vouch(&mut self, at: Timestamp) {
+        self.vouched = self.vouched.max(Some(at));
+        self.contact = self.contact.max(at);
+    }
+
+    /// Until when leases that no confirmed note covers can be relied on.
+    pub(super) fn until(&self) -> Option<Timestamp> {
+        self.has_replicas.then(|| self.contact + DOUBT)
+    }
+
+    /// Records a roll call whose note covers these leases. Returns what is confirmed by now.
+    pub(super) fn called(
+        &mut self,
+        seen: &Replication,
+        covers: Vec<Covered>,
+        [sent, now]: [Timestamp; 2],
+        margin: Duration,
+    ) -> Option<Vec<Covered>> {
+        let expected = self.replicas.expected(seen, now, margin);
+        if let Some(lag) = self.replicas.reported_within(seen) {
+            self.vouch(sent.before(lag));
+        }
+        let counts = self.accepted(sent, now);
+        self.has_replicas |= seen.connected > 0;
+        // Without a replica left to confirm it, a note is as good as the primary that has it.
+        let confirmed = self.has_replicas.then(|| self.replicas.confirm(seen, covers));
+        confirmed.flatten().filter(|_| expected > 0 || counts)
+    }
+}

@@ -1,0 +1,90 @@
+//! Primaries whose replica may have taken over.
+
+use leasehold::{ErrorKind, Locker, Loss};
+
+use super::*;
+use crate::support::{Relay, cluster::Cluster, sentinels};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_that_is_cut_off_gives_up_only_what_no_replica_has_confirmed() {
+    let primary = RedisServer::start();
+    let replica = RedisServer::replica_of(&primary);
+    let relay = Relay::to(&primary);
+    let backend = at(relay.url()).connect().await.unwrap();
+    let locker = Locker::new(backend.clone());
+    let confirmed = locker.acquire("confirmed").await.unwrap();
+    pass(&backend, SECOND * 4).await;
+    replica.pause();
+    let unconfirmed = locker.acquire("unconfirmed").await.unwrap();
+    pass(&backend, SECOND * 5).await;
+    assert!(unconfirmed.is_valid(), "the primary answers");
+
+    relay.partition();
+    let began = backend.runtime().now();
+    assert_eq!(unconfirmed.lost().await, Loss::Unconfirmed);
+    let took = backend.runtime().now().since(began);
+    assert!(took < SECOND * 5, "{took:?}");
+    assert!(confirmed.is_valid());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_replicas_a_holder_that_is_cut_off_keeps_its_lease() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let backend = at(relay.url()).connect().await.unwrap();
+    let locker = Locker::new(backend.clone());
+    let guard = locker.acquire("k").await.unwrap();
+    relay.partition();
+    pass(&backend, SECOND * 5).await;
+    assert!(guard.is_valid());
+}
+
+/// As on the minority's side of a partition.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_primary_that_nobody_vouches_for_grants_nothing() {
+    let (_primary, replica, sentinels) = sentinels::watched();
+    let backend = at(sentinels.url()).connect().await.unwrap();
+    let locker = Locker::new(backend.clone());
+    drop(sentinels);
+    pass(&backend, SECOND * 4).await;
+    locker.acquire("its replica vouches").await.unwrap().finish().await.unwrap();
+
+    replica.command(&["REPLICAOF", "NO", "ONE"]);
+    pass(&backend, SECOND * 3).await;
+    let error = backend.try_acquire(&lease("k", 30)).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    assert!(error.to_string().contains("no majority of the Sentinels"), "{error}");
+}
+
+/// A majority vouches in its place, and goes on with that while the primary hangs.
+async fn outlives_its_replica(
+    url: String,
+    key: &str,
+    primary: &RedisServer,
+    replica: &RedisServer,
+) {
+    let backend = at(url).connect().await.unwrap();
+    let locker = Locker::new(backend.clone());
+    replica.pause();
+    pass(&backend, SECOND * 5).await;
+    let guard = locker.acquire(key).await.unwrap();
+    primary.pause();
+    pass(&backend, SECOND * 6).await;
+    primary.resume();
+    assert_eq!(guard.loss(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sentinels_vouch_for_a_primary_whose_replica_hangs() {
+    let (primary, replica, sentinels) = sentinels::watched();
+    outlives_its_replica(sentinels.url(), "k", &primary, &replica).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_vouches_for_a_primary_whose_replica_hangs() {
+    let cluster = Cluster::start(3, true);
+    let mut keys = (0..).map(|number| format!("key-{number}"));
+    let key = keys.find(|key| cluster.owner(cluster.slot(key)) == 0).unwrap();
+    let [primary, replica] = [0, 3].map(|node| &cluster.nodes[node].server);
+    outlives_its_replica(cluster.nodes[1].url(), &key, primary, replica).await;
+}

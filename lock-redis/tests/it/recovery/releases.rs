@@ -1,0 +1,113 @@
+//! Releases that a server has lost, or that cross a restart.
+
+use leasehold::{Extension, Locker, Release};
+use leasehold_redis::PlainRedis;
+
+use super::*;
+use crate::support::{Relay, eventually, shared};
+
+/// Goes back to the last snapshot.
+fn crash(server: &mut RedisServer) {
+    server.kill();
+    server.start_again();
+}
+
+async fn both_kinds(config: impl Fn() -> RedisConfig) -> [Locker; 2] {
+    let (records, plain) = (config().connect().await, PlainRedis::connect(config()).await);
+    [Locker::new(records.unwrap()), Locker::new(plain.unwrap())]
+}
+
+/// The process that the snapshot names as the holder is gone.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_release_frees_a_key_that_a_snapshot_brings_back() {
+    let mut server = RedisServer::start();
+    let (gone, stays) =
+        (both_kinds(|| config(&server)).await, both_kinds(|| config(&server)).await);
+    let first = [gone[0].acquire("k").await.unwrap(), gone[1].acquire("k").await.unwrap()];
+    server.command(&["SAVE"]);
+    for (first, locker) in first.into_iter().zip(&stays) {
+        first.finish().await.unwrap();
+        locker.acquire("k").await.unwrap().finish().await.unwrap();
+    }
+    drop(gone);
+    crash(&mut server);
+    for locker in &stays {
+        locker.lock("k").wait(SECOND * 15).await.unwrap().finish().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_that_crosses_a_restart_succeeds() {
+    for with_data in [true, false] {
+        let mut server = RedisServer::start();
+        let relay = Relay::to(&server);
+        let records: &dyn LockBackend = &at(relay.url()).connect().await.unwrap();
+        let plain: &dyn LockBackend = &PlainRedis::connect(at(relay.url())).await.unwrap();
+        let mut releases = Vec::new();
+        for (backend, keys, hold) in [
+            (records, &["one"][..], None),
+            (records, &["two", "keys"], None),
+            (records, &["hold"], Some(SECOND * 30)),
+            (plain, &["one"], None),
+            (plain, &["hold"], Some(SECOND * 30)),
+        ] {
+            let all = keys.iter().map(|name| key(name));
+            let request = AcquireRequest::for_keys(all, id(), ttl(30_000)).unwrap();
+            let request = hold.map_or(request.clone(), |it| request.with_min_hold(it).unwrap());
+            granted(backend, &request).await;
+            let id = request.id();
+            releases.extend(keys.iter().map(|name| async move {
+                (*name, backend.release(&key(name), id).await.unwrap())
+            }));
+        }
+        relay.partition();
+        let mut releasing = std::pin::pin!(futures::future::join_all(releases));
+        assert!(futures::poll!(releasing.as_mut()).is_pending());
+        restart(&mut server, with_data);
+        relay.heal();
+        for (name, released) in releasing.await {
+            assert_eq!(released, Release::Released, "{name}, with data: {with_data}");
+        }
+        for backend in [records, plain] {
+            assert_eq!(backend.inspect(&key("one")).await.unwrap().leases, []);
+            assert!(backend.inspect(&key("hold")).await.unwrap().leases[0].released);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_release_of_one_key_leaves_the_others_of_its_lease() {
+    let mut server = RedisServer::start();
+    let backend = config(&server).connect().await.unwrap();
+    let both = AcquireRequest::for_keys([key("a"), key("b")], id(), ttl(30_000)).unwrap();
+    granted(&backend, &both).await;
+    backend.release(&key("a"), both.id()).await.unwrap();
+    server.restart_empty();
+    opens(&backend).await;
+    granted(&backend, &lease("a", 1)).await;
+    is_held(&backend, "b").await;
+}
+
+/// The snapshot has a permit that was released, and its holder has taken another one since.
+#[test]
+fn a_restated_permit_evicts_no_other_permit() {
+    let mut server = RedisServer::start();
+    let [a, b] = [Process::start(config(&server)), Process::start(config(&server))];
+    let [of_a, first, second] = [(); 3].map(|()| shared("k", 1, 2));
+    a.run(granted(&*a.backend, &of_a));
+    b.run(granted(&*b.backend, &first));
+    server.command(&["SAVE"]);
+    b.run(b.backend.release(first.key(), first.id())).unwrap();
+    b.run(granted(&*b.backend, &second));
+    crash(&mut server);
+    for process in [&a, &b] {
+        process.run(eventually("it is back", async || process.backend.health().await.is_ok()));
+    }
+    b.run(opens(&b.backend));
+    assert_eq!(b.run(held(&*b.backend, &shared("k", 1, 2))).reason, ContentionReason::Lease);
+    assert_eq!(b.run(b.backend.inspect(&key("k"))).unwrap().leases.len(), 2);
+    for (process, permit) in [(&a, &of_a), (&b, &second)] {
+        let extended = process.run(process.backend.extend(permit.key(), permit.id(), ttl(60_000)));
+        assert_eq!(extended.unwrap(), Extension::Extended);
+    }
+}
