@@ -70,8 +70,8 @@ impl ConfigBuilder {
         self
     }
 
-    /// The longest ttl a call may ask for; at most [`Ttl::MAX`](crate::Ttl::MAX). The Redis backend has its own `max_ttl`,
-    /// which must be as long.
+    /// The longest ttl a call may ask for; at most [`Ttl::MAX`](crate::Ttl::MAX), which is the
+    /// default. It limits for how long a crashed holder keeps its key.
     pub const fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.max_ttl = Some(max_ttl);
         self

@@ -16,7 +16,7 @@ use crate::{Backoff, Capabilities, DriftAllowance, Holder, Result, Ttl};
 /// | Setting | Default | Meaning |
 /// |---|---|---|
 /// | `ttl` | 30 s | how long a lease lasts unless the call says otherwise |
-/// | `max_ttl` | 60 s | the longest ttl a call may ask for; longer work uses keep-alive |
+/// | `max_ttl` | 30 days | the longest ttl a call may ask for |
 /// | `wait` | 10 s | how long `acquire` waits unless the call says otherwise |
 /// | `op_timeout` | 1 s | how long one operation of the backend may take |
 /// | `drift` | 1 % + 2 ms | what is subtracted from a ttl, because clocks run at different rates |
@@ -173,7 +173,7 @@ impl Default for Config {
         let ttl = Ttl::saturating(Duration::from_secs(30));
         Self {
             ttl,
-            max_ttl: Ttl::saturating(Duration::from_secs(60)),
+            max_ttl: Ttl::MAX,
             wait: Duration::from_secs(10),
             op_timeout: Duration::from_secs(1),
             drift: DriftAllowance::default(),

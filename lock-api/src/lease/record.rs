@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -37,6 +37,8 @@ pub(crate) struct Record {
     permits: AtomicU32,
     /// Backend permits per permit of a resizable semaphore; else 1.
     per_permit: u32,
+    /// The longest ttl that was asked for, in ns.
+    longest_ttl: AtomicU64,
     /// On which of several keys the loss was found.
     lost_on: OnceLock<LockKey>,
     /// The name under which metrics count the lease, in addition to the total.
@@ -53,6 +55,7 @@ impl Record {
         Self {
             permits: AtomicU32::new(request.permits()),
             per_permit,
+            longest_ttl: AtomicU64::new(nanos(request.ttl())),
             request,
             grant: OnceLock::new(),
             life: Mutex::new(Life::new(terms)),
@@ -155,6 +158,16 @@ impl Record {
         let _first = self.grant.set((grant.token, arrived));
         self.holding.begin(grant.since, grant.token, self.name_in_metrics);
         self.life().granted(grant, early);
+    }
+
+    /// Called before an extension is sent, which may take effect even without an answer.
+    pub(crate) fn extending(&self, ttl: Ttl) {
+        self.longest_ttl.fetch_max(nanos(ttl), Ordering::Relaxed);
+    }
+
+    /// The longest ttl that the backend may have given this lease.
+    pub(crate) fn longest_ttl(&self) -> Duration {
+        Duration::from_nanos(self.longest_ttl.load(Ordering::Relaxed))
     }
 
     pub(crate) fn extended(&self, since: Timestamp, ttl: Ttl) {
@@ -282,4 +295,8 @@ impl Record {
     fn life(&self) -> MutexGuard<'_, Life> {
         self.life.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn nanos(ttl: Ttl) -> u64 {
+    u64::try_from(ttl.get().as_nanos()).unwrap_or(u64::MAX)
 }

@@ -87,8 +87,8 @@ pub(super) fn quarantine_error(key: &LockKey, held: Held) -> Error {
         format!("{began}: processes that may hold some have a moment to reconnect")
     } else {
         format!(
-            "{began}: it waits for processes that may hold some ({}), until their leases are over. If they are gone for good, the log has \
-             the command that ends the quarantine",
+            "{began}: it waits for processes that may hold some ({}). If it lasts and they are gone for good, the log has \
+             the command that ends it",
             names.join(", ")
         )
     };

@@ -78,8 +78,8 @@ impl<B: LockBackend + ?Sized> Core<B> {
     /// may have been sent before.
     pub(super) fn release_later(&self, lease: &Record, valid_until: Timestamp, tried: bool) {
         let timeout = self.config.op_timeout();
-        // The lease may have been extended by the longest ttl, and a request that was sent may take effect late.
-        let until = self.runtime.now() + self.config.max_ttl().get() + timeout;
+        // A request that was sent may take effect late.
+        let until = self.runtime.now() + lease.longest_ttl() + timeout;
         let (backend, keys, id) = (Arc::clone(&self.backend), lease.keys().into(), lease.id());
         let errand = self.runtime.errand();
         self.reaper.hand_over(Job {

@@ -170,6 +170,7 @@ impl<B: LockBackend + ?Sized> Lease<B> {
         if !self.record.is_valid(since) {
             return Ok(Extension::Lost);
         }
+        self.record.extending(ttl);
         let answers = self.extend_keys(ttl).await;
         let lost = |(_, answer): &&(_, _)| matches!(answer, Ok(Extension::Lost));
         if let Some((key, _)) = answers.iter().find(lost) {

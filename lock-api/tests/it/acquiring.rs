@@ -93,6 +93,17 @@ async fn a_waiter_gets_the_key_when_it_is_released_and_when_it_runs_out() {
 }
 
 #[tokio::test]
+async fn a_ttl_of_hours_is_granted_unless_max_ttl_is_lower() {
+    let (locker, _faults, _clock) = manual();
+    assert!(locker.lock("k").ttl(secs(7_200)).await.unwrap().remaining() > secs(7_000));
+
+    let config = Config::builder().max_ttl(secs(60)).build().unwrap();
+    let limited = Locker::with_config(MemoryBackend::new(), config);
+    let error = limited.lock("k").ttl(secs(61)).await.unwrap_err().to_string();
+    assert!(error.contains("at most max_ttl = 60s (longer work needs `keep_alive`), value=`61s`"));
+}
+
+#[tokio::test]
 async fn bad_input_is_refused_before_anything_is_sent() {
     let (locker, faults, _clock) = manual();
     let limit = Limit::new(2).unwrap();
@@ -101,10 +112,6 @@ async fn bad_input_is_refused_before_anything_is_sent() {
         (locker.lock("k").ttl(Duration::ZERO), "invalid ttl: must be at least 1ms, value=`0ns`"),
         (locker.lock("k").ttl(ms(1) - Duration::from_nanos(1)), "at least 1ms"),
         (locker.lock("k").ttl(ms(2)), "above the drift allowance of 2.02ms, value=`2ms`"),
-        (
-            locker.lock("k").ttl(secs(61)),
-            "at most max_ttl = 60s (longer work needs `keep_alive`), value=`61s`",
-        ),
         (locker.lock("k").ttl(Duration::MAX), "invalid ttl: must be at most 30 days"),
         (locker.lock(""), "invalid key: must be at least 1 byte"),
         (locker.lock("x".repeat(513)), "invalid key: must be at most 512 bytes, value=`513 bytes`"),

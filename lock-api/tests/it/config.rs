@@ -17,7 +17,7 @@ fn the_defaults_are_those_that_the_docs_state() {
     let config = Config::builder().build().unwrap();
     assert_eq!(config, Config::default());
     assert_eq!(config.ttl().get(), secs(30));
-    assert_eq!(config.max_ttl().get(), secs(60));
+    assert_eq!(config.max_ttl(), Ttl::MAX);
     assert_eq!((config.wait(), config.op_timeout()), (secs(10), secs(1)));
     assert_eq!(config.drift(), DriftAllowance::default());
     assert!(!config.keep_alive() && config.backoff().is_none());
@@ -36,7 +36,7 @@ fn every_bound_is_refused_naming_field_value_and_bound() {
             "invalid ttl: must be at least op_timeout + drift = 1.007s, value=`500ms`",
         ),
         (
-            with().ttl(secs(61)),
+            with().max_ttl(secs(60)).ttl(secs(61)),
             "invalid ttl: must be at most max_ttl = 60s (longer work needs `keep_alive`), value=`61s`",
         ),
         (with().ttl(Duration::ZERO), "invalid ttl: must be at least 1ms, value=`0ns`"),
@@ -172,7 +172,7 @@ fn a_variable_that_cannot_be_read_is_named_and_not_shown() {
             assert!(!format!("{error:?}").contains("Zeus9"), "{error:?}");
         }
     }
-    let error = from(&[("TTL", "2m")]).unwrap_err().to_string();
+    let error = from(&[("TTL", "2m"), ("MAX_TTL", "1m")]).unwrap_err().to_string();
     assert!(error.contains("at most max_ttl"), "variables are checked like everything: {error}");
 }
 
@@ -209,7 +209,10 @@ fn what_is_wrong_with_a_variable_is_said_under_its_whole_name() {
     }
     let test = "config::what_is_wrong_with_a_variable_is_said_under_its_whole_name";
     let mut same = Command::new(env::current_exe().unwrap());
-    same.args([test, "--exact"]).env("EMPTY_TTL", "").env("LONG_TTL", "2m");
+    same.args([test, "--exact"])
+        .env("EMPTY_TTL", "")
+        .env("LONG_TTL", "2m")
+        .env("LONG_MAX_TTL", "1m");
     same.env("NO_TEXT_MAX_TTL", OsStr::from_bytes(b"30s\xff\xff"));
     let ran = same.output().unwrap();
     let said = String::from_utf8_lossy(&ran.stdout);
@@ -237,7 +240,7 @@ mod serde {
         assert!(read(r#"{"tll": "45s"}"#).unwrap_err().to_string().contains("tll"));
         assert!(read(r#"{"ttl": 45}"#).is_err());
         assert_eq!(
-            read(r#"{"ttl": "45m"}"#).unwrap().build().unwrap_err().kind(),
+            read(r#"{"ttl": "45d"}"#).unwrap().build().unwrap_err().kind(),
             ErrorKind::Invalid
         );
     }

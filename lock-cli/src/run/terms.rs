@@ -105,7 +105,7 @@ fn config(lease: &Lease, program: &Program) -> Result<(Config, Duration), Failur
     let ttl = lease.ttl.unwrap_or_else(|| set.ttl().get());
     if ttl > set.max_ttl().get() {
         let line = format!(
-            "--ttl can be {} at most, as LEASEHOLD_REDIS_MAX_TTL says, which must be the same on every host. \
+            "--ttl can be {} at most, as LEASEHOLD_MAX_TTL or LEASEHOLD_REDIS_MAX_TTL says. \
              The command may take longer: its lease is renewed",
             set.max_ttl()
         );

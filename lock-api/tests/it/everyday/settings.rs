@@ -47,7 +47,7 @@ fn they_are_read_and_written() {
 #[test]
 fn what_is_out_of_bounds_is_refused_where_it_is_read() {
     for (found, broken, said) in [
-        ("45s", "45m", "invalid ttl: must be at most max_ttl"),
+        ("45s", "45d", "invalid ttl: must be at most 30 days"),
         ("report:nightly", "", "invalid key: must be at least 1 byte"),
         (r#""1m""#, r#""0s""#, "invalid ttl: must be at least 1ms"),
         ("5ms", "5ns", "invalid backoff.first: must be at least 1ms"),

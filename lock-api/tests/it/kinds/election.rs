@@ -211,7 +211,7 @@ async fn a_loop_ends_with_an_error_that_no_other_try_can_mend() {
     let (locker, _, _clock) = manual();
     let run = |election: Election<Faulty>| async move { election.run(async |_| ()).await };
     assert_eq!(run(locker.election("")).await.unwrap_err().kind(), ErrorKind::Invalid);
-    let too_long = locker.election("e").ttl(secs(61));
+    let too_long = locker.election("e").ttl(secs(31 * 86_400));
     assert_eq!(run(too_long).await.unwrap_err().kind(), ErrorKind::Invalid);
     assert!(locker.shutdown(secs(0)).await.is_clean());
     assert_eq!(run(locker.election("e")).await.unwrap_err().kind(), ErrorKind::Closed);

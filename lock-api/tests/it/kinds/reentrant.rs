@@ -236,7 +236,7 @@ async fn bad_input_is_refused_in_a_scope_too() {
     let scope = locker.reentrant();
     assert_eq!(scope.acquire("").await.unwrap_err().kind(), ErrorKind::Invalid);
     assert_eq!(scope.acquire_all(["a", ""]).await.unwrap_err().kind(), ErrorKind::Invalid);
-    let error = scope.lock("k").ttl(secs(61)).await.unwrap_err();
+    let error = scope.lock("k").ttl(secs(31 * 86_400)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
     assert_eq!(faults.calls(), 0);
     assert!(format!("{scope:?}").contains("keys: []"));

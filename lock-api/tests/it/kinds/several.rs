@@ -253,7 +253,7 @@ async fn bad_keys_are_refused_before_anything_is_sent() {
             (locker.lock_all(Vec::<&str>::new()), "invalid keys: must be at least 1"),
             (locker.lock_all(many()), "at most 64, value=`65`"),
             (locker.lock_all(["a", ""]), "invalid key: must be at least 1 byte"),
-            (locker.lock_all(["a", "b"]).ttl(secs(61)), "at most max_ttl"),
+            (locker.lock_all(["a", "b"]).ttl(secs(31 * 86_400)), "at most 30 days"),
             (locker.lock_all(["a", "b"]).permits(2), "1 for an exclusive lease"),
         ];
         for (request, said) in refused {
