@@ -138,11 +138,17 @@ fn an_attempt_to_connect_that_stands_still_is_made_elsewhere() {
 #[test]
 fn a_connection_whose_executor_stands_still_is_replaced_after_a_group() {
     let server = RedisServer::start();
-    let process = Process::start(builder(&server).response_timeout(Duration::from_millis(300)));
+    let config = builder(&server).client_name("ours").response_timeout(Duration::from_secs(1));
+    let process = Process::start(config);
     let elsewhere = Process::start_with(Arc::clone(&process.backend));
     let (backend, [a, b]) = (&elsewhere.backend, [exclusive("a"), exclusive("b")]);
     let tries = futures::future::join(backend.try_acquire(&a), backend.try_acquire(&b));
     let (alone, in_a_group) = elsewhere.run(tries);
     assert!(alone.is_err() && in_a_group.is_err(), "{alone:?}, {in_a_group:?}");
-    until("it is connected", || elsewhere.run(backend.try_acquire(&exclusive("c"))).is_ok());
+    until("it has a second connection", || {
+        // One poll begins to connect. An operation that timed out would replace the connection too.
+        let _unanswered = elsewhere.run(async { backend.inspect(a.key()).now_or_never() });
+        elsewhere.live(Duration::from_millis(2));
+        server.command(&["CLIENT", "LIST"]).text().matches(" name=ours ").count() > 1
+    });
 }
