@@ -64,11 +64,18 @@ pub(crate) fn jain(shares: &[u64]) -> f64 {
     if squares == 0.0 { 0.0 } else { sum.powi(2) / (shares.len() as f64 * squares) }
 }
 
+/// How long to wait for a server. Under valgrind, or on a busy machine, it takes its time.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A connection with the settings that the backend uses.
 pub(crate) async fn connect(url: &str) -> Outcome<MultiplexedConnection> {
+    let config = redis::AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(TIMEOUT))
+        .set_response_timeout(Some(TIMEOUT))
+        .set_pipeline_buffer_size(1_024);
     let nodelay = TcpSettings::default().set_nodelay(true);
-    let info = url.into_connection_info()?.set_tcp_settings(nodelay);
-    Ok(redis::Client::open(info)?.get_multiplexed_async_connection().await?)
+    let client = redis::Client::open(url.into_connection_info()?.set_tcp_settings(nodelay))?;
+    Ok(client.get_multiplexed_async_connection_with_config(&config).await?)
 }
 
 /// The median of bare round trips, in ns.

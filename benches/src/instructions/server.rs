@@ -15,16 +15,18 @@ use leasehold_test_servers::server::binary;
 
 use super::{counted_by, valgrind};
 use crate::{
-    Outcome, measure,
+    Outcome,
+    measure::{self, TIMEOUT},
     subject::{Bare, Connection, Pairs},
 };
 
 const KEYS_PER_TASK: usize = 16;
-/// Under valgrind a server takes its time.
-const PATIENCE: Duration = Duration::from_secs(60);
 
-/// How many times what the bare commands cost, at the most, by tasks at once.
-const BOUNDS: [(usize, f64); 2] = [(1, 4.2), (64, 2.4)];
+/// How many times what the bare commands cost, at the most, by tasks at once. There is room for a
+/// busy machine: a slower run has more of what happens each second, and other groups.
+const BOUNDS: [(usize, f64); 2] = [(1, 4.2), (64, 2.2)];
+/// How many counts in a row must be above a bound.
+const COUNTS: usize = 3;
 
 /// Prints a row for each number of tasks, and returns the names of those that cost more than they may.
 pub(super) fn check() -> Outcome<Vec<String>> {
@@ -33,13 +35,20 @@ pub(super) fn check() -> Outcome<Vec<String>> {
         Ok(Arc::new(Bare::raw(connection)) as Arc<dyn Pairs>)
     })?;
     println!("{:<40} {bare:>12}", "server: a pair of the bare commands");
+    let open = |url| async move {
+        let config = RedisBackend::builder(url);
+        let config = config.response_timeout(TIMEOUT).connection_timeout(TIMEOUT);
+        Ok(Arc::new(config.connect().await?) as Arc<dyn Pairs>)
+    };
     let mut off = Vec::new();
     for (tasks, most) in BOUNDS {
-        let ours = pair(tasks, |url| async move {
-            let config = RedisBackend::builder(url);
-            let config = config.response_timeout(PATIENCE).connection_timeout(PATIENCE);
-            Ok(Arc::new(config.connect().await?) as Arc<dyn Pairs>)
-        })?;
+        let mut ours = pair(tasks, open)?;
+        // A stall adds to one count, and a dearer script to all.
+        for _ in 1..COUNTS {
+            if ours as f64 > most * bare as f64 {
+                ours = pair(tasks, open)?;
+            }
+        }
         let name = format!("server: a pair, {tasks} tasks at once");
         let ratio = ours as f64 / bare as f64;
         println!("{name:<40} {ours:>12} {:>12} {ratio:>8.3}", format!("≤ {most} bare"));
@@ -107,6 +116,8 @@ where
 fn start(socket: &std::path::Path) -> Outcome<Child> {
     Ok(valgrind()
         .arg(binary())
+        // What it does by the clock would count as a part of the pairs.
+        .args(["--hz", "1", "--dynamic-hz", "no"])
         .args(["--port", "0", "--save", "", "--unixsocket"])
         .arg(socket)
         .stdout(Stdio::null())

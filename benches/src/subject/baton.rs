@@ -9,6 +9,7 @@ use std::{
 };
 
 use leasehold::async_trait;
+use tokio::task;
 
 use crate::{Outcome, measure};
 
@@ -30,6 +31,8 @@ pub(crate) struct Baton {
     key: String,
     /// When the last holder began to release; 0 if nobody has, or somebody was granted since.
     released: AtomicU64,
+    /// The task of the waiter who was granted last.
+    holder: Mutex<Option<task::Id>>,
     samples: Mutex<Samples>,
     left: AtomicU64,
     /// How many waiters there still are.
@@ -46,6 +49,7 @@ impl Baton {
         let baton = Arc::new(Self {
             key: format!("baton:{}", measure::now_ns()),
             released: AtomicU64::new(0),
+            holder: Mutex::default(),
             samples: Mutex::default(),
             left: AtomicU64::new(turns + waiters as u64),
             waiters: AtomicU64::new(waiters as u64),
@@ -84,6 +88,7 @@ impl Baton {
     /// Called as soon as one is granted; returns when it is to release.
     pub(crate) async fn hold(&self) {
         let granted = measure::now_ns();
+        *self.holder() = Some(task::id());
         let released = self.released.swap(0, Ordering::Relaxed);
         if released > 0 {
             self.samples().push(granted.saturating_sub(released));
@@ -95,10 +100,13 @@ impl Baton {
     /// Until somebody else was granted: one that asks again at once would have it back from many designs, and the wait
     /// of nobody would be measured.
     async fn taken_on(&self) {
-        while self.released.load(Ordering::Relaxed) > 0 && self.waiters.load(Ordering::Relaxed) > 1
-        {
+        while *self.holder() == Some(task::id()) && self.waiters.load(Ordering::Relaxed) > 1 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+    }
+
+    fn holder(&self) -> std::sync::MutexGuard<'_, Option<task::Id>> {
+        self.holder.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn samples(&self) -> std::sync::MutexGuard<'_, Samples> {

@@ -6,9 +6,9 @@ use leasehold::{
     AcquireRequest, LockBackend, LockKey, Locker, Runtime, TryAcquire, Ttl, async_trait,
 };
 use leasehold_redis::RedisBackend;
-use redis::{IntoConnectionInfo as _, Script, aio::MultiplexedConnection, io::tcp::TcpSettings};
+use redis::{Script, aio::MultiplexedConnection};
 
-use crate::Outcome;
+use crate::{Outcome, measure};
 
 pub(crate) const TTL: Duration = Duration::from_millis(TTL_MS);
 pub(crate) const TTL_MS: u64 = 30_000;
@@ -37,12 +37,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) async fn open(url: &str) -> Outcome<Self> {
-        let config = redis::AsyncConnectionConfig::new()
-            .set_response_timeout(Some(Duration::from_secs(5)))
-            .set_pipeline_buffer_size(1_024);
-        let nodelay = TcpSettings::default().set_nodelay(true);
-        let client = redis::Client::open(url.into_connection_info()?.set_tcp_settings(nodelay))?;
-        let mut commands = client.get_multiplexed_async_connection_with_config(&config).await?;
+        let mut commands = measure::connect(url).await?;
         let delete: String = Script::new(DELETE_IF_MINE).load_async(&mut commands).await?;
         let set: String = Script::new(SET_WITH_FENCE).load_async(&mut commands).await?;
         Ok(Self { commands, delete: delete.into(), set: set.into() })

@@ -1,4 +1,4 @@
-//! Other checkers on the same histories, each in its own process, which has ten seconds.
+//! Other checkers on the same histories, each in its own process, which has three seconds.
 
 #[cfg(feature = "peers")]
 mod porcupine;

@@ -18,7 +18,7 @@ use crate::checkers::{SEED, expected, median_ms};
 /// The hidden first argument of such a process.
 pub(crate) const WORKER: &str = "checkers-peer";
 /// How long a peer has for a history.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 /// One of them recurses once an operation.
 const STACK: usize = 1 << 30;
 
