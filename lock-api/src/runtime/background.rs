@@ -16,7 +16,7 @@ use tokio::{
 
 use super::{
     Spawn,
-    call::{Due, call},
+    call::{Job, Jobs, call},
 };
 
 /// How many jobs the thread does before it turns to its sockets, timers and other tasks.
@@ -41,15 +41,6 @@ struct Thread {
     id: ThreadId,
     executor: Handle,
     jobs: Arc<Jobs>,
-}
-
-/// What the thread has to do, in this order. Spawning from another thread would take a system call
-/// for each task, even while this one is awake.
-pub(super) type Jobs = mpsc::UnboundedSender<Job>;
-
-pub(super) enum Job {
-    Spawn(BoxFuture<'static, ()>),
-    Poll(Arc<dyn Due>),
 }
 
 impl Background {

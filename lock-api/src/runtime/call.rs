@@ -15,9 +15,17 @@ use std::{
     thread,
 };
 
-use tokio::{runtime::Handle, task::unconstrained};
+use futures::future::BoxFuture;
+use tokio::{runtime::Handle, sync::mpsc, task::unconstrained};
 
-use super::background::{Job, Jobs};
+/// What the thread has to do, in this order. Spawning from another thread would take a system call
+/// for each task, even while this one is awake.
+pub(super) type Jobs = mpsc::UnboundedSender<Job>;
+
+pub(super) enum Job {
+    Spawn(BoxFuture<'static, ()>),
+    Poll(Arc<dyn Due>),
+}
 
 /// The thread's side of a call.
 pub(super) trait Due: Send + Sync {
