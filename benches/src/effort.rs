@@ -25,6 +25,6 @@ impl Effort {
 
     /// How long each of them runs in a round.
     pub(crate) fn round(self) -> Duration {
-        Duration::from_millis(self.pick(400, 50))
+        Duration::from_millis(self.pick(300, 50))
     }
 }

@@ -43,7 +43,7 @@ pub(crate) fn bench(report: &mut Report, effort: Effort, leases: Option<usize>) 
     let setting = Setting {
         leases: leases.unwrap_or_else(|| effort.pick(100_000, 2_000)).max(1),
         ttl: effort.pick(seconds(30), seconds(3)),
-        watched: effort.pick(seconds(30), seconds(2)),
+        watched: effort.pick(seconds(10), seconds(2)),
     };
     let (ours, theirs) = (measured("watched", &setting)?, measured("tasks", &setting)?);
     // They differ by less than a heap does from one process to the next.
