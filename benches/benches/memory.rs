@@ -1,4 +1,5 @@
-//! What the façade costs: one uncontended acquire and release in memory, on the bare backend and through a locker.
+//! What the façade costs: one uncontended acquire and release in memory, on the bare backend and
+//! through a locker.
 
 use std::{hint::black_box, time::Duration};
 

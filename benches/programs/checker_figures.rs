@@ -1,4 +1,5 @@
-//! Measures how long the checkers take: `cargo run --release -p leasehold-testkit --example checker_figures`.
+//! Measures how long the checkers take:
+//! `cargo run --release -p leasehold-testkit --example checker_figures`.
 
 #![expect(clippy::print_stdout, reason = "a command")]
 #![expect(clippy::disallowed_methods, reason = "it measures real time")]
@@ -34,7 +35,8 @@ fn best(history: &History, times: u32) -> (Duration, String) {
     (least, said)
 }
 
-/// The history with one late answer changed: a refusal becomes a grant, or a release finds nothing to release.
+/// The history with one late answer changed: a refusal becomes a grant, or a release finds nothing
+/// to release.
 fn corrupted(history: &History) -> History {
     let late = history.len() * 9 / 10;
     let mut changed = false;
@@ -51,7 +53,8 @@ fn corrupted(history: &History) -> History {
     })
 }
 
-/// Clients that get, put and append on ten keys of a correct map. If `bad`, one late answer is changed.
+/// Clients that get, put and append on ten keys of a correct map. If `bad`, one late answer is
+/// changed.
 fn map_history(operations: usize, clients: usize, bad: bool) -> Vec<Recorded<KvOp, KvRet>> {
     let mut rng = SmallRng::seed_from_u64(3);
     let mut values: BTreeMap<usize, Arc<str>> = BTreeMap::new();

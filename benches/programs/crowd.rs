@@ -1,5 +1,6 @@
-//! Measures what a crowd costs the server: the time that it spends on one look at the leader or at the free permits, and on making the next
-//! candidate the leader. The crowd grows: the candidates for one leadership, and the holders of one semaphore.
+//! Measures what a crowd costs the server: the time that it spends on one look at the leader or at
+//! the free permits, and on making the next candidate the leader. The crowd grows: the candidates
+//! for one leadership, and the holders of one semaphore.
 //!
 //! `cargo run --release -p leasehold-redis --example crowd`; it starts its own server.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a program for people")]

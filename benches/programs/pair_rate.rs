@@ -1,12 +1,13 @@
-//! Measures how many pairs of an acquire and a release are done in a second. In the same run, it measures plain commands on a connection
-//! with the same settings:
+//! Measures how many pairs of an acquire and a release are done in a second. In the same run, it
+//! measures plain commands on a connection with the same settings:
 //!
 //! - `raw`: `SET NX PX`, then compare-and-delete by `EVALSHA`; no fence, no queue;
 //! - `raw+fence`: the same with a token from the server's clock, minted in a script;
 //! - `leasehold`: the backend, with all it guarantees;
 //! - `unlisted`: the same without quarantine, so without a list of who holds what.
 //!
-//! If the machine also does other things, the CPU time per pair says more than the rate, both that of the server and that of this process.
+//! If the machine also does other things, the CPU time per pair says more than the rate, both that
+//! of the server and that of this process.
 //!
 //! `cargo run --release -p leasehold-redis --example pair_rate`; it starts its own server.
 #![allow(
@@ -114,7 +115,8 @@ async fn delete_if_mine(
     assert_eq!(deleted, 1);
 }
 
-/// Runs pairs in `tasks` tasks, each on keys of its own. Returns how many pairs were done, and in how many seconds.
+/// Runs pairs in `tasks` tasks, each on keys of its own. Returns how many pairs were done, and in
+/// how many seconds.
 async fn rate(runtime: &Runtime, subject: &Subject, tasks: usize) -> (f64, f64) {
     let pairs = Arc::new(AtomicU64::new(0));
     let start = runtime.now();
@@ -142,7 +144,8 @@ async fn rate(runtime: &Runtime, subject: &Subject, tasks: usize) -> (f64, f64) 
     (pairs.load(Ordering::Relaxed) as f64, runtime.now().since(start).as_secs_f64())
 }
 
-/// The CPU time that the server and this process have used, in µs. The second is known on Linux alone.
+/// The CPU time that the server and this process have used, in µs. The second is known on Linux
+/// alone.
 fn cpu(server: &RedisServer) -> [f64; 2] {
     let part = |name| server.info("cpu", name).unwrap().parse::<f64>().unwrap();
     let stat = std::fs::read_to_string("/proc/self/schedstat").unwrap_or_default();

@@ -22,7 +22,8 @@ pub(crate) struct Arguments {
     /// Puts the rows into this page, between its two marks.
     #[arg(long, value_name = "FILE")]
     pub(crate) markdown: Option<PathBuf>,
-    /// Writes performance.json, performance.svg and the figures of performance-rows.md into `docs`, and those of the README.
+    /// Writes performance.json, performance.svg and the figures of performance-rows.md into `docs`,
+    /// and those of the README.
     #[arg(long, conflicts_with_all = ["json", "svg", "markdown", "quick"])]
     pub(crate) docs: bool,
     /// Measures nothing, and takes the rows that `--json` once wrote to this file.

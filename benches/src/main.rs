@@ -1,7 +1,8 @@
-//! Measures what needs servers and processes, as ratios in one run: absolute times belong to the machine.
+//! Measures what needs servers and processes, as ratios in one run: absolute times belong to the
+//! machine.
 //!
-//! `cargo run --release -p leasehold-benches -- --help` says what there is. It starts its own Redis, and prints a row a
-//! figure: `name ratio unit target met|missed|n/a`.
+//! `cargo run --release -p leasehold-benches -- --help` says what there is. It starts its own
+//! Redis, and prints a row a figure: `name ratio unit target met|missed|n/a`.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program for people")]
 #![allow(clippy::disallowed_methods, reason = "measuring is reading the real clock")]
 #![allow(clippy::future_not_send, reason = "the main thread awaits them")]

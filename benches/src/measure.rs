@@ -1,4 +1,5 @@
-//! What the measurements share: a clock that all processes agree on, percentiles, fairness, the round trip.
+//! What the measurements share: a clock that all processes agree on, percentiles, fairness, the
+//! round trip.
 
 use std::{process::Command, time::Duration};
 
@@ -18,7 +19,8 @@ pub(crate) fn one_thread() -> Outcome<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
-/// Runs this program again with these arguments, as a process where nothing was freed before, and returns what it printed.
+/// Runs this program again with these arguments, as a process where nothing was freed before, and
+/// returns what it printed.
 pub(crate) fn alone(arguments: &[&str]) -> Outcome<String> {
     let output = Command::new(std::env::current_exe()?).args(arguments).output()?;
     if !output.status.success() {
@@ -118,7 +120,8 @@ pub(crate) struct Commands {
     pub(crate) micros: u64,
 }
 
-/// Of these commands, all since the server's start. Those inside of scripts count too: name none that scripts use.
+/// Of these commands, all since the server's start. Those inside of scripts count too: name none
+/// that scripts use.
 pub(crate) async fn commands(url: &str, names: &[&str]) -> Outcome<Commands> {
     let mut connection = connect(url).await?;
     let info: String = redis::cmd("INFO").arg("commandstats").query_async(&mut connection).await?;

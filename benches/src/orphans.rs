@@ -33,7 +33,8 @@ pub(crate) async fn bench(report: &mut Report) -> Outcome<()> {
         while Instant::now() < drop_at {
             std::thread::yield_now();
         }
-        // Half of them show how far they have come. The others are dropped with their answer unread.
+        // Half of them show how far they have come. The others are dropped with their answer
+        // unread.
         if n % 2 == 0 {
             granted += u64::from(acquiring.now_or_never().transpose()?.is_some());
         }

@@ -42,7 +42,8 @@ fn options(bytes: &mut Bytes<'_>) -> Options {
     Options { slack, policy, limits: Limits { explored: 2_000, alive: 2_000 } }
 }
 
-/// Events that a recorder could have written: each operation is invoked, may return, may be settled.
+/// Events that a recorder could have written: each operation is invoked, may return, may be
+/// settled.
 fn decoded(bytes: &mut Bytes<'_>) -> History {
     let mut history = HistoryBuilder::new();
     let mut open: Vec<(OpId, Call)> = Vec::new();

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use leasehold::{Config, Effect, ErrorKind, Result};
 
-/// Lines of `NAME=value` either are refused with a reason, or make a configuration within its own bounds.
+/// Lines of `NAME=value` either are refused with a reason, or make a configuration within its own
+/// bounds.
 pub fn config(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;

@@ -8,8 +8,8 @@ use leasehold_testkit::{
     history::{History, HistoryError},
 };
 
-/// Any bytes are either refused with the place in the text, or a history that is written as it was read, and that
-/// the checker comes to an end with.
+/// Any bytes are either refused with the place in the text, or a history that is written as it was
+/// read, and that the checker comes to an end with.
 pub fn history(data: &[u8]) {
     let history = match History::read_from(data) {
         Ok(history) => history,

@@ -6,7 +6,8 @@ mod template;
 
 use template::{Piece, parse};
 
-/// Any text is either refused with a readable reason that points into it, or taken apart so that it can be put together.
+/// Any text is either refused with a readable reason that points into it, or taken apart so that it
+/// can be put together.
 pub fn key_template(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;

@@ -1,7 +1,7 @@
 //! What the fuzz targets do, as plain functions over bytes.
 //!
-//! libFuzzer calls them from `fuzz_targets/`; `tests/replay.rs` calls them with the committed corpus, and with mutations
-//! of it, on stable. Each panics when what it checks does not hold.
+//! libFuzzer calls them from `fuzz_targets/`; `tests/replay.rs` calls them with the committed
+//! corpus, and with mutations of it, on stable. Each panics when what it checks does not hold.
 
 mod bytes;
 mod checkers;

@@ -3,7 +3,8 @@
 use leasehold::LockKey;
 use leasehold_redis::fuzzing::{key_of, there_and_back};
 
-/// Every key has a name of its own, in one Cluster slot, from which it is read back; and no name stands for two.
+/// Every key has a name of its own, in one Cluster slot, from which it is read back; and no name
+/// stands for two.
 pub fn redis_key(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;

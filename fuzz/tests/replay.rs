@@ -1,4 +1,5 @@
-//! Every fuzz target on stable: its corpus, and a fixed number of mutations of it that a seed decides.
+//! Every fuzz target on stable: its corpus, and a fixed number of mutations of it that a seed
+//! decides.
 
 use std::{fs, panic, path::Path};
 
@@ -84,7 +85,8 @@ impl Mutator {
         byte[0]
     }
 
-    /// A few changes of the kinds that find bugs: bits, bytes, pieces left out, doubled or taken from another input.
+    /// A few changes of the kinds that find bugs: bits, bytes, pieces left out, doubled or taken
+    /// from another input.
     fn mutate(&self, data: &[u8], other: &[u8]) -> Vec<u8> {
         let mut data = data.to_vec();
         for _ in 0..=self.below(6) {

@@ -1,7 +1,7 @@
 //! What `#[with_lock]` expands to: not for use by hand, and free to change in any release.
 //!
-//! No async function here names a type by its trait, such as `F::Output`: with one, the compiler can't tell that the future of a locked
-//! function is `Send` where it is boxed.
+//! No async function here names a type by its trait, such as `F::Output`: with one, the compiler
+//! can't tell that the future of a locked function is `Send` where it is boxed.
 
 use std::ops::Deref;
 
@@ -54,11 +54,12 @@ pub fn locker<L: Locks + ?Sized>(locker: &L) -> &L::Itself {
     locker.itself()
 }
 
-/// A key from a constant, which is not read as a template. If it looks like a template it is refused, because all calls would lock the same
-/// key.
+/// A key from a constant, which is not read as a template. If it looks like a template it is
+/// refused, because all calls would lock the same key.
 ///
 /// # Errors
-/// [`Invalid`](crate::ErrorKind::Invalid) if it has a placeholder for one of the function's arguments.
+/// [`Invalid`](crate::ErrorKind::Invalid) if it has a placeholder for one of the function's
+/// arguments.
 pub fn constant_key(key: impl IntoLockKey, arguments: &[&str]) -> Result<LockKey> {
     let key = key.into_lock_key()?;
     no_template("key", key.as_str(), arguments)?;
@@ -132,7 +133,8 @@ pub fn run<G: Hold, T, F: Future<Output = T>>(
     run_under(guard, Box::pin(body))
 }
 
-/// Calls the handler of `on_contention`. This signature tells the compiler the type of the handler's argument.
+/// Calls the handler of `on_contention`. This signature tells the compiler the type of the
+/// handler's argument.
 pub async fn handle<R, F, Fut>(handler: F, contention: Error) -> R
 where
     F: FnOnce(Error) -> Fut,
@@ -141,8 +143,8 @@ where
     handler(contention).await
 }
 
-/// Calls the function of `on_error`, which turns the error into the return value. This signature tells the compiler the type of its
-/// argument.
+/// Calls the function of `on_error`, which turns the error into the return value. This signature
+/// tells the compiler the type of its argument.
 pub fn answer<R>(handler: impl FnOnce(Error) -> R, error: Error) -> R {
     handler(error)
 }

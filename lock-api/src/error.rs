@@ -12,7 +12,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Effect {
     /// The operation certainly had no effect.
     None,
-    /// The operation may have taken effect, or may still do so: its reply was lost or came too late.
+    /// The operation may have taken effect, or may still do so: its reply was lost or came too
+    /// late.
     Unknown,
 }
 
@@ -23,19 +24,24 @@ pub enum ErrorKind {
     /// The former name of [`Contended`](Self::Contended), which is the same value.
     #[deprecated(note = "it says that somebody else has the key: use `ErrorKind::Contended`")]
     Timeout,
-    /// The lease ended before the work did. Stop now: only the fencing token protects the resource from what was already sent.
+    /// The lease ended before the work did. Stop now: only the fencing token protects the resource
+    /// from what was already sent.
     LeaseLost,
     /// The backend could not be reached or could not serve: back off, then try again.
     Unavailable,
-    /// The server refused the credentials or a command: correct the configuration or the permissions.
+    /// The server refused the credentials or a command: correct the configuration or the
+    /// permissions.
     Denied,
-    /// Another program's data is stored under the key's name: choose another prefix. That data is left unchanged.
+    /// Another program's data is stored under the key's name: choose another prefix. That data is
+    /// left unchanged.
     Foreign,
-    /// The lease id was used before, for another request or for a lease that is over: generate a new one.
+    /// The lease id was used before, for another request or for a lease that is over: generate a
+    /// new one.
     IdReused,
     /// Two clients use different limits on one key: make them agree.
     LimitMismatch,
-    /// The server granted a lower token than before for this key, so it lost data. The lease was released.
+    /// The server granted a lower token than before for this key, so it lost data. The lease was
+    /// released.
     FenceRegressed,
     /// An argument or a setting is out of bounds: correct the call. Nothing was sent.
     Invalid,
@@ -88,10 +94,12 @@ impl ErrorKind {
 
 /// A failure: its kind, its effect, and the key and operation it belongs to.
 ///
-/// [`Display`](fmt::Display) prints one line, without the [`source`](StdError::source). Walk the chain of sources for the causes.
+/// [`Display`](fmt::Display) prints one line, without the [`source`](StdError::source). Walk the
+/// chain of sources for the causes.
 ///
-/// A *backend* reports contention and loss as outcomes, never as errors. The [`Locker`](crate::Locker) turns them into
-/// [`ErrorKind::Contended`] and [`ErrorKind::LeaseLost`] where the caller asked for a guard.
+/// A *backend* reports contention and loss as outcomes, never as errors. The
+/// [`Locker`](crate::Locker) turns them into [`ErrorKind::Contended`] and [`ErrorKind::LeaseLost`]
+/// where the caller asked for a guard.
 #[derive(Clone)]
 pub struct Error(Box<Inner>);
 
@@ -140,8 +148,8 @@ impl Error {
         error
     }
 
-    /// A setting that is given as text, such as an environment variable, and can't be read. The text is not shown: it may be a
-    /// secret in the wrong place.
+    /// A setting that is given as text, such as an environment variable, and can't be read. The
+    /// text is not shown: it may be a secret in the wrong place.
     #[must_use]
     pub fn unreadable(field: &'static str, text: &str, bound: impl fmt::Display) -> Self {
         if text.is_empty() {
@@ -191,7 +199,8 @@ impl Error {
         self
     }
 
-    /// The same error, with another effect. For example, a failed try proves nothing about an earlier one that got no answer.
+    /// The same error, with another effect. For example, a failed try proves nothing about an
+    /// earlier one that got no answer.
     #[must_use]
     pub fn with_effect(mut self, effect: Effect) -> Self {
         self.0.effect = effect;
@@ -205,8 +214,8 @@ impl Error {
         self
     }
 
-    /// The same error, with the name of the environment variable that set the refused value, if one did: `LEASEHOLD_TTL` for `ttl` and the
-    /// prefix `LEASEHOLD_`.
+    /// The same error, with the name of the environment variable that set the refused value, if one
+    /// did: `LEASEHOLD_TTL` for `ttl` and the prefix `LEASEHOLD_`.
     #[must_use]
     pub fn with_variable_under(mut self, prefix: &str) -> Self {
         let variable = self.argument().map(|field| format!("{prefix}{}", field.to_uppercase()));
@@ -276,8 +285,8 @@ impl Error {
         self.0.code.as_deref()
     }
 
-    /// Why the key was not granted, and who had it: for an [`ErrorKind::Contended`], and for a server that grants nothing yet after a restart
-    /// or a failover.
+    /// Why the key was not granted, and who had it: for an [`ErrorKind::Contended`], and for a
+    /// server that grants nothing yet after a restart or a failover.
     #[must_use]
     pub fn held(&self) -> Option<&Held> {
         self.0.held.as_ref()
@@ -295,8 +304,8 @@ impl Error {
         self.kind().is_retryable()
     }
 
-    /// Whether someone else had the key for all of the wait. A server that does not answer in time is
-    /// [`Unavailable`](ErrorKind::Unavailable).
+    /// Whether someone else had the key for all of the wait. A server that does not answer in time
+    /// is [`Unavailable`](ErrorKind::Unavailable).
     #[must_use]
     pub fn is_contended(&self) -> bool {
         self.kind().is_contended()
@@ -363,7 +372,8 @@ impl StdError for Error {
     }
 }
 
-/// For functions that return an [`io::Result`]: [`get_ref`](io::Error::get_ref) returns the error itself.
+/// For functions that return an [`io::Result`]: [`get_ref`](io::Error::get_ref) returns the error
+/// itself.
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         let kind = match error.kind() {

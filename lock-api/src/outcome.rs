@@ -11,7 +11,8 @@ pub struct Grant {
     pub token: FencingToken,
     /// How long the lease lasts from the grant, on the backend's clock.
     pub ttl: Ttl,
-    /// An instant on the local clock that is certainly not after the grant. The lease's validity is counted from it.
+    /// An instant on the local clock that is certainly not after the grant. The lease's validity is
+    /// counted from it.
     pub since: Timestamp,
 }
 
@@ -39,7 +40,8 @@ pub enum Acquire {
 pub struct Contention {
     /// Why it was not granted.
     pub reason: ContentionReason,
-    /// After how long the key can come free without a release, at the soonest; `None` if the backend can't say.
+    /// After how long the key can come free without a release, at the soonest; `None` if the
+    /// backend can't say.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub retry_after: Option<Duration>,
     /// Who holds the key, as the holders describe themselves; at most a handful, for diagnosis.
@@ -83,8 +85,9 @@ pub enum ContentionReason {
     Lease,
     /// The key may be free, but somebody else waits for it.
     Queue,
-    /// The server may have lost data, or took over from one that did. It grants nothing new until the processes that may hold a lease have
-    /// reconnected, or their leases are over. [`holders`](Contention::holders) are the processes that are still missing.
+    /// The server may have lost data, or took over from one that did. It grants nothing new until
+    /// the processes that may hold a lease have reconnected, or their leases are over.
+    /// [`holders`](Contention::holders) are the processes that are still missing.
     Quarantine,
 }
 
@@ -102,7 +105,8 @@ impl fmt::Display for ContentionReason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the lease may be lost"]
 pub enum Extension {
-    /// The lease lasts at least the requested ttl from this operation on. It never ends sooner than before.
+    /// The lease lasts at least the requested ttl from this operation on. It never ends sooner than
+    /// before.
     Extended,
     /// The lease is over, or never existed. An extension does not bring it back.
     Lost,
@@ -112,7 +116,8 @@ pub enum Extension {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the lease may be lost"]
 pub enum Downgrade {
-    /// The lease is a read lock now, or has the permits that it was to keep. Its token and its end are as before.
+    /// The lease is a read lock now, or has the permits that it was to keep. Its token and its end
+    /// are as before.
     Downgraded,
     /// The lease is over, or never existed. Nothing changed.
     Lost,
@@ -141,7 +146,8 @@ pub enum Resume {
 /// The answer to a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
-    /// The lease was live and is released. With a minimum hold, its key comes free when that is over.
+    /// The lease was live and is released. With a minimum hold, its key comes free when that is
+    /// over.
     Released,
     /// No such lease was live; nothing changed.
     NotHeld,
@@ -177,7 +183,8 @@ impl Release {
     /// An error unless the lease was held until its release: `guard.release().await?.or_lost()?`.
     ///
     /// # Errors
-    /// [`LeaseLost`](ErrorKind::LeaseLost) if the lease was over before: somebody else may have worked at the same time.
+    /// [`LeaseLost`](ErrorKind::LeaseLost) if the lease was over before: somebody else may have
+    /// worked at the same time.
     pub fn or_lost(self) -> Result<()> {
         match self {
             Self::Released => Ok(()),
@@ -216,9 +223,10 @@ impl KeyState {
 
 /// A live lease, as anyone may see it: without its id.
 ///
-/// A [foreign](Holder::is_foreign) holder, who uses another library, shows neither a token nor an age, and perhaps no end. The fields then
-/// have placeholders. [`known_token`](Self::known_token), [`known_age`](Self::known_age) and [`known_remaining`](Self::known_remaining)
-/// return `None` instead of those.
+/// A [foreign](Holder::is_foreign) holder, who uses another library, shows neither a token nor an
+/// age, and perhaps no end. The fields then have placeholders. [`known_token`](Self::known_token),
+/// [`known_age`](Self::known_age) and [`known_remaining`](Self::known_remaining) return `None`
+/// instead of those.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LeaseInfo {
@@ -236,15 +244,18 @@ pub struct LeaseInfo {
     /// How long ago it was granted.
     #[cfg_attr(feature = "serde", serde(with = "humantime_serde"))]
     pub age: Duration,
-    /// Whether it was released under a minimum hold. Then nobody holds it any more, and it ends when the minimum hold is over.
+    /// Whether it was released under a minimum hold. Then nobody holds it any more, and it ends
+    /// when the minimum hold is over.
     pub released: bool,
 }
 
 impl LeaseInfo {
-    /// The value of [`remaining`](Self::remaining) for a lease that only its holder can end: a hundred years, longer than any ttl.
+    /// The value of [`remaining`](Self::remaining) for a lease that only its holder can end: a
+    /// hundred years, longer than any ttl.
     pub const NO_END: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-    /// The lease of a client that uses another library. `remaining` is how long it lasts, if that is known.
+    /// The lease of a client that uses another library. `remaining` is how long it lasts, if that
+    /// is known.
     #[must_use]
     pub fn foreign(holder: Holder, remaining: Option<Duration>) -> Self {
         Self {

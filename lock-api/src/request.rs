@@ -8,7 +8,8 @@ use crate::{Error, Holder, LeaseId, LockKey, Mode, Result, Ttl};
 
 /// One acquisition: which keys, under which id, how shared, for how long.
 ///
-/// Every value is checked when the request is built, so a backend can rely on the bounds named here.
+/// Every value is checked when the request is built, so a backend can rely on the bounds named
+/// here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcquireRequest {
     keys: Keys,
@@ -33,7 +34,8 @@ impl AcquireRequest {
         Self::of(smallvec![key], id, ttl)
     }
 
-    /// A request for several keys, all or nothing. The keys are sorted, and a key that is given twice counts once.
+    /// A request for several keys, all or nothing. The keys are sorted, and a key that is given
+    /// twice counts once.
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for no key, or more than
@@ -96,8 +98,9 @@ impl AcquireRequest {
         Ok(self)
     }
 
-    /// The same request with a minimum hold: even if the lease is released earlier, its keys stay taken until `min_hold` after the grant.
-    /// The minimum hold may be longer than the ttl. The lease of a crashed holder ends with its ttl.
+    /// The same request with a minimum hold: even if the lease is released earlier, its keys stay
+    /// taken until `min_hold` after the grant. The minimum hold may be longer than the ttl. The
+    /// lease of a crashed holder ends with its ttl.
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) above [`Ttl::MAX`].

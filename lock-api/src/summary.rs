@@ -2,8 +2,8 @@
 
 use crate::{Error, KeyState, LeaseInfo, Limit, Mode, Result};
 
-/// A reading of one key at one instant, in totals. It costs the backend the same however many hold the key or wait for it. [`KeyState`]
-/// lists each of them.
+/// A reading of one key at one instant, in totals. It costs the backend the same however many hold
+/// the key or wait for it. [`KeyState`] lists each of them.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct KeySummary {

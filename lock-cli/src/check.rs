@@ -40,7 +40,8 @@ pub(crate) async fn check(args: &Check, server: &Server) -> Result<u8, Failure> 
     };
     match server.config()? {
         Settings::Redis(config) => {
-            // Otherwise the connection to an unfit server would be refused before its findings are shown.
+            // Otherwise the connection to an unfit server would be refused before its findings are
+            // shown.
             let backend = config.unsafe_settings(UnsafeSettings::Ignore).connect().await?;
             let found = backend.preflight().await;
             let _holds_nothing = Locker::new(backend).shutdown(LAST_WORDS).await;

@@ -1,7 +1,8 @@
 //! The command `leasehold`: runs a command on one host at a time, and shows and revokes locks.
 //!
-//! [`args`] is the command line, [`server`] finds and reaches the server, and [`status`] has every exit status. [`mod@run`] runs a command
-//! under a lock, [`admin`] and [`check`] are for operators, and [`show`] prints keys.
+//! [`args`] is the command line, [`server`] finds and reaches the server, and [`status`] has every
+//! exit status. [`mod@run`] runs a command under a lock, [`admin`] and [`check`] are for operators,
+//! and [`show`] prints keys.
 
 mod admin;
 mod args;

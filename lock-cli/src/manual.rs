@@ -1,5 +1,5 @@
-//! Makes completions and man pages from the definition of the command line. A test checks that `docs/cli.md` agrees with it.
-//! Also prints the schema for PostgreSQL.
+//! Makes completions and man pages from the definition of the command line. A test checks that
+//! `docs/cli.md` agrees with it. Also prints the schema for PostgreSQL.
 
 use std::io::{self, Write as _};
 

@@ -29,7 +29,8 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug, Default, clap::Args)]
 #[command(next_help_heading = "Server")]
 pub(crate) struct Server {
-    /// The server: redis://host:port, rediss://…, redis+unix:///socket, postgres://user@host/database. Without a password, which everybody could see in the list of
+    /// The server: redis://host:port, rediss://…, redis+unix:///socket,
+    /// postgres://user@host/database. Without a password, which everybody could see in the list of
     /// processes [default: $LEASEHOLD_REDIS_URL or $LEASEHOLD_POSTGRES_URL]
     #[arg(long, value_name = "URL")]
     url: Option<String>,
@@ -38,7 +39,8 @@ pub(crate) struct Server {
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     url_file: Option<PathBuf>,
 
-    /// For TLS, the certificate that signs the server's, or a Redis server's own, in PEM form [default: the system's and the web's roots]
+    /// For TLS, the certificate that signs the server's, or a Redis server's own, in PEM form
+    /// [default: the system's and the web's roots]
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
 
@@ -52,7 +54,8 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// The settings of the connection: those of the environment, and the address that was given here.
+    /// The settings of the connection: those of the environment, and the address that was given
+    /// here.
     pub(crate) fn config(&self) -> Result<Settings, Failure> {
         let url = self.address()?;
         Ok(if setting::trim(&url).starts_with("postgres") {
@@ -83,7 +86,8 @@ impl Server {
 
     fn redis(&self, url: &str) -> Result<RedisConfig, Failure> {
         if self.url.is_some() || self.url_file.is_some() {
-            // This check leaves the environment out. Otherwise its error would name a variable, though the flag is wrong.
+            // This check leaves the environment out. Otherwise its error would name a variable,
+            // though the flag is wrong.
             checked(RedisConfig::new(url).validate(), Failure::from)?;
         }
         // One key needs one connection, and many hosts may wait.
@@ -136,7 +140,8 @@ impl Server {
     }
 }
 
-/// Takes the result of a check of all settings. `refuse` turns an error about a setting into a failure.
+/// Takes the result of a check of all settings. `refuse` turns an error about a setting into a
+/// failure.
 fn checked(validated: Result<(), Error>, refuse: impl Fn(Error) -> Failure) -> Result<(), Failure> {
     validated.map_err(|error| match error.kind() {
         ErrorKind::Unsupported if error.to_string().contains("feature `tls`") => {
@@ -164,7 +169,8 @@ fn read(file: &Path) -> Result<String, Failure> {
     text.map_err(|error| Failure::new(UNFIT, format!("can't read {}: {error}", file.display())))
 }
 
-/// Whether a url has a password, as `redis://user:password@host` or `redis+unix:///socket?pass=password`.
+/// Whether a url has a password, as `redis://user:password@host` or
+/// `redis+unix:///socket?pass=password`.
 fn has_password(url: &str) -> bool {
     let (place, query) = url.split_once('?').unwrap_or((url, ""));
     let place = place.split_once("://").map_or(place, |(_, place)| place);

@@ -2,9 +2,10 @@
 //!
 //! `cargo run -p leasehold-memory --example fenced_sql`
 //!
-//! Every row that a lock protects has two more columns, the newest fence: `token` and `owner`. A holder's first touch, a
-//! read too, raises them; a touch with an older fence changes no row, and that is how the caller knows. The rule is for exclusive
-//! leases: readers that hold a key together would refuse each other by it.
+//! Every row that a lock protects has two more columns, the newest fence: `token` and `owner`. A
+//! holder's first touch, a read too, raises them; a touch with an older fence changes no row, and
+//! that is how the caller knows. The rule is for exclusive leases: readers that hold a key together
+//! would refuse each other by it.
 #![allow(clippy::print_stdout, reason = "a program for people")]
 
 use leasehold::{Locker, fenced::Fence};
@@ -41,7 +42,8 @@ impl Stock {
     fn read(&self, name: &str, fence: Fence) -> rusqlite::Result<Option<i64>> {
         let (token, owner) = columns(fence);
         let shown = named_params! { ":name": name, ":token": token, ":owner": owner };
-        // To the end of the statement, so that an error of its commit is seen: the fence would not be raised.
+        // To the end of the statement, so that an error of its commit is seen: the fence would not
+        // be raised.
         self.0.query_one(READ, shown, |row| row.get(0)).optional()
     }
 
@@ -54,8 +56,8 @@ impl Stock {
     }
 }
 
-/// Tokens fit SQL's signed integers: they are microseconds, on Redis since 1970. In memory they begin again with the process, which
-/// only suits a database that does so, too.
+/// Tokens fit SQL's signed integers: they are microseconds, on Redis since 1970. In memory they
+/// begin again with the process, which only suits a database that does so, too.
 fn columns(fence: Fence) -> (i64, String) {
     (i64::try_from(fence.token.get()).unwrap_or(i64::MAX), fence.owner.expose_hex())
 }

@@ -28,19 +28,22 @@ use crate::{
 /// Cloning is cheap, and clones are the same backend.
 ///
 /// # Guarantees
-/// This backend does all that [`LockBackend`] specifies, except the order of requests for several keys. Expiry is exact: a lease is dead at
-/// the very instant of its end. The operation that frees a key grants it to the next waiter before it returns. When a lease expires, the
-/// first waiter wakes up by its own timer, and is granted the key. No task is spawned. Tokens grow for as long as the backend lives. A new
-/// backend starts with small ones.
+/// This backend does all that [`LockBackend`] specifies, except the order of requests for several
+/// keys. Expiry is exact: a lease is dead at the very instant of its end. The operation that frees
+/// a key grants it to the next waiter before it returns. When a lease expires, the first waiter
+/// wakes up by its own timer, and is granted the key. No task is spawned. Tokens grow for as long
+/// as the backend lives. A new backend starts with small ones.
 ///
 /// # Not guaranteed
-/// [`acquire`](LockBackend::acquire) of *several* keys does not wait in their queues. It tries again with jittered backoff,
-/// and takes all keys or none. Waiters for one of the keys may overtake it, so guarantee G6 (order) does not hold for it.
+/// [`acquire`](LockBackend::acquire) of *several* keys does not wait in their queues. It tries
+/// again with jittered backoff, and takes all keys or none. Waiters for one of the keys may
+/// overtake it, so guarantee G6 (order) does not hold for it.
 ///
 /// # Cancellation safety
-/// A dropped [`acquire`](LockBackend::acquire) leaves its queue before the drop returns. If it had just been granted the key,
-/// it releases the lease, whatever its minimum hold, and the next waiter gets the key. The id of a dropped acquire can't be
-/// used again. Every other operation is done in one poll.
+/// A dropped [`acquire`](LockBackend::acquire) leaves its queue before the drop returns. If it had
+/// just been granted the key, it releases the lease, whatever its minimum hold, and the next waiter
+/// gets the key. The id of a dropped acquire can't be used again. Every other operation is done in
+/// one poll.
 #[derive(Clone)]
 pub struct MemoryBackend(Arc<Shared>);
 
@@ -52,20 +55,23 @@ struct Shared {
 }
 
 impl MemoryBackend {
-    /// A backend on tokio's time, which tests can pause. Under paused time, call `tokio::time::sleep`, not `tokio::time::advance`:
-    /// `advance` skips the renewals of leases with keep-alive, so that they are lost.
+    /// A backend on tokio's time, which tests can pause. Under paused time, call
+    /// `tokio::time::sleep`, not `tokio::time::advance`: `advance` skips the renewals of leases
+    /// with keep-alive, so that they are lost.
     #[must_use]
     pub fn new() -> Self {
         Self::with_runtime(Runtime::tokio())
     }
 
-    /// A backend that takes its time and randomness from this runtime. It spawns no tasks, so any executor will do.
+    /// A backend that takes its time and randomness from this runtime. It spawns no tasks, so any
+    /// executor will do.
     #[must_use]
     pub fn with_runtime(runtime: Runtime) -> Self {
         Self::with_retention(runtime, Retention::default())
     }
 
-    /// A backend with this [`Retention`], which says how long the ids of released leases and given-up requests are remembered.
+    /// A backend with this [`Retention`], which says how long the ids of released leases and
+    /// given-up requests are remembered.
     #[must_use]
     pub fn with_retention(runtime: Runtime, retention: Retention) -> Self {
         let keys = Keys::new(retention);
@@ -73,7 +79,8 @@ impl MemoryBackend {
         Self(Arc::new(Shared { runtime, keys, revocation_listeners }))
     }
 
-    /// A backend and its clock, which moves only when you advance it. Two runs with the same seed behave the same.
+    /// A backend and its clock, which moves only when you advance it. Two runs with the same seed
+    /// behave the same.
     ///
     /// ```
     /// use std::time::Duration;
@@ -99,8 +106,8 @@ impl MemoryBackend {
         (Self::with_runtime(runtime), clock)
     }
 
-    /// Another backend with a copy of this one's state: the same leases, tokens and given-up ids, but no waiters. Later
-    /// operations on one backend do not affect the other.
+    /// Another backend with a copy of this one's state: the same leases, tokens and given-up ids,
+    /// but no waiters. Later operations on one backend do not affect the other.
     ///
     /// For tests of a failover to a replica that lacks the last writes.
     #[must_use]
@@ -117,7 +124,8 @@ impl MemoryBackend {
         self.fork()
     }
 
-    /// How many keys the backend keeps in memory: those that are held, waited for, or were used not long ago. For tests and gauges.
+    /// How many keys the backend keeps in memory: those that are held, waited for, or were used not
+    /// long ago. For tests and gauges.
     #[must_use]
     pub fn keys(&self) -> usize {
         self.0.keys.len()
@@ -278,7 +286,8 @@ impl AdminBackend for MemoryBackend {
         Ok(Revoked { leases: revoked.len() })
     }
 
-    /// Lists the keys in order, each once. Every page but the last has as many keys as the request asks for.
+    /// Lists the keys in order, each once. Every page but the last has as many keys as the request
+    /// asks for.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         let Shared { runtime, keys, .. } = &*self.0;
         Ok(list::list(keys, runtime.clock(), request))
@@ -301,7 +310,8 @@ impl DowngradeBackend for MemoryBackend {
 }
 
 impl MemoryBackend {
-    /// Calls `change`, which lets a lease take less of the key, and wakes the waiters that are granted the rest.
+    /// Calls `change`, which lets a lease take less of the key, and wakes the waiters that are
+    /// granted the rest.
     fn reduce_lease(
         &self,
         key: &LockKey,

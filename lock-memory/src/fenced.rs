@@ -9,7 +9,8 @@ use leasehold::{
 
 /// A [`FencedStore`] in this process, for tests and for programs of one process.
 ///
-/// The store keeps the fence of each name for as long as it lives, even after the value was removed.
+/// The store keeps the fence of each name for as long as it lives, even after the value was
+/// removed.
 #[derive(Debug, Default)]
 pub struct FencedMemory(DashMap<String, Slot>);
 

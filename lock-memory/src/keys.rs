@@ -27,20 +27,24 @@ pub(crate) struct Entry {
 
 /// Every key that is held, waited for, or not yet safe to forget.
 ///
-/// An operation on one key locks the key's shard of the map. An operation on several keys blocks all other operations until it is done.
+/// An operation on one key locks the key's shard of the map. An operation on several keys blocks
+/// all other operations until it is done.
 #[derive(Debug)]
 pub(crate) struct Keys {
     /// The entries are boxed, so that the map's table is small and cheap to grow.
     map: DashMap<LockKey, Box<Entry>, RandomState>,
-    /// Read-locked by whatever uses the map. Write-locked by [`with_all`](Self::with_all) while it has keys out of the map.
+    /// Read-locked by whatever uses the map. Write-locked by [`with_all`](Self::with_all) while it
+    /// has keys out of the map.
     several: RwLock<()>,
-    /// Each key of the map once, with the instant at which to check whether it can be forgotten. The earliest comes first.
+    /// Each key of the map once, with the instant at which to check whether it can be forgotten.
+    /// The earliest comes first.
     reviews: Mutex<BinaryHeap<Reverse<(Timestamp, LockKey)>>>,
     retention: Retention,
     next_waiter: AtomicU64,
 }
 
-/// For each new key, this many others are checked, and forgotten if nothing needs them. More than one, so that the map shrinks again.
+/// For each new key, this many others are checked, and forgotten if nothing needs them. More than
+/// one, so that the map shrinks again.
 const REVIEWS_PER_NEW_KEY: usize = 2;
 
 impl Keys {
@@ -87,8 +91,9 @@ impl Keys {
         all.map(|entry| entry.key().clone()).filter(|key| wanted(key.as_str())).collect()
     }
 
-    /// Calls `act` with the key's entry, which is made if it is missing. The clock is read while the entry is locked, so that
-    /// time never goes back for a key. The wakers that `act` returns are called after the entry is unlocked.
+    /// Calls `act` with the key's entry, which is made if it is missing. The clock is read while
+    /// the entry is locked, so that time never goes back for a key. The wakers that `act` returns
+    /// are called after the entry is unlocked.
     pub(crate) fn with<T>(
         &self,
         clock: &dyn Clock,
@@ -132,7 +137,8 @@ impl Keys {
         Some(outcome)
     }
 
-    /// Calls `act` with the states of all these keys, at one instant. `keys` is sorted and has no duplicates.
+    /// Calls `act` with the states of all these keys, at one instant. `keys` is sorted and has no
+    /// duplicates.
     pub(crate) fn with_all<T>(
         &self,
         clock: &dyn Clock,
@@ -140,7 +146,8 @@ impl Keys {
         act: impl FnOnce(&mut [&mut State], Timestamp) -> T,
     ) -> T {
         let alone = self.several.write().unwrap_or_else(PoisonError::into_inner);
-        // The map can't lend two entries of one shard at once, so all are taken out. No other operation uses the map until they are back.
+        // The map can't lend two entries of one shard at once, so all are taken out. No other
+        // operation uses the map until they are back.
         let mut new = Vec::new();
         let taken = keys.iter().map(|key| {
             self.map.remove(key).unwrap_or_else(|| {
@@ -169,7 +176,8 @@ impl Keys {
         Box::new(Entry { state: State::new(self.retention), waiters: Waiters::default() })
     }
 
-    /// Schedules the first check of a new key. Then checks some keys that are due, and forgets those that nothing needs.
+    /// Schedules the first check of a new key. Then checks some keys that are due, and forgets
+    /// those that nothing needs.
     fn review(&self, now: Timestamp, new: &LockKey) {
         let mut reviews = locked(&self.reviews);
         let mut due = Vec::new();
@@ -202,7 +210,8 @@ impl Keys {
             again.is_none()
         });
         drop(reading);
-        // The entry may own the waker of a task that was not polled for a long time. Dropping the waker may drop the task, which locks the map.
+        // The entry may own the waker of a task that was not polled for a long time. Dropping the
+        // waker may drop the task, which locks the map.
         drop(forgotten);
         again
     }

@@ -14,8 +14,8 @@ use crate::{
     waiters::{WaiterId, Wakers},
 };
 
-/// Waits in the queue of one key. If it is dropped before it is ready, it gives up its place in the queue, or the lease that
-/// it was just granted.
+/// Waits in the queue of one key. If it is dropped before it is ready, it gives up its place in the
+/// queue, or the lease that it was just granted.
 pub(crate) struct Wait<'a> {
     keys: &'a Keys,
     clock: &'a dyn Clock,
@@ -82,7 +82,8 @@ impl<'a> Wait<'a> {
                         (Err(error.with_key(request.key())), entry.remove(id))
                     }
                 };
-                // A new task that is refused for its terms does not disturb others that wait under the same id.
+                // A new task that is refused for its terms does not disturb others that wait under
+                // the same id.
                 if over.is_ok() || before.is_some() {
                     wakers.0.extend(entry.waiters.clear(request.id()));
                 }
@@ -136,7 +137,8 @@ impl Drop for Wait<'_> {
         let dropped_unlocked =
             self.keys.with_existing(self.clock, self.request.key(), |entry, now| {
                 let removed = entry.waiters.remove(waiter);
-                // Another task may still wait under the same id, or have returned the lease of this id already. Then the id is not given up.
+                // Another task may still wait under the same id, or have returned the lease of this
+                // id already. Then the id is not given up.
                 let ours = removed.as_ref().is_some_and(|waiter| !waiter.superseded);
                 if !ours || entry.waiters.of(id).next().is_some() {
                     return (removed, Wakers::default());

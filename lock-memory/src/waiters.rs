@@ -6,7 +6,8 @@ use leasehold::{Grant, LeaseId, Timestamp};
 
 use crate::state::{State, WakeUp};
 
-/// Wakers to call after the map's entry is unlocked. Calling or dropping a waker may drop a task, and that locks the entry again.
+/// Wakers to call after the map's entry is unlocked. Calling or dropping a waker may drop a task,
+/// and that locks the entry again.
 #[derive(Debug, Default)]
 #[must_use]
 pub(crate) struct Wakers(pub(crate) Vec<Waker>);
@@ -19,11 +20,13 @@ impl Wakers {
     }
 }
 
-/// The tasks that wait for one key. Most keys never have any, so the table is allocated for the first task.
+/// The tasks that wait for one key. Most keys never have any, so the table is allocated for the
+/// first task.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters(Option<Box<Table>>);
 
-/// The waiters of a key, one for each task. Two tasks may wait under the same lease id, and both must be woken.
+/// The waiters of a key, one for each task. Two tasks may wait under the same lease id, and both
+/// must be woken.
 #[derive(Debug, Default)]
 struct Table {
     waiters: BTreeMap<WaiterId, Waiter>,
@@ -39,10 +42,12 @@ pub(crate) struct Waiter {
     pub(crate) waker: Waker,
     /// When the task's own timer wakes it.
     alarm: Timestamp,
-    /// The lease that the task was granted. It is the task's result until its ttl is over, even if the lease was released or
-    /// revoked before the task ran: the acquisition took place at the grant.
+    /// The lease that the task was granted. It is the task's result until its ttl is over, even if
+    /// the lease was released or revoked before the task ran: the acquisition took place at the
+    /// grant.
     granted: Option<Grant>,
-    /// Another task with the same id has returned its result already. If this task is dropped, it must not release the lease.
+    /// Another task with the same id has returned its result already. If this task is dropped, it
+    /// must not release the lease.
     pub(crate) superseded: bool,
 }
 
@@ -90,8 +95,8 @@ impl Waiters {
         granted.filter(|grant| now < grant.since + grant.ttl.get())
     }
 
-    /// Gives the grant to the tasks that wait under this id and have none, and returns their wakers. A task keeps the grant
-    /// even if the lease is released before the task runs.
+    /// Gives the grant to the tasks that wait under this id and have none, and returns their
+    /// wakers. A task keeps the grant even if the lease is released before the task runs.
     pub(crate) fn share(&mut self, id: LeaseId, grant: Grant) -> Vec<Waker> {
         let waiting = self.of_mut(id).filter(|waiter| waiter.granted.is_none());
         waiting
@@ -102,7 +107,8 @@ impl Waiters {
             .collect()
     }
 
-    /// Removes the tasks that wait under this id and were granted nothing, and returns their wakers. Marks the others as superseded.
+    /// Removes the tasks that wait under this id and were granted nothing, and returns their
+    /// wakers. Marks the others as superseded.
     pub(crate) fn clear(&mut self, id: LeaseId) -> Vec<Waker> {
         self.of_mut(id).for_each(|waiter| waiter.superseded = true);
         let waiting = self.of(id).filter(|(_, waiter)| waiter.granted.is_none());
@@ -111,7 +117,8 @@ impl Waiters {
         removed.map(|waiter| waiter.waker).collect()
     }
 
-    /// Moves every alarm that is later than `next` to `next`, when the key may become free. Adds the wakers of those tasks to `wakers`.
+    /// Moves every alarm that is later than `next` to `next`, when the key may become free. Adds
+    /// the wakers of those tasks to `wakers`.
     fn advance_alarms(&mut self, next: Timestamp, wakers: &mut Vec<Waker>) {
         let Some(table) = self.0.as_mut().filter(|table| next < table.latest_alarm) else {
             return;
@@ -123,7 +130,8 @@ impl Waiters {
         }
     }
 
-    /// The tasks to wake after an operation: those that it granted the key, and those that must set an earlier alarm.
+    /// The tasks to wake after an operation: those that it granted the key, and those that must set
+    /// an earlier alarm.
     pub(crate) fn wakers(&mut self, state: &State, granted: &[WakeUp]) -> Wakers {
         if self.are_empty() {
             return Wakers::default();

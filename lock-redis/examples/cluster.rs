@@ -1,4 +1,5 @@
-//! A shop on a Redis Cluster whose slots move from server to server while it sells. Every sale is counted, and nobody notices the moves.
+//! A shop on a Redis Cluster whose slots move from server to server while it sells. Every sale is
+//! counted, and nobody notices the moves.
 //!
 //! ```sh
 //! cargo run -p leasehold-redis --example cluster
@@ -41,7 +42,8 @@ async fn sell(locker: Locker, books: Arc<Books>, clerk: usize) -> leasehold::Res
         let guard = locker.lock(PRODUCTS[product]).wait(Duration::from_secs(10)).await?;
         let waited = u64::try_from(clock.now().since(asked).as_millis()).unwrap_or(u64::MAX);
         books.longest_wait.fetch_max(waited, SeqCst);
-        // Reads the list, and writes it a moment later. Without the lock, another clerk's sale between the two is lost.
+        // Reads the list, and writes it a moment later. Without the lock, another clerk's sale
+        // between the two is lost.
         let listed = books.listed[product].load(SeqCst);
         tokio::task::yield_now().await;
         books.listed[product].store(listed + 1, SeqCst);

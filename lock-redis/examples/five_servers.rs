@@ -1,6 +1,7 @@
 //! A service whose locks are on five servers, of which two fail while it works.
 //!
-//! `cargo run -p leasehold-redis --example five_servers`; it starts its own servers. Its exit status is 1 if an update was lost.
+//! `cargo run -p leasehold-redis --example five_servers`; it starts its own servers. Its exit
+//! status is 1 if an update was lost.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a program for people")]
 
 use std::{
@@ -28,7 +29,8 @@ struct Account {
     waits: Mutex<Vec<Duration>>,
 }
 
-/// Starts a process of the service. It needs a majority of the servers, and connects to the others later.
+/// Starts a process of the service. It needs a majority of the servers, and connects to the others
+/// later.
 async fn start(urls: &[String]) -> Result<Locker> {
     let servers = urls.iter().cloned();
     let connectors = servers.map(|url| {

@@ -5,7 +5,8 @@
 //! curl http://127.0.0.1:9000/metrics
 //! ```
 //!
-//! Without a url the locks are kept in memory. `docs/dashboard.json` shows what it serves in Grafana.
+//! Without a url the locks are kept in memory. `docs/dashboard.json` shows what it serves in
+//! Grafana.
 #![allow(clippy::print_stdout, reason = "it reports to the person who runs it")]
 
 use std::{error::Error, net::SocketAddr, time::Duration};

@@ -1,15 +1,18 @@
 //! Recipe: every pod starts a job at the same hour, and only one of them does it.
 //!
-//! The usual recipe is wrong: "take the lock or skip, with a long ttl, and release it at the end". If the job takes a second, a pod whose
-//! clock is two seconds late finds the lock free, and does the job again. The long ttl does not help, since the lock was released.
+//! The usual recipe is wrong: "take the lock or skip, with a long ttl, and release it at the end".
+//! If the job takes a second, a pod whose clock is two seconds late finds the lock free, and does
+//! the job again. The long ttl does not help, since the lock was released.
 //!
-//! Two things help. The key names the *period*, not only the job, so that late and early pods mean the same run. And the minimum hold keeps
-//! the key taken after the job is done (but not after a crash), for longer than clocks differ. A pod that is even later needs a record of
-//! what was done, since a lock is only remembered while it is held.
+//! Two things help. The key names the *period*, not only the job, so that late and early pods mean
+//! the same run. And the minimum hold keeps the key taken after the job is done (but not after a
+//! crash), for longer than clocks differ. A pod that is even later needs a record of what was done,
+//! since a lock is only remembered while it is held.
 //!
-//! If the pod dies halfway, the run of that period is lost, since the others have skipped it. If every run must happen, let the pods wait
-//! instead (`wait = "10m"` and `keep_alive`, without `min_hold` and `skip`). Under the lock, first check whether the period is done, and
-//! mark it as done at the end.
+//! If the pod dies halfway, the run of that period is lost, since the others have skipped it. If
+//! every run must happen, let the pods wait instead (`wait = "10m"` and `keep_alive`, without
+//! `min_hold` and `skip`). Under the lock, first check whether the period is done, and mark it as
+//! done at the end.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_cron_singleton

@@ -1,8 +1,9 @@
 //! Recipe: what a service does while the lock server is away.
 //!
-//! The usual recipe is wrong: "if the lock can't be taken, work without it". (A decorator that does so when it finds no lock service is the
-//! same in disguise.) When the server is away, every process comes to that line, and all of them work at once. Nor is an outage contention:
-//! "skip, somebody else does it" is wrong when nobody can do it.
+//! The usual recipe is wrong: "if the lock can't be taken, work without it". (A decorator that does
+//! so when it finds no lock service is the same in disguise.) When the server is away, every
+//! process comes to that line, and all of them work at once. Nor is an outage contention: "skip,
+//! somebody else does it" is wrong when nobody can do it.
 //!
 //! | | While the server is away |
 //! |---|---|
@@ -100,7 +101,8 @@ impl Prices {
         Ok(())
     }
 
-    /// Reads under the lock if possible. During an outage it returns the last known price, and says that it is stale.
+    /// Reads under the lock if possible. During an outage it returns the last known price, and says
+    /// that it is stale.
     async fn read(&self) -> Result<Price, Error> {
         let request = self.locker.lock("price:umbrella").wait(Duration::from_secs(1));
         match request.with(async |_| self.cents.load(Ordering::SeqCst)).await {

@@ -1,9 +1,11 @@
 //! Recipe: stock that is never oversold, not even by a holder that was paused.
 //!
-//! The usual recipe is wrong: "take the lock for 5 s, read, check, write". A holder can be paused for 6 s between its read and its write
-//! (garbage collection, a frozen machine, a slow network). Then it writes a number that it has computed from old stock, and the sales of
-//! the next holder are lost. Checking the clock before the write does not help, since the pause can come after the check. Here every read
-//! and every write has the lease's fencing token. The store refuses a token that is older than one it has seen, so the late write fails.
+//! The usual recipe is wrong: "take the lock for 5 s, read, check, write". A holder can be paused
+//! for 6 s between its read and its write (garbage collection, a frozen machine, a slow network).
+//! Then it writes a number that it has computed from old stock, and the sales of the next holder
+//! are lost. Checking the clock before the write does not help, since the pause can come after the
+//! check. Here every read and every write has the lease's fencing token. The store refuses a token
+//! that is older than one it has seen, so the late write fails.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_inventory

@@ -1,11 +1,12 @@
 //! Recipe: workers that claim jobs, each of which is done once.
 //!
-//! The usual recipe is wrong: "peek at the open jobs, try to lock one, run it". Between the peek and the lock, another worker may have
-//! locked the job, done it and released the lock. Then the lock is free, and the job runs again. So check the job *again* under the lock,
-//! and mark it as done before the lock is released. What was seen without the lock only says which jobs to try.
+//! The usual recipe is wrong: "peek at the open jobs, try to lock one, run it". Between the peek
+//! and the lock, another worker may have locked the job, done it and released the lock. Then the
+//! lock is free, and the job runs again. So check the job *again* under the lock, and mark it as
+//! done before the lock is released. What was seen without the lock only says which jobs to try.
 //!
-//! Even so, a job can run twice: a worker may die after the work and before the mark. Jobs must tolerate that, or show the fencing token to
-//! what they change.
+//! Even so, a job can run twice: a worker may die after the work and before the mark. Jobs must
+//! tolerate that, or show the fencing token to what they change.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_job_claim
@@ -69,7 +70,8 @@ async fn go_through(locker: &Locker, jobs: &Jobs, seen: &[u32]) -> leasehold::Re
         match claim.with(async |_| do_if_open(locker, jobs, id).await).await {
             Ok(true) => pass.ran += 1,
             Ok(false) => pass.too_late += 1,
-            // Another worker has the lock, the lease was lost, or the server is away. The job is still open.
+            // Another worker has the lock, the lease was lost, or the server is away. The job is
+            // still open.
             Err(error) if error.is_retryable() || error.is_lease_lost() => {}
             Err(error) => return Err(error),
         }
@@ -109,7 +111,8 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         ended??;
     }
 
-    // This worker saw the list when all jobs were open, and tries them only now. Every lock is free.
+    // This worker saw the list when all jobs were open, and tries them only now. Every lock is
+    // free.
     let late = place.locker("late-worker").await?;
     let too_late = go_through(&late, &jobs, &peeked_early).await?.too_late;
     let runs: Vec<_> = locked(&jobs.0).values().map(|job| job.runs).collect();

@@ -1,15 +1,17 @@
 //! Recipe: one leader at a time, in processes that go on after they have lost the lead.
 //!
-//! The usual recipe is wrong: "take the lock, then loop `while running`". A process that does not get the lock gives up after its wait and
-//! never tries again, so nobody takes over. The leader never checks whether it still leads, and works on after its lease is gone. At
-//! shutdown, the lock is released while the loop still runs. A variant asks "am I the owner?" before each piece of work, but the answer may
-//! be old when the work begins.
+//! The usual recipe is wrong: "take the lock, then loop `while running`". A process that does not
+//! get the lock gives up after its wait and never tries again, so nobody takes over. The leader
+//! never checks whether it still leads, and works on after its lease is gone. At shutdown, the lock
+//! is released while the loop still runs. A variant asks "am I the owner?" before each piece of
+//! work, but the answer may be old when the work begins.
 //!
-//! Here, candidates wait for as long as it takes. A leader's loop is dropped at the moment its lease is lost, and that process campaigns
-//! again. The term is the fencing token. What the leader changes must refuse an older term, since a leader can be paused just before it
-//! writes.
+//! Here, candidates wait for as long as it takes. A leader's loop is dropped at the moment its
+//! lease is lost, and that process campaigns again. The term is the fencing token. What the leader
+//! changes must refuse an older term, since a leader can be paused just before it writes.
 //!
-//! `locker.election("scheduler").run(..)` is this loop ready-made. Here it is written out, to show how it works.
+//! `locker.election("scheduler").run(..)` is this loop ready-made. Here it is written out, to show
+//! how it works.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_leader
@@ -52,7 +54,8 @@ fn terms(steps: &[FencingToken]) -> Vec<FencingToken> {
     terms
 }
 
-/// Campaigns, leads, and campaigns again after a loss, until `stop` is set. Returns how often it has lost the lead.
+/// Campaigns, leads, and campaigns again after a loss, until `stop` is set. Returns how often it
+/// has lost the lead.
 async fn candidate(
     locker: Locker,
     log: Arc<Log>,
@@ -68,7 +71,8 @@ async fn candidate(
         });
         match lead.await {
             Ok(()) if *stop.borrow() => {}
-            // The log has refused this term: a newer leader has written before this one knew of its loss.
+            // The log has refused this term: a newer leader has written before this one knew of its
+            // loss.
             Ok(()) => lost += 1,
             Err(error) if error.is_lease_lost() => lost += 1,
             Err(error) if error.kind() == ErrorKind::Closed => break,
@@ -99,7 +103,8 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
             admin.revoke("leader:scheduler").await?;
         }
     }
-    // The loops stop first, and then the lockers. A shutdown ends candidates that wait for the lock, and waits for the one that holds it.
+    // The loops stop first, and then the lockers. A shutdown ends candidates that wait for the
+    // lock, and waits for the one that holds it.
     stop.send_replace(true);
     for locker in &lockers {
         let ended = locker.shutdown(Duration::from_secs(5)).await;

@@ -1,9 +1,11 @@
 //! Recipe: a payment that is made once, in three layers.
 //!
-//! The usual recipe is wrong: "take the lock, look whether it is paid, charge". A lease can end during the charge. Then a second process
-//! looks, finds no payment, and charges again. The lock puts the attempts in a row, and saves needless work. But it does not ensure that a
-//! payment happens once. An idempotency key alone does not ensure it either, since two clicks have two keys. And a key template with a
-//! wrong argument (`payment:{orderId}` where it is called `order_id`) locks all orders at once, or none. Here it does not compile.
+//! The usual recipe is wrong: "take the lock, look whether it is paid, charge". A lease can end
+//! during the charge. Then a second process looks, finds no payment, and charges again. The lock
+//! puts the attempts in a row, and saves needless work. But it does not ensure that a payment
+//! happens once. An idempotency key alone does not ensure it either, since two clicks have two
+//! keys. And a key template with a wrong argument (`payment:{orderId}` where it is called
+//! `order_id`) locks all orders at once, or none. Here it does not compile.
 //!
 //! | Layer | Against |
 //! |---|---|
@@ -11,9 +13,11 @@
 //! | lock on the order | two attempts at once, from two clicks or two processes |
 //! | constraint in the database, written *before* the charge | a process that wrongly believes it has the lock |
 //!
-//! The card provider gets the idempotency key under which the payment was begun. So an attempt that died halfway is finished by the next
-//! one, even by that of another click. When the provider declines for good, delete the begun row, so that the next click can begin a new
-//! payment. If a payment was begun longer ago than the provider remembers keys (often a day), a person must look at it.
+//! The card provider gets the idempotency key under which the payment was begun. So an attempt that
+//! died halfway is finished by the next one, even by that of another click. When the provider
+//! declines for good, delete the begun row, so that the next click can begin a new payment. If a
+//! payment was begun longer ago than the provider remembers keys (often a day), a person must look
+//! at it.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_payment
@@ -59,7 +63,8 @@ impl From<rusqlite::Error> for PayError {
     }
 }
 
-/// The card provider. If it has charged under a key before, it returns the same receipt and does not charge again.
+/// The card provider. If it has charged under a key before, it returns the same receipt and does
+/// not charge again.
 #[derive(Default)]
 struct Provider {
     receipts: Mutex<BTreeMap<String, String>>,
@@ -99,8 +104,8 @@ impl Payments {
         let (begun_under, receipt) = self.find(order).await?;
         let receipt = match receipt {
             Some(receipt) => receipt,
-            // The payment was begun just now, or by an attempt that did not finish it. It is finished under the key with which it was
-            // begun.
+            // The payment was begun just now, or by an attempt that did not finish it. It is
+            // finished under the key with which it was begun.
             None => self.finish(order, &begun_under).await?,
         };
         if begun_under == idempotency_key { Ok(receipt) } else { Err(PayError::AlreadyPaid) }
@@ -136,7 +141,8 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         Ok::<_, Problem>(Payments { locker: place.locker(name).await?, database, provider })
     };
 
-    // Two clicks on every order, each sent twice because the client lost patience, to four processes.
+    // Two clicks on every order, each sent twice because the client lost patience, to four
+    // processes.
     let mut attempts = JoinSet::new();
     for process in 0..4 {
         let shop = shop(&format!("shop-{process}")).await?;

@@ -1,9 +1,10 @@
 //! Recipe: a pool of which at most three are in use.
 //!
-//! The usual recipe is wrong: "INCR a counter, compare, DECR at the end". A process that dies never counts down, and its place is lost for
-//! ever. One DECR too many lets in more than there are places. And a caller that was counted and then refused can make the next one be
-//! refused too. Here every place is a lease of its own. It ends by itself if its process dies, and only its own id can release it. A caller
-//! that gets no place was never counted.
+//! The usual recipe is wrong: "INCR a counter, compare, DECR at the end". A process that dies never
+//! counts down, and its place is lost for ever. One DECR too many lets in more than there are
+//! places. And a caller that was counted and then refused can make the next one be refused too.
+//! Here every place is a lease of its own. It ends by itself if its process dies, and only its own
+//! id can release it. A caller that gets no place was never counted.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_resource_pool
@@ -31,8 +32,8 @@ fn main() -> ExitCode {
     common::run(recipe)
 }
 
-/// All users of the pool must give the same limit, since another one is refused. So a new limit needs a new name, or a moment in which
-/// nobody uses the pool.
+/// All users of the pool must give the same limit, since another one is refused. So a new limit
+/// needs a new name, or a moment in which nobody uses the pool.
 fn pool(locker: &Locker) -> Semaphore {
     locker.semaphore("pool:gpu", PLACES)
 }
@@ -49,8 +50,8 @@ async fn recipe(place: &Place) -> std::result::Result<String, Problem> {
         let locker = place.locker(&format!("task-{number}")).await?;
         let (inside, most) = (Arc::clone(&inside), Arc::clone(&most));
         tasks.spawn(async move {
-            // The lease is renewed while the task works, and the task is stopped if the lease is lost. Otherwise a long task could be one
-            // too many.
+            // The lease is renewed while the task works, and the task is stopped if the lease is
+            // lost. Otherwise a long task could be one too many.
             let working = pool(&locker).permits(1).wait(Duration::from_secs(30)).keep_alive();
             let body = async |_| {
                 most.fetch_max(inside.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);

@@ -1,15 +1,18 @@
 //! Recipe: money between two accounts, under the locks of both.
 //!
-//! The usual recipe is wrong: "sort the two keys, take one lock inside the other". The order is right: without it, a transfer from a to b
-//! and one from b to a wait for each other for ever. But a transfer to the same account waits for itself. And the first lease may end
-//! during the wait for the second, so that the work begins under one lock. Here a transfer to the same account is refused, both accounts
-//! are taken together, and the work is stopped when either lease is lost.
+//! The usual recipe is wrong: "sort the two keys, take one lock inside the other". The order is
+//! right: without it, a transfer from a to b and one from b to a wait for each other for ever. But
+//! a transfer to the same account waits for itself. And the first lease may end during the wait for
+//! the second, so that the work begins under one lock. Here a transfer to the same account is
+//! refused, both accounts are taken together, and the work is stopped when either lease is lost.
 //!
-//! The work can be stopped between the debit and the credit, as by a crash. Then money is missing. So each change is an entry with the
-//! number of the transfer. Repeating the transfer finishes it, and nothing counts twice.
+//! The work can be stopped between the debit and the credit, as by a crash. Then money is missing.
+//! So each change is an entry with the number of the transfer. Repeating the transfer finishes it,
+//! and nothing counts twice.
 //!
-//! If both accounts are rows of one database, a transaction does all this better. The locks are for two systems without a common
-//! transaction. Each of them should also compare fencing tokens, as `recipe_inventory` does.
+//! If both accounts are rows of one database, a transaction does all this better. The locks are for
+//! two systems without a common transaction. Each of them should also compare fencing tokens, as
+//! `recipe_inventory` does.
 //!
 //! ```text
 //! cargo run -p leasehold-redis --example recipe_transfer
@@ -67,7 +70,8 @@ impl Bank {
         locked(&self.0[account]).entry(number).or_insert(change);
     }
 
-    /// Correct only while nobody else changes the two accounts. It can be stopped anywhere, and repeated.
+    /// Correct only while nobody else changes the two accounts. It can be stopped anywhere, and
+    /// repeated.
     async fn shift(&self, locker: &Locker, transfer: Transfer) -> Result<(), Refused> {
         let Transfer { number, from, to, amount } = transfer;
         let giver = self.read(locker, from).await;
@@ -84,7 +88,8 @@ impl Bank {
     }
 }
 
-/// After an error, the transfer may be half done. Repeat it with the same number until there is no error.
+/// After an error, the transfer may be half done. Repeat it with the same number until there is no
+/// error.
 async fn transfer(
     locker: &Locker,
     bank: &Bank,
@@ -94,8 +99,9 @@ async fn transfer(
     if from == to {
         return Ok(Err(Refused::SameAccount));
     }
-    // Takes both locks or neither: at once if the server can do that, otherwise in the same order for everybody. So nobody waits for a
-    // lower account while holding a higher one. `with` stops its body when either lease is lost.
+    // Takes both locks or neither: at once if the server can do that, otherwise in the same order
+    // for everybody. So nobody waits for a lower account while holding a higher one. `with` stops
+    // its body when either lease is lost.
     let accounts = [from, to].map(|account| format!("account:{account}"));
     let both = locker.lock_all(accounts).wait(Duration::from_secs(30)).keep_alive();
     both.with(async |_| bank.shift(locker, transfer).await).await

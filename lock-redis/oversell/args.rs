@@ -9,7 +9,8 @@ use clap::{CommandFactory, Parser, error::ErrorKind, value_parser};
     after_help = "Exit status: 0 if it oversold without the lock and not with it, 1 if not, 2 if it could not be run."
 )]
 pub(crate) struct Args {
-    /// Sell from this Redis or Valkey, with several processes: redis://[user:password@]host:port[/db]
+    /// Sell from this Redis or Valkey, with several processes:
+    /// redis://[user:password@]host:port[/db]
     #[arg(long, value_name = "URL")]
     pub(crate) redis: Option<String>,
 

@@ -1,8 +1,9 @@
 //! A shop that sells more than it has, and the same shop under a lock, which does not.
 //!
-//! Fifty people want one of ten items at the same time. Selling one takes a look at the stock, some work, and a
-//! write of what is left: three steps that another buyer's steps fall in between of. The same crowd comes
-//! twice, first without a lock, then with one; the table says what each round did.
+//! Fifty people want one of ten items at the same time. Selling one takes a look at the stock, some
+//! work, and a write of what is left: three steps that another buyer's steps fall in between of.
+//! The same crowd comes twice, first without a lock, then with one; the table says what each round
+//! did.
 //!
 //! ```text
 //! cargo run --example oversell

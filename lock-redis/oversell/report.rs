@@ -33,7 +33,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Whether it oversold without the lock, and with it sold exactly what there was and told everyone else.
+    /// Whether it oversold without the lock, and with it sold exactly what there was and told
+    /// everyone else.
     pub(crate) fn is_right(&self) -> bool {
         let Tally { accepted, sold_out, .. } = self.with.tally;
         self.without.oversold(self.items) > 0

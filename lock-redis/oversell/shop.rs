@@ -6,7 +6,8 @@ use leasehold::{Runtime, async_trait};
 
 use crate::Problem;
 
-/// Where the stock is kept. A reading and a writing are requests of their own, as with any database.
+/// Where the stock is kept. A reading and a writing are requests of their own, as with any
+/// database.
 #[async_trait]
 pub(crate) trait Stock: Send + Sync {
     /// How many items are left.
@@ -34,7 +35,8 @@ pub(crate) struct Shop {
 impl Shop {
     /// Sells one item: reads the stock, works on the order, writes what is left.
     ///
-    /// Alone, this is right. What another buyer does between the reading and the writing is overwritten.
+    /// Alone, this is right. What another buyer does between the reading and the writing is
+    /// overwritten.
     pub(crate) async fn sell(&self) -> Result<Sale, Problem> {
         let left = self.stock.read().await?;
         let Some(left_after) = left.checked_sub(1) else {

@@ -6,8 +6,8 @@ use leasehold::{AcquireRequest, LeaseId, Mode, ResumeRequest, Timestamp};
 
 use crate::{key::Keyspace, scripts::MAX_FAST_TTL};
 
-/// A waiter's place in the queue. Unless it is renewed, it ends after `ttl`, and in any case at `until`. The waiter's process listens on
-/// `channel` for the grant.
+/// A waiter's place in the queue. Unless it is renewed, it ends after `ttl`, and in any case at
+/// `until`. The waiter's process listens on `channel` for the grant.
 pub(crate) struct Ticket<'a> {
     pub(crate) ttl: Duration,
     pub(crate) until: Timestamp,
@@ -15,7 +15,8 @@ pub(crate) struct Ticket<'a> {
 }
 
 impl Ticket<'_> {
-    /// The argument for a call at `now`. However late the call is, the ticket does not last beyond `until`.
+    /// The argument for a call at `now`. However late the call is, the ticket does not last beyond
+    /// `until`.
     pub(crate) fn arg(&self, now: Timestamp) -> String {
         let left = self.ttl.min(self.until.since(now));
         let mut arg = String::with_capacity(21 + self.channel.len());
@@ -105,7 +106,8 @@ pub(crate) fn mode(request: &AcquireRequest) -> String {
     }
 }
 
-/// Appends the id in hexadecimal digits. Every operation does this, so it must be faster than formatting each byte.
+/// Appends the id in hexadecimal digits. Every operation does this, so it must be faster than
+/// formatting each byte.
 pub(crate) fn push_id(text: &mut String, id: LeaseId) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     for byte in id.expose_bytes() {

@@ -14,12 +14,14 @@ use crate::{
     scripts::Op, topology::Nodes,
 };
 
-/// A [`FencedStore`] on Redis: each access is one script that compares the fence before it touches the value.
+/// A [`FencedStore`] on Redis: each access is one script that compares the fence before it touches
+/// the value.
 ///
-/// The store may be on another server than the locks. It refuses a token that is more than an hour ahead of its own clock, so that a wrong
-/// token can't lock everybody out. Synchronize both clocks by NTP: if the lock server's clock ran more than an hour ahead and was set back,
-/// the keys that were locked at that time have no access until the store's clock has caught up. Values do not expire, and a removed value
-/// keeps its fence.
+/// The store may be on another server than the locks. It refuses a token that is more than an hour
+/// ahead of its own clock, so that a wrong token can't lock everybody out. Synchronize both clocks
+/// by NTP: if the lock server's clock ran more than an hour ahead and was set back, the keys that
+/// were locked at that time have no access until the store's clock has caught up. Values do not
+/// expire, and a removed value keeps its fence.
 ///
 /// ```no_run
 /// # async fn example() -> leasehold::Result<()> {
@@ -43,7 +45,8 @@ pub struct FencedRedis {
 }
 
 impl FencedRedis {
-    /// Connects to the server at a url, or with the settings of a [`RedisConfig`]. Each value is a hash at `<prefix>:{<name>}:fenced`.
+    /// Connects to the server at a url, or with the settings of a [`RedisConfig`]. Each value is a
+    /// hash at `<prefix>:{<name>}:fenced`.
     ///
     /// # Errors
     /// As [`RedisBackend::connect_with`](crate::RedisBackend::connect_with).
@@ -85,7 +88,8 @@ impl FencedRedis {
     }
 }
 
-/// The name of a value as a key, for errors and to choose a connection. Control characters are escaped, since a key can't have them.
+/// The name of a value as a key, for errors and to choose a connection. Control characters are
+/// escaped, since a key can't have them.
 fn shown(name: &str) -> Result<LockKey> {
     let escaped = || name.escape_default().take(LockKey::MAX_LEN).collect::<String>();
     LockKey::new(name).or_else(|_| LockKey::new(escaped()))

@@ -1,4 +1,5 @@
-//! Public access to private parts that need no server, for the fuzz targets and the benches. This is not part of the interface.
+//! Public access to private parts that need no server, for the fuzz targets and the benches. This
+//! is not part of the interface.
 #![allow(missing_docs, reason = "hidden: for the fuzz targets and the benches alone")]
 #![allow(missing_debug_implementations, reason = "as above")]
 

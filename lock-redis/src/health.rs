@@ -12,18 +12,20 @@ use crate::{backend::RedisBackend, topology::Nodes};
 pub struct Health {
     /// How long the slowest connection took to answer.
     pub round_trip: Duration,
-    /// How much longer the server may be in quarantine, in which it grants no new locks. Zero if it is in none.
+    /// How much longer the server may be in quarantine, in which it grants no new locks. Zero if it
+    /// is in none.
     pub quarantine: Duration,
 }
 
 impl RedisBackend {
-    /// Checks whether a lock can be taken now, with one round trip on each connection, on every primary of a Cluster. A readiness probe can
-    /// call it every second. Don't use it as a liveness probe: restarting this process would not repair the server.
+    /// Checks whether a lock can be taken now, with one round trip on each connection, on every
+    /// primary of a Cluster. A readiness probe can call it every second. Don't use it as a liveness
+    /// probe: restarting this process would not repair the server.
     ///
     /// # Errors
-    /// The error that an acquire would fail with: the server can't be reached or does not answer, is a replica, has no memory or too few
-    /// replicas, or refuses this user. During a quarantine it succeeds, and [`Health::quarantine`] is how long new locks
-    /// still wait.
+    /// The error that an acquire would fail with: the server can't be reached or does not answer,
+    /// is a replica, has no memory or too few replicas, or refuses this user. During a quarantine
+    /// it succeeds, and [`Health::quarantine`] is how long new locks still wait.
     ///
     /// # Cancellation safety
     /// Changes nothing.

@@ -8,7 +8,8 @@ use crate::{error, reply};
 /// The answers to what every connection asks first, in one round trip.
 #[derive(Debug)]
 pub(crate) struct ServerInfo {
-    /// The sections `server`, `replication` and `memory` of `INFO`. The last one is missing if this user may not read it.
+    /// The sections `server`, `replication` and `memory` of `INFO`. The last one is missing if this
+    /// user may not read it.
     pub(crate) text: String,
 }
 
@@ -52,7 +53,8 @@ impl ServerInfo {
         field(&self.text, "run_id").unwrap_or_default()
     }
 
-    /// The mark of the server's epoch: the first digits of `run_id` and `master_replid`. A restart or a failover changes it.
+    /// The mark of the server's epoch: the first digits of `run_id` and `master_replid`. A restart
+    /// or a failover changes it.
     pub(crate) fn mark(&self) -> Option<String> {
         let digits = |name| field(&self.text, name)?.get(..12);
         Some([digits("run_id")?, digits("master_replid")?].concat())
@@ -68,12 +70,14 @@ pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
 }
 
-/// The kind of server: `standalone`, `cluster` or `sentinel`. From version 8 on, Valkey has another name for this field.
+/// The kind of server: `standalone`, `cluster` or `sentinel`. From version 8 on, Valkey has another
+/// name for this field.
 pub(crate) fn mode(info: &str) -> Option<&str> {
     field(info, "redis_mode").or_else(|| field(info, "server_mode"))
 }
 
-/// Refuses a server that is too old. Returns whether it knows script flags, as Redis 7 and Valkey do.
+/// Refuses a server that is too old. Returns whether it knows script flags, as Redis 7 and Valkey
+/// do.
 pub(crate) fn check_server(info: &str) -> Result<bool> {
     let Some(redis) = field(info, "redis_version").and_then(version) else {
         return Err(Error::unsupported("the server's INFO names no redis_version"));

@@ -21,17 +21,20 @@ const RESERVED: &AsciiSet = &CONTROLS
 /// The longest prefix, in bytes.
 const MAX_PREFIX: usize = 128;
 
-/// The names on the server, which all begin with one prefix. The record of a lock key is at `<prefix>:{<key>}`, and the rest of its data at
-/// the same name with a suffix. The braces put all of it into one slot of a Cluster.
+/// The names on the server, which all begin with one prefix. The record of a lock key is at
+/// `<prefix>:{<key>}`, and the rest of its data at the same name with a suffix. The braces put all
+/// of it into one slot of a Cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Keyspace {
     prefix: String,
     plain: bool,
-    /// In a Cluster, the hash tag of names that belong to no key. It puts them on one particular server.
+    /// In a Cluster, the hash tag of names that belong to no key. It puts them on one particular
+    /// server.
     tag: String,
 }
 
-/// The hash tag of a name: the text in its first braces, if there is any. It alone decides the slot of a Cluster.
+/// The hash tag of a name: the text in its first braces, if there is any. It alone decides the slot
+/// of a Cluster.
 fn hash_tag(name: &str) -> Option<&str> {
     let (_, rest) = name.split_once('{')?;
     rest.split_once('}').map(|(tag, _)| tag).filter(|tag| !tag.is_empty())
@@ -83,13 +86,15 @@ impl Keyspace {
         Ok(Self { prefix: prefix.to_owned(), plain: false, tag: String::new() })
     }
 
-    /// The names for plain keys. A lock key has its own name, without the prefix. Its last token is at `<prefix>:{<key>}:plain`, or at
-    /// `<prefix>::<key>:plain` if the key has a hash tag. Names that belong to no key stay the same.
+    /// The names for plain keys. A lock key has its own name, without the prefix. Its last token is
+    /// at `<prefix>:{<key>}:plain`, or at `<prefix>::<key>:plain` if the key has a hash tag. Names
+    /// that belong to no key stay the same.
     pub(crate) fn of_plain_keys(self) -> Self {
         Self { plain: true, ..self }
     }
 
-    /// The same names, but those that belong to no key are on the server that has the slot of this number.
+    /// The same names, but those that belong to no key are on the server that has the slot of this
+    /// number.
     pub(crate) fn on_node(&self, number: usize) -> Self {
         Self { tag: format!("{{{number}}}"), ..self.clone() }
     }
@@ -103,8 +108,8 @@ impl Keyspace {
         [&self.prefix, ":", name, &self.tag].concat()
     }
 
-    /// Every name that the scripts of this record may write. For a plain key, names that belong to a single lease are missing here: the
-    /// scripts read them before they write anything.
+    /// Every name that the scripts of this record may write. For a plain key, names that belong to
+    /// a single lease are missing here: the scripts read them before they write anything.
     pub(crate) fn all_of(&self, record: &str) -> Vec<String> {
         if self.plain {
             let name = match hash_tag(record) {
@@ -185,7 +190,8 @@ impl Keyspace {
         format!("{}:revoked", self.prefix)
     }
 
-    /// The channel for revocations that name their key. Older versions can't read these, and subscribe to the other channel.
+    /// The channel for revocations that name their key. Older versions can't read these, and
+    /// subscribe to the other channel.
     pub(crate) fn revocations_with_keys(&self) -> String {
         format!("{}:keys", self.revocations())
     }
@@ -204,8 +210,8 @@ impl Keyspace {
         LockKey::new(decoded).ok().filter(|key| self.record(key) == record)
     }
 
-    /// The `MATCH` pattern for the names of all keys that begin with `prefix`. Special characters in `prefix` are encoded or escaped, so
-    /// that they match only themselves.
+    /// The `MATCH` pattern for the names of all keys that begin with `prefix`. Special characters
+    /// in `prefix` are encoded or escaped, so that they match only themselves.
     pub(crate) fn records_under(&self, prefix: &str) -> String {
         if self.plain {
             let special = |c| matches!(c, '*' | '?' | '[' | ']' | '\\');

@@ -13,7 +13,8 @@
 //! | to lock together with other libraries | [`PlainRedis`] |
 //! | a resource that refuses stale holders | [`FencedRedis`] |
 
-// The modules form layers, lowest first. Each imports only from those before it (see ARCHITECTURE.md).
+// The modules form layers, lowest first. Each imports only from those before it (see
+// ARCHITECTURE.md).
 mod args;
 mod config;
 mod error;

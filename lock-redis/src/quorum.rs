@@ -22,30 +22,34 @@ use crate::{
 /// # Ok(()) }
 /// ```
 pub trait RedisQuorum {
-    /// Checks whether a lock can be taken now: whether a majority of the servers is healthy, as [`RedisBackend::health`] says. Use it for a
-    /// readiness probe, and before restarting the next server when you restart them one by one.
+    /// Checks whether a lock can be taken now: whether a majority of the servers is healthy, as
+    /// [`RedisBackend::health`] says. Use it for a readiness probe, and before restarting the next
+    /// server when you restart them one by one.
     ///
     /// # Errors
-    /// [`Unavailable`](ErrorKind::Unavailable) if too few servers are healthy. The error names each unhealthy server, and what is wrong with it.
+    /// [`Unavailable`](ErrorKind::Unavailable) if too few servers are healthy. The error names each
+    /// unhealthy server, and what is wrong with it.
     ///
     /// # Cancellation safety
     /// Changes nothing.
     fn health(&self) -> impl Future<Output = Result<QuorumHealth>> + Send;
 
-    /// Checks whether the servers are fit for locks: each one as [`RedisBackend::preflight`] does, and then whether enough of them answer
-    /// and no two are the same server. A finding names its node, unless it is about all of them.
+    /// Checks whether the servers are fit for locks: each one as [`RedisBackend::preflight`] does,
+    /// and then whether enough of them answer and no two are the same server. A finding names its
+    /// node, unless it is about all of them.
     ///
     /// # Cancellation safety
     /// Changes nothing.
     fn preflight(&self) -> impl Future<Output = Preflight> + Send;
 }
 
-/// What [`RedisQuorum::health`] found: enough servers can grant locks, at the latest when their quarantine ends. `Display` prints a line
-/// for each server.
+/// What [`RedisQuorum::health`] found: enough servers can grant locks, at the latest when their
+/// quarantine ends. `Display` prints a line for each server.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct QuorumHealth {
-    /// The health of the quorum: how long it took until enough servers had answered, and how long until enough of them grant new locks.
+    /// The health of the quorum: how long it took until enough servers had answered, and how long
+    /// until enough of them grant new locks.
     pub whole: Health,
     /// The health of each server, in the order given, or why it is not healthy.
     pub nodes: Vec<Result<Health>>,

@@ -21,8 +21,8 @@ pub(crate) enum AcquireReply {
     Waiting { now: u64, ahead: u64, held: Held },
 }
 
-/// Reads the answer of `acquire.lua` to a request for `ttl`. `None`: the server has restarted or failed over. It is in another epoch than the
-/// client thinks, and the script did nothing.
+/// Reads the answer of `acquire.lua` to a request for `ttl`. `None`: the server has restarted or
+/// failed over. It is in another epoch than the client thinks, and the script did nothing.
 pub(crate) fn acquired(answer: &Value, ttl: Ttl) -> Result<Option<AcquireReply>> {
     let read = || {
         let Value::Array(parts) = answer else {
@@ -257,7 +257,8 @@ pub(crate) fn revoked(answer: &Value) -> Result<Vec<LeaseId>> {
     read().ok_or_else(|| unexpected_reply(answer))
 }
 
-/// The mode of a lease or a waiter. Zero permits mean an exclusive lease, and limit zero means no limit.
+/// The mode of a lease or a waiter. Zero permits mean an exclusive lease, and limit zero means no
+/// limit.
 fn mode(permits: u32, limit: u32) -> Mode {
     if permits == 0 {
         return Mode::Exclusive;

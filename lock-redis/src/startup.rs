@@ -74,14 +74,16 @@ impl Startup {
             runtime: config.runtime.clone(),
         });
         if config.quarantine().is_some() {
-            // A server that has just restarted is in quarantine, mostly for about a second, and would refuse the first lock.
+            // A server that has just restarted is in quarantine, mostly for about a second, and
+            // would refuse the first lock.
             let until = core.runtime.now() + SHORT_QUARANTINE;
             for node in core.nodes.reached().await {
                 node.roll_call().wait_for_short_quarantine(until).await;
             }
         }
         let queue = self.connected.get_or_init(|| Queue::new(core));
-        // Both this and `watch_revocations` write the flag, so that one of the two sees what the other did.
+        // Both this and `watch_revocations` write the flag, so that one of the two sees what the
+        // other did.
         if self.wants_revocations.fetch_or(false, Ordering::AcqRel) {
             queue.listen_for_revocations();
         }
@@ -109,8 +111,8 @@ impl Startup {
         failure.clone()
     }
 
-    /// Waits for the connection: for the first attempt, and after a failed one until `until`, or for
-    /// one `response_timeout` if that is `None`. A refusal is returned at once.
+    /// Waits for the connection: for the first attempt, and after a failed one until `until`, or
+    /// for one `response_timeout` if that is `None`. A refusal is returned at once.
     pub(crate) async fn wait(self: &Arc<Self>, until: Option<Timestamp>) -> Result<Arc<Queue>> {
         let (runtime, mut failure) = (&self.config.runtime, self.keep_trying());
         let until = until.unwrap_or_else(|| runtime.now() + self.config.response_timeout);

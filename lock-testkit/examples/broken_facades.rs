@@ -1,8 +1,9 @@
 //! Tests every broken façade in the simulator, and prints which check caught its bug.
 //!
-//! `cargo run --release -p leasehold-testkit --example broken_facades [-- --plans N]`: at most `N` fault plans for each hunt
-//! (default 1000). One row for each bug: name, guarantee, check, median number of plans.
-//! The exit status is 1 if a bug survives or the correct holder is rejected, 2 for wrong usage.
+//! `cargo run --release -p leasehold-testkit --example broken_facades [-- --plans N]`: at most `N`
+//! fault plans for each hunt (default 1000). One row for each bug: name, guarantee, check, median
+//! number of plans. The exit status is 1 if a bug survives or the correct holder is rejected, 2 for
+//! wrong usage.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 

@@ -1,13 +1,15 @@
 //! Checks recorded histories: `check_history FILE… [OPTION…]`.
 //!
-//! For a recording of a server, give the bounds of the server's clock: `--slack-us N` (leases may end up to this much late),
-//! `--rate-ppm N` (the clock runs up to this much faster or slower than the recorder's) and `--jitter-us N` (the clock steps by
-//! up to this much). Add `--any-order` if waiters may have lost their place in the queue, because their subscription broke or
-//! their process stopped.
+//! For a recording of a server, give the bounds of the server's clock: `--slack-us N` (leases may
+//! end up to this much late), `--rate-ppm N` (the clock runs up to this much faster or slower than
+//! the recorder's) and `--jitter-us N` (the clock steps by up to this much). Add `--any-order` if
+//! waiters may have lost their place in the queue, because their subscription broke or their
+//! process stopped.
 //!
-//! The first line of the output is `ok|violation|unknown ops=N keys=K`. Then comes the report. `--html FILE` also writes the
-//! report as a page for a browser, whatever the verdict. Several files are merged as recordings of several processes on one
-//! machine. Exit status: 0 ok, 1 violation, 3 unknown (the limit of configurations was reached), 2 unreadable input or arguments,
+//! The first line of the output is `ok|violation|unknown ops=N keys=K`. Then comes the report.
+//! `--html FILE` also writes the report as a page for a browser, whatever the verdict. Several
+//! files are merged as recordings of several processes on one machine. Exit status: 0 ok, 1
+//! violation, 3 unknown (the limit of configurations was reached), 2 unreadable input or arguments,
 //! or a page that could not be written.
 
 #![expect(clippy::print_stderr, reason = "a command")]

@@ -1,9 +1,12 @@
-//! Checks key-value histories: `cargo run --release -p leasehold-testkit --example check_kv -- FILE… [--whole]`.
+//! Checks key-value histories:
+//! `cargo run --release -p leasehold-testkit --example check_kv -- FILE… [--whole]`.
 //!
-//! Each line of a file is one event, such as `{:process 3, :type :invoke, :f :append, :key "5", :value "x"}`. [`read_kv`]
-//! describes the format. For each file it prints `ok|violation|unknown ops=N keys=K`, and the time that the check took. `--whole`
-//! checks the map as one object instead of key by key. `--limit N` bounds the configurations visited. Exit status: 0 if all
-//! histories are linearizable, 1 if one is not, 3 if a limit was reached first, 2 for unreadable input or wrong usage.
+//! Each line of a file is one event, such as
+//! `{:process 3, :type :invoke, :f :append, :key "5", :value "x"}`. [`read_kv`] describes the
+//! format. For each file it prints `ok|violation|unknown ops=N keys=K`, and the time that the check
+//! took. `--whole` checks the map as one object instead of key by key. `--limit N` bounds the
+//! configurations visited. Exit status: 0 if all histories are linearizable, 1 if one is not, 3 if
+//! a limit was reached first, 2 for unreadable input or wrong usage.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 #![expect(clippy::disallowed_methods, reason = "it measures real time")]

@@ -1,9 +1,10 @@
 //! Compares the lock checker and the general checker with brute force.
 //!
-//! `cargo run --release -p leasehold-testkit --example differential -- --histories N [--seed S] [--general N]` checks
-//! `--histories` random histories. The general checker is the slowest, and gets only every `N`th history if `--general N` is set.
-//! Each mismatch is printed as a history. The last line is `differential: histories=N mismatches=0`. The exit status is 1 if
-//! there was a mismatch, else 0.
+//! `cargo run --release -p leasehold-testkit --example differential -- --histories N [--seed S]
+//! [--general N]` checks `--histories` random histories. The general checker is the slowest, and
+//! gets only every `N`th history if `--general N` is set. Each mismatch is printed as a history.
+//! The last line is `differential: histories=N mismatches=0`. The exit status is 1 if there was a
+//! mismatch, else 0.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 

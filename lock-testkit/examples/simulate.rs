@@ -1,11 +1,14 @@
-//! Tests three services that use a lock, each in a broken and a right variant:
-//! `simulate --service inventory|payment|store --variant broken|right --seed S [--plans N] [--trace FILE] [--html FILE]`.
+//! Tests three services that use a lock, each in a broken and a right variant: `simulate --service
+//! inventory|payment|store --variant broken|right --seed S [--plans N] [--trace FILE] [--html
+//! FILE]`.
 //!
-//! Runs one fault plan after another, for the seeds from S on. The first plan that breaks the service is shrunk and reported.
-//! `--trace` writes everything that happened in the reported run or, if every plan passed, in the last run. `--html` writes the
-//! report as a page. The same arguments give the same output and the same files, byte for byte.
+//! Runs one fault plan after another, for the seeds from S on. The first plan that breaks the
+//! service is shrunk and reported. `--trace` writes everything that happened in the reported run
+//! or, if every plan passed, in the last run. `--html` writes the report as a page. The same
+//! arguments give the same output and the same files, byte for byte.
 //!
-//! Exit status: 0 if every plan passed, 1 if one broke the service, 2 for wrong usage or a file that could not be written.
+//! Exit status: 0 if every plan passed, 1 if one broke the service, 2 for wrong usage or a file
+//! that could not be written.
 
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "a command, which tests run too")]
 

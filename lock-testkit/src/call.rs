@@ -108,7 +108,8 @@ impl Ask {
 
 /// Implements the traits of a backend by its `async fn call(&self, ask: Ask) -> Result<Answer>`.
 macro_rules! backend_by_call {
-    // A wrapper: its calls go through `call`, and everything else comes from the backend in its field `inner`.
+    // A wrapper: its calls go through `call`, and everything else comes from the backend in its
+    // field `inner`.
     (impl<B: LockBackend $(+ ?$sized:ident)?> LockBackend for $wrapper:ty as inner) => {
         $crate::call::backend_by_call! {
             impl<B: LockBackend $(+ ?$sized)?> LockBackend for $wrapper {

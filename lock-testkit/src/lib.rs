@@ -7,17 +7,22 @@
 //! - [`mock`]: backends that return the answers that a test sets.
 //! - [`suite`]: the conformance suite: one test per promise of a backend, enrolled in one line.
 //! - [`harness`]: tests your own service, which uses locks, in the simulator.
-//! - [`generate`]: makes concurrent programs at random, runs them on a backend or a server, and checks and shrinks them.
+//! - [`generate`]: makes concurrent programs at random, runs them on a backend or a server, and
+//!   checks and shrinks them.
 //!
 //! Their parts:
 //!
 //! - [`sim`]: a deterministic simulator: clients, clocks, a network, a server, and fault plans.
 //! - [`history`]: records of runs: operations, outcomes and times, as JSON lines.
 //! - [`record`]: records the history of any backend.
-//! - [`model`]: specifications: the [`model::Model`] trait, examples of models, and the sequential specification of leases.
-//! - [`check`]: checks histories: the lock checker, the general linearizability checker, and one invariant for each guarantee.
-//! - [`report`]: explains a failed check by the few operations that contradict each other, as text or as a page with a time line.
-//! - [`vectors`]: tables of operations and their expected outcomes, to test any implementation of the specification.
+//! - [`model`]: specifications: the [`model::Model`] trait, examples of models, and the sequential
+//!   specification of leases.
+//! - [`check`]: checks histories: the lock checker, the general linearizability checker, and one
+//!   invariant for each guarantee.
+//! - [`report`]: explains a failed check by the few operations that contradict each other, as text
+//!   or as a page with a time line.
+//! - [`vectors`]: tables of operations and their expected outcomes, to test any implementation of
+//!   the specification.
 //!
 //! [`selftest`] is what tests the testkit itself.
 

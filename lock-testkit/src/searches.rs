@@ -2,7 +2,8 @@
 
 use std::{env, ops::Range};
 
-/// `few` seeds times `LEASEHOLD_SEARCHES`, which is 1 if it is not set, 5 in `./test --all`, and 100 in `./test --long`.
+/// `few` seeds times `LEASEHOLD_SEARCHES`, which is 1 if it is not set, 5 in `./test --all`, and
+/// 100 in `./test --long`.
 pub(crate) fn seeds(few: u64) -> Range<u64> {
     let times = match env::var("LEASEHOLD_SEARCHES") {
         Ok(times) => times.parse().unwrap_or_else(|_| {

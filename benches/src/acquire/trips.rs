@@ -19,7 +19,8 @@ pub(super) async fn bench(report: &mut Report, url: &str, effort: Effort) -> Out
     // Whatever is learnt once is learnt.
     locker.acquire("trips").await?.release().await?;
     let scripts = async || {
-        // What clients send and no script calls, less the heartbeats: each of these trims two lists.
+        // What clients send and no script calls, less the heartbeats: each of these trims two
+        // lists.
         let trims =
             async || Outcome::Ok(measure::commands(url, &["zremrangebyscore"]).await?.calls);
         loop {

@@ -41,7 +41,8 @@ pub(crate) struct Simulated<Op, Ret> {
 /// Keys of a map.
 const KEYS: usize = 10;
 
-/// Half reads, and mostly appends, on ten keys; the bad one has read what nobody wrote at nine tenths.
+/// Half reads, and mostly appends, on ten keys; the bad one has read what nobody wrote at nine
+/// tenths.
 pub(crate) fn map_history(
     shape: MapShape,
     corrupted: Corrupted,

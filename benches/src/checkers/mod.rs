@@ -1,4 +1,5 @@
-//! The checkers of the testkit: how long they take, and how much longer others take for the same histories.
+//! The checkers of the testkit: how long they take, and how much longer others take for the same
+//! histories.
 
 mod histories;
 mod peers;
@@ -57,7 +58,8 @@ fn expected(corrupted: Corrupted) -> &'static str {
 
 fn locks(report: &mut Report, most: usize) -> Outcome<()> {
     let never = 1 << 50;
-    // The easy ones have few operations open at a time; in the hard ones there are many, and answers get lost.
+    // The easy ones have few operations open at a time; in the hard ones there are many, and
+    // answers get lost.
     let rows = [
         ("500 x 50", 500, 50, never, 0, Some(5.0)),
         ("1,000 x 5, expiry", 1_000, 5, 3_000, 0, None),

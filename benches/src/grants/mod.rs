@@ -1,4 +1,5 @@
-//! From a release to the next grant, with waiters in the queue; and how many connections those who wait take.
+//! From a release to the next grant, with waiters in the queue; and how many connections those who
+//! wait take.
 
 mod connections;
 mod design;

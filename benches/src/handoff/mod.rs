@@ -21,7 +21,8 @@ pub(crate) const WORKER: &str = "handoff-worker";
 
 const DESIGNS: [&str; 3] = ["direct", "polling", "pubsub"];
 const WAITERS: [usize; 4] = [2, 32, 128, 500];
-/// Two processes and the server are one more than the cores of a small machine; four ask the scheduler more than the lock.
+/// Two processes and the server are one more than the cores of a small machine; four ask the
+/// scheduler more than the lock.
 const PROCESSES: [usize; 2] = [2, 4];
 const SECONDS: u64 = 3;
 /// What is left out at the beginning (everybody's first question, subscriptions) and at the end.
@@ -35,7 +36,8 @@ struct Turn {
     released: u64,
 }
 
-/// What one process has seen: its round trips while all of them did the same, and the turns of each of its waiters.
+/// What one process has seen: its round trips while all of them did the same, and the turns of each
+/// of its waiters.
 #[derive(Serialize, Deserialize)]
 struct Seen {
     pings: Vec<u64>,
@@ -65,9 +67,9 @@ pub(crate) async fn bench(report: &mut Report) -> Outcome<()> {
 }
 
 impl Run {
-    /// The gap is from the instant before the release is sent to the return of the next acquire, in whichever process. It is
-    /// compared with a bare round trip of the same processes, all of them at once: where the scheduler puts
-    /// a process decides more than what it sends.
+    /// The gap is from the instant before the release is sent to the return of the next acquire, in
+    /// whichever process. It is compared with a bare round trip of the same processes, all of them
+    /// at once: where the scheduler puts a process decides more than what it sends.
     async fn measure(&self, report: &mut Report) -> Outcome<()> {
         let server = RedisServer::start();
         let url = server.tcp_url();
@@ -142,7 +144,8 @@ impl Run {
         })
     }
 
-    /// Only Leasehold's own design is judged, and where the processes have a core each or nearly so.
+    /// Only Leasehold's own design is judged, and where the processes have a core each or nearly
+    /// so.
     fn row(
         &self,
         report: &mut Report,
@@ -160,8 +163,9 @@ impl Run {
     }
 }
 
-/// First come, first served means that each of the others has one turn in a wait, or two where questions crossed: a
-/// measure of fairness that a machine that stops for some milliseconds does not change.
+/// First come, first served means that each of the others has one turn in a wait, or two where
+/// questions crossed: a measure of fairness that a machine that stops for some milliseconds does
+/// not change.
 fn most_turns_while_one_waited(by_grant: &[Turn]) -> usize {
     let granted_by = |instant| by_grant.partition_point(|turn| turn.granted <= instant);
     let waits = by_grant.iter().enumerate();

@@ -1,5 +1,5 @@
-//! Instructions per operation of the hot paths, counted by valgrind and compared with what was written down: they are
-//! the same on a busy machine, so a regression shows.
+//! Instructions per operation of the hot paths, counted by valgrind and compared with what was
+//! written down: they are the same on a busy machine, so a regression shows.
 
 mod paths;
 mod server;
@@ -16,8 +16,8 @@ use crate::Outcome;
 /// The hidden first argument of a process that runs one path.
 pub(crate) const WORKER: &str = "instructions-worker";
 
-/// Counts every path; prints a row each, and compares or writes down. Fails if one differs by more than the tolerance,
-/// to either side: what became faster is written down too.
+/// Counts every path; prints a row each, and compares or writes down. Fails if one differs by more
+/// than the tolerance, to either side: what became faster is written down too.
 pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
     let written = Written::read()?;
     let compiler = written::compiler();
@@ -65,7 +65,8 @@ pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Instructions of one operation: the difference that as many again make, so that starting counts for nothing.
+/// Instructions of one operation: the difference that as many again make, so that starting counts
+/// for nothing.
 fn count(path: &paths::Path) -> Outcome<u64> {
     let (once, twice) = (counted(path, 1)?, counted(path, 2)?);
     Ok(twice.saturating_sub(once) / path.operations())

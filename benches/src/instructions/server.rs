@@ -28,7 +28,8 @@ const BOUNDS: [(usize, f64); 2] = [(1, 4.2), (64, 2.2)];
 /// How many counts in a row must be above a bound.
 const COUNTS: usize = 3;
 
-/// Prints a row for each number of tasks, and returns the names of those that cost more than they may.
+/// Prints a row for each number of tasks, and returns the names of those that cost more than they
+/// may.
 pub(super) fn check() -> Outcome<Vec<String>> {
     let bare = pair(1, |url| async move {
         let connection = Connection::open(&url).await?;

@@ -1,4 +1,5 @@
-//! Other libraries: crates behind the feature `peers`, and programs in other languages where those are installed.
+//! Other libraries: crates behind the feature `peers`, and programs in other languages where those
+//! are installed.
 
 #[cfg(feature = "peers")]
 mod crates;

@@ -18,8 +18,8 @@ const DECADES: f64 = 2.0;
 const GOOD: RGBColor = RGBColor(44, 127, 80);
 const BAD: RGBColor = RGBColor(190, 60, 50);
 
-/// One bar a row that has a figure and a target. The line in the middle is the target; to the right of it is better, on
-/// a logarithmic scale.
+/// One bar a row that has a figure and a target. The line in the middle is the target; to the right
+/// of it is better, on a logarithmic scale.
 pub(super) fn draw(rows: &[Row], header: &[String], file: &Path) -> Outcome<()> {
     let judged: Vec<_> = rows.iter().filter_map(Bar::of).collect();
     let lines = u32::try_from(judged.len() + header.len() + 3)?;

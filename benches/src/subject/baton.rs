@@ -97,8 +97,8 @@ impl Baton {
         self.released.store(measure::now_ns(), Ordering::Relaxed);
     }
 
-    /// Until somebody else was granted: one that asks again at once would have it back from many designs, and the wait
-    /// of nobody would be measured.
+    /// Until somebody else was granted: one that asks again at once would have it back from many
+    /// designs, and the wait of nobody would be measured.
     async fn taken_on(&self) {
         while *self.holder() == Some(task::id()) && self.waiters.load(Ordering::Relaxed) > 1 {
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -13,7 +13,8 @@ use self::{
     watch::{Seen, Watch, own_grant},
 };
 
-/// Any sequence of operations, at any instants, keeps exclusion, token order, ownership and the queue's order.
+/// Any sequence of operations, at any instants, keeps exclusion, token order, ownership and the
+/// queue's order.
 pub fn memory_state(data: &[u8]) {
     let retention = Retention { time: Duration::from_secs(1 << 30), ids: usize::MAX };
     let mut state = State::new(retention);

@@ -76,8 +76,8 @@ impl Watch {
         }
     }
 
-    /// New tokens grow (G2), none goes to an id that was given up (G5), and those who wait are served in their
-    /// order, before anybody else (G6).
+    /// New tokens grow (G2), none goes to an id that was given up (G5), and those who wait are
+    /// served in their order, before anybody else (G6).
     fn grants(&mut self, grants: &BTreeMap<FencingToken, LeaseId>) {
         for (token, id) in grants {
             if self.granted.get(id) == Some(token) {
@@ -95,7 +95,8 @@ impl Watch {
         }
     }
 
-    /// The lease of this id, found by its token; one that was given back under a minimum hold is nobody's.
+    /// The lease of this id, found by its token; one that was given back under a minimum hold is
+    /// nobody's.
     fn held_by<'a>(&self, id: LeaseId, state: &'a KeyState) -> Option<&'a LeaseInfo> {
         let token = self.granted.get(&id)?;
         state.leases.iter().find(|lease| lease.token == *token && !lease.released)

@@ -14,8 +14,9 @@ pub(crate) struct Body<'a> {
 }
 
 impl<'a> Body<'a> {
-    /// The body of an `async fn`; for another function, the async block at its end, boxed or not. People write such functions by hand.
-    /// `#[async_trait]` and `#[async_recursion]`, which are expanded first, write them, too.
+    /// The body of an `async fn`; for another function, the async block at its end, boxed or not.
+    /// People write such functions by hand. `#[async_trait]` and `#[async_recursion]`, which are
+    /// expanded first, write them, too.
     pub(crate) fn of(function: &'a mut ItemFn) -> Result<Self> {
         let ItemFn { sig, block, .. } = function;
         if sig.asyncness.is_some() {
@@ -62,7 +63,8 @@ fn async_block(expression: &mut Expr) -> Option<&mut Block> {
     }
 }
 
-/// `#[async_trait]` binds each argument again in the body. An argument that only the key names would be reported there as unused.
+/// `#[async_trait]` binds each argument again in the body. An argument that only the key names
+/// would be reported there as unused.
 fn allow_unused_rebinding(statement: &mut Stmt) {
     if let Stmt::Local(binding) = statement
         && let Pat::Ident(name) = &binding.pat

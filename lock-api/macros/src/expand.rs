@@ -20,7 +20,8 @@ use crate::{
 
 /// The same function, whose body runs under the lock that `options` describe.
 ///
-/// The request is made first, so that the key can be read from arguments that the body then takes by value.
+/// The request is made first, so that the key can be read from arguments that the body then takes
+/// by value.
 pub(crate) fn expand(options: &Options, mut function: ItemFn) -> Result<ItemFn> {
     let names = Names::of(&function.sig);
     let name = function.sig.ident.clone();
@@ -36,7 +37,8 @@ pub(crate) fn expand(options: &Options, mut function: ItemFn) -> Result<ItemFn> 
         inner.stmts.insert(0, Stmt::Expr(Expr::Verbatim(guide), None));
     }
     let krate = options.krate(Span::mixed_site());
-    // A separate statement: what an option's expression borrows or locks must be free again in the body.
+    // A separate statement: what an option's expression borrows or locks must be free again in the
+    // body.
     let locked = quote_spanned! {Span::mixed_site()=>
         let request = #request;
         let error = match #krate::__private::take(request).await {
@@ -105,8 +107,8 @@ fn request(options: &Options, names: &Names) -> Result<TokenStream> {
             #krate::__private::constant_key(#text_of_key, &[#(#arguments),*])
         };
     }
-    // The locker is bound to a name first: as an argument, an expression with `?` or a `match` would have to have the type that is expected
-    // there.
+    // The locker is bound to a name first: as an argument, an expression with `?` or a `match`
+    // would have to have the type that is expected there.
     let mut request = quote_spanned! {at(locker)=>
         let locker = &(#locker);
         #located::__private::locker(locker)
@@ -172,7 +174,8 @@ fn failed(options: &Options, returned: Span) -> TokenStream {
     }
 }
 
-/// What happens if somebody else holds the key: the function returns, or fails with `error`, which names the holder.
+/// What happens if somebody else holds the key: the function returns, or fails with `error`, which
+/// names the holder.
 fn contended(options: &Options, returned: Span) -> Result<TokenStream> {
     let mixed = Span::mixed_site();
     Ok(match options.on_contention()? {
@@ -192,7 +195,8 @@ fn contended(options: &Options, returned: Span) -> Result<TokenStream> {
     })
 }
 
-/// A span that reports errors at what the user wrote. Variables with it are hidden from the user's code.
+/// A span that reports errors at what the user wrote. Variables with it are hidden from the user's
+/// code.
 fn at(written: &impl Spanned) -> Span {
     Span::mixed_site().located_at(written.span())
 }

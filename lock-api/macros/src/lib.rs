@@ -1,5 +1,5 @@
-//! The attribute `#[with_lock]` of [Leasehold](https://docs.rs/leasehold), which re-exports it: depend on `leasehold`,
-//! not on this crate.
+//! The attribute `#[with_lock]` of [Leasehold](https://docs.rs/leasehold), which re-exports it:
+//! depend on `leasehold`, not on this crate.
 
 mod body;
 mod expand;

@@ -74,7 +74,8 @@ impl Options {
         })
     }
 
-    /// The path of the library in the user's package. Errors about the code after it are reported at `span`.
+    /// The path of the library in the user's package. Errors about the code after it are reported
+    /// at `span`.
     pub(crate) fn krate(&self, span: Span) -> TokenStream {
         let Some(path) = &self.krate else {
             return quote_spanned! {span=> ::leasehold };
@@ -222,7 +223,8 @@ fn path(input: ParseStream<'_>) -> Result<Path> {
     }
 }
 
-/// The expression without parentheses around it, or without the invisible group in which a `macro_rules!` macro passes it on.
+/// The expression without parentheses around it, or without the invisible group in which a
+/// `macro_rules!` macro passes it on.
 fn ungrouped(given: Expr) -> Expr {
     let inside = match &given {
         Expr::Group(group) => &*group.expr,

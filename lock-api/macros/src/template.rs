@@ -1,5 +1,5 @@
-//! The parts of a template: text and placeholders. Plain functions over text, so that the fuzz targets can include this file too: a macro
-//! crate exports nothing but macros.
+//! The parts of a template: text and placeholders. Plain functions over text, so that the fuzz
+//! targets can include this file too: a macro crate exports nothing but macros.
 
 use std::fmt;
 
@@ -8,7 +8,8 @@ use std::fmt;
 pub(crate) enum Piece<'a> {
     /// Text as it will be in the result, its braces written once.
     Text(String),
-    /// The value of an argument or of a field: `order.id` is the names `order` and `id`. Never empty.
+    /// The value of an argument or of a field: `order.id` is the names `order` and `id`. Never
+    /// empty.
     Place(Vec<&'a str>),
 }
 

@@ -46,8 +46,9 @@ pub(crate) fn text(option: &str, given: &Expr, names: &Names) -> Result<TokenStr
     Ok(quote_spanned! {Span::mixed_site()=> ::std::format!(#format, #(#values),*) })
 }
 
-/// Whether `given` is an expression that names no argument, so that its value is the same for each call. Macros other than the usual ones
-/// may name arguments in their own syntax, so they don't count as constant.
+/// Whether `given` is an expression that names no argument, so that its value is the same for each
+/// call. Macros other than the usual ones may name arguments in their own syntax, so they don't
+/// count as constant.
 pub(crate) fn is_constant(given: &Expr, names: &Names) -> bool {
     if string_literal(given).is_some() {
         return false;
@@ -93,7 +94,8 @@ impl Search<'_> {
     }
 }
 
-/// `order.id`, as if it were written where the template is, so that the compiler's errors about it point there.
+/// `order.id`, as if it were written where the template is, so that the compiler's errors about it
+/// point there.
 fn value(option: &str, path: &[&str], names: &Names, span: Span) -> Result<TokenStream> {
     let [argument, fields @ ..] = path else {
         return Err(Error::new(span, format!("invalid {option}: a place without a name")));
@@ -106,8 +108,8 @@ fn value(option: &str, path: &[&str], names: &Names, span: Span) -> Result<Token
         ));
     };
     let mut name = name.clone();
-    // This changes only where errors are reported. The name still means the argument, even if a macro wrote only the function or only the
-    // attribute.
+    // This changes only where errors are reported. The name still means the argument, even if a
+    // macro wrote only the function or only the attribute.
     name.set_span(name.span().located_at(span));
     let mut value = name.into_token_stream();
     for field in fields {

@@ -8,7 +8,8 @@ use crate::{Error, Result, runtime::Entropy};
 
 /// Jittered exponential backoff: how often to try, and how long to wait in between.
 ///
-/// The `n`-th wait is `first × multiplierⁿ`, at most `cap` (the first one too), and a share `jitter` of it is random.
+/// The `n`-th wait is `first × multiplierⁿ`, at most `cap` (the first one too), and a share
+/// `jitter` of it is random.
 ///
 /// ```
 /// use std::time::Duration;
@@ -39,10 +40,12 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Waits from `first` up to `cap`; doubling, half of each wait random, as many tries as the deadline allows.
+    /// Waits from `first` up to `cap`; doubling, half of each wait random, as many tries as the
+    /// deadline allows.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a first wait below 1 ms, or a cap below the first wait.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a first wait below 1 ms, or a cap
+    /// below the first wait.
     pub fn new(first: Duration, cap: Duration) -> Result<Self> {
         if first < Duration::from_millis(1) {
             let value = format!("{first:?}");
@@ -78,7 +81,8 @@ impl Backoff {
         Ok(self)
     }
 
-    /// This share of each wait is random: 0 for none, 1 for anything from nothing to the whole wait.
+    /// This share of each wait is random: 0 for none, 1 for anything from nothing to the whole
+    /// wait.
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) outside of 0 to 1.

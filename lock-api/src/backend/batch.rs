@@ -18,10 +18,11 @@ pub struct ExtendRequest {
 /// Several operations at once, reached by [`LockBackend::batch`](crate::LockBackend::batch).
 #[async_trait]
 pub trait BatchBackend: Send + Sync {
-    /// Extends each lease as [`LockBackend::extend`](crate::LockBackend::extend) does, and answers in the same order. Each lease has its
-    /// own answer: a failure, or a missing answer, does not affect the others. At `deadline`, on the clock of
-    /// [`runtime`](crate::LockBackend::runtime), a backend that can answer in parts returns the answers that it has, and for each other
-    /// lease an error with an unknown effect.
+    /// Extends each lease as [`LockBackend::extend`](crate::LockBackend::extend) does, and answers
+    /// in the same order. Each lease has its own answer: a failure, or a missing answer, does not
+    /// affect the others. At `deadline`, on the clock of [`runtime`](crate::LockBackend::runtime),
+    /// a backend that can answer in parts returns the answers that it has, and for each other lease
+    /// an error with an unknown effect.
     async fn extend_many(
         &self,
         leases: &[ExtendRequest],

@@ -8,7 +8,8 @@ use crate::Ttl;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Capability {
-    /// Waiters have a queue, first come first served (guarantee G6), and a freed key goes to the next of them.
+    /// Waiters have a queue, first come first served (guarantee G6), and a freed key goes to the
+    /// next of them.
     Queue,
     /// Shared leases with permits and limits: semaphores and readers.
     Shared,
@@ -32,7 +33,8 @@ impl Capability {
     #[expect(deprecated, reason = "the old name is the variant")]
     pub const Admin: Self = Self::Revoke;
 
-    /// Every capability. A backend must not declare this whole list, but name its own capabilities: later versions add more.
+    /// Every capability. A backend must not declare this whole list, but name its own capabilities:
+    /// later versions add more.
     pub const ALL: &'static [Self] = &[
         Self::Queue,
         Self::Shared,
@@ -81,7 +83,8 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// For a backend that has only exclusive leases on single keys. A lease is certainly over `expiry_resolution` after it ran out.
+    /// For a backend that has only exclusive leases on single keys. A lease is certainly over
+    /// `expiry_resolution` after it ran out.
     #[must_use]
     pub const fn new(expiry_resolution: Duration) -> Self {
         Self { expiry_resolution, has: BTreeSet::new(), longest_ttl: None }

@@ -6,7 +6,8 @@ use crate::{Error, KeyState, LockKey, Result, value::check_text};
 
 /// Which keys to list: those that begin with a prefix, a page at a time.
 ///
-/// Every value is checked when the request is built, so a backend can rely on the bounds named here.
+/// Every value is checked when the request is built, so a backend can rely on the bounds named
+/// here.
 ///
 /// ```
 /// use leasehold::ListRequest;
@@ -29,19 +30,20 @@ impl ListRequest {
     /// The largest page: a server serves nobody else while it searches for one.
     pub const MAX_PAGE: usize = 1_000;
 
-    /// The first page of the keys that begin with `prefix`, taken literally, byte for byte: no character in it is a
-    /// pattern. The empty prefix matches all.
+    /// The first page of the keys that begin with `prefix`, taken literally, byte for byte: no
+    /// character in it is a pattern. The empty prefix matches all.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a prefix that no key can have: longer than
-    /// [`LockKey::MAX_LEN`] bytes, or with a control character.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a prefix that no key can have: longer
+    /// than [`LockKey::MAX_LEN`] bytes, or with a control character.
     pub fn new(prefix: impl Into<String>) -> Result<Self> {
         let prefix = prefix.into();
         check_text("prefix", &prefix, 0..=LockKey::MAX_LEN)?;
         Ok(Self { prefix, page_size: Self::DEFAULT_PAGE, after: None })
     }
 
-    /// How many keys a page is to have: 1 to [`MAX_PAGE`](Self::MAX_PAGE), by default [`DEFAULT_PAGE`](Self::DEFAULT_PAGE).
+    /// How many keys a page is to have: 1 to [`MAX_PAGE`](Self::MAX_PAGE), by default
+    /// [`DEFAULT_PAGE`](Self::DEFAULT_PAGE).
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if it is out of these bounds.
@@ -85,7 +87,8 @@ impl ListRequest {
     }
 }
 
-/// Where a listing continues. The text is the backend's own, and valid for the same prefix on the same backend.
+/// Where a listing continues. The text is the backend's own, and valid for the same prefix on the
+/// same backend.
 ///
 /// It can be passed on in a URL or on a command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,7 +127,8 @@ impl fmt::Display for Cursor {
 pub struct KeyPage {
     /// Keys in use, each read at its own instant.
     pub keys: Vec<ListedKey>,
-    /// Where the next page begins; `None` if this is the last. A page without keys need not be the last.
+    /// Where the next page begins; `None` if this is the last. A page without keys need not be the
+    /// last.
     pub next: Option<Cursor>,
 }
 

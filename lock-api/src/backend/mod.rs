@@ -1,4 +1,5 @@
-//! What a backend does: the trait that the backends for Redis and for memory implement, and your own.
+//! What a backend does: the trait that the backends for Redis and for memory implement, and your
+//! own.
 
 mod admin;
 mod backoff;
@@ -39,29 +40,35 @@ use crate::{
 
 /// A place where leases are kept.
 ///
-/// This is for those who write backends and wrappers; users hold a [`Locker`](crate::Locker). Ten methods have no default, because a
-/// wrapper that forgot one would silently lose what its inner backend does. The others were added later, and have one so that older
-/// backends still compile.
+/// This is for those who write backends and wrappers; users hold a [`Locker`](crate::Locker). Ten
+/// methods have no default, because a wrapper that forgot one would silently lose what its inner
+/// backend does. The others were added later, and have one so that older backends still compile.
 ///
 /// # Contract
 /// The sequential specification, which the conformance suite of `leasehold-testkit` checks:
 ///
-/// - Time is the backend's own clock, never the caller's. A lease granted or extended at `t` with ttl `d` is certainly live in `[t, t + d)`
-///   and certainly dead at `t + d + r`, where `r` is the declared [`expiry_resolution`](Capabilities::expiry_resolution). Every operation
-///   first removes the leases that have run out.
-/// - A request is *compatible* with a key in two cases: no lease of the key is live, or the request and all live leases are shared, and
-///   their permits together stay within the smallest limit among them.
-/// - Tokens of a key are unique and grow in grant order, also after a release, an expiry or a revocation.
-/// - Contention and loss are outcomes. An `Err` means that the backend failed, and says whether the operation may have taken effect. If an
-///   answer is lost, a backend may only repeat an operation that is harmless even if a copy arrives late: one that names a lease id, never
-///   a revocation.
-/// - Waiters of a key are granted in the order in which they came. Those at the head of the queue that are compatible are granted together.
-/// - A backend has no policy: it does not renew leases, does not try again after a refusal, and sets no defaults.
+/// - Time is the backend's own clock, never the caller's. A lease granted or extended at `t` with
+///   ttl `d` is certainly live in `[t, t + d)` and certainly dead at `t + d + r`, where `r` is the
+///   declared [`expiry_resolution`](Capabilities::expiry_resolution). Every operation first removes
+///   the leases that have run out.
+/// - A request is *compatible* with a key in two cases: no lease of the key is live, or the request
+///   and all live leases are shared, and their permits together stay within the smallest limit
+///   among them.
+/// - Tokens of a key are unique and grow in grant order, also after a release, an expiry or a
+///   revocation.
+/// - Contention and loss are outcomes. An `Err` means that the backend failed, and says whether the
+///   operation may have taken effect. If an answer is lost, a backend may only repeat an operation
+///   that is harmless even if a copy arrives late: one that names a lease id, never a revocation.
+/// - Waiters of a key are granted in the order in which they came. Those at the head of the queue
+///   that are compatible are granted together.
+/// - A backend has no policy: it does not renew leases, does not try again after a refusal, and
+///   sets no defaults.
 ///
 /// # Cancellation safety
-/// Every future may be dropped at any await. An operation that was sent may still take effect then, so the caller gives its id up with
-/// [`release`](Self::release). A backend must not let that release overtake the operation. A dropped [`acquire`](Self::acquire) leaves the
-/// queue even without a release.
+/// Every future may be dropped at any await. An operation that was sent may still take effect then,
+/// so the caller gives its id up with [`release`](Self::release). A backend must not let that
+/// release overtake the operation. A dropped [`acquire`](Self::acquire) leaves the queue even
+/// without a release.
 ///
 /// # Example
 /// `Arc<dyn LockBackend>`, `Arc<T>` and `Box<T>` are backends too:
@@ -79,25 +86,29 @@ use crate::{
 pub trait LockBackend: Any + Debug + Send + Sync {
     /// Tries once, without waiting.
     ///
-    /// The answer is [`Granted`](TryAcquire::Granted) if the request is compatible on each of its keys and nobody waits ahead. If the lease
-    /// of the id is live already, with the same mode, limit and permits, it is granted with the *same* token, and its expiry becomes
+    /// The answer is [`Granted`](TryAcquire::Granted) if the request is compatible on each of its
+    /// keys and nobody waits ahead. If the lease of the id is live already, with the same mode,
+    /// limit and permits, it is granted with the *same* token, and its expiry becomes
     /// `max(expiry, now + ttl)`. So a call whose reply was lost can be repeated.
     ///
-    /// Otherwise the answer is [`Held`](TryAcquire::Held), and nothing changed. The reason is [`Queue`](crate::ContentionReason::Queue) whenever
-    /// somebody else waits. An id that was released under a minimum hold is `Held` until that hold is over, and never revived.
+    /// Otherwise the answer is [`Held`](TryAcquire::Held), and nothing changed. The reason is
+    /// [`Queue`](crate::ContentionReason::Queue) whenever somebody else waits. An id that was
+    /// released under a minimum hold is `Held` until that hold is over, and never revived.
     ///
     /// # Errors
-    /// [`IdReused`](crate::ErrorKind::IdReused) (effect none) if the id is live with another mode, limit or permits, or
-    /// was released or given up before, or holds only some of the request's keys; [`LimitMismatch`](crate::ErrorKind::LimitMismatch) (effect
-    /// none) if a live lease or a waiter has another finite limit; or the backend failed.
+    /// [`IdReused`](crate::ErrorKind::IdReused) (effect none) if the id is live with another mode,
+    /// limit or permits, or was released or given up before, or holds only some of the request's
+    /// keys; [`LimitMismatch`](crate::ErrorKind::LimitMismatch) (effect none) if a live lease or a
+    /// waiter has another finite limit; or the backend failed.
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire>;
 
     /// Waits in the key's queue until it is granted or `deadline` comes, on the clock of
     /// [`runtime`](Self::runtime).
     ///
-    /// A free key is granted at once, even if the deadline has passed. At the deadline the request leaves the queue, and the answer is
-    /// [`TimedOut`](Acquire::TimedOut). The request then holds nothing, and its id is never granted again. The same is true of an id that
-    /// is released while it waits: its wait ends with [`IdReused`](crate::ErrorKind::IdReused).
+    /// A free key is granted at once, even if the deadline has passed. At the deadline the request
+    /// leaves the queue, and the answer is [`TimedOut`](Acquire::TimedOut). The request then holds
+    /// nothing, and its id is never granted again. The same is true of an id that is released while
+    /// it waits: its wait ends with [`IdReused`](crate::ErrorKind::IdReused).
     ///
     /// A backend without a queue returns [`poll_acquire(self, request, deadline)`](poll_acquire).
     ///
@@ -107,21 +118,24 @@ pub trait LockBackend: Any + Debug + Send + Sync {
 
     /// Makes the lease of `id` end no earlier than `ttl` from now.
     ///
-    /// The answer is [`Extended`](Extension::Extended) if the lease is live and was not released under a minimum hold. Its expiry becomes
-    /// `max(expiry, now + ttl)`. Otherwise the answer is [`Lost`](Extension::Lost), even if nobody else has taken the key.
+    /// The answer is [`Extended`](Extension::Extended) if the lease is live and was not released
+    /// under a minimum hold. Its expiry becomes `max(expiry, now + ttl)`. Otherwise the answer is
+    /// [`Lost`](Extension::Lost), even if nobody else has taken the key.
     ///
     /// # Errors
     /// The backend failed.
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension>;
 
-    /// Releases the lease of `id`. If the id holds nothing (yet), it is given up, and never granted later.
+    /// Releases the lease of `id`. If the id holds nothing (yet), it is given up, and never granted
+    /// later.
     ///
-    /// The answer is [`Released`](Release::Released) if the lease was live, and the key goes to the next waiter. With a minimum hold the
-    /// expiry becomes `max(now, granted + min_hold)` instead, and the lease can be neither extended nor revived. But if the backend knows
-    /// that no caller got the grant, the lease ends at once.
+    /// The answer is [`Released`](Release::Released) if the lease was live, and the key goes to the
+    /// next waiter. With a minimum hold the expiry becomes `max(now, granted + min_hold)` instead,
+    /// and the lease can be neither extended nor revived. But if the backend knows that no caller
+    /// got the grant, the lease ends at once.
     ///
-    /// If no lease of `id` was live, the answer is [`NotHeld`](Release::NotHeld). The leases of other ids are never touched. Repeating a
-    /// release is harmless.
+    /// If no lease of `id` was live, the answer is [`NotHeld`](Release::NotHeld). The leases of
+    /// other ids are never touched. Repeating a release is harmless.
     ///
     /// # Errors
     /// The backend failed.
@@ -136,8 +150,8 @@ pub trait LockBackend: Any + Debug + Send + Sync {
     /// What this backend can do, and how precise its expiry is.
     fn capabilities(&self) -> Capabilities;
 
-    /// The clock, randomness and tasks that this backend uses. A [`Locker`](crate::Locker) uses the same ones, so that both have the same
-    /// time.
+    /// The clock, randomness and tasks that this backend uses. A [`Locker`](crate::Locker) uses the
+    /// same ones, so that both have the same time.
     fn runtime(&self) -> &Runtime;
 
     /// Several operations in one round trip, if the backend can.
@@ -149,8 +163,8 @@ pub trait LockBackend: Any + Debug + Send + Sync {
     /// Making a writer a reader, and giving some permits back, if the backend can.
     fn downgrader(&self) -> Option<&dyn DowngradeBackend>;
 
-    /// Reads the key at one instant, in totals, at a constant cost. This grants the key to nobody. By default it calls
-    /// [`inspect`](Self::inspect), and costs as much.
+    /// Reads the key at one instant, in totals, at a constant cost. This grants the key to nobody.
+    /// By default it calls [`inspect`](Self::inspect), and costs as much.
     ///
     /// # Errors
     /// The backend failed.
@@ -158,11 +172,13 @@ pub trait LockBackend: Any + Debug + Send + Sync {
         Ok(KeySummary::from(&self.inspect(key).await?))
     }
 
-    /// Leaves the backend: this process is about to end, and holds nothing any more. A backend that keeps a list of possible holders removes
-    /// the process from it. Called by [`Locker::shutdown`](crate::Locker::shutdown). By default it does nothing.
+    /// Leaves the backend: this process is about to end, and holds nothing any more. A backend that
+    /// keeps a list of possible holders removes the process from it. Called by
+    /// [`Locker::shutdown`](crate::Locker::shutdown). By default it does nothing.
     async fn sign_off(&self) {}
 
-    /// The operation that a node of a [quorum](crate::wrap::QuorumBackend) needs, if the backend has it. By default it has not.
+    /// The operation that a node of a [quorum](crate::wrap::QuorumBackend) needs, if the backend
+    /// has it. By default it has not.
     fn voter(&self) -> Option<&dyn VotingBackend> {
         None
     }

@@ -9,8 +9,9 @@ use crate::{
     time::{timeout, timeout_at},
 };
 
-/// Waits by trying again with jittered backoff, for backends without a queue: their [`acquire`](LockBackend::acquire) is a call to this.
-/// Waiters are not served in order, so guarantee G6 does not hold.
+/// Waits by trying again with jittered backoff, for backends without a queue: their
+/// [`acquire`](LockBackend::acquire) is a call to this. Waiters are not served in order, so
+/// guarantee G6 does not hold.
 ///
 /// # Errors
 /// Those of [`try_acquire`](LockBackend::try_acquire). An error ends the wait at once if another
@@ -40,11 +41,12 @@ pub async fn poll_acquire_with(
     poll_acquire_woken(backend, request, deadline, policy, pending::<()>).await
 }
 
-/// As [`poll_acquire_with`], for a backend that may be notified when a key becomes free: the next try comes when the future of `woken` is
-/// ready, or after the policy's delay if that is sooner.
+/// As [`poll_acquire_with`], for a backend that may be notified when a key becomes free: the next
+/// try comes when the future of `woken` is ready, or after the policy's delay if that is sooner.
 ///
-/// `woken` is called before each try. The future that it returns must also be ready if the notification came between that call and the
-/// first poll, so that none is missed during the try. [`Notify::notified`](tokio::sync::Notify::notified) returns such a future.
+/// `woken` is called before each try. The future that it returns must also be ready if the
+/// notification came between that call and the first poll, so that none is missed during the try.
+/// [`Notify::notified`](tokio::sync::Notify::notified) returns such a future.
 ///
 /// # Errors
 /// As [`poll_acquire`].
@@ -141,14 +143,15 @@ pub(crate) async fn try_until<W: Future<Output = ()>, T: Future<Output = Result<
     }
 }
 
-/// Gives the id up, so that it is never granted after the wait. If every try was answered, the id holds nothing, and a failure here does no
-/// harm.
+/// Gives the id up, so that it is never granted after the wait. If every try was answered, the id
+/// holds nothing, and a failure here does no harm.
 async fn give_up(backend: &(impl LockBackend + ?Sized), request: &AcquireRequest) -> Result<()> {
     let each = request.keys().iter().map(|key| backend.release(key, request.id()));
     futures::future::join_all(each).await.into_iter().try_for_each(|released| released.map(drop))
 }
 
-/// When to try next: as planned, or when the lease in the way runs out, if that is known and sooner.
+/// When to try next: as planned, or when the lease in the way runs out, if that is known and
+/// sooner.
 fn wake_at(held: &Held, planned: Timestamp, now: Timestamp) -> Timestamp {
     let ends = held.retry_after.map(|after| now + after);
     let ends = ends.filter(|_| held.reason == ContentionReason::Lease);

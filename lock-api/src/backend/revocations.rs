@@ -1,4 +1,5 @@
-//! Notifies holders whose leases end early: by an administrator, or by a step of the backend's clock.
+//! Notifies holders whose leases end early: by an administrator, or by a step of the backend's
+//! clock.
 
 use std::{
     fmt::Debug,
@@ -13,32 +14,38 @@ pub trait RevocationListener: Debug + Send + Sync {
     /// The lease of `id` was revoked. Called for ids the listener may not know; must not block.
     fn revoked(&self, id: LeaseId);
 
-    /// As [`revoked`](Self::revoked), for a backend that knows which of the lease's keys was revoked. By default it calls `revoked`.
+    /// As [`revoked`](Self::revoked), for a backend that knows which of the lease's keys was
+    /// revoked. By default it calls `revoked`.
     fn revoked_on(&self, id: LeaseId, _key: &LockKey) {
         self.revoked(id);
     }
 
-    /// The lease of `id` can't be relied on: the server is out of reach, and a replica may take over
-    /// without it. It still has to be released. By default this calls [`revoked`](Self::revoked).
+    /// The lease of `id` can't be relied on: the server is out of reach, and a replica may take
+    /// over without it. It still has to be released. By default this calls
+    /// [`revoked`](Self::revoked).
     fn unconfirmed(&self, id: LeaseId) {
         self.revoked(id);
     }
 
-    /// The backend's clock stepped forward, by `by` at the most. The answer to a request that was sent at `seen` showed it. A lease that
-    /// was granted or extended by a request sent before `seen` ends `by` sooner than the backend had said. Must not block.
+    /// The backend's clock stepped forward, by `by` at the most. The answer to a request that was
+    /// sent at `seen` showed it. A lease that was granted or extended by a request sent before
+    /// `seen` ends `by` sooner than the backend had said. Must not block.
     fn clock_stepped(&self, by: Duration, seen: Timestamp);
 
-    /// Revocations before this call may have been missed: the backend receives them only from now on, or again after an interruption. A
-    /// locker then asks at once whether its leases are still held. Must not block. By default it does nothing.
+    /// Revocations before this call may have been missed: the backend receives them only from now
+    /// on, or again after an interruption. A locker then asks at once whether its leases are still
+    /// held. Must not block. By default it does nothing.
     fn may_have_missed(&self) {}
 }
 
-/// The listeners of a backend. The backend keeps this list, and calls one of its `notify` methods for each event.
+/// The listeners of a backend. The backend keeps this list, and calls one of its `notify` methods
+/// for each event.
 #[derive(Debug, Default)]
 pub struct RevocationListeners(Mutex<Vec<Weak<dyn RevocationListener>>>);
 
 impl RevocationListeners {
-    /// Notifies `listener` from now on, until it is dropped. A listener that is added twice is notified once.
+    /// Notifies `listener` from now on, until it is dropped. A listener that is added twice is
+    /// notified once.
     pub fn add(&self, listener: Weak<dyn RevocationListener>) {
         let mut listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         listeners.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&listener));
@@ -55,7 +62,8 @@ impl RevocationListeners {
         self.each(|listener| listener.revoked_on(id, key));
     }
 
-    /// Notifies all listeners of a forward step of the clock; see [`RevocationListener::clock_stepped`].
+    /// Notifies all listeners of a forward step of the clock; see
+    /// [`RevocationListener::clock_stepped`].
     pub fn notify_clock_stepped(&self, by: Duration, seen: Timestamp) {
         self.each(|listener| listener.clock_stepped(by, seen));
     }

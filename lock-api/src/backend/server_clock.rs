@@ -25,7 +25,8 @@ pub struct ServerClock {
     due: AtomicU64,
 }
 
-/// A reading of the server's clock: it showed `server` at some instant between `sent` and `received`.
+/// A reading of the server's clock: it showed `server` at some instant between `sent` and
+/// `received`.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     sent: Timestamp,
@@ -81,7 +82,8 @@ impl ServerClock {
         }
     }
 
-    /// The earliest time that the server's clock can show at `now`, unless it has stepped back. `None` before the first answer.
+    /// The earliest time that the server's clock can show at `now`, unless it has stepped back.
+    /// `None` before the first answer.
     #[must_use]
     pub fn certainly(&self, now: Timestamp) -> Option<u64> {
         let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -89,7 +91,8 @@ impl ServerClock {
         Some(last?.server.saturating_add(passed.try_into().unwrap_or(u64::MAX)))
     }
 
-    /// Compares an answer with the last one. Answers may be seen out of order, and one that is older than the last is ignored.
+    /// Compares an answer with the last one. Answers may be seen out of order, and one that is
+    /// older than the last is ignored.
     fn saw(&self, sent: Timestamp, received: Timestamp, server: u64) -> Option<Step> {
         let seen = Seen { sent, received, server };
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);

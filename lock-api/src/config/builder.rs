@@ -52,7 +52,8 @@ mod duration {
     pub(super) use crate::setting::deserialize_duration as deserialize;
 }
 
-/// The prefix of the variables that were read, for errors. Builders with the same settings are equal, wherever the settings came from.
+/// The prefix of the variables that were read, for errors. Builders with the same settings are
+/// equal, wherever the settings came from.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Origin(pub(super) Option<String>);
 
@@ -63,8 +64,8 @@ impl PartialEq for Origin {
 }
 
 impl ConfigBuilder {
-    /// How long a lease lasts unless the call says otherwise. At least `op_timeout` + drift, at most
-    /// `max_ttl`.
+    /// How long a lease lasts unless the call says otherwise. At least `op_timeout` + drift, at
+    /// most `max_ttl`.
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
@@ -83,14 +84,15 @@ impl ConfigBuilder {
         self
     }
 
-    /// How long one operation of the backend may take; from 1 ms to 1 minute. The backend may have its own, shorter limit
-    /// (`response_timeout` in leasehold-redis).
+    /// How long one operation of the backend may take; from 1 ms to 1 minute. The backend may have
+    /// its own, shorter limit (`response_timeout` in leasehold-redis).
     pub const fn op_timeout(mut self, op_timeout: Duration) -> Self {
         self.op_timeout = Some(op_timeout);
         self
     }
 
-    /// What is subtracted from a ttl to get the time for which the holder can rely on the lease: millionths of the ttl, and a fixed part.
+    /// What is subtracted from a ttl to get the time for which the holder can rely on the lease:
+    /// millionths of the ttl, and a fixed part.
     pub const fn drift(mut self, rate_ppm: u32, fixed: Duration) -> Self {
         self.drift_rate_ppm = Some(rate_ppm);
         self.drift_fixed = Some(fixed);
@@ -103,22 +105,23 @@ impl ConfigBuilder {
         self
     }
 
-    /// How long after a grant or renewal the next renewal is sent: at least 1 ms, and below half of the ttl without drift. If a call's ttl
-    /// is too short for this, the interval is a third of that ttl.
+    /// How long after a grant or renewal the next renewal is sent: at least 1 ms, and below half of
+    /// the ttl without drift. If a call's ttl is too short for this, the interval is a third of
+    /// that ttl.
     pub const fn renew_interval(mut self, interval: Duration) -> Self {
         self.renew_interval = Some(interval);
         self
     }
 
-    /// How long one renewal may take; at least 1 ms. Never longer than `op_timeout` and a sixth of the ttl, so
-    /// that there is time to repeat it.
+    /// How long one renewal may take; at least 1 ms. Never longer than `op_timeout` and a sixth of
+    /// the ttl, so that there is time to repeat it.
     pub const fn renew_timeout(mut self, timeout: Duration) -> Self {
         self.renew_timeout = Some(timeout);
         self
     }
 
-    /// How long before its end a lease counts as expiring: at least 1 ms, and below the ttl without drift. If a call's ttl is too short for
-    /// this, a quarter of that ttl is used.
+    /// How long before its end a lease counts as expiring: at least 1 ms, and below the ttl without
+    /// drift. If a call's ttl is too short for this, a quarter of that ttl is used.
     pub const fn expiring_before(mut self, before: Duration) -> Self {
         self.expiring_before = Some(before);
         self
@@ -145,8 +148,9 @@ impl ConfigBuilder {
     /// Checks everything.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for the first setting out of its bound, naming
-    /// it, its value and the bound, and the environment variable if [`env`](Self::env) read one for it.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for the first setting out of its bound,
+    /// naming it, its value and the bound, and the environment variable if [`env`](Self::env) read
+    /// one for it.
     pub fn build(mut self) -> Result<Config> {
         let environment = self.environment.0.take();
         self.checked().map_err(|error| match environment {
@@ -190,7 +194,8 @@ impl ConfigBuilder {
     }
 }
 
-/// A builder for the same configuration. Only its host and process can differ: they become those of the process that calls `build`.
+/// A builder for the same configuration. Only its host and process can differ: they become those of
+/// the process that calls `build`.
 impl From<Config> for ConfigBuilder {
     fn from(config: Config) -> Self {
         let Config { ttl, max_ttl, wait, op_timeout, drift, keep_alive, .. } = config;

@@ -7,10 +7,11 @@ use crate::{
 };
 
 impl ConfigBuilder {
-    /// Fills from the process's environment: `<prefix>TTL=30s`, `<prefix>KEEP_ALIVE=true`, and so on. The names are `TTL`, `MAX_TTL`,
-    /// `WAIT`, `OP_TIMEOUT`, `DRIFT_RATE_PPM`, `DRIFT_FIXED`, `KEEP_ALIVE`, `RENEW_INTERVAL`, `RENEW_TIMEOUT`, `EXPIRING_BEFORE`,
-    /// `MAX_LIFETIME` and `LABEL`. What is not set, or is empty, is left as it is; variables
-    /// under the prefix that name no setting are ignored. [`setting`] says how values are written.
+    /// Fills from the process's environment: `<prefix>TTL=30s`, `<prefix>KEEP_ALIVE=true`, and so
+    /// on. The names are `TTL`, `MAX_TTL`, `WAIT`, `OP_TIMEOUT`, `DRIFT_RATE_PPM`, `DRIFT_FIXED`,
+    /// `KEEP_ALIVE`, `RENEW_INTERVAL`, `RENEW_TIMEOUT`, `EXPIRING_BEFORE`, `MAX_LIFETIME` and
+    /// `LABEL`. What is not set, or is empty, is left as it is; variables under the prefix that
+    /// name no setting are ignored. [`setting`] says how values are written.
     ///
     /// ```
     /// use leasehold::Config;
@@ -21,8 +22,8 @@ impl ConfigBuilder {
     /// ```
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a value that can't be read, naming the setting and
-    /// not the value, which may be a secret in the wrong place.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a value that can't be read, naming the
+    /// setting and not the value, which may be a secret in the wrong place.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let mut filled = filled.map_err(|error| error.with_variable_under(prefix))?;

@@ -1,4 +1,5 @@
-//! The defaults of a locker: one set of values, checked in one place, filled by code, by `serde` or from environment variables.
+//! The defaults of a locker: one set of values, checked in one place, filled by code, by `serde` or
+//! from environment variables.
 
 mod builder;
 mod environment;
@@ -10,8 +11,9 @@ pub use builder::ConfigBuilder;
 
 use crate::{Backoff, Capabilities, DriftAllowance, Holder, Result, Ttl};
 
-/// The defaults and bounds of a [`Locker`](crate::Locker). It is always valid: [`ConfigBuilder::build`] checks the values, also those that
-/// come from `serde` (feature `serde`, for a field of your own settings) or from [`ConfigBuilder::env`].
+/// The defaults and bounds of a [`Locker`](crate::Locker). It is always valid:
+/// [`ConfigBuilder::build`] checks the values, also those that come from `serde` (feature `serde`,
+/// for a field of your own settings) or from [`ConfigBuilder::env`].
 ///
 /// | Setting | Default | Meaning |
 /// |---|---|---|
@@ -120,7 +122,8 @@ impl Config {
         self.renew_timeout.map_or(sixth, |timeout| timeout.min(sixth)).min(self.op_timeout)
     }
 
-    /// How long before its end a lease of `ttl` counts as expiring: what was set, if that is short enough for this ttl.
+    /// How long before its end a lease of `ttl` counts as expiring: what was set, if that is short
+    /// enough for this ttl.
     #[must_use]
     pub fn expiring_before(&self, ttl: Ttl) -> Duration {
         let valid = self.drift.rest_of(ttl);
@@ -151,7 +154,8 @@ impl Config {
         validate::call_ttl(ttl, self.max_ttl, self.drift)
     }
 
-    /// Warns, once for each locker, if the backend refuses leases of the default ttl. Otherwise only the errors of the calls would show it.
+    /// Warns, once for each locker, if the backend refuses leases of the default ttl. Otherwise
+    /// only the errors of the calls would show it.
     pub(crate) fn compare_with(&self, backend: &Capabilities) {
         if let Some(longest) = backend.longest_ttl().filter(|longest| self.ttl > *longest) {
             tracing::warn!(

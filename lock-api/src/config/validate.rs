@@ -1,11 +1,13 @@
-//! Every bound of the configuration, each with an error that names the field, the value and the bound.
+//! Every bound of the configuration, each with an error that names the field, the value and the
+//! bound.
 
 use std::time::Duration;
 
 use super::ConfigBuilder;
 use crate::{DriftAllowance, Error, Result, Ttl};
 
-/// The shortest setting for renewals. With less, renewals would follow each other without a pause, or have no time for an answer.
+/// The shortest setting for renewals. With less, renewals would follow each other without a pause,
+/// or have no time for an answer.
 const SHORTEST: Duration = Duration::from_millis(1);
 
 pub(super) fn max_ttl(max_ttl: Duration) -> Result<Ttl> {

@@ -8,15 +8,17 @@ use crate::{Error, FencingToken, LeaseId, Result};
 pub struct Fence {
     /// The lease's token.
     pub token: FencingToken,
-    /// The lease's id. Two sides of a split brain can grant equal tokens: then the resource accepts only the lease that it sees first.
+    /// The lease's id. Two sides of a split brain can grant equal tokens: then the resource accepts
+    /// only the lease that it sees first.
     pub owner: LeaseId,
     /// Whether others may hold the key at the same time: readers, and those who have a permit.
     pub shared: bool,
 }
 
 impl Fence {
-    /// The same fence, to write with: refused if others may hold the key at the same time. Two readers who both read a value, change
-    /// it and write it back would lose one of the changes, and no token tells them apart.
+    /// The same fence, to write with: refused if others may hold the key at the same time. Two
+    /// readers who both read a value, change it and write it back would lose one of the changes,
+    /// and no token tells them apart.
     ///
     /// ```
     /// # use leasehold::{FencingToken, LeaseId, fenced::Fence};
@@ -48,8 +50,9 @@ pub enum Admission {
     Refused(StaleFence),
 }
 
-/// Remembers the newest fence and refuses older ones: a greater token passes, an equal one only from the same owner. A shared fence is
-/// refused only after a newer exclusive one, not after a newer shared one. So a resource must take writes only from [`Fence::for_writing`].
+/// Remembers the newest fence and refuses older ones: a greater token passes, an equal one only
+/// from the same owner. A shared fence is refused only after a newer exclusive one, not after a
+/// newer shared one. So a resource must take writes only from [`Fence::for_writing`].
 ///
 /// ```
 /// use leasehold::{FencingToken, LeaseId, fenced::{Admission, Fence, FenceGate}};

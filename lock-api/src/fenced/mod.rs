@@ -1,15 +1,19 @@
-//! Resources that refuse a holder whose lease is over: the last line of defence, and the only exact one.
+//! Resources that refuse a holder whose lease is over: the last line of defence, and the only exact
+//! one.
 //!
-//! A lease expires, and a holder can be paused between its last check of the clock and its write. What makes that harmless is a resource
-//! that compares fencing tokens itself. It must do so on *read and write*. If only writes are checked, an update can be lost: the new
-//! holder reads, the stale one writes, and the new one overwrites that. So every access raises the fence, which is the greatest token that
-//! the resource has seen. A read raises it, too.
+//! A lease expires, and a holder can be paused between its last check of the clock and its write.
+//! What makes that harmless is a resource that compares fencing tokens itself. It must do so on
+//! *read and write*. If only writes are checked, an update can be lost: the new holder reads, the
+//! stale one writes, and the new one overwrites that. So every access raises the fence, which is
+//! the greatest token that the resource has seen. A read raises it, too.
 //!
-//! Holders that share a key, with read locks or permits, don't refuse each other, so they can't write. After a writer's access the resource
-//! refuses older shared holders, and after the access of a shared holder it refuses older writers.
+//! Holders that share a key, with read locks or permits, don't refuse each other, so they can't
+//! write. After a writer's access the resource refuses older shared holders, and after the access
+//! of a shared holder it refuses older writers.
 //!
-//! [`FencedStore`] is such a resource: a key-value store. [`FenceGate`] is the comparison without a store, for a resource of your own. In
-//! SQL, the comparison is a `WHERE` clause, as the `fenced_sql` example shows.
+//! [`FencedStore`] is such a resource: a key-value store. [`FenceGate`] is the comparison without a
+//! store, for a resource of your own. In SQL, the comparison is a `WHERE` clause, as the
+//! `fenced_sql` example shows.
 
 mod gate;
 
@@ -67,10 +71,11 @@ impl From<StaleFence> for crate::Error {
     }
 }
 
-/// A key-value store that takes part in fencing: every access shows the fence of the lease it is made under.
+/// A key-value store that takes part in fencing: every access shows the fence of the lease it is
+/// made under.
 ///
-/// Values are bytes, names any text of 1 to 512 bytes. The store should live where the data lives; it is independent of
-/// the backend that grants the leases.
+/// Values are bytes, names any text of 1 to 512 bytes. The store should live where the data lives;
+/// it is independent of the backend that grants the leases.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -101,8 +106,9 @@ pub trait FencedStore: fmt::Debug + Send + Sync + 'static {
     /// Writes a value and raises the fence to this one.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) if others may hold the key too, as [`Fence::for_writing`] says; else as [`read`](Self::read).
-    /// If the effect is unknown, the value may have been written.
+    /// [`Invalid`](crate::ErrorKind::Invalid) if others may hold the key too, as
+    /// [`Fence::for_writing`] says; else as [`read`](Self::read). If the effect is unknown, the
+    /// value may have been written.
     async fn write(&self, name: &str, fence: Fence, value: &[u8]) -> Result<FencedAccess<()>>;
 
     /// Removes a value; the fence stays.

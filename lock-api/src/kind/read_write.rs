@@ -5,9 +5,10 @@ use crate::{IntoLockKey, LockBackend, LockRequest, Locker, Mode};
 impl<B: LockBackend + ?Sized> Locker<B> {
     /// Starts a request to read what `key` protects: beside other readers, never beside a writer.
     ///
-    /// Each reader has its own lease, so a crashed reader keeps writers out for its ttl at the most. A reader that comes after a waiting
-    /// writer waits behind it, so that writers don't starve. Therefore a holder of a read lock that asks for a second one can wait for
-    /// itself; see [`ReentrantScope`](crate::ReentrantScope).
+    /// Each reader has its own lease, so a crashed reader keeps writers out for its ttl at the
+    /// most. A reader that comes after a waiting writer waits behind it, so that writers don't
+    /// starve. Therefore a holder of a read lock that asks for a second one can wait for itself;
+    /// see [`ReentrantScope`](crate::ReentrantScope).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -25,10 +26,11 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         self.lock(key).mode(Mode::READ)
     }
 
-    /// Starts a request to write what `key` protects. It is [`lock`](Self::lock) by another name: it excludes [readers](Self::read) and all
-    /// others who lock the key.
+    /// Starts a request to write what `key` protects. It is [`lock`](Self::lock) by another name:
+    /// it excludes [readers](Self::read) and all others who lock the key.
     ///
-    /// A writer that from now on only reads can let other readers in, but no writer, with [`downgrade`](crate::Guard::downgrade):
+    /// A writer that from now on only reads can let other readers in, but no writer, with
+    /// [`downgrade`](crate::Guard::downgrade):
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {

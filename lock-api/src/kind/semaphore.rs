@@ -7,14 +7,16 @@ use crate::{
     Result,
 };
 
-/// At most `limit` permits of a key are held at the same time, over all processes. Made by [`Locker::semaphore`].
+/// At most `limit` permits of a key are held at the same time, over all processes. Made by
+/// [`Locker::semaphore`].
 ///
-/// Each request gets its permits as one lease, which is renewed, lost and released independently of all others. The permits of a crashed
-/// holder come back after its ttl. Waiters are served in order, and nobody overtakes one who waits for many permits.
+/// Each request gets its permits as one lease, which is renewed, lost and released independently of
+/// all others. The permits of a crashed holder come back after its ttl. Waiters are served in
+/// order, and nobody overtakes one who waits for many permits.
 ///
-/// All processes must name the same limit. While one limit is in use, requests with another are refused
-/// ([`LimitMismatch`](crate::ErrorKind::LimitMismatch)). A [`resizable`](Self::resizable) semaphore accepts different limits at the same
-/// time.
+/// All processes must name the same limit. While one limit is in use, requests with another are
+/// refused ([`LimitMismatch`](crate::ErrorKind::LimitMismatch)). A [`resizable`](Self::resizable)
+/// semaphore accepts different limits at the same time.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -39,16 +41,17 @@ pub struct Semaphore<B: LockBackend + ?Sized = dyn LockBackend> {
     resizable: bool,
 }
 
-/// The limit that a resizable semaphore has at the backend. Each of its permits takes an equal share there. Every limit up to 22 divides
-/// this number without a remainder.
+/// The limit that a resizable semaphore has at the backend. Each of its permits takes an equal
+/// share there. Every limit up to 22 divides this number without a remainder.
 const BACKEND_LIMIT: u32 = 3_491_888_400;
 
-/// The greatest limit of a resizable semaphore. Shares are rounded down, and up to this limit the rest is smaller than one share: it has no
-/// room for another holder.
+/// The greatest limit of a resizable semaphore. Shares are rounded down, and up to this limit the
+/// rest is smaller than one share: it has no room for another holder.
 const MAX_RESIZABLE: u32 = 50_000;
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// A semaphore of `limit` permits. A bad key or a limit of 0 is reported when the semaphore is used.
+    /// A semaphore of `limit` permits. A bad key or a limit of 0 is reported when the semaphore is
+    /// used.
     #[must_use]
     pub fn semaphore(&self, key: impl IntoLockKey, limit: u32) -> Semaphore<B> {
         let (key, limit) = (key.into_lock_key(), Limit::new(limit));
@@ -57,12 +60,15 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 impl<B: LockBackend + ?Sized> Semaphore<B> {
-    /// The same semaphore, whose limit can be changed in a rolling deployment: processes with different limits share it, and there are
-    /// never more holders than the largest of these limits allows. Every process must call this, from the first deployment on. If some
-    /// don't, requests fail with [`LimitMismatch`](crate::ErrorKind::LimitMismatch). The limit is 50,000 at the most.
+    /// The same semaphore, whose limit can be changed in a rolling deployment: processes with
+    /// different limits share it, and there are never more holders than the largest of these limits
+    /// allows. Every process must call this, from the first deployment on. If some don't, requests
+    /// fail with [`LimitMismatch`](crate::ErrorKind::LimitMismatch). The limit is 50,000 at the
+    /// most.
     ///
-    /// At the backend, such a semaphore always has the same large number of permits. One permit takes half of them with a limit of 2, and a
-    /// quarter with a limit of 4. [`inspect`](Locker::inspect) shows the backend's numbers.
+    /// At the backend, such a semaphore always has the same large number of permits. One permit
+    /// takes half of them with a limit of 2, and a quarter with a limit of 4.
+    /// [`inspect`](Locker::inspect) shows the backend's numbers.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -88,7 +94,8 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
         self
     }
 
-    /// Starts a request for one lease with this many permits, at least 1 and at most the limit. Await it for a [`Guard`].
+    /// Starts a request for one lease with this many permits, at least 1 and at most the limit.
+    /// Await it for a [`Guard`].
     pub fn permits(&self, permits: u32) -> LockRequest<B> {
         self.request(permits).unwrap_or_else(|error| self.locker.request(Err(error)))
     }
@@ -119,8 +126,8 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
     /// Waits for a permit with the defaults.
     ///
     /// # Errors
-    /// As [`LockRequest::acquire`]; [`LimitMismatch`](crate::ErrorKind::LimitMismatch) while another limit is in use;
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a limit of 0.
+    /// As [`LockRequest::acquire`]; [`LimitMismatch`](crate::ErrorKind::LimitMismatch) while
+    /// another limit is in use; [`Invalid`](crate::ErrorKind::Invalid) for a limit of 0.
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
@@ -131,7 +138,8 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
     /// Waits for one lease with this many permits, with the defaults.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire); [`Invalid`](crate::ErrorKind::Invalid) for none, or more than the limit.
+    /// As [`acquire`](Self::acquire); [`Invalid`](crate::ErrorKind::Invalid) for none, or more than
+    /// the limit.
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
@@ -139,10 +147,12 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
         self.permits(permits).acquire()
     }
 
-    /// Waits for a permit, runs `body` under it, gives it back, and returns what the body returned; see [`Locker::with`].
+    /// Waits for a permit, runs `body` under it, gives it back, and returns what the body returned;
+    /// see [`Locker::with`].
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire); [`LeaseLost`](crate::ErrorKind::LeaseLost) if the body was stopped.
+    /// As [`acquire`](Self::acquire); [`LeaseLost`](crate::ErrorKind::LeaseLost) if the body was
+    /// stopped.
     ///
     /// # Cancellation safety
     /// The body is dropped and the permit given back in the background.
@@ -165,12 +175,13 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
         self.permits(1).try_acquire()
     }
 
-    /// How many permits nobody holds at this moment. It may change before you read the answer, and those who wait
-    /// come first: to use a permit, take it.
+    /// How many permits nobody holds at this moment. It may change before you read the answer, and
+    /// those who wait come first: to use a permit, take it.
     ///
     /// # Errors
     /// [`Invalid`](crate::ErrorKind::Invalid) for a bad key or a limit of 0;
-    /// [`LimitMismatch`](crate::ErrorKind::LimitMismatch) while another limit is in use; else the backend failed.
+    /// [`LimitMismatch`](crate::ErrorKind::LimitMismatch) while another limit is in use; else the
+    /// backend failed.
     ///
     /// # Cancellation safety
     /// Changes nothing.

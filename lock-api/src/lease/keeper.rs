@@ -1,4 +1,5 @@
-//! One task per locker that renews its leases on time, and notifies their holders on time when a lease expires.
+//! One task per locker that renews its leases on time, and notifies their holders on time when a
+//! lease expires.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -37,7 +38,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Schedule {
     leases: HashMap<LeaseId, Entry, RandomState>,
-    /// The next event of each lease, in order. At the same instant, the lease that was registered first comes first.
+    /// The next event of each lease, in order. At the same instant, the lease that was registered
+    /// first comes first.
     events: BTreeMap<(Timestamp, u64), LeaseId>,
     last_number: u64,
     /// When the task's timer will wake the task.
@@ -75,8 +77,8 @@ impl Keeper {
         self.worker.is_running()
     }
 
-    /// Subscribes to the backend's revocations. Each start does so, because the backend's subscription may have ended with the last
-    /// executor.
+    /// Subscribes to the backend's revocations. Each start does so, because the backend's
+    /// subscription may have ended with the last executor.
     fn listen<B: LockBackend + ?Sized>(&self, backend: &B) {
         if let Some(admin) = backend.admin() {
             let shared: Arc<dyn RevocationListener> = Arc::<Shared>::clone(&self.shared);
@@ -140,7 +142,8 @@ impl Drop for Keeper {
     }
 }
 
-/// Never let a record notify its holder while the schedule is locked: the holder may call the keeper, which locks the schedule.
+/// Never let a record notify its holder while the schedule is locked: the holder may call the
+/// keeper, which locks the schedule.
 impl Shared {
     fn lose(&self, id: LeaseId, loss: Loss) {
         if let Some(record) = self.record(id) {
@@ -161,7 +164,8 @@ impl Shared {
         self.schedule().leases.get(&id).map(|entry| Arc::clone(&entry.record))
     }
 
-    /// Handles the next event of every lease for which it is due, or nearly due. Returns the leases to renew now.
+    /// Handles the next event of every lease for which it is due, or nearly due. Returns the leases
+    /// to renew now.
     fn tick(&self, now: Timestamp) -> Vec<Arc<Record>> {
         let due = self.schedule().due(now);
         let mut renewals = Vec::new();
@@ -238,7 +242,8 @@ impl Schedule {
         entries.into_iter().map(|entry| Arc::clone(&entry.record)).collect()
     }
 
-    /// Schedules the next event of a lease after a change. Returns whether the task must wake sooner than planned.
+    /// Schedules the next event of a lease after a change. Returns whether the task must wake
+    /// sooner than planned.
     fn update(&mut self, id: LeaseId) -> bool {
         let Some(entry) = self.leases.get_mut(&id) else {
             return false;
@@ -269,7 +274,8 @@ impl Schedule {
     }
 }
 
-/// The keeper's task. It does not keep the backend alive: the backend is dropped with the last clone of the locker.
+/// The keeper's task. It does not keep the backend alive: the backend is dropped with the last
+/// clone of the locker.
 async fn run<B: LockBackend + ?Sized>(shared: Arc<Shared>, backend: Weak<B>, runtime: Runtime) {
     shared.schedule().resume();
     let (mut renewals, mut confirmations) = (FuturesUnordered::new(), FuturesUnordered::new());
@@ -301,7 +307,8 @@ async fn run<B: LockBackend + ?Sized>(shared: Arc<Shared>, backend: Weak<B>, run
     }
 }
 
-/// Groups leases into batches. A batch has one timeout, so it has only leases whose renewals have the same timeout.
+/// Groups leases into batches. A batch has one timeout, so it has only leases whose renewals have
+/// the same timeout.
 fn batches(due: Vec<Arc<Record>>) -> Vec<Vec<Arc<Record>>> {
     let mut by_timeout: BTreeMap<Option<Duration>, Vec<Arc<Record>>> = BTreeMap::new();
     for record in due {

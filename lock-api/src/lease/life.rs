@@ -12,8 +12,8 @@ pub(crate) enum End {
     Lost(Loss),
 }
 
-/// Renewals that are due within this time are sent together. Sending them together, and not the schedule's data structure, makes keeping
-/// 100,000 leases cheap.
+/// Renewals that are due within this time are sent together. Sending them together, and not the
+/// schedule's data structure, makes keeping 100,000 leases cheap.
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 
 /// What was set when the lease was requested.
@@ -44,8 +44,9 @@ pub(crate) struct KeepAlive {
 pub(crate) struct Life {
     terms: Terms,
     phase: Phase,
-    /// When the last forward step of the backend's clock was seen, and the sum of all steps. If `valid_until` is known from a request that
-    /// was sent before that instant, the lease ends this much sooner.
+    /// When the last forward step of the backend's clock was seen, and the sum of all steps. If
+    /// `valid_until` is known from a request that was sent before that instant, the lease ends this
+    /// much sooner.
     stepped: Option<(Timestamp, Duration)>,
 }
 
@@ -95,8 +96,8 @@ impl Life {
         &self.terms
     }
 
-    /// Notes that the lease was granted. `early` returns the share of the first interval by which the first renewal comes sooner, so that
-    /// leases granted together are not renewed together.
+    /// Notes that the lease was granted. `early` returns the share of the first interval by which
+    /// the first renewal comes sooner, so that leases granted together are not renewed together.
     pub(crate) fn granted(&mut self, grant: &Grant, early: impl FnOnce() -> f64) {
         if !matches!(self.phase, Phase::Registered) {
             return;
@@ -115,7 +116,8 @@ impl Life {
         });
     }
 
-    /// Notes that the backend confirmed an extension by `ttl` that was sent at `since`. This never shortens the lease.
+    /// Notes that the backend confirmed an extension by `ttl` that was sent at `since`. This never
+    /// shortens the lease.
     pub(crate) fn extended(&mut self, since: Timestamp, ttl: Ttl) {
         let valid_until = self.certain_end(since, ttl);
         if let Phase::Held(holding) = &mut self.phase {
@@ -126,8 +128,9 @@ impl Life {
         }
     }
 
-    /// Notes that the backend's clock stepped forward by `by`. The answer to a request that was sent at `seen` showed the step. If
-    /// `valid_until` is known from an earlier request, the lease ends sooner.
+    /// Notes that the backend's clock stepped forward by `by`. The answer to a request that was
+    /// sent at `seen` showed the step. If `valid_until` is known from an earlier request, the lease
+    /// ends sooner.
     pub(crate) fn clock_stepped(&mut self, by: Duration, seen: Timestamp) {
         let before = self.stepped.map_or(Duration::ZERO, |(_, before)| before);
         self.stepped = Some((seen, before.saturating_add(by)));
@@ -146,7 +149,8 @@ impl Life {
         }
     }
 
-    /// Renews the lease also for another user, who has its own `keep_alive`. The renewals go on for the longer of the two lifetimes.
+    /// Renews the lease also for another user, who has its own `keep_alive`. The renewals go on for
+    /// the longer of the two lifetimes.
     pub(crate) fn keep_alive(&mut self, keep_alive: KeepAlive, now: Timestamp) {
         let Phase::Held(holding) = &mut self.phase else {
             return;
@@ -171,12 +175,14 @@ impl Life {
         self.next_try(|keep_alive| since + keep_alive.interval);
     }
 
-    /// Notes that a renewal by the keep-alive failed, and its effect is unknown: the next one comes soon.
+    /// Notes that a renewal by the keep-alive failed, and its effect is unknown: the next one comes
+    /// soon.
     pub(crate) fn renewal_failed(&mut self, now: Timestamp) {
         self.next_try(|keep_alive| now + keep_alive.retry);
     }
 
-    /// Notes that the renewal under way will get no answer, because the task that sent it has ended.
+    /// Notes that the renewal under way will get no answer, because the task that sent it has
+    /// ended.
     pub(crate) fn renewal_abandoned(&mut self) {
         if let Phase::Held(Holding { renewal: Some(renewal), .. }) = &mut self.phase {
             renewal.in_flight = false;
@@ -202,8 +208,9 @@ impl Life {
         first
     }
 
-    /// Returns what is due at `now`. A lease past its end is lost from this call on, whatever the backend answers later. A renewal may be
-    /// due a little early, so that many are sent together. The other events are exact.
+    /// Returns what is due at `now`. A lease past its end is lost from this call on, whatever the
+    /// backend answers later. A renewal may be due a little early, so that many are sent together.
+    /// The other events are exact.
     pub(crate) fn tick(&mut self, now: Timestamp) -> Due {
         if self.tick_loss(now) {
             return Due { lost: true, ..Due::default() };

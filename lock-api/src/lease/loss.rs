@@ -19,10 +19,11 @@ pub enum Loss {
     Refused,
     /// An administrator revoked it.
     Revoked,
-    /// The locker was shut down, and its guard was still alive near the end of the shutdown's timeout.
+    /// The locker was shut down, and its guard was still alive near the end of the shutdown's
+    /// timeout.
     Shutdown,
-    /// The backend's server was out of reach before its replicas had confirmed the lease. One of them
-    /// may take over without it.
+    /// The backend's server was out of reach before its replicas had confirmed the lease. One of
+    /// them may take over without it.
     Unconfirmed,
 }
 

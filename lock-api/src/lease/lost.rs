@@ -28,11 +28,13 @@ fn resume(background: &Weak<dyn Background>) {
     }
 }
 
-/// Ready once the lease is lost; never if it is released. Made by [`Lease::lost`](crate::Lease::lost).
+/// Ready once the lease is lost; never if it is released. Made by
+/// [`Lease::lost`](crate::Lease::lost).
 ///
-/// Each poll reads the clock, so a holder that was paused beyond the end of its lease learns of the loss before it does anything else. If
-/// the clock can wait on this thread, the future has its own timer, and needs no other task. If the tasks that renew leases ended with
-/// their executor, each poll starts them again. Cancel safe.
+/// Each poll reads the clock, so a holder that was paused beyond the end of its lease learns of the
+/// loss before it does anything else. If the clock can wait on this thread, the future has its own
+/// timer, and needs no other task. If the tasks that renew leases ended with their executor, each
+/// poll starts them again. Cancel safe.
 #[must_use = "futures do nothing unless polled"]
 pub struct Lost {
     record: Arc<Record>,
@@ -94,7 +96,8 @@ impl std::fmt::Debug for Lost {
     }
 }
 
-/// Ready when the lease is about to run out, or is over. Made by [`Lease::expiring`](crate::Lease::expiring).
+/// Ready when the lease is about to run out, or is over. Made by
+/// [`Lease::expiring`](crate::Lease::expiring).
 ///
 /// As [`Lost`], it sets its own timer. Cancel safe.
 #[must_use = "futures do nothing unless polled"]

@@ -1,8 +1,8 @@
 //! A lease's life in this process: registered → held → expiring → lost or released.
 //!
-//! [`life`] is that state machine, without clock or I/O. [`record`] shares one life between the guard, the code that works under the lease,
-//! and the keeper. [`keeper`] renews leases and reports their loss. [`reaper`] releases what was dropped, and [`again`] has the releases
-//! that failed.
+//! [`life`] is that state machine, without clock or I/O. [`record`] shares one life between the
+//! guard, the code that works under the lease, and the keeper. [`keeper`] renews leases and reports
+//! their loss. [`reaper`] releases what was dropped, and [`again`] has the releases that failed.
 
 pub(crate) mod keeper;
 mod life;

@@ -27,7 +27,8 @@ pub(crate) struct Record {
     grant: OnceLock<(FencingToken, Timestamp)>,
     life: Mutex<Life>,
     changed: Notify,
-    /// Cancelled when the lease is lost. Made when it is first asked for: most leases end without one.
+    /// Cancelled when the lease is lost. Made when it is first asked for: most leases end without
+    /// one.
     lost: OnceLock<CancellationToken>,
     /// As `lost`, but one token for all leases of the set that this one belongs to.
     any_lost: OnceLock<CancellationToken>,
@@ -97,7 +98,8 @@ impl Record {
         leaves_room || self.downgraded.load(Ordering::Acquire)
     }
 
-    /// Notes that others may hold the key too from now on: the lease became a read lock, or gave permits back.
+    /// Notes that others may hold the key too from now on: the lease became a read lock, or gave
+    /// permits back.
     pub(crate) fn downgraded(&self) {
         self.downgraded.store(true, Ordering::Release);
     }
@@ -138,7 +140,8 @@ impl Record {
         make: impl FnOnce() -> CancellationToken,
     ) -> &'a CancellationToken {
         let lost = token.get_or_init(make);
-        // If the lease was lost before the token was made, it is cancelled here. A later loss finds the token and cancels it.
+        // If the lease was lost before the token was made, it is cancelled here. A later loss finds
+        // the token and cancels it.
         if self.loss().is_some() {
             lost.cancel();
         }
@@ -206,7 +209,8 @@ impl Record {
         first
     }
 
-    /// Ends the life because the backend says that the lease is over on `key`, which is one of the lease's keys.
+    /// Ends the life because the backend says that the lease is over on `key`, which is one of the
+    /// lease's keys.
     pub(crate) fn lose_on(&self, key: &LockKey, loss: Loss, now: Timestamp) {
         if self.keys().len() > 1 && self.ended().is_none() && self.keys().contains(key) {
             let _first = self.lost_on.set(key.clone());
@@ -214,7 +218,8 @@ impl Record {
         self.end(End::Lost(loss), now);
     }
 
-    /// The key on which the loss was found; the first of several if it was not found on one of them.
+    /// The key on which the loss was found; the first of several if it was not found on one of
+    /// them.
     pub(crate) fn lost_key(&self) -> &LockKey {
         self.lost_on.get().unwrap_or_else(|| self.request.key())
     }

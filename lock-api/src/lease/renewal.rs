@@ -9,14 +9,17 @@ use crate::{
     time::timeout_at,
 };
 
-/// The most leases in one batch. A server may run a batch as one script, and serves nobody else while that runs.
+/// The most leases in one batch. A server may run a batch as one script, and serves nobody else
+/// while that runs.
 pub(super) const BATCH: usize = 512;
 
-/// How long the backend may take to say whether leases are still held, and the pause before it is asked again.
+/// How long the backend may take to say whether leases are still held, and the pause before it is
+/// asked again.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Renews these leases, whose tries all have the same timeout, and writes the answers into their records.
+/// Renews these leases, whose tries all have the same timeout, and writes the answers into their
+/// records.
 pub(super) async fn renew<B: LockBackend + ?Sized>(
     backend: &B,
     runtime: &Runtime,
@@ -73,7 +76,8 @@ pub(super) async fn confirm<B: LockBackend + ?Sized>(
     }
 }
 
-/// What became of one lease, the worst answer over its keys: a lease over several keys is lost with any of them.
+/// What became of one lease, the worst answer over its keys: a lease over several keys is lost with
+/// any of them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Answer<'a> {
     Held,
@@ -110,13 +114,15 @@ async fn ask<'a, B: LockBackend + ?Sized>(
             let answer = answers.next().unwrap_or_else(|| Err(Error::no_answer("extend", timeout)));
             Answer::of(key, &observe::report_error("renew", Some(key), answer))
         });
-        // This reads the answers for all keys of the lease: those of the next lease come after them.
+        // This reads the answers for all keys of the lease: those of the next lease come after
+        // them.
         each.max().unwrap_or(Answer::Unknown)
     });
     each.collect()
 }
 
-/// Extends all in one batch, or concurrently if the backend has no batches. Returns an answer for each.
+/// Extends all in one batch, or concurrently if the backend has no batches. Returns an answer for
+/// each.
 pub(crate) async fn extend_all<B: LockBackend + ?Sized>(
     backend: &B,
     runtime: &Runtime,
@@ -124,7 +130,8 @@ pub(crate) async fn extend_all<B: LockBackend + ?Sized>(
     timeout: Duration,
 ) -> Vec<Result<Extension>> {
     let since = runtime.now();
-    // The backend stops a little before the timeout, so that the answers that it has by then still arrive.
+    // The backend stops a little before the timeout, so that the answers that it has by then still
+    // arrive.
     let extending = extend(backend, requests, since + timeout * 7 / 8);
     let answers = timeout_at(runtime.clock(), since + timeout, extending).await;
     let mut answers = answers.unwrap_or_default();

@@ -6,8 +6,8 @@ use crate::{Backoff, Timestamp};
 
 const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(2));
 
-/// Jobs that wait for their next try. They share one pause, because the cause is not a single job: the backend can't be reached. The pauses
-/// grow until it answers again.
+/// Jobs that wait for their next try. They share one pause, because the cause is not a single job:
+/// the backend can't be reached. The pauses grow until it answers again.
 #[derive(Debug)]
 pub(super) struct Retries<T> {
     jobs: VecDeque<T>,

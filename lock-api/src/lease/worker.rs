@@ -1,5 +1,6 @@
-//! A background task of a locker. Each executor that uses the locker has such a task, but only one of the tasks works. When the executor of
-//! that task ends, the task of another executor takes over.
+//! A background task of a locker. Each executor that uses the locker has such a task, but only one
+//! of the tasks works. When the executor of that task ends, the task of another executor takes
+//! over.
 
 use std::{
     future::Future,
@@ -13,8 +14,9 @@ use tokio::sync::Notify;
 
 use crate::{Runtime, Timestamp};
 
-/// Decides which of these tasks works. A locker may outlive the executor that it was first used on, for example as a `static` in tests. The
-/// task then ends with that executor, and the task on another one continues its work.
+/// Decides which of these tasks works. A locker may outlive the executor that it was first used on,
+/// for example as a `static` in tests. The task then ends with that executor, and the task on
+/// another one continues its work.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Worker(Arc<Turns>);
 
@@ -24,7 +26,8 @@ struct Turns {
     ended: Notify,
     /// The executors that have a task.
     executors: Mutex<Vec<u64>>,
-    /// The number of one of these executors plus 1, or 0. It makes the usual case fast: most lockers are used on a single executor.
+    /// The number of one of these executors plus 1, or 0. It makes the usual case fast: most
+    /// lockers are used on a single executor.
     latest: AtomicU64,
 }
 
@@ -39,8 +42,8 @@ impl Worker {
         self.0.executors().len() <= 1
     }
 
-    /// Starts `task` on the current executor, whose number is `executor`, unless that has one already. If no task can be started here, a
-    /// task on another executor is enough.
+    /// Starts `task` on the current executor, whose number is `executor`, unless that has one
+    /// already. If no task can be started here, a task on another executor is enough.
     pub(crate) fn ensure<F>(&self, runtime: &Runtime, executor: u64, task: impl FnOnce() -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -70,7 +73,8 @@ impl Turns {
         self.executors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until no other task is at work. The turn goes to whichever task runs first, because the executor of another may be blocked.
+    /// Waits until no other task is at work. The turn goes to whichever task runs first, because
+    /// the executor of another may be blocked.
     async fn turn(&self) -> Turn<'_> {
         loop {
             let ended = self.ended.notified();

@@ -1,4 +1,5 @@
-//! Sends the request for a lease. If the caller is gone before it has the guard, the lease is released in the background.
+//! Sends the request for a lease. If the caller is gone before it has the guard, the lease is
+//! released in the background.
 
 use std::{
     pin::{Pin, pin},
@@ -25,12 +26,12 @@ use crate::{
     observe::{AcquisitionReport, Outcome},
 };
 
-/// The first renewal of a lease comes earlier by a random share of the renewal interval, between 0 and this. Otherwise, leases that were
-/// granted together would always be renewed together.
+/// The first renewal of a lease comes earlier by a random share of the renewal interval, between 0
+/// and this. Otherwise, leases that were granted together would always be renewed together.
 const MAX_RENEWAL_JITTER: f64 = 0.2;
 
-/// What the backend decided: the guard, or what was in the way. `Conflict` is boxed: it is large, and would make the result of every grant
-/// as large.
+/// What the backend decided: the guard, or what was in the way. `Conflict` is boxed: it is large,
+/// and would make the result of every grant as large.
 type Decision<G> = std::result::Result<G, Box<Conflict>>;
 
 /// The guard, and when its grant arrived.
@@ -80,8 +81,9 @@ impl<B: LockBackend + ?Sized> CheckedRequest<B> {
             }
         });
         let decision = match acquiring.instrument(report.span()).await {
-            // After a start or a failover the server is in quarantine: for a while it grants no new locks, even if nobody holds the key. The
-            // caller gets an error. If told that the key is held, the caller might leave the work to the holder, but there may be none.
+            // After a start or a failover the server is in quarantine: for a while it grants no new
+            // locks, even if nobody holds the key. The caller gets an error. If told that the key
+            // is held, the caller might leave the work to the holder, but there may be none.
             Ok(Err(conflict)) if conflict.held.reason == ContentionReason::Quarantine => {
                 Err(quarantine_error(record.request().key(), conflict.held))
             }
@@ -112,12 +114,14 @@ struct PendingAcquisition<'a, B: LockBackend + ?Sized> {
     record: &'a Arc<Record>,
     /// An instant before anything was sent.
     started: Timestamp,
-    /// Whether the lease must be released when this is dropped: the backend may have granted it, or may still grant it.
+    /// Whether the lease must be released when this is dropped: the backend may have granted it, or
+    /// may still grant it.
     needs_release: bool,
 }
 
 impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
-    /// Registers the lease with the keeper, which renews leases and reports their loss. Nothing is sent yet.
+    /// Registers the lease with the keeper, which renews leases and reports their loss. Nothing is
+    /// sent yet.
     fn register(
         core: &'a Arc<Core<B>>,
         record: &'a Arc<Record>,
@@ -126,7 +130,8 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         core.start();
         core.keeper.register(Arc::clone(record));
         let pending = Self { core, record, started, needs_release: false };
-        // Checked after the registration, so that a shutdown that begins later finds the lease and waits for its end.
+        // Checked after the registration, so that a shutdown that begins later finds the lease and
+        // waits for its end.
         if core.closing.is_cancelled() {
             return Err(closed(Effect::None).with_key(pending.key()));
         }
@@ -159,7 +164,8 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         let (core, request) = (self.core, self.record.request());
         let timeout = core.config().op_timeout_for(request.ttl());
         let trying = core.backend().try_acquire(request);
-        // The reaper sends releases in the background. Those that it has not sent yet go first: one of them may free the key.
+        // The reaper sends releases in the background. Those that it has not sent yet go first: one
+        // of them may free the key.
         let trying = pin!(core.reaper.send_after_releases(core.runtime(), request.keys(), trying));
         match self.send(timeout, trying).await? {
             TryAcquire::Granted(grant) => self.granted(&grant).map(Ok),
@@ -179,7 +185,8 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         self.granted(&grant).map(Ok)
     }
 
-    /// Sends the request, and waits for the answer until `timeout` is over or the locker is shut down.
+    /// Sends the request, and waits for the answer until `timeout` is over or the locker is shut
+    /// down.
     async fn send<T>(
         &mut self,
         timeout: Duration,
@@ -205,7 +212,8 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         self.record.request().key()
     }
 
-    /// Returns why the backend did not grant the request. The request certainly holds nothing and no longer waits.
+    /// Returns why the backend did not grant the request. The request certainly holds nothing and
+    /// no longer waits.
     fn not_granted(mut self, held: Held) -> Box<Conflict> {
         self.needs_release = false;
         Box::new(Conflict::of(self.record.request(), held))

@@ -11,7 +11,8 @@ use crate::{
 };
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// Reads who holds a key, and who waits for it. A lease of this locker whose guard was dropped before is no longer shown.
+    /// Reads who holds a key, and who waits for it. A lease of this locker whose guard was dropped
+    /// before is no longer shown.
     ///
     /// # Errors
     /// [`Invalid`](crate::ErrorKind::Invalid) for a bad key; else the backend failed.
@@ -23,8 +24,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         self.look(&key, self.core.backend().inspect(&key)).await
     }
 
-    /// Reads who holds a key exclusively, or how many of its permits are taken. This costs the same however many hold the key or wait for
-    /// it, so it suits frequent calls.
+    /// Reads who holds a key exclusively, or how many of its permits are taken. This costs the same
+    /// however many hold the key or wait for it, so it suits frequent calls.
     ///
     /// # Errors
     /// As [`inspect`](Self::inspect).
@@ -44,8 +45,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         self.core.within_op_timeout("inspect", looking).await
     }
 
-    /// Whether any lease of `key` is live at this moment. It may change before you read the answer: to work on the
-    /// key, take it.
+    /// Whether any lease of `key` is live at this moment. It may change before you read the answer:
+    /// to work on the key, take it.
     ///
     /// # Errors
     /// As [`inspect`](Self::inspect).
@@ -57,12 +58,14 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         Ok(self.summary(key?).await?.is_locked())
     }
 
-    /// Ends every lease of `key`: all readers, and all permits of a semaphore. This is for administrators. A former holder may work on
-    /// until it notices, and until then only the fencing token protects the resource. To free a single stuck permit, end its process: the
+    /// Ends every lease of `key`: all readers, and all permits of a semaphore. This is for
+    /// administrators. A former holder may work on until it notices, and until then only the
+    /// fencing token protects the resource. To free a single stuck permit, end its process: the
     /// permit comes back after its ttl.
     ///
     /// # Errors
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't; else as [`inspect`](Self::inspect).
+    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't; else as
+    /// [`inspect`](Self::inspect).
     ///
     /// # Cancellation safety
     /// It may have taken effect.
@@ -74,11 +77,13 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         revoked.inspect(|revoked| observe::revoked(&key, *revoked))
     }
 
-    /// Every key in use that begins with `prefix`, in order and each once, with who holds it and who waits for it. The prefix is taken
-    /// literally, so `*` is no wildcard. The empty prefix matches all.
+    /// Every key in use that begins with `prefix`, in order and each once, with who holds it and
+    /// who waits for it. The prefix is taken literally, so `*` is no wildcard. The empty prefix
+    /// matches all.
     ///
-    /// The keys are read one after the other: the list as a whole is not of one instant. A key that is held or waited for during the whole
-    /// call is in it. For many keys, [`list_page`](Self::list_page) needs less memory.
+    /// The keys are read one after the other: the list as a whole is not of one instant. A key that
+    /// is held or waited for during the whole call is in it. For many keys,
+    /// [`list_page`](Self::list_page) needs less memory.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -96,7 +101,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     ///
     /// # Errors
     /// [`Invalid`](crate::ErrorKind::Invalid) for a prefix that no key can have;
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't list; else the backend failed.
+    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't list; else the backend
+    /// failed.
     ///
     /// # Cancellation safety
     /// Changes nothing.
@@ -115,10 +121,12 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         Ok(listed.map(|(key, state)| ListedKey { key, state }).collect())
     }
 
-    /// One page of what [`list`](Self::list) returns; see [`AdminBackend::list`] for what pages together promise.
+    /// One page of what [`list`](Self::list) returns; see [`AdminBackend::list`] for what pages
+    /// together promise.
     ///
     /// # Errors
-    /// As [`list`](Self::list), and [`Invalid`](crate::ErrorKind::Invalid) for a cursor of another backend.
+    /// As [`list`](Self::list), and [`Invalid`](crate::ErrorKind::Invalid) for a cursor of another
+    /// backend.
     ///
     /// # Cancellation safety
     /// Changes nothing.

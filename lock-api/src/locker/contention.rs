@@ -8,7 +8,8 @@ use crate::{
     LockBackend, LockKey, Mode, Result, time,
 };
 
-/// Why the request was not granted, and on which key. For several keys the backend does not say which one it was; then `key` is `None`.
+/// Why the request was not granted, and on which key. For several keys the backend does not say
+/// which one it was; then `key` is `None`.
 #[derive(Debug)]
 pub(super) struct Conflict {
     pub(super) key: Option<LockKey>,
@@ -24,7 +25,8 @@ impl Conflict {
         Self { key: only.then(|| request.key().clone()), held }
     }
 
-    /// Finds out which of several keys was held. If none of them is held any more, `key` stays `None`.
+    /// Finds out which of several keys was held. If none of them is held any more, `key` stays
+    /// `None`.
     pub(super) async fn find_key<B>(self, core: &Core<B>, request: &AcquireRequest) -> Self
     where
         B: LockBackend + ?Sized,
@@ -96,7 +98,8 @@ pub(super) fn quarantine_error(key: &LockKey, held: Held) -> Error {
     error.with_operation("acquire").with_key(key).with_held(held)
 }
 
-/// Adds to `error` the key that caused it. For a request of several keys, the backend always names the first.
+/// Adds to `error` the key that caused it. For a request of several keys, the backend always names
+/// the first.
 pub(super) async fn add_key_at_fault<B>(
     core: &Core<B>,
     request: &AcquireRequest,

@@ -16,8 +16,8 @@ use crate::{
     observe, time,
 };
 
-/// How often to yield, at the most, while a task still uses a mock backend. The test may keep the mock itself, so the wait must have an
-/// end.
+/// How often to yield, at the most, while a task still uses a mock backend. The test may keep the
+/// mock itself, so the wait must have an end.
 const MOST_YIELDS: usize = 10_000;
 
 #[derive(Debug)]
@@ -49,7 +49,8 @@ impl<B: LockBackend + ?Sized> Core<B> {
         }
     }
 
-    /// Makes sure that the background tasks run. They end with their executor, which a lease may outlive. Call this within an executor.
+    /// Makes sure that the background tasks run. They end with their executor, which a lease may
+    /// outlive. Call this within an executor.
     pub(super) fn start(&self) {
         let executor = self.runtime.executor();
         self.keeper.start(&self.backend, &self.runtime, executor);
@@ -68,14 +69,15 @@ impl<B: LockBackend + ?Sized> Core<B> {
         &self.runtime
     }
 
-    /// Releases a lease that nobody holds, in the background: no caller got it, or a shutdown ended it.
+    /// Releases a lease that nobody holds, in the background: no caller got it, or a shutdown ended
+    /// it.
     pub(super) fn release_orphaned(&self, lease: &Record) {
         let (never_valid, tried) = (Timestamp::ORIGIN, false);
         self.release_later(lease, never_valid, tried);
     }
 
-    /// Releases a lease in the background. `valid_until` is what the lease had, or the clock's origin if nobody held it. `tried`: a release
-    /// may have been sent before.
+    /// Releases a lease in the background. `valid_until` is what the lease had, or the clock's
+    /// origin if nobody held it. `tried`: a release may have been sent before.
     pub(super) fn release_later(&self, lease: &Record, valid_until: Timestamp, tried: bool) {
         let timeout = self.config.op_timeout();
         // A request that was sent may take effect late.
@@ -107,7 +109,8 @@ impl<B: LockBackend + ?Sized> Core<B> {
         )
     }
 
-    /// Runs one operation of the backend. No answer within `timeout` is an error with an unknown effect.
+    /// Runs one operation of the backend. No answer within `timeout` is an error with an unknown
+    /// effect.
     pub(super) async fn within<T>(
         &self,
         timeout: Duration,
@@ -122,8 +125,9 @@ impl<B: LockBackend + ?Sized> Core<B> {
 }
 
 impl<B: LockBackend + ?Sized> Drop for Core<B> {
-    /// A mock backend checks its calls when it is dropped. So the last releases are sent here, and the mock is dropped here, unless the
-    /// test keeps it. Any other backend is dropped with the locker too, unless releases are left to send.
+    /// A mock backend checks its calls when it is dropped. So the last releases are sent here, and
+    /// the mock is dropped here, unless the test keeps it. Any other backend is dropped with the
+    /// locker too, unless releases are left to send.
     fn drop(&mut self) {
         // This may be the end of `main`, and not every system lets the main thread wait after that.
         self.runtime.wait_for_errands();

@@ -1,4 +1,5 @@
-//! Leaves others more room: a writer becomes a reader, or a holder gives back a part of its permits.
+//! Leaves others more room: a writer becomes a reader, or a holder gives back a part of its
+//! permits.
 
 use futures::future::{BoxFuture, join_all};
 
@@ -22,15 +23,17 @@ impl<B: LockBackend + ?Sized> Lease<B> {
         self.lessen(|backend, key, id| backend.downgrade(key, id)).await
     }
 
-    /// As [`Guard::keep_permits`](crate::Guard::keep_permits), for the types that contain the guard.
+    /// As [`Guard::keep_permits`](crate::Guard::keep_permits), for the types that contain the
+    /// guard.
     pub(crate) async fn keep_permits(&self, permits: u32) -> Result<Downgrade> {
         let (held, per_permit) = self.record.permits();
         if permits == 0 || permits > held {
             let bound = format!("at least 1, and at most the {held} that are held");
             return Err(self.refused(Error::invalid("permits", permits, bound)));
         }
-        // A lease with all permits of a resizable semaphore has all backend permits, also those that their division by the limit leaves
-        // over. `permits * per_permit` would give the latter back.
+        // A lease with all permits of a resizable semaphore has all backend permits, also those
+        // that their division by the limit leaves over. `permits * per_permit` would give the
+        // latter back.
         if permits == held {
             let held = self.record.is_valid(self.core.runtime().now());
             return Ok(if held { Downgrade::Downgraded } else { Downgrade::Lost });

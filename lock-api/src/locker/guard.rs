@@ -11,7 +11,8 @@ use crate::{
 
 /// Holds a lease; dropping it releases the lease in the background, without blocking.
 ///
-/// It derefs to the [`Lease`], which has the token, the validity, and the futures that report a loss.
+/// It derefs to the [`Lease`], which has the token, the validity, and the futures that report a
+/// loss.
 ///
 /// | To end the lease | |
 /// |---|---|
@@ -48,16 +49,20 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         &self.lease
     }
 
-    /// Turns a write lock into a [`read`](crate::Locker::read) lock. The lease keeps its token, its validity and its keep-alive. Nobody can
-    /// write in between, so this holder still reads what it wrote.
+    /// Turns a write lock into a [`read`](crate::Locker::read) lock. The lease keeps its token, its
+    /// validity and its keep-alive. Nobody can write in between, so this holder still reads what it
+    /// wrote.
     ///
-    /// Waiting readers get the key at once, up to the first waiting writer. The answer is [`Downgrade::Lost`] if the lease is over; after
-    /// [`valid_until`](Lease::valid_until) the backend is not asked. A read lock stays as it is. To write again, release the lease and
-    /// acquire the key once more: two readers that both wait to become the writer would wait for ever.
+    /// Waiting readers get the key at once, up to the first waiting writer. The answer is
+    /// [`Downgrade::Lost`] if the lease is over; after [`valid_until`](Lease::valid_until) the
+    /// backend is not asked. A read lock stays as it is. To write again, release the lease and
+    /// acquire the key once more: two readers that both wait to become the writer would wait for
+    /// ever.
     ///
     /// # Errors
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't; [`Invalid`](crate::ErrorKind::Invalid) for permits of a
-    /// semaphore; or the backend failed. If the effect is unknown, the lease may be a read lock already: only read, and call this again.
+    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't;
+    /// [`Invalid`](crate::ErrorKind::Invalid) for permits of a semaphore; or the backend failed. If
+    /// the effect is unknown, the lease may be a read lock already: only read, and call this again.
     ///
     /// # Cancellation safety
     /// The lease may be a read lock already. Releasing it still ends it.
@@ -65,10 +70,12 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         self.lease.downgrade().await
     }
 
-    /// Keeps only `permits` of the [`semaphore`](crate::Locker::semaphore) permits that this lease has, and gives the others back. Waiters
-    /// for whom there is room now get the key at once. The answer is [`Downgrade::Lost`] if the lease is over.
+    /// Keeps only `permits` of the [`semaphore`](crate::Locker::semaphore) permits that this lease
+    /// has, and gives the others back. Waiters for whom there is room now get the key at once. The
+    /// answer is [`Downgrade::Lost`] if the lease is over.
     ///
-    /// A lease can't take more permits: two holders that both wait for the rest would wait for ever.
+    /// A lease can't take more permits: two holders that both wait for the rest would wait for
+    /// ever.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -82,8 +89,9 @@ impl<B: LockBackend + ?Sized> Guard<B> {
     /// ```
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for 0 permits, or more than the lease has; [`Unsupported`](crate::ErrorKind::Unsupported) if
-    /// the backend can't; or the backend failed. If the effect is unknown, the lease may have only `permits` left: call this again.
+    /// [`Invalid`](crate::ErrorKind::Invalid) for 0 permits, or more than the lease has;
+    /// [`Unsupported`](crate::ErrorKind::Unsupported) if the backend can't; or the backend failed.
+    /// If the effect is unknown, the lease may have only `permits` left: call this again.
     ///
     /// # Cancellation safety
     /// The lease may have only `permits` left.
@@ -91,11 +99,11 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         self.lease.keep_permits(permits).await
     }
 
-    /// Ends the work under the lease, and releases it. This fails only if the lease was over before: then somebody else may have worked at
-    /// the same time.
+    /// Ends the work under the lease, and releases it. This fails only if the lease was over
+    /// before: then somebody else may have worked at the same time.
     ///
-    /// A failed release is no error here, because it says nothing about the work. It is logged and tried again in the background, and the
-    /// lease ends with its ttl at the latest.
+    /// A failed release is no error here, because it says nothing about the work. It is logged and
+    /// tried again in the background, and the lease ends with its ttl at the latest.
     ///
     /// # Errors
     /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call.
@@ -115,13 +123,15 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         outcome.or_lost().map_err(|error| error.with_operation("finish").with_key(&key))
     }
 
-    /// Releases the lease and waits for the answer: [`Release::NotHeld`] if the lease had ended before.
+    /// Releases the lease and waits for the answer: [`Release::NotHeld`] if the lease had ended
+    /// before.
     ///
-    /// Keep-alive stops before the release is sent. To end finished work, prefer [`finish`](Self::finish).
+    /// Keep-alive stops before the release is sent. To end finished work, prefer
+    /// [`finish`](Self::finish).
     ///
     /// # Errors
-    /// The backend failed. If the effect is unknown, the lease may still be held. If the error [`is_retryable`](Error::is_retryable), the
-    /// release is tried again in the background.
+    /// The backend failed. If the effect is unknown, the lease may still be held. If the error
+    /// [`is_retryable`](Error::is_retryable), the release is tried again in the background.
     ///
     /// # Cancellation safety
     /// The release goes on in the background.
@@ -129,7 +139,8 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         let core = Arc::clone(&self.lease.core);
         core.start();
         let pending = core.reaper.count_as_pending();
-        // Declared after `pending`, and so dropped first: the reaper gets an unfinished release before `pending` stops counting it.
+        // Declared after `pending`, and so dropped first: the reaper gets an unfinished release
+        // before `pending` stops counting it.
         let mut guard = self;
         let valid_until = guard.stop();
         guard.release_tried = Some(valid_until);
@@ -163,7 +174,8 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         was_held
     }
 
-    /// Ends the lease in this process: no renewal and no notification from here on. Returns the `valid_until` that the lease had.
+    /// Ends the lease in this process: no renewal and no notification from here on. Returns the
+    /// `valid_until` that the lease had.
     fn stop(&self) -> Timestamp {
         let Lease { core, record, .. } = &self.lease;
         core.keeper.forget(record.id());

@@ -13,8 +13,9 @@ use crate::{
     observe,
 };
 
-/// A view of a lease, without its [`Guard`](crate::Guard): what the body of [`Locker::with`](crate::Locker::with) gets. Cloning is cheap,
-/// and a clone does not keep the lease from being released.
+/// A view of a lease, without its [`Guard`](crate::Guard): what the body of
+/// [`Locker::with`](crate::Locker::with) gets. Cloning is cheap, and a clone does not keep the
+/// lease from being released.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -55,7 +56,8 @@ impl<B: LockBackend + ?Sized> Lease<B> {
         self.record.terms().keep_alive.is_some()
     }
 
-    /// If `request` asks for keep-alive, renews this lease automatically from now on, as the request says.
+    /// If `request` asks for keep-alive, renews this lease automatically from now on, as the
+    /// request says.
     pub(crate) fn renew_as<T>(&self, request: &LockRequest<B, T>) {
         if let Some(keep_alive) = request.renewals(self.record.terms().ttl) {
             self.record.keep_alive(keep_alive, self.core.runtime().now());
@@ -91,8 +93,9 @@ impl<B: LockBackend + ?Sized> Lease<B> {
         Fence { token: self.token, owner: self.id(), shared: self.record.is_shared() }
     }
 
-    /// Until when the lease is certainly held, on the clock of [`Locker::runtime`](crate::Locker::runtime): its ttl, counted from before
-    /// the request was sent, minus the drift allowance. Once the lease is over, this is the clock's origin.
+    /// Until when the lease is certainly held, on the clock of
+    /// [`Locker::runtime`](crate::Locker::runtime): its ttl, counted from before the request was
+    /// sent, minus the drift allowance. Once the lease is over, this is the clock's origin.
     #[must_use]
     pub fn valid_until(&self) -> Timestamp {
         self.record.valid_until()
@@ -106,7 +109,8 @@ impl<B: LockBackend + ?Sized> Lease<B> {
 
     /// Whether the lease is certainly still held, by the clock at this call.
     ///
-    /// Your process can pause between this answer and what you do with it. Only the fencing token protects the resource then.
+    /// Your process can pause between this answer and what you do with it. Only the fencing token
+    /// protects the resource then.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.record.is_valid(self.core.runtime().now())
@@ -124,41 +128,47 @@ impl<B: LockBackend + ?Sized> Lease<B> {
         self.record.lost_key()
     }
 
-    /// Ready once the lease is lost; never if it is released. A loss is reported at [`valid_until`](Self::valid_until) at the latest (plus
-    /// the scheduler's delay), even if the server does not answer. Cancel safe.
+    /// Ready once the lease is lost; never if it is released. A loss is reported at
+    /// [`valid_until`](Self::valid_until) at the latest (plus the scheduler's delay), even if the
+    /// server does not answer. Cancel safe.
     pub fn lost(&self) -> Lost {
         let core = Arc::downgrade(&self.core);
         Lost::new(Arc::clone(&self.record), self.core.runtime().clone(), core)
     }
 
-    /// A token that is cancelled when the lease is lost, for code that takes one. A release does not cancel it.
+    /// A token that is cancelled when the lease is lost, for code that takes one. A release does
+    /// not cancel it.
     ///
-    /// A task of the locker cancels it. If that is on an executor of yours which can end while this lease is held (many
-    /// tests that share one locker), wait for [`lost`](Self::lost) instead.
+    /// A task of the locker cancels it. If that is on an executor of yours which can end while this
+    /// lease is held (many tests that share one locker), wait for [`lost`](Self::lost) instead.
     #[must_use]
     pub fn lost_token(&self) -> CancellationToken {
         self.record.lost().child_token()
     }
 
-    /// As [`lost_token`](Self::lost_token), for several leases: cancelled when the first of them is lost.
+    /// As [`lost_token`](Self::lost_token), for several leases: cancelled when the first of them is
+    /// lost.
     pub(crate) fn any_lost_token(leases: &[Self]) -> CancellationToken {
         let shared = leases.iter().fold(None, |first, lease| Some(lease.record.any_lost(first)));
         shared.map(CancellationToken::child_token).unwrap_or_default()
     }
 
-    /// Ready some time before the lease runs out (`expiring_before` of the [`Config`](crate::Config)) unless it is
-    /// renewed first, and at once if it is over. Cancel safe.
+    /// Ready some time before the lease runs out (`expiring_before` of the
+    /// [`Config`](crate::Config)) unless it is renewed first, and at once if it is over. Cancel
+    /// safe.
     pub fn expiring(&self) -> Expiring {
         let core = Arc::downgrade(&self.core);
         Expiring::new(Arc::clone(&self.record), self.core.runtime().clone(), core)
     }
 
-    /// Makes the lease last at least `ttl` from now. This never shortens the lease, and never brings a lost one back: after
-    /// [`valid_until`](Self::valid_until) the answer is [`Extension::Lost`], and the backend is not asked.
+    /// Makes the lease last at least `ttl` from now. This never shortens the lease, and never
+    /// brings a lost one back: after [`valid_until`](Self::valid_until) the answer is
+    /// [`Extension::Lost`], and the backend is not asked.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a ttl out of bounds; or the backend failed. If the effect is unknown, the lease may have
-    /// been extended, but [`valid_until`](Self::valid_until) stays as it was.
+    /// [`Invalid`](crate::ErrorKind::Invalid) for a ttl out of bounds; or the backend failed. If
+    /// the effect is unknown, the lease may have been extended, but
+    /// [`valid_until`](Self::valid_until) stays as it was.
     ///
     /// # Cancellation safety
     /// The lease may have been extended; releasing it still ends it.

@@ -28,8 +28,9 @@ use crate::{Capabilities, Config, IntoLockKey, LockBackend, Result, Runtime};
 
 /// Takes locks on a backend.
 ///
-/// Cloning is cheap. Clones are the same locker: they share the task that renews leases, the task that releases dropped ones, and the
-/// shutdown. A `Locker` without a parameter holds any backend. [`Locker::typed`] keeps the backend's type, and saves the virtual call.
+/// Cloning is cheap. Clones are the same locker: they share the task that renews leases, the task
+/// that releases dropped ones, and the shutdown. A `Locker` without a parameter holds any backend.
+/// [`Locker::typed`] keeps the backend's type, and saves the virtual call.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -55,15 +56,16 @@ use crate::{Capabilities, Config, IntoLockKey, LockBackend, Result, Runtime};
 /// ```
 ///
 /// # Cancellation safety
-/// Every future of a locker may be dropped at any await. An acquisition that is dropped leaves nothing behind: a lease that it may have got
-/// is released in the background.
+/// Every future of a locker may be dropped at any await. An acquisition that is dropped leaves
+/// nothing behind: a lease that it may have got is released in the background.
 ///
 /// # Dropping
 /// The last clone may be dropped while guards live; they keep working.
 ///
 /// # Panics
-/// Outside of a tokio runtime, because its operations start tasks and set timers, unless the backend has a [`Runtime`] for another
-/// executor, or the [background](Runtime::background) one, as Redis has by default.
+/// Outside of a tokio runtime, because its operations start tasks and set timers, unless the
+/// backend has a [`Runtime`] for another executor, or the [background](Runtime::background) one, as
+/// Redis has by default.
 pub struct Locker<B: LockBackend + ?Sized = dyn LockBackend> {
     core: Arc<Core<B>>,
 }
@@ -97,7 +99,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         Self { core: Arc::new(Core::new(backend, config)) }
     }
 
-    /// Starts a request for `key`; await it for a [`Guard`]. A bad key is reported when the request is awaited.
+    /// Starts a request for `key`; await it for a [`Guard`]. A bad key is reported when the request
+    /// is awaited.
     #[must_use = "a request does nothing until it is awaited"]
     pub fn lock(&self, key: impl IntoLockKey) -> LockRequest<B> {
         self.request(key.into_lock_key())
@@ -111,7 +114,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// Waits for `key` with the defaults.
     ///
     /// # Errors
-    /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait; else as [`LockRequest::acquire`].
+    /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait;
+    /// else as [`LockRequest::acquire`].
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
@@ -122,9 +126,10 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         self.lock(key).acquire()
     }
 
-    /// Tries `key` once with the defaults: `None` if it is held, or if others wait for it. `None` is no error: after
-    /// `try_acquire(key).await?` the code goes on without the lock. For work that needs the lock, use `lock(key).fail_fast().await?`: it
-    /// fails if the key is held, and the compiler warns if its guard is not kept.
+    /// Tries `key` once with the defaults: `None` if it is held, or if others wait for it. `None`
+    /// is no error: after `try_acquire(key).await?` the code goes on without the lock. For work
+    /// that needs the lock, use `lock(key).fail_fast().await?`: it fails if the key is held, and
+    /// the compiler warns if its guard is not kept.
     ///
     /// # Errors
     /// As [`LockRequest::try_acquire`].
@@ -138,8 +143,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         self.lock(key).try_acquire()
     }
 
-    /// Runs `body` under `key` with the defaults; see [`LockRequest::with`]. The future owns all it needs, so it can be spawned, unless the
-    /// key or the body borrows something.
+    /// Runs `body` under `key` with the defaults; see [`LockRequest::with`]. The future owns all it
+    /// needs, so it can be spawned, unless the key or the body borrows something.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {

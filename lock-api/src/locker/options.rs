@@ -11,7 +11,8 @@ pub(super) struct Options {
     pub(super) wait: Option<Duration>,
     pub(super) mode: Mode,
     pub(super) permits: u32,
-    /// How many permits of the backend one permit takes: many for a resizable semaphore, otherwise 1.
+    /// How many permits of the backend one permit takes: many for a resizable semaphore,
+    /// otherwise 1.
     pub(super) per_permit: u32,
     pub(super) min_hold: Duration,
     pub(super) label: Option<String>,

@@ -9,14 +9,17 @@ use crate::{
     lease::{KeepAlive, Terms, record::Record},
 };
 
-/// A request for a lock. Its methods set what differs from the defaults of the [`Config`](crate::Config); then it is awaited. Nothing is
-/// checked or sent before. The request is a future that owns all it needs: it can be spawned, joined with others, or given a tracing span.
+/// A request for a lock. Its methods set what differs from the defaults of the
+/// [`Config`](crate::Config); then it is awaited. Nothing is checked or sent before. The request is
+/// a future that owns all it needs: it can be spawned, joined with others, or given a tracing span.
 ///
-/// `T` is what it locks: a key, several keys, or a key within a [`ReentrantScope`](crate::ReentrantScope).
+/// `T` is what it locks: a key, several keys, or a key within a
+/// [`ReentrantScope`](crate::ReentrantScope).
 #[must_use = "a request does nothing until it is awaited"]
 pub struct LockRequest<B: LockBackend + ?Sized = dyn LockBackend, T = LockKey> {
     pub(super) core: Arc<Core<B>>,
-    /// What to lock. An error here, such as that of a bad key, is returned when the request is awaited.
+    /// What to lock. An error here, such as that of a bad key, is returned when the request is
+    /// awaited.
     target: Result<T>,
     options: Options,
     pub(super) sent: Sent,
@@ -27,14 +30,16 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         Self { core, target, options: Options::new(), sent: Sent::not_yet() }
     }
 
-    /// How long the lease lasts from its grant. The ttl must be above the drift allowance, and at most the configuration's `max_ttl`.
+    /// How long the lease lasts from its grant. The ttl must be above the drift allowance, and at
+    /// most the configuration's `max_ttl`.
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl = Some(ttl);
         self
     }
 
-    /// How long to wait at the most; zero is fail-fast, `Duration::MAX` is for ever. By default the configuration's `wait`
-    /// applies, but an exclusive request with a [`min_hold`](Self::min_hold) is tried once.
+    /// How long to wait at the most; zero is fail-fast, `Duration::MAX` is for ever. By default the
+    /// configuration's `wait` applies, but an exclusive request with a [`min_hold`](Self::min_hold)
+    /// is tried once.
     ///
     /// The request also waits while the server can't be reached. After an error that
     /// [`is_retryable`](crate::Error::is_retryable), another try may succeed.
@@ -65,15 +70,17 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         self
     }
 
-    /// How many permits of the backend one permit takes: many for a resizable semaphore, otherwise 1.
+    /// How many permits of the backend one permit takes: many for a resizable semaphore,
+    /// otherwise 1.
     pub(crate) const fn per_permit(mut self, per_permit: u32) -> Self {
         self.options.per_permit = per_permit;
         self
     }
 
-    /// Keeps the key taken until this long after the grant, even if the holder releases it earlier. This is for jobs that must not run
-    /// twice in a period, even if the clocks of their hosts differ. The minimum hold may be longer than the ttl and `max_ttl`, and is 30
-    /// days at most. If the holder crashes, the key comes free after its ttl, and another process can do the job.
+    /// Keeps the key taken until this long after the grant, even if the holder releases it earlier.
+    /// This is for jobs that must not run twice in a period, even if the clocks of their hosts
+    /// differ. The minimum hold may be longer than the ttl and `max_ttl`, and is 30 days at most.
+    /// If the holder crashes, the key comes free after its ttl, and another process can do the job.
     ///
     /// An exclusive request with a minimum hold fails at once if the key is held, unless
     /// [`wait`](Self::wait) is set: a process that waited for the end of the hold would do the job
@@ -90,8 +97,9 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         self
     }
 
-    /// Counts this lock under this name in the metrics `leasehold_family_acquisitions_total` and `leasehold_family_leases`, too. Use one
-    /// name for many locks, such as all orders, and never a key: each name is another time series.
+    /// Counts this lock under this name in the metrics `leasehold_family_acquisitions_total` and
+    /// `leasehold_family_leases`, too. Use one name for many locks, such as all orders, and never a
+    /// key: each name is another time series.
     pub const fn family(mut self, name: &'static str) -> Self {
         self.options.family = Some(name);
         self
@@ -99,9 +107,11 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
 
     /// Renews the lease until its guard is gone.
     ///
-    /// A task of the locker renews it. With a server, that task is on a [thread of its own](Runtime::background), so work that blocks
-    /// keeps its lease, and so does work that hangs: bound that with [`max_lifetime`](Self::max_lifetime). In memory, and with
-    /// [`Runtime::tokio`], the task is on the executor that used the locker first, where one blocked thread can stop all renewals.
+    /// A task of the locker renews it. With a server, that task is on a
+    /// [thread of its own](Runtime::background), so work that blocks keeps its lease, and so does
+    /// work that hangs: bound that with [`max_lifetime`](Self::max_lifetime). In memory, and with
+    /// [`Runtime::tokio`], the task is on the executor that used the locker first, where one
+    /// blocked thread can stop all renewals.
     pub const fn keep_alive(mut self) -> Self {
         self.options.keep_alive = Some(true);
         self
@@ -113,7 +123,8 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         self
     }
 
-    /// Stops renewing the lease once it is this old. That limits how long a stuck holder keeps the key.
+    /// Stops renewing the lease once it is this old. That limits how long a stuck holder keeps the
+    /// key.
     pub const fn max_lifetime(mut self, lifetime: Duration) -> Self {
         self.options.max_lifetime = Some(lifetime);
         self
@@ -131,7 +142,8 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         self
     }
 
-    /// Asks for one permit of a semaphore with this limit, unless [`permits`](Self::permits) says how many.
+    /// Asks for one permit of a semaphore with this limit, unless [`permits`](Self::permits) says
+    /// how many.
     pub(crate) fn one_of(self, limit: Result<Limit>) -> Self {
         match limit {
             Ok(limit) => self.mode(Mode::Shared { limit }),
@@ -196,7 +208,8 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         self.options.refuse_wait()
     }
 
-    /// Checks the target and all settings. `request` makes the backend's request, which is not sent yet.
+    /// Checks the target and all settings. `request` makes the backend's request, which is not sent
+    /// yet.
     fn check(
         self,
         request: impl FnOnce(T, LeaseId, Ttl) -> Result<AcquireRequest>,
@@ -241,7 +254,8 @@ impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
         self.core.backend().capabilities().has(Capability::SeveralKeys)
     }
 
-    /// Whether the request may take some of the keys first, and then wait in the queues of the others.
+    /// Whether the request may take some of the keys first, and then wait in the queues of the
+    /// others.
     pub(crate) fn waits_in_turn(&self) -> bool {
         let polls = self.options.backoff.is_some() || self.core.config().backoff().is_some();
         // A key with a minimum hold can't be given back at once.
@@ -271,10 +285,11 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
     /// Waits for the lock. Awaiting the request does the same.
     ///
     /// # Errors
-    /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait, with who it was;
-    /// [`Unavailable`](crate::ErrorKind::Unavailable) if the server was in quarantine after a restart for all of the wait, and granted
-    /// nothing; [`Invalid`](crate::ErrorKind::Invalid) for a bad argument, before anything is sent; [`Closed`](crate::ErrorKind::Closed)
-    /// after a shutdown; or the backend failed.
+    /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait,
+    /// with who it was; [`Unavailable`](crate::ErrorKind::Unavailable) if the server was in
+    /// quarantine after a restart for all of the wait, and granted nothing;
+    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad argument, before anything is sent;
+    /// [`Closed`](crate::ErrorKind::Closed) after a shutdown; or the backend failed.
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
@@ -282,11 +297,13 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
         self.checked()?.acquire().await
     }
 
-    /// Tries once: `None` if the key is held, or if others wait for it. The error of a [`fail_fast`](Self::fail_fast) request says which.
+    /// Tries once: `None` if the key is held, or if others wait for it. The error of a
+    /// [`fail_fast`](Self::fail_fast) request says which.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire), without the timeout; and [`Invalid`](crate::ErrorKind::Invalid) if a [`wait`](Self::wait) was set: a
-    /// single try does not wait.
+    /// As [`acquire`](Self::acquire), without the timeout; and
+    /// [`Invalid`](crate::ErrorKind::Invalid) if a [`wait`](Self::wait) was set: a single try does
+    /// not wait.
     ///
     /// # Cancellation safety
     /// Nothing stays behind.

@@ -14,8 +14,8 @@ use crate::{
 /// The most keys in each of the two generations.
 const GENERATION: usize = 32_768;
 
-/// Remembers the greatest token of the keys used last, in bounded memory: when the newer of two generations is
-/// full, the older is forgotten.
+/// Remembers the greatest token of the keys used last, in bounded memory: when the newer of two
+/// generations is full, the older is forgotten.
 #[derive(Debug, Default)]
 pub(super) struct SeenTokens(Mutex<Generations>);
 
@@ -33,16 +33,18 @@ struct Seen {
 }
 
 impl Seen {
-    /// Whether this token is greater than `token`, although it arrived before the earliest time at which `token` can have been granted. A lower
-    /// token alone proves nothing, since the grants of permits can arrive in any order.
+    /// Whether this token is greater than `token`, although it arrived before the earliest time at
+    /// which `token` can have been granted. A lower token alone proves nothing, since the grants of
+    /// permits can arrive in any order.
     fn contradicts(self, token: FencingToken, earliest_grant: Timestamp) -> bool {
         token < self.token && self.at < earliest_grant
     }
 }
 
 impl SeenTokens {
-    /// Refuses a grant whose token is lower than an earlier one: the server lost data, so the lease protects nothing. The request was first
-    /// sent at `first_sent`, and the grant has arrived by `now`.
+    /// Refuses a grant whose token is lower than an earlier one: the server lost data, so the lease
+    /// protects nothing. The request was first sent at `first_sent`, and the grant has arrived by
+    /// `now`.
     pub(super) fn check(
         &self,
         request: &AcquireRequest,
@@ -52,8 +54,8 @@ impl SeenTokens {
     ) -> Result<()> {
         let earliest_grant = match request.mode() {
             Mode::Exclusive => grant.since,
-            // `since` is when the request was sent last. If an earlier sending was granted, others who share the key may have got greater
-            // tokens after that.
+            // `since` is when the request was sent last. If an earlier sending was granted, others
+            // who share the key may have got greater tokens after that.
             Mode::Shared { .. } => first_sent,
         };
         for key in request.keys() {
@@ -69,8 +71,9 @@ impl SeenTokens {
         Ok(())
     }
 
-    /// Remembers a token that was granted no earlier than `earliest_grant` and has arrived by `now`. Fails with the remembered token if that is
-    /// greater, though it arrived before that time.
+    /// Remembers a token that was granted no earlier than `earliest_grant` and has arrived by
+    /// `now`. Fails with the remembered token if that is greater, though it arrived before that
+    /// time.
     fn note(
         &self,
         key: &LockKey,

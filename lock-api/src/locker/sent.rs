@@ -1,4 +1,5 @@
-//! A request is a future itself, so that it can be spawned, joined and traced as it is: its first poll sends it.
+//! A request is a future itself, so that it can be spawned, joined and traced as it is: its first
+//! poll sends it.
 
 use std::{
     any::Any,
@@ -12,7 +13,8 @@ use futures::future::BoxFuture;
 use super::{Guard, LockRequest};
 use crate::{LockBackend, Result, runtime::Exclusive};
 
-/// The future of the answer, once the request was polled. Its type depends on what the request locks.
+/// The future of the answer, once the request was polled. Its type depends on what the request
+/// locks.
 #[derive(Debug, Default)]
 pub(super) struct Sent(Option<Box<dyn Any + Send + Sync>>);
 

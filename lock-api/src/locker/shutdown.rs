@@ -13,10 +13,11 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[must_use]
 pub struct ShutdownReport {
-    /// Keys whose guards were still alive when the timeout was near. Their holders were notified of the loss, and what they
-    /// did not release themselves by the timeout was released for them.
+    /// Keys whose guards were still alive when the timeout was near. Their holders were notified of
+    /// the loss, and what they did not release themselves by the timeout was released for them.
     pub taken_away: Vec<LockKey>,
-    /// Releases that the backend had not confirmed at the end of the shutdown. Those leases end with their ttl.
+    /// Releases that the backend had not confirmed at the end of the shutdown. Those leases end
+    /// with their ttl.
     pub unconfirmed: usize,
 }
 
@@ -31,15 +32,17 @@ impl ShutdownReport {
 impl<B: LockBackend + ?Sized> Locker<B> {
     /// Ends every acquisition, waits until all guards are dropped, and releases what is left.
     ///
-    /// From this call on every acquisition fails with [`Closed`](crate::ErrorKind::Closed), also one that waits already. Guards stay valid,
-    /// and are renewed, until they are dropped or `timeout` is near. Then the remaining leases are lost:
-    /// [`Lease::lost`](crate::Lease::lost) notifies their holders, who have half an operation's timeout to stop before the leases are
+    /// From this call on every acquisition fails with [`Closed`](crate::ErrorKind::Closed), also
+    /// one that waits already. Guards stay valid, and are renewed, until they are dropped or
+    /// `timeout` is near. Then the remaining leases are lost: [`Lease::lost`](crate::Lease::lost)
+    /// notifies their holders, who have half an operation's timeout to stop before the leases are
     /// released, however short `timeout` is.
     ///
-    /// The shutdown ends within `timeout` plus one operation's timeout. If nothing is held, it does not wait for a server that can't be
-    /// reached.
+    /// The shutdown ends within `timeout` plus one operation's timeout. If nothing is held, it does
+    /// not wait for a server that can't be reached.
     ///
-    /// With a clock that a test advances by hand, the waits for guards and for repeated releases end only when the test advances it.
+    /// With a clock that a test advances by hand, the waits for guards and for repeated releases
+    /// end only when the test advances it.
     ///
     /// # Cancellation safety
     /// The locker stays closed. Call this again to continue the shutdown.
@@ -89,8 +92,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         let (now, mut keys) = (self.core.runtime().now(), Vec::new());
         for lease in self.core.keeper.leases() {
             let _first = lease.end(End::Lost(Loss::Shutdown), now);
-            // This includes leases that another shutdown ended. A record without a token is an acquisition that was not granted, so it has
-            // no guard.
+            // This includes leases that another shutdown ended. A record without a token is an
+            // acquisition that was not granted, so it has no guard.
             if lease.loss() == Some(Loss::Shutdown) && lease.token().is_some() {
                 keys.extend_from_slice(lease.keys());
             }
@@ -98,7 +101,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         keys
     }
 
-    /// Releases the leases that the shutdown ended, except those that their holders have released since.
+    /// Releases the leases that the shutdown ended, except those that their holders have released
+    /// since.
     fn release_the_rest(&self) {
         for lease in self.core.keeper.leases() {
             if lease.loss() == Some(Loss::Shutdown) {

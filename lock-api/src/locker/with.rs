@@ -13,12 +13,14 @@ use crate::{Effect, Error, ErrorKind, LockBackend, LockKey, Loss, Release, Resul
 impl<B: LockBackend + ?Sized> LockRequest<B> {
     /// Waits for the lock, runs `body` under it, releases it, and returns what the body returned.
     ///
-    /// If the lease is lost while the body runs, the body is dropped at its next await and the loss is returned. A body that has finished
-    /// is never overruled: you get its output, even if that is an error, and even if the release fails afterwards. The body never starts
-    /// without the lock.
+    /// If the lease is lost while the body runs, the body is dropped at its next await and the loss
+    /// is returned. A body that has finished is never overruled: you get its output, even if that
+    /// is an error, and even if the release fails afterwards. The body never starts without the
+    /// lock.
     ///
-    /// Only the body itself is stopped: tasks that it spawned go on. Spawn them on a `JoinSet`, which ends with the body, or give them the
-    /// [`lost_token`](Lease::lost_token). Blocking work must check that token.
+    /// Only the body itself is stopped: tasks that it spawned go on. Spawn them on a `JoinSet`,
+    /// which ends with the body, or give them the [`lost_token`](Lease::lost_token). Blocking work
+    /// must check that token.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -39,13 +41,16 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
     /// ```
     ///
     /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was stopped.
+    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
+    /// stopped.
     ///
-    /// The output of the body is kept until the release is answered, so it must be `Send` if this future is awaited in a spawned task.
+    /// The output of the body is kept until the release is answered, so it must be `Send` if this
+    /// future is awaited in a spawned task.
     ///
     /// # Cancellation safety
-    /// The body is dropped and the lease released in the background. If this future is dropped while it waits for the release, the output
-    /// of the body is lost. That wait takes the `op_timeout` at most.
+    /// The body is dropped and the lease released in the background. If this future is dropped
+    /// while it waits for the release, the output of the body is lost. That wait takes the
+    /// `op_timeout` at most.
     pub fn with<T, F, Fut>(self, body: F) -> impl Future<Output = Result<T>> + use<B, T, F, Fut>
     where
         F: FnOnce(Lease<B>) -> Fut,
@@ -60,8 +65,9 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
 
 /// What a body can run under: a guard of any kind.
 pub(crate) trait Hold {
-    /// Two futures: the first is ready when the body must stop, with the error for its caller; the second releases the lease after the
-    /// body. Dropping the second releases the lease in the background.
+    /// Two futures: the first is ready when the body must stop, with the error for its caller; the
+    /// second releases the lease after the body. Dropping the second releases the lease in the
+    /// background.
     fn split(self) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>);
 }
 
@@ -71,14 +77,16 @@ impl<B: LockBackend + ?Sized> Hold for Guard<B> {
     }
 }
 
-/// Runs `body`, then releases the lease. The body is dropped as soon as the lease is lost. It is boxed because it may be large: passed by
-/// value, every lock around it would double the size of the future.
+/// Runs `body`, then releases the lease. The body is dropped as soon as the lease is lost. It is
+/// boxed because it may be large: passed by value, every lock around it would double the size of
+/// the future.
 pub(crate) async fn run_under<T>(
     held: impl Hold,
     body: Pin<Box<impl Future<Output = T>>>,
 ) -> Result<T> {
     let (stopped, release) = held.split();
-    // The loss is checked first: if the holder wakes up too late, its body must not be polled again.
+    // The loss is checked first: if the holder wakes up too late, its body must not be polled
+    // again.
     let output = match select(stopped, body).await {
         Either::Left((error, _stopped)) => return Err(error),
         Either::Right((output, _)) => output,

@@ -32,7 +32,8 @@ impl fmt::Display for Keys<'_> {
     }
 }
 
-/// The report of an acquisition under way. If it is dropped before [`end`](Self::end), it says that the acquisition was cancelled.
+/// The report of an acquisition under way. If it is dropped before [`end`](Self::end), it says that
+/// the acquisition was cancelled.
 pub(crate) struct AcquisitionReport<'a> {
     runtime: &'a Runtime,
     keys: Keys<'a>,

@@ -14,8 +14,8 @@ pub fn handed_over(latency: Duration) {
     emit::seconds(series!(HANDOFF), latency);
 }
 
-/// Reports the answer of a server that was asked whether it may have lost data. `left` is for how long it must grant nothing, or zero if it
-/// may grant locks.
+/// Reports the answer of a server that was asked whether it may have lost data. `left` is for how
+/// long it must grant nothing, or zero if it may grant locks.
 pub fn quarantine(left: Duration) {
     if !left.is_zero() {
         emit::count(series!(QUARANTINES));
@@ -23,7 +23,8 @@ pub fn quarantine(left: Duration) {
     emit::set_seconds(series!(QUARANTINE), left);
 }
 
-/// Reports for how much longer a server grants nothing, after [`quarantine`] reported its quarantine.
+/// Reports for how much longer a server grants nothing, after [`quarantine`] reported its
+/// quarantine.
 pub fn quarantine_left(left: Duration) {
     emit::set_seconds(series!(QUARANTINE), left);
 }

@@ -1,7 +1,8 @@
 //! How a value gets to the recorder, if there is one.
 //!
-//! Names and most labels are constants, so only rare or optional events allocate. Without a recorder, each call ends when it finds none. A
-//! recorder that is installed late, or for one thread only, is still found.
+//! Names and most labels are constants, so only rare or optional events allocate. Without a
+//! recorder, each call ends when it finds none. A recorder that is installed late, or for one
+//! thread only, is still found.
 
 #[cfg(feature = "metrics")]
 mod enabled {
@@ -14,7 +15,8 @@ mod enabled {
     static METADATA: Metadata<'static> =
         Metadata::new("leasehold", Level::INFO, Some("leasehold::observe"));
 
-    /// Every series of a counter. Each begins at 0, because Prometheus sees no increase in a series that only appears with its first event.
+    /// Every series of a counter. Each begins at 0, because Prometheus sees no increase in a series
+    /// that only appears with its first event.
     static COUNTERS: LazyLock<Vec<Key>> = LazyLock::new(|| {
         let counters = METRICS.iter().filter(|metric| metric.kind == MetricKind::Counter);
         counters.flat_map(all_series).collect()
@@ -43,7 +45,8 @@ mod enabled {
             .increment(1);
     }
 
-    /// A metric with labels that are put together at run time. This allocates, so only rare or optional events use it.
+    /// A metric with labels that are put together at run time. This allocates, so only rare or
+    /// optional events use it.
     fn under(metric: &Metric, values: &[&'static str]) -> Key {
         let labels = metric.labels.iter().zip(values);
         let labels = labels.map(|((label, _), value)| Label::from_static_parts(label, value));
@@ -75,7 +78,8 @@ mod enabled {
         metrics::with_recorder(|recorder| recorder.register_gauge(series, &METADATA))
     }
 
-    /// Adds 1 to a gauge until this value is dropped, on the recorder that was installed when the value was made.
+    /// Adds 1 to a gauge until this value is dropped, on the recorder that was installed when the
+    /// value was made.
     pub(crate) struct OneMore(metrics::Gauge);
 
     impl OneMore {

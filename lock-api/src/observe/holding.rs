@@ -11,8 +11,8 @@ use super::{
 };
 use crate::{FencingToken, LockKey, Loss, Timestamp};
 
-/// Counts a lease as active from its grant until its end. If the lease's record, of which this is a part, is dropped sooner, the counting
-/// ends then. So the gauge can't stay too high.
+/// Counts a lease as active from its grant until its end. If the lease's record, of which this is a
+/// part, is dropped sooner, the counting ends then. So the gauge can't stay too high.
 #[derive(Default)]
 pub(crate) struct Holding(Mutex<Option<Held>>);
 
@@ -35,7 +35,8 @@ impl Holding {
         *self.held() = Some(Held { since, token, _active: active, _of_family: of_family });
     }
 
-    /// Reports that the lease ended: by `loss`, or by its release. Does nothing if the lease was never granted.
+    /// Reports that the lease ended: by `loss`, or by its release. Does nothing if the lease was
+    /// never granted.
     pub(crate) fn end(&self, key: &LockKey, loss: Option<Loss>, now: Timestamp) {
         let Some(Held { since, token, .. }) = self.held().take() else {
             return;

@@ -29,8 +29,9 @@ pub struct Metric {
     pub kind: MetricKind,
     /// The unit of its values.
     pub unit: MetricUnit,
-    /// Each label with every value that it can have. The values are empty for names that the program chooses. A key, a holder or an id is
-    /// never a label, so the number of series is bounded.
+    /// Each label with every value that it can have. The values are empty for names that the
+    /// program chooses. A key, a holder or an id is never a label, so the number of series is
+    /// bounded.
     pub labels: &'static [(&'static str, &'static [&'static str])],
     /// What it means, for people to read.
     pub help: &'static str,

@@ -1,13 +1,14 @@
 //! What can be seen of locks: metrics and traces.
 //!
 //! # Metrics
-//! With the feature `metrics` (on by default) everything in [`METRICS`] goes to the recorder of the `metrics` crate, if one is installed;
-//! without one, next to nothing is done. Labels are words of a fixed list, or a family that the program names: never a key, a holder or an
-//! id.
+//! With the feature `metrics` (on by default) everything in [`METRICS`] goes to the recorder of the
+//! `metrics` crate, if one is installed; without one, next to nothing is done. Labels are words of
+//! a fixed list, or a family that the program names: never a key, a holder or an id.
 //!
 //! # Traces
-//! Each acquisition is a span at level `DEBUG` with the key, and at its end the outcome, the token and the time it took. Each event has the
-//! key and, once it is known, the fencing token, but never a lease id:
+//! Each acquisition is a span at level `DEBUG` with the key, and at its end the outcome, the token
+//! and the time it took. Each event has the key and, once it is known, the fencing token, but never
+//! a lease id:
 //!
 //! | Level | Message | When |
 //! |---|---|---|
@@ -38,13 +39,14 @@ pub use metric::{COUNT_BUCKETS, METRICS, Metric, MetricKind, MetricUnit, SECONDS
 
 use emit::series;
 
-/// Tells the recorder the unit and the meaning of every metric. A [`Locker`](crate::Locker) does it when it is made; call
-/// it yourself if the recorder is installed later.
+/// Tells the recorder the unit and the meaning of every metric. A [`Locker`](crate::Locker) does it
+/// when it is made; call it yourself if the recorder is installed later.
 pub fn describe() {
     emit::describe();
 }
 
-/// Counts a failed operation, and logs it. The level is `DEBUG`, since the caller gets the error and an outage has many of them.
+/// Counts a failed operation, and logs it. The level is `DEBUG`, since the caller gets the error
+/// and an outage has many of them.
 pub(crate) fn failed(operation: &'static str, key: Option<&LockKey>, error: &Error) {
     emit::count_under(&metric::FAILURES, &[operation, error.kind().name()]);
     // If the error names a key, that is the right one of several.
@@ -116,7 +118,8 @@ pub(crate) fn unconfirmed(key: &LockKey) {
     tracing::warn!(%key, "release unconfirmed: the ttl will end the lease");
 }
 
-/// Reports a lease that the backend had already ended when it was released, though it was still valid by its holder's clock.
+/// Reports a lease that the backend had already ended when it was released, though it was still
+/// valid by its holder's clock.
 pub(crate) fn over_before_released(key: &LockKey) {
     holding::lost(crate::Loss::Refused);
     tracing::warn!(%key, "lease lost: over before it was released, so others may have worked at the same time");

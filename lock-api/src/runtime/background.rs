@@ -104,7 +104,8 @@ async fn dispatch(mut sent: mpsc::UnboundedReceiver<Job>) {
                     has_spawned = true;
                 }
                 Job::Poll(call) => {
-                    // A task starts before a later call: it may free the key that the call asks for.
+                    // A task starts before a later call: it may free the key that the call asks
+                    // for.
                     if std::mem::take(&mut has_spawned) {
                         yield_now().await;
                     }

@@ -1,7 +1,7 @@
 //! A task that the background thread polls for a caller on another thread.
 //!
-//! Every operation of a backend is such a call, so it is lighter than a task of tokio with a channel
-//! for its output. Unlike that, it can also be dropped by its caller.
+//! Every operation of a backend is such a call, so it is lighter than a task of tokio with a
+//! channel for its output. Unlike that, it can also be dropped by its caller.
 
 use std::{
     future::poll_fn,
@@ -97,8 +97,8 @@ impl<F: Future<Output: Send> + Unpin + Send + 'static> Due for Call<F> {
         // Taken out, so that a panic of its drop is caught too.
         let mut task = state.task.take()?;
         let polled = catch_unwind(AssertUnwindSafe(|| {
-            // All calls share the budget of one task of tokio. A call that found it used up could be
-            // overtaken by a later one.
+            // All calls share the budget of one task of tokio. A call that found it used up could
+            // be overtaken by a later one.
             let polled =
                 pin!(unconstrained(Pin::new(&mut task))).poll(&mut Context::from_waker(&waker));
             if polled.is_pending() {
@@ -124,8 +124,8 @@ struct Caller<'a, F: Future> {
 }
 
 impl<F: Future> Drop for Caller<'_, F> {
-    /// The task or its output is dropped here and not later on the thread, so that it has cleaned up
-    /// before whatever its caller does next.
+    /// The task or its output is dropped here and not later on the thread, so that it has cleaned
+    /// up before whatever its caller does next.
     fn drop(&mut self) {
         let mut state = self.call.state();
         let (task, output, _caller) = (state.task.take(), state.output.take(), state.caller.take());

@@ -23,7 +23,8 @@ impl dyn Entropy {
     }
 }
 
-/// Random bytes that a seed decides: the same seed gives the same bytes, in the order they are drawn.
+/// Random bytes that a seed decides: the same seed gives the same bytes, in the order they are
+/// drawn.
 #[derive(Debug)]
 pub struct SeededEntropy(Mutex<StdRng>);
 

@@ -5,7 +5,8 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// A value that is only used through `&mut`, such as a pending future. The mutex makes it `Sync`, and is never locked.
+/// A value that is only used through `&mut`, such as a pending future. The mutex makes it `Sync`,
+/// and is never locked.
 pub(crate) struct Exclusive<T>(Mutex<T>);
 
 impl<T> Exclusive<T> {

@@ -45,26 +45,28 @@ impl Runtime {
         Self { clock, entropy, spawner, background: None, for_mocks: false }
     }
 
-    /// Tokio's clock, tokio's tasks, and randomness fit for secrets, with a seed from the operating system.
+    /// Tokio's clock, tokio's tasks, and randomness fit for secrets, with a seed from the operating
+    /// system.
     ///
-    /// If your process forks, create this after the fork, or the backend that creates it. Otherwise both processes draw the same lease ids,
-    /// and the backend takes them for one holder.
+    /// If your process forks, create this after the fork, or the backend that creates it. Otherwise
+    /// both processes draw the same lease ids, and the backend takes them for one holder.
     #[must_use]
     pub fn tokio() -> Self {
-        // The seed is not from the thread's generator: a forked process has a copy of that, so even a runtime that is made after the fork
-        // would repeat its numbers.
+        // The seed is not from the thread's generator: a forked process has a copy of that, so even
+        // a runtime that is made after the fork would repeat its numbers.
         let entropy = SeededEntropy::drawn_from(&OsEntropy);
         Self::new(Arc::new(SystemClock::new()), Arc::new(entropy), Arc::new(TokioSpawn))
     }
 
-    /// The real clock, randomness as that of [`tokio`](Self::tokio), and a thread of its own
-    /// for tasks and timers. So leases are renewed and released whatever the caller's executor does,
+    /// The real clock, randomness as that of [`tokio`](Self::tokio), and a thread of its own for
+    /// tasks and timers. So leases are renewed and released whatever the caller's executor does,
     /// and any executor can await a lock.
     ///
-    /// The thread starts when it is first needed, and ends with the last clone of this runtime, so a
-    /// task that must finish keeps a clone. Backends share a thread if you give them clones. It does
-    /// not follow tokio's paused time, and does not see a tracing subscriber or a metrics recorder
-    /// that is set for another thread only. If your process forks, create this after the fork.
+    /// The thread starts when it is first needed, and ends with the last clone of this runtime, so
+    /// a task that must finish keeps a clone. Backends share a thread if you give them clones. It
+    /// does not follow tokio's paused time, and does not see a tracing subscriber or a metrics
+    /// recorder that is set for another thread only. If your process forks, create this after the
+    /// fork.
     ///
     /// A thread that has dropped guards waits for their releases when it ends, or when it drops the
     /// last clone of their locker outside of a tokio task: for a second at most.
@@ -82,8 +84,9 @@ impl Runtime {
         }
     }
 
-    /// A clock that is advanced by hand, and randomness from a seed: two runs with the same seed are the same. Tasks are tokio's; see
-    /// [`with_spawner`](Self::with_spawner) for another executor.
+    /// A clock that is advanced by hand, and randomness from a seed: two runs with the same seed
+    /// are the same. Tasks are tokio's; see [`with_spawner`](Self::with_spawner) for another
+    /// executor.
     #[must_use]
     pub fn manual(seed: u64) -> (Self, VirtualClock) {
         let clock = VirtualClock::new();
@@ -91,8 +94,9 @@ impl Runtime {
         (Self::new(Arc::new(clock.clone()), entropy, Arc::new(TokioSpawn)), clock)
     }
 
-    /// The same runtime with tasks on another executor. The clock stays as it is. [`SystemClock`] needs tokio's timers, so without tokio
-    /// you need a [`Clock`] for that executor, too: see [`new`](Self::new).
+    /// The same runtime with tasks on another executor. The clock stays as it is. [`SystemClock`]
+    /// needs tokio's timers, so without tokio you need a [`Clock`] for that executor, too: see
+    /// [`new`](Self::new).
     #[must_use]
     pub fn with_spawner(mut self, spawner: Arc<dyn Spawn>) -> Self {
         (self.spawner, self.background) = (spawner, None);
@@ -106,8 +110,9 @@ impl Runtime {
         self
     }
 
-    /// The same runtime for a mock, which checks its calls when it is dropped. When the last clone of a [`Locker`](crate::Locker) is
-    /// dropped, it then sends each remaining release once and drops the backend, on the same thread.
+    /// The same runtime for a mock, which checks its calls when it is dropped. When the last clone
+    /// of a [`Locker`](crate::Locker) is dropped, it then sends each remaining release once and
+    /// drops the backend, on the same thread.
     #[must_use]
     pub fn for_mocks(mut self) -> Self {
         self.for_mocks = true;
@@ -173,8 +178,8 @@ impl Runtime {
     /// who shares a connection or a mutex with it. Tasks start in the order of their first polls.
     ///
     /// # Cancellation safety
-    /// As if `task` were awaited directly: it is dropped before the drop of this future returns. But
-    /// it may have ended by then, and then its output is dropped.
+    /// As if `task` were awaited directly: it is dropped before the drop of this future returns.
+    /// But it may have ended by then, and then its output is dropped.
     pub fn run<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -195,14 +200,14 @@ impl Runtime {
         self.background.is_some() && !background::is_on_any()
     }
 
-    /// Makes the calling thread wait at its end until the returned value is dropped, if tasks run on
-    /// a thread that would end with the process.
+    /// Makes the calling thread wait at its end until the returned value is dropped, if tasks run
+    /// on a thread that would end with the process.
     pub(crate) fn errand(&self) -> Option<Errand> {
         self.takes_errands().then(Errand::begin).flatten()
     }
 
-    /// Blocks until the errands of the calling thread are done, for a moment at most. Within a tokio
-    /// task this does nothing: its thread has other work, and waits when it ends.
+    /// Blocks until the errands of the calling thread are done, for a moment at most. Within a
+    /// tokio task this does nothing: its thread has other work, and waits when it ends.
     pub(crate) fn wait_for_errands(&self) {
         if self.takes_errands() && tokio::task::try_id().is_none() {
             errands::wait();

@@ -13,13 +13,14 @@ pub trait Spawn: Debug + Send + Sync + 'static {
     /// Starts `task`; it runs until it ends.
     fn spawn(&self, task: BoxFuture<'static, ()>);
 
-    /// Whether a task can be started from this thread now. With tokio, the thread must be on a tokio runtime.
+    /// Whether a task can be started from this thread now. With tokio, the thread must be on a
+    /// tokio runtime.
     fn can_spawn(&self) -> bool {
         true
     }
 
-    /// The number of the executor that a task started from this thread would run on, if there are several. A task that must outlive an
-    /// executor is started on each.
+    /// The number of the executor that a task started from this thread would run on, if there are
+    /// several. A task that must outlive an executor is started on each.
     fn executor(&self) -> u64 {
         0
     }

@@ -25,13 +25,15 @@ const SLICE: Duration = Duration::from_secs(1);
 
 /// Tokio's monotonic time, plus the time for which the machine was suspended.
 ///
-/// It follows tokio's paused time, so a test with `#[tokio::test(start_paused = true)]` controls it. In such a test `tokio::time::sleep`
-/// stops at each renewal that comes due. `tokio::time::advance` jumps over the renewals, so leases with keep-alive are lost.
+/// It follows tokio's paused time, so a test with `#[tokio::test(start_paused = true)]` controls
+/// it. In such a test `tokio::time::sleep` stops at each renewal that comes due.
+/// `tokio::time::advance` jumps over the renewals, so leases with keep-alive are lost.
 ///
-/// While this machine is suspended, a lease still runs out on its server, but the monotonic clock of Linux and macOS stops. Linux and
-/// Android have a boot-time clock, so there the suspended time is added: the first reading after a resume includes it, and a pending wait
-/// notices it within a second. Elsewhere a holder can take its lease for valid for as long as the machine was suspended. Then the fencing
-/// token protects the resource.
+/// While this machine is suspended, a lease still runs out on its server, but the monotonic clock
+/// of Linux and macOS stops. Linux and Android have a boot-time clock, so there the suspended time
+/// is added: the first reading after a resume includes it, and a pending wait notices it within a
+/// second. Elsewhere a holder can take its lease for valid for as long as the machine was
+/// suspended. Then the fencing token protects the resource.
 #[derive(Debug)]
 pub struct SystemClock {
     origin: tokio::time::Instant,
@@ -42,7 +44,8 @@ impl SystemClock {
     /// A clock whose origin is now.
     #[must_use]
     pub fn new() -> Self {
-        // In this order: a pause between these two lines only makes later readings compare the clocks more often.
+        // In this order: a pause between these two lines only makes later readings compare the
+        // clocks more often.
         let suspension = Arc::new(Suspension::from_now());
         Self { origin: tokio::time::Instant::now(), suspension }
     }
@@ -77,8 +80,8 @@ impl Clock for SystemClock {
     }
 }
 
-/// Tokio's sleep. If it is polled on another executor than the one on which it was made, it ends at once, because its timer may have ended
-/// with the old executor.
+/// Tokio's sleep. If it is polled on another executor than the one on which it was made, it ends at
+/// once, because its timer may have ended with the old executor.
 async fn sleep_here(duration: Duration) {
     let _needed = super::spawn::here();
     let executor = || tokio::runtime::Handle::try_current().map(|handle| handle.id()).ok();
@@ -90,8 +93,8 @@ async fn sleep_here(duration: Duration) {
     .await;
 }
 
-/// As [`SystemClock`], but with the timers of the background thread. It ignores tokio's paused time,
-/// which only some threads would see.
+/// As [`SystemClock`], but with the timers of the background thread. It ignores tokio's paused
+/// time, which only some threads would see.
 #[derive(Clone, Debug)]
 pub(super) struct BackgroundClock(Arc<Readings>);
 
@@ -135,15 +138,15 @@ impl Clock for BackgroundClock {
     }
 }
 
-/// The machine's wall clock, since the beginning of 1970: for reports that compare it with a server's. No decision depends on it, because
-/// it can step at any time.
+/// The machine's wall clock, since the beginning of 1970: for reports that compare it with a
+/// server's. No decision depends on it, because it can step at any time.
 #[must_use]
 pub fn wall_clock() -> Duration {
     std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
-/// How long the machine has been suspended since a first reading: by how much the boot-time clock has run
-/// ahead of the monotonic one. It only grows.
+/// How long the machine has been suspended since a first reading: by how much the boot-time clock
+/// has run ahead of the monotonic one. It only grows.
 #[derive(Debug)]
 struct Suspension {
     boot_at_first: Option<Duration>,
@@ -171,8 +174,9 @@ impl Suspension {
         Timestamp::ORIGIN + (elapsed + self.total(boot, elapsed, boot_ahead_of_monotonic))
     }
 
-    /// The total, when the boot-time clock shows `boot` and `elapsed` has passed on tokio's clock. If `elapsed` and the known total explain
-    /// `boot`, `ahead` is not called: reading clocks is what takes the time here.
+    /// The total, when the boot-time clock shows `boot` and `elapsed` has passed on tokio's clock.
+    /// If `elapsed` and the known total explain `boot`, `ahead` is not called: reading clocks is
+    /// what takes the time here.
     fn total(
         &self,
         boot: Option<Duration>,
@@ -211,8 +215,8 @@ const fn boot_time() -> Option<Duration> {
     None
 }
 
-/// The boot-time clock is read first: a pause between the readings makes the difference too small, never
-/// too large.
+/// The boot-time clock is read first: a pause between the readings makes the difference too small,
+/// never too large.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 fn boot_ahead_of_monotonic() -> Duration {
     use rustix::time::{ClockId, clock_gettime};

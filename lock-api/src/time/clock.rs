@@ -17,8 +17,9 @@ pub type Sleep = BoxFuture<'static, ()>;
 
 /// A source of time: what now is, and a wait until a later instant.
 ///
-/// `now` never goes back. A wait ends no earlier than its deadline on this same clock; the scheduler may make it later. Code that must be
-/// exact compares `now`, and does not rely on a timer.
+/// `now` never goes back. A wait ends no earlier than its deadline on this same clock; the
+/// scheduler may make it later. Code that must be exact compares `now`, and does not rely on a
+/// timer.
 pub trait Clock: Debug + Send + Sync + 'static {
     /// The present instant.
     fn now(&self) -> Timestamp;
@@ -26,7 +27,8 @@ pub trait Clock: Debug + Send + Sync + 'static {
     /// Waits until `deadline`; ready at once if it has passed.
     fn sleep_until(&self, deadline: Timestamp) -> Sleep;
 
-    /// Whether a wait can begin on this thread now. With tokio's timers, the thread must be on a tokio runtime.
+    /// Whether a wait can begin on this thread now. With tokio's timers, the thread must be on a
+    /// tokio runtime.
     fn can_sleep(&self) -> bool {
         true
     }
@@ -37,7 +39,8 @@ pub fn sleep(clock: &dyn Clock, duration: Duration) -> Sleep {
     clock.sleep_until(clock.now() + duration)
 }
 
-/// Runs `future` until `deadline`; `None` if the deadline came first, and then the future is dropped.
+/// Runs `future` until `deadline`; `None` if the deadline came first, and then the future is
+/// dropped.
 ///
 /// The future is polled first, so one that is ready at its deadline still counts.
 pub async fn timeout_at<F: Future>(
@@ -57,7 +60,8 @@ pub(crate) async fn timeout<F: Future>(
     unless_ready(future, || sleep(clock, timeout)).await
 }
 
-/// Makes the timer when `future` has to wait. A future that is ready at once needs neither a timer nor a reading of the clock.
+/// Makes the timer when `future` has to wait. A future that is ready at once needs neither a timer
+/// nor a reading of the clock.
 async fn unless_ready<F: Future>(
     future: F,
     timer: impl Fn() -> Sleep + Send + Sync,

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use crate::{Error, Result, Timestamp, Ttl};
 
-/// What is subtracted from a lease's ttl to get the time for which the holder can rely on the lease: a share of the ttl for clocks that run
-/// at different rates, and a fixed part for rounding.
+/// What is subtracted from a lease's ttl to get the time for which the holder can rely on the
+/// lease: a share of the ttl for clocks that run at different rates, and a fixed part for rounding.
 ///
-/// The description of Redlock calls it the clock drift factor. Most libraries take 1 % and 2 ms, which is the default here, too.
+/// The description of Redlock calls it the clock drift factor. Most libraries take 1 % and 2 ms,
+/// which is the default here, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DriftAllowance {
     rate_ppm: u32,

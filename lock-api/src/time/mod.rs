@@ -1,4 +1,5 @@
-//! Time as a dependency: instants, the clock they come from, and the clock that tests advance by hand.
+//! Time as a dependency: instants, the clock they come from, and the clock that tests advance by
+//! hand.
 
 mod clock;
 mod drift;

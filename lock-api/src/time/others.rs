@@ -7,15 +7,17 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 /// How long to wait before the threads are checked again.
 const MOMENT: Duration = Duration::from_micros(100);
 
-/// Whether any other thread of tokio's executor runs a task, or is about to. False on a single-threaded executor, where other tasks run
-/// whenever this one yields. Also false outside of tokio, where this is unknown.
+/// Whether any other thread of tokio's executor runs a task, or is about to. False on a
+/// single-threaded executor, where other tasks run whenever this one yields. Also false outside of
+/// tokio, where this is unknown.
 pub(super) fn at_work() -> bool {
     let Ok(executor) = Handle::try_current() else { return false };
     if executor.runtime_flavor() == RuntimeFlavor::CurrentThread {
         return false;
     }
     let metrics = executor.metrics();
-    // This count grows when a worker falls asleep and when it wakes, so it is even while the worker is awake.
+    // This count grows when a worker falls asleep and when it wakes, so it is even while the worker
+    // is awake.
     let turns =
         || (0..metrics.num_workers()).map(|worker| metrics.worker_park_unpark_count(worker));
     // One of the workers that are awake is this thread, unless it runs a future by `block_on`.

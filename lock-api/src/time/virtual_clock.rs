@@ -16,9 +16,10 @@ use super::{Clock, Sleep, Timestamp, others};
 
 /// A clock that is advanced by hand, on any executor.
 ///
-/// It starts at its origin. [`advance`](Self::advance) moves it step by step: it stops at every deadline on the way, and lets the woken
-/// tasks run before it goes on. So a lease with a renewal every five seconds is renewed six times by `advance(30 s)`, where one jump would
-/// let it run out. Waits with the same deadline end in the order in which they were first polled.
+/// It starts at its origin. [`advance`](Self::advance) moves it step by step: it stops at every
+/// deadline on the way, and lets the woken tasks run before it goes on. So a lease with a renewal
+/// every five seconds is renewed six times by `advance(30 s)`, where one jump would let it run out.
+/// Waits with the same deadline end in the order in which they were first polled.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -37,7 +38,8 @@ pub struct VirtualClock(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// Nanoseconds since the origin; changed only while the timers are locked, so that no timer is set for an instant that has passed.
+    /// Nanoseconds since the origin; changed only while the timers are locked, so that no timer is
+    /// set for an instant that has passed.
     now: AtomicU64,
     /// Counts every use of the clock: the tasks have settled when none of them uses it any more.
     activity: AtomicU64,
@@ -52,14 +54,16 @@ struct Timers {
 
 type TimerId = (Timestamp, u64);
 
-/// The tasks have settled after this many rounds of the executor in a row without any use of the clock.
+/// The tasks have settled after this many rounds of the executor in a row without any use of the
+/// clock.
 const QUIET_ROUNDS: usize = 16;
 
-/// The most rounds of the executor in all. A future that reads the clock at each poll would never settle if the task that advances the
-/// clock polls it.
+/// The most rounds of the executor in all. A future that reads the clock at each poll would never
+/// settle if the task that advances the clock polls it.
 const MOST_ROUNDS: usize = 10_000;
 
-/// How often to wait for other threads that are at work, before they count as never idle: 0.2 s or more in all.
+/// How often to wait for other threads that are at work, before they count as never idle: 0.2 s or
+/// more in all.
 const MOST_WAITS: usize = 2_000;
 
 impl VirtualClock {
@@ -69,11 +73,13 @@ impl VirtualClock {
         Self::default()
     }
 
-    /// Moves time on by `duration`, stopping at every deadline on the way to let the tasks it woke run.
+    /// Moves time on by `duration`, stopping at every deadline on the way to let the tasks it woke
+    /// run.
     ///
-    /// On a tokio executor with several threads, too, the woken tasks have run before time goes on. This does not wait for work elsewhere
-    /// (`spawn_blocking`, `block_in_place`, another executor), nor for a task that is never idle. Cancel safe: time stays where it was when
-    /// the future was dropped.
+    /// On a tokio executor with several threads, too, the woken tasks have run before time goes on.
+    /// This does not wait for work elsewhere (`spawn_blocking`, `block_in_place`, another
+    /// executor), nor for a task that is never idle. Cancel safe: time stays where it was when the
+    /// future was dropped.
     pub async fn advance(&self, duration: Duration) {
         let end = self.now() + duration;
         self.settle().await;
@@ -85,7 +91,8 @@ impl VirtualClock {
         self.settle().await;
     }
 
-    /// Lets every task that can run do so, without moving time. It returns even if one of them runs for ever.
+    /// Lets every task that can run do so, without moving time. It returns even if one of them runs
+    /// for ever.
     pub async fn settle(&self) {
         let (mut quiet, mut waits) = (0, 0);
         let mut seen = self.activity();
@@ -104,8 +111,9 @@ impl VirtualClock {
         }
     }
 
-    /// Moves time to `instant` at once and wakes what is due, in the same order as [`advance`](Self::advance); for executors that run the
-    /// woken tasks themselves. Time never goes back.
+    /// Moves time to `instant` at once and wakes what is due, in the same order as
+    /// [`advance`](Self::advance); for executors that run the woken tasks themselves. Time never
+    /// goes back.
     pub fn jump_to(&self, instant: Timestamp) {
         let mut timers = self.lock_timers();
         self.0.now.fetch_max(instant.as_nanos(), Ordering::AcqRel);
@@ -171,8 +179,8 @@ impl Future for Timer {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let clock = self.clock.clone();
         let mut timers = clock.lock_timers();
-        // Only the beginning and the end of a wait count as activity: a task that polls its timers again and again must not keep the others
-        // from settling.
+        // Only the beginning and the end of a wait count as activity: a task that polls its timers
+        // again and again must not keep the others from settling.
         if clock.look() >= self.deadline {
             clock.count_use();
             return Poll::Ready(());

@@ -7,8 +7,9 @@ use crate::Error;
 /// A number per key that only grows: every grant of a key carries a greater one than all before.
 ///
 /// A lease can end while its holder is paused and does not know it. What protects the data then is
-/// the *resource*: it remembers the greatest token it has seen and refuses a smaller one, on read and
-/// on write. Where tokens of two backends or two shared leases can be equal, compare the lease id too.
+/// the *resource*: it remembers the greatest token it has seen and refuses a smaller one, on read
+/// and on write. Where tokens of two backends or two shared leases can be equal, compare the lease
+/// id too.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct FencingToken(NonZeroU64);

@@ -22,7 +22,8 @@ use crate::Error;
 )]
 pub struct Holder(Option<Arc<Parts>>);
 
-/// At least one part is set. All are behind one pointer to keep a [`Holder`] small, because every lease and every waiter has one.
+/// At least one part is set. All are behind one pointer to keep a [`Holder`] small, because every
+/// lease and every waiter has one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 struct Parts {
     label: Option<Arc<str>>,
@@ -60,8 +61,8 @@ impl Holder {
         Self(Some(Arc::new(Parts { label, host, pid: Some(std::process::id()), foreign: false })))
     }
 
-    /// A client that uses another library. `shown` is what is known of it, such as a part of the value that it stored on a server. It
-    /// becomes the label, if it is valid as one.
+    /// A client that uses another library. `shown` is what is known of it, such as a part of the
+    /// value that it stored on a server. It becomes the label, if it is valid as one.
     #[must_use]
     pub fn foreign(shown: impl AsRef<str>) -> Self {
         let label = checked("label", shown.as_ref()).ok();
@@ -117,8 +118,9 @@ impl Holder {
         self.0.as_ref().is_some_and(|parts| parts.foreign)
     }
 
-    /// One line that [`decode`](Self::decode) reads back: `label`, `host` and `pid`, with tabs between, which none of them can contain.
-    /// Another tab and `foreign` follow if the holder is [foreign](Self::is_foreign).
+    /// One line that [`decode`](Self::decode) reads back: `label`, `host` and `pid`, with tabs
+    /// between, which none of them can contain. Another tab and `foreign` follow if the holder is
+    /// [foreign](Self::is_foreign).
     #[must_use]
     pub fn encode(&self) -> String {
         // Built without `format!`, which is slower: every acquisition on a server sends this line.
@@ -134,7 +136,8 @@ impl Holder {
         line
     }
 
-    /// Reads what [`encode`](Self::encode) wrote. What can't be read is left out: no operation should fail because of a description.
+    /// Reads what [`encode`](Self::encode) wrote. What can't be read is left out: no operation
+    /// should fail because of a description.
     #[must_use]
     pub fn decode(text: &str) -> Self {
         let mut parts = text.split('\t');

@@ -7,9 +7,10 @@ use crate::runtime::Entropy;
 
 /// 128 random bits that name one acquisition: the only proof that a lease is yours.
 ///
-/// An id belongs to one acquisition and is never granted again after its release or after its waiter gave up. Whoever knows an id can
-/// extend and release its lease, so it is never printed whole: [`Display`](fmt::Display) and [`Debug`](fmt::Debug) show the first four
-/// bytes. Ids guard against accidents, not against a peer that may write to the same server.
+/// An id belongs to one acquisition and is never granted again after its release or after its
+/// waiter gave up. Whoever knows an id can extend and release its lease, so it is never printed
+/// whole: [`Display`](fmt::Display) and [`Debug`](fmt::Debug) show the first four bytes. Ids guard
+/// against accidents, not against a peer that may write to the same server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId([u8; 16]);
 

@@ -189,7 +189,8 @@ impl IntoLockKey for fmt::Arguments<'_> {
     }
 }
 
-/// Each form in which programs have text, and the references that iterators and closures give to it.
+/// Each form in which programs have text, and the references that iterators and closures give to
+/// it.
 macro_rules! text {
     ($($text:ty),+) => {$(
         impl IntoLockKey for $text {

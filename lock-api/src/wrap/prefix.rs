@@ -38,8 +38,8 @@ impl<B: LockBackend> Prefix<B> {
     /// Puts `prefix` before every key that goes to `inner`.
     ///
     /// # Errors
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if the prefix is empty, has control characters, or is so long that no key fits
-    /// behind it.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if the prefix is empty, has control
+    /// characters, or is so long that no key fits behind it.
     pub fn new(inner: B, prefix: impl Into<String>) -> Result<Self> {
         let prefix = prefix.into();
         // A byte is left for the key.
@@ -56,7 +56,8 @@ impl<B: LockBackend> Prefix<B> {
         LockKey::new(key.as_str().strip_prefix(&self.prefix)?).ok()
     }
 
-    /// Removes the prefix from the key that an error names, because the caller knows the key without it.
+    /// Removes the prefix from the key that an error names, because the caller knows the key
+    /// without it.
     fn unprefixed<T>(&self, answer: Result<T>) -> Result<T> {
         answer.map_err(|error| match error.key().and_then(|key| self.own(key)) {
             Some(own) => error.with_key(&own),

@@ -13,11 +13,12 @@ use crate::{
     time::timeout_at,
 };
 
-/// Bounds how long each operation of a backend may take. After that it fails with [`Unavailable`](crate::ErrorKind::Unavailable) and an
-/// unknown effect, because the backend may still act.
+/// Bounds how long each operation of a backend may take. After that it fails with
+/// [`Unavailable`](crate::ErrorKind::Unavailable) and an unknown effect, because the backend may
+/// still act.
 ///
-/// A [`Locker`](crate::Locker) bounds its own operations; this is for those who use a backend directly, and
-/// for layers such as a quorum.
+/// A [`Locker`](crate::Locker) bounds its own operations; this is for those who use a backend
+/// directly, and for layers such as a quorum.
 ///
 /// # Cancellation safety
 /// As the inner backend: an operation that timed out was dropped.
@@ -28,7 +29,8 @@ pub struct Timeout<B> {
 }
 
 impl<B: LockBackend> Timeout<B> {
-    /// Lets each operation of `inner` take at most `timeout`; an acquire that waits may take this long after its deadline.
+    /// Lets each operation of `inner` take at most `timeout`; an acquire that waits may take this
+    /// long after its deadline.
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a timeout of zero.
@@ -134,7 +136,8 @@ impl<B: LockBackend> BatchBackend for Timeout<B> {
             let error = || Err(Error::unsupported("the inner backend has no batches"));
             return leases.iter().map(|_| error()).collect();
         };
-        // The inner backend stops a little sooner, so that the answers that it has by then still arrive.
+        // The inner backend stops a little sooner, so that the answers that it has by then still
+        // arrive.
         let deadline = deadline.min(self.now() + self.timeout / 8 * 7);
         let extending = async { Ok(inner.extend_many(leases, deadline).await) };
         let extended = self.bound("extend", self.now(), extending).await;

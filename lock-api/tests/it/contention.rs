@@ -1,4 +1,5 @@
-//! What an error says of who was in the way: on which key, and whether that can be the caller itself.
+//! What an error says of who was in the way: on which key, and whether that can be the caller
+//! itself.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,5 @@
-//! The trait serves static generics and trait objects alike, and its futures can be spawned: proven by compiling.
+//! The trait serves static generics and trait objects alike, and its futures can be spawned: proven
+//! by compiling.
 
 use std::{fmt::Debug, future::Future, sync::Arc};
 

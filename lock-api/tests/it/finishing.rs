@@ -1,4 +1,5 @@
-//! The end of the work: what `finish` says of it, and what a guard that was dropped leaves in the way.
+//! The end of the work: what `finish` says of it, and what a guard that was dropped leaves in the
+//! way.
 
 use leasehold::{LockBackend as _, Locker, Release};
 use leasehold_memory::MemoryBackend;

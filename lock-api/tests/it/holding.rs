@@ -260,7 +260,8 @@ async fn the_end_of_the_lifetime_slept_through_stops_the_renewals_and_nothing_el
     let renewed = Faults::count(&faults.extends);
     assert!(renewed > 0);
     clock.jump_to(Timestamp::ORIGIN + lifetime + ms(100));
-    // A keeper that finds its next event in the past again and again would never let this come back.
+    // A keeper that finds its next event in the past again and again would never let this come
+    // back.
     clock.settle().await;
     assert!(guard.is_valid());
     assert_eq!(Faults::count(&faults.extends), renewed);

@@ -36,7 +36,8 @@ async fn a_prefixed_backend_lists_its_own_keys_by_their_own_names() {
     let _of_a = (a.acquire("x:1").await.unwrap(), a.acquire("y").await.unwrap());
     let _of_ab = ab.acquire("x:2").await.unwrap();
     assert_eq!(names(a.list("x").await.unwrap()), ["x:1"]);
-    // Prefixes without a separator at their end run into each other, here as in the keys themselves.
+    // Prefixes without a separator at their end run into each other, here as in the keys
+    // themselves.
     assert_eq!(names(a.list("").await.unwrap()), ["bx:2", "x:1", "y"]);
     assert_eq!(names(ab.list("").await.unwrap()), ["x:2"]);
     let whole = Locker::from_arc(Arc::clone(&server), leasehold::Config::default());

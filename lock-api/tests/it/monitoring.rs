@@ -1,4 +1,5 @@
-//! The dashboard, the alerts and the documentation speak of metrics that exist, with labels that they have.
+//! The dashboard, the alerts and the documentation speak of metrics that exist, with labels that
+//! they have.
 
 #![cfg(feature = "metrics")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail the test")]

@@ -12,7 +12,8 @@ fn executor() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap()
 }
 
-/// A lease of 5 s whose locker has no background task left: they end with the executor that they run on.
+/// A lease of 5 s whose locker has no background task left: they end with the executor that they
+/// run on.
 fn without_background() -> (Guard<Faulty>, VirtualClock) {
     let (locker, _, clock) = manual();
     let guard = executor().block_on(async { locker.lock("k").ttl(secs(5)).await.unwrap() });
@@ -81,7 +82,8 @@ fn who_waits_for_a_loss_keeps_a_lease_alive_on_a_new_executor() {
     });
 }
 
-/// As in tests that share a locker in a `static`: the first to end takes the task along that renews.
+/// As in tests that share a locker in a `static`: the first to end takes the task along that
+/// renews.
 #[test]
 fn a_lease_is_kept_by_its_own_executor_when_the_one_that_renewed_it_ends() {
     for executors in [2, 3] {

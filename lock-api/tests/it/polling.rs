@@ -74,7 +74,8 @@ async fn a_polled_wait_outlives_a_backend_that_is_away_for_a_moment() {
     both.await.unwrap().unwrap();
 }
 
-/// The answer to a reader's first try is lost; by its second it still has the token of the first, and others have greater ones.
+/// The answer to a reader's first try is lost; by its second it still has the token of the first,
+/// and others have greater ones.
 #[tokio::test]
 async fn a_reader_that_hears_late_of_its_grant_is_no_sign_of_lost_data() {
     let (memory, clock) = MemoryBackend::manual(1);

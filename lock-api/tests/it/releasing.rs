@@ -67,7 +67,8 @@ async fn a_silent_part_of_a_backend_holds_up_no_release_of_another() {
     assert_untouched(&locker, "other").await;
 }
 
-/// More than can be on their way at once, some of them due: the task must leave the executor to others.
+/// More than can be on their way at once, some of them due: the task must leave the executor to
+/// others.
 #[tokio::test]
 async fn a_crowd_of_releases_that_nobody_answers_lets_others_run() {
     let (locker, faults, clock) = manual();

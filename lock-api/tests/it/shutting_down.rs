@@ -211,7 +211,8 @@ async fn a_grant_that_arrives_after_a_shutdown_began_is_given_back() {
     assert_untouched(&locker, "k").await;
 }
 
-/// A candidate that waits is given up once: only who held something is worth the wait for a server that is away.
+/// A candidate that waits is given up once: only who held something is worth the wait for a server
+/// that is away.
 #[tokio::test]
 async fn with_nothing_held_a_shutdown_does_not_wait_for_a_server_that_is_away() {
     let (locker, faults, clock) = manual();

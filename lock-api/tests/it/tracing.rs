@@ -186,7 +186,8 @@ async fn a_claim_by_a_temporary_election_leaves_a_warning() {
     assert!(log.one("WARN dropped as the owner").ends_with("key=temporary"));
 }
 
-/// Everything that a lease can go through, at every level: its id is in none of it, not even its beginning.
+/// Everything that a lease can go through, at every level: its id is in none of it, not even its
+/// beginning.
 #[tokio::test]
 async fn no_lease_id_is_ever_written() {
     let (log, _listening) = listening();

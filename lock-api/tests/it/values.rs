@@ -1,4 +1,5 @@
-//! Bad input is refused where a value is built, with the field and the bound; and no value tells a secret.
+//! Bad input is refused where a value is built, with the field and the bound; and no value tells a
+//! secret.
 
 use std::time::Duration;
 

@@ -6,8 +6,8 @@ use clap::Args;
 
 /// Runs a command while no other host does.
 ///
-/// Waits for KEY, runs COMMAND, and frees KEY. The lease of KEY is renewed while COMMAND runs. If it can't be renewed, COMMAND is stopped
-/// before anybody else can have KEY.
+/// Waits for KEY, runs COMMAND, and frees KEY. The lease of KEY is renewed while COMMAND runs. If
+/// it can't be renewed, COMMAND is stopped before anybody else can have KEY.
 #[derive(Debug, Args)]
 #[command(after_help = STATUSES, override_usage = "\
     leasehold run [OPTIONS] <KEY> [--] <COMMAND>...\n       \
@@ -43,11 +43,13 @@ pub(crate) struct Run {
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u32>,
 
-    /// Keep KEY taken for so long from the start, also if COMMAND ends sooner: hosts whose clocks differ by less run it once
+    /// Keep KEY taken for so long from the start, also if COMMAND ends sooner: hosts whose clocks
+    /// differ by less run it once
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "0")]
     pub(crate) min_hold: Duration,
 
-    /// For how long to try again while the server is away or restarts [default: 90, but within -w, and with -n only to free KEY]
+    /// For how long to try again while the server is away or restarts [default: 90, but within -w,
+    /// and with -n only to free KEY]
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) server_wait: Option<Duration>,
 
@@ -80,8 +82,9 @@ impl Run {
 
 /// Runs a command on one host for as long as there is one that can.
 ///
-/// Of the hosts that say the same NAME one runs COMMAND. If that host dies, or can't renew its lease, another one does. This waits for ever, also
-/// for a server that is away, and stands again after a loss. The exit status is that of COMMAND.
+/// Of the hosts that say the same NAME one runs COMMAND. If that host dies, or can't renew its
+/// lease, another one does. This waits for ever, also for a server that is away, and stands again
+/// after a loss. The exit status is that of COMMAND.
 #[derive(Debug, Args)]
 #[command(after_help = STATUSES, mut_arg("command", |arg| arg.required_unless_present("listen")), override_usage = "\
     leasehold elect [OPTIONS] <NAME> [--] <COMMAND>...\n       \
@@ -133,7 +136,8 @@ pub(crate) struct Lease {
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) ttl: Option<Duration>,
 
-    /// When COMMAND is stopped: from TERM to KILL; at most a quarter of the ttl [default: 5, or a quarter of the ttl]
+    /// When COMMAND is stopped: from TERM to KILL; at most a quarter of the ttl [default: 5, or a
+    /// quarter of the ttl]
     #[arg(short, long, value_name = "TIME", value_parser = time)]
     pub(crate) kill_after: Option<Duration>,
 
@@ -146,7 +150,8 @@ pub(crate) struct Lease {
     pub(crate) verbose: bool,
 }
 
-/// Ends a command when standard input ends. `run` starts it under a name of its own, for the case that it is killed.
+/// Ends a command when standard input ends. `run` starts it under a name of its own, for the case
+/// that it is killed.
 #[cfg(unix)]
 #[derive(Debug, clap::Parser)]
 pub(crate) struct Guard {

@@ -12,7 +12,8 @@ use crate::server::Server;
 
 /// Locks over many hosts, for cron, scripts and operators.
 ///
-/// The locks are those of the library Leasehold, on a Redis, Valkey or PostgreSQL server: what a program of yours holds, a script waits for.
+/// The locks are those of the library Leasehold, on a Redis, Valkey or PostgreSQL server: what a
+/// program of yours holds, a script waits for.
 #[derive(Debug, Parser)]
 #[command(name = "leasehold", version, max_term_width = 100, after_help = SETTINGS)]
 // The options of the server can stand before and after the command.
@@ -90,8 +91,9 @@ pub(crate) struct List {
 
 /// Takes a key away from whoever holds it.
 ///
-/// Prints the number of revoked leases; the exit status is 1 if nobody held it. `leasehold run` ends its command then, but it may work on for
-/// a moment beside the next holder: only what checks the fencing token is safe from it.
+/// Prints the number of revoked leases; the exit status is 1 if nobody held it. `leasehold run`
+/// ends its command then, but it may work on for a moment beside the next holder: only what checks
+/// the fencing token is safe from it.
 #[derive(Debug, Args)]
 pub(crate) struct Revoke {
     /// The key
@@ -100,7 +102,8 @@ pub(crate) struct Revoke {
 
 /// Checks whether the server is fit for locks.
 ///
-/// Prints what was found, the worst first, each with a remedy. The exit status is 1 if the server is not fit. Nothing is changed.
+/// Prints what was found, the worst first, each with a remedy. The exit status is 1 if the server
+/// is not fit. Nothing is changed.
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     /// Exit with 1 for warnings too

@@ -11,7 +11,8 @@ use crate::args::Program;
 pub(super) const KEY: &str = "LEASEHOLD_KEY";
 /// The variable with the fencing token.
 pub(super) const TOKEN: &str = "LEASEHOLD_TOKEN";
-/// The variable with the lease id in hex. The id proves possession, so this is set only with `--pass-lease-id`.
+/// The variable with the lease id in hex. The id proves possession, so this is set only with
+/// `--pass-lease-id`.
 pub(super) const OWNER: &str = "LEASEHOLD_OWNER";
 
 /// The command, with the key and the token of this guard in its environment.

@@ -1,7 +1,7 @@
 //! `run` and `elect`: a command under a lock.
 //!
-//! [`terms`] says how the lease is held, [`waiting`] gets it, [`mod@command`] is what is run, and [`system`] has processes and signals.
-//! [`watching`] stops the command before its lease ends.
+//! [`terms`] says how the lease is held, [`waiting`] gets it, [`mod@command`] is what is run, and
+//! [`system`] has processes and signals. [`watching`] stops the command before its lease ends.
 
 mod command;
 mod system;
@@ -94,8 +94,8 @@ enum Ended {
     Lost { line: String, asked: bool },
 }
 
-/// Runs the command while the lease is valid, and then releases the lease. Nothing is printed before that, since stderr may be a pipe that
-/// nobody reads.
+/// Runs the command while the lease is valid, and then releases the lease. Nothing is printed
+/// before that, since stderr may be a pipe that nobody reads.
 async fn run_under_lease(
     locker: &Locker,
     guard: Guard,
@@ -145,7 +145,8 @@ async fn run_under_lease(
 
 /// Signs this process off after its command. If the release has failed, it is first tried again
 /// while the lease lasts: a server that restarts would take this process for a holder that has
-/// crashed, and make all others wait for it. Returns the signal that has ended that wait, if one has.
+/// crashed, and make all others wait for it. Returns the signal that has ended that wait, if one
+/// has.
 async fn leave(
     locker: &Locker,
     released: leasehold::Result<Release>,

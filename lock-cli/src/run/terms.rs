@@ -1,4 +1,5 @@
-//! How a lease is acquired and held. Flags win over the environment, and both over the defaults of the command.
+//! How a lease is acquired and held. Flags win over the environment, and both over the defaults of
+//! the command.
 
 use std::{env, path::Path, time::Duration};
 
@@ -51,8 +52,8 @@ impl Terms {
             None => Mode::Exclusive,
         };
         let (config, kill_after) = config(&args.lease, &args.program)?;
-        // With a minimum hold, the default is not to wait. Otherwise each host would wait until the hold is over, and run the command
-        // again.
+        // With a minimum hold, the default is not to wait. Otherwise each host would wait until the
+        // hold is over, and run the command again.
         let once = args.nonblock || !args.min_hold.is_zero() && args.wait.is_none();
         let wait = if once { Some(Duration::ZERO) } else { args.wait };
         let wait = wait.unwrap_or_else(|| config.wait());

@@ -14,7 +14,8 @@ use crate::{
     status::{Failure, UNAVAILABLE, USAGE, say},
 };
 
-/// How often to check whether the server is there. Without this check, a request in the queue would wait for the server without end.
+/// How often to check whether the server is there. Without this check, a request in the queue would
+/// wait for the server without end.
 const LOOK: Duration = Duration::from_secs(5);
 
 /// How long after `--wait` the last answer of the server may come.
@@ -114,8 +115,8 @@ impl Asked<'_> {
         }
     }
 
-    /// The error of a single try, which names the processes that the server waits for. If the try is granted, its lease is released, and
-    /// the request in the queue is next.
+    /// The error of a single try, which names the processes that the server waits for. If the try
+    /// is granted, its lease is released, and the request in the queue is next.
     async fn why_nothing_is_granted(&self) -> Option<Error> {
         let tried = self.locker.lock(&self.terms.key).mode(self.terms.mode).fail_fast().await;
         tried.err().filter(|error| error.kind() == ErrorKind::Unavailable)
@@ -132,7 +133,8 @@ impl Asked<'_> {
         std::future::pending().await
     }
 
-    /// Refuses to wait for a key that is held by the command which has started this program: it would wait for itself.
+    /// Refuses to wait for a key that is held by the command which has started this program: it
+    /// would wait for itself.
     async fn refuse_own_key(&self) -> Result<(), Failure> {
         let key = &self.terms.key;
         let token = env::var(TOKEN).ok().and_then(|token| token.parse::<u64>().ok());

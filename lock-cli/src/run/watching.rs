@@ -82,7 +82,8 @@ impl<'a> Watched<'a> {
         Ok(End::Itself { status, left: self.job.still_running() })
     }
 
-    /// Stops all processes of the command: with TERM, and with KILL when `kill_after` has passed or the lease is over.
+    /// Stops all processes of the command: with TERM, and with KILL when `kill_after` has passed or
+    /// the lease is over.
     async fn stop(&mut self) -> io::Result<End> {
         if !self.guard.loss().is_some_and(leaves_no_time) {
             self.job.stop();

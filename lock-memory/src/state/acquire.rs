@@ -26,8 +26,8 @@ pub(super) enum IdStatus {
 }
 
 impl State {
-    /// Tries once, as [`LockBackend::try_acquire`](leasehold::LockBackend::try_acquire) says, for this one key.
-    /// A request whose id is in the queue gets the key only if it is the first there.
+    /// Tries once, as [`LockBackend::try_acquire`](leasehold::LockBackend::try_acquire) says, for
+    /// this one key. A request whose id is in the queue gets the key only if it is the first there.
     pub fn try_acquire(
         &mut self,
         now: Timestamp,
@@ -57,12 +57,14 @@ impl State {
         (Ok(outcome), wake_ups)
     }
 
-    /// Asks for the lease. If the key is not free, the request joins the queue, and can stay there until `deadline`. A free key is
-    /// granted even if the deadline has passed. A request that is repeated under the same id keeps its place.
+    /// Asks for the lease. If the key is not free, the request joins the queue, and can stay there
+    /// until `deadline`. A free key is granted even if the deadline has passed. A request that is
+    /// repeated under the same id keeps its place.
     ///
     /// The [`Turn`] says whether the request has the lease, waits, or has timed out.
     ///
-    /// If the id was released and its minimum hold still runs, the request is refused at once: a released id is never granted again.
+    /// If the id was released and its minimum hold still runs, the request is refused at once: a
+    /// released id is never granted again.
     pub fn acquire(
         &mut self,
         now: Timestamp,
@@ -88,11 +90,13 @@ impl State {
         self.resume(now, request, deadline)
     }
 
-    /// Checks again on a request that [`acquire`](Self::acquire) left in the queue. First, the key is granted to the next waiters, as
-    /// by [`tick`](Self::tick). A request that still has no lease at its deadline leaves the queue, and has timed out.
+    /// Checks again on a request that [`acquire`](Self::acquire) left in the queue. First, the key
+    /// is granted to the next waiters, as by [`tick`](Self::tick). A request that still has no
+    /// lease at its deadline leaves the queue, and has timed out.
     ///
-    /// If the lease was granted and has expired since, this asks for a new one, as `acquire` does. A request whose id was given up with
-    /// [`release`](Self::release) or [`leave`](Self::leave) is refused.
+    /// If the lease was granted and has expired since, this asks for a new one, as `acquire` does.
+    /// A request whose id was given up with [`release`](Self::release) or [`leave`](Self::leave) is
+    /// refused.
     pub fn resume(
         &mut self,
         now: Timestamp,
@@ -139,7 +143,8 @@ impl State {
             Some(lease) if lease.released => Ok(IdStatus::Released),
             Some(lease) => Ok(IdStatus::Live(lease.grant())),
             None if waiter.is_some_and(|waiter| waiter.is_waiting(now)) => Ok(IdStatus::Queued),
-            // The waiter's deadline has passed, so its id is given up, though the waiter is still in the queue.
+            // The waiter's deadline has passed, so its id is given up, though the waiter is still
+            // in the queue.
             None if waiter.is_some() => Err(Refusal::IdReused),
             None if self.tombstones.contain(now, id) => Err(Refusal::IdReused),
             None if self.limit_differs(now, request) => Err(Refusal::LimitMismatch),
@@ -153,7 +158,8 @@ impl State {
             && self.leases.admit(now, request.mode(), request.permits())
     }
 
-    /// Extends the live lease of the request's id. The lease keeps its token. `None` if the id holds no lease.
+    /// Extends the live lease of the request's id. The lease keeps its token. `None` if the id
+    /// holds no lease.
     pub(super) fn refresh(&mut self, now: Timestamp, request: &AcquireRequest) -> Option<Grant> {
         let lease = self.leases.find_unreleased(now, request.id())?;
         lease.extend(now, request.ttl());
@@ -195,15 +201,15 @@ impl State {
             && self.leases.admit(now, request.mode(), request.permits())
     }
 
-    /// Whether the request has another limit of permits than the key's leases and waiters. Writers and readers have no limit, so they never
-    /// differ.
+    /// Whether the request has another limit of permits than the key's leases and waiters. Writers
+    /// and readers have no limit, so they never differ.
     fn limit_differs(&self, now: Timestamp, request: &AcquireRequest) -> bool {
         let wanted = finite_limit(request.mode());
         wanted.is_some() && self.limit_in_use(now).is_some_and(|limit| limit.get() != wanted)
     }
 
-    /// The limit of permits of the key's leases and waiters; `None` if none of them has a limit. There is only one, since `look_up_id`
-    /// refuses any other.
+    /// The limit of permits of the key's leases and waiters; `None` if none of them has a limit.
+    /// There is only one, since `look_up_id` refuses any other.
     pub(super) fn limit_in_use(&self, now: Timestamp) -> Option<Limit> {
         let of_leases = self.leases.live(now).map(|lease| &lease.claim);
         let of_waiters = self.queue.waiting(now).map(|waiter| &waiter.claim);

@@ -12,7 +12,8 @@ const FIRST: FencingToken = match FencingToken::new(1) {
     None => panic!("1 is not 0"),
 };
 
-/// The token of a lease that is granted now: the clock in µs, or the last token plus one if that is greater.
+/// The token of a lease that is granted now: the clock in µs, or the last token plus one if that is
+/// greater.
 pub(super) fn mint(now: Timestamp, last: Option<FencingToken>) -> FencingToken {
     let next = last.map_or(1, |last| last.get().saturating_add(1));
     FencingToken::new(next.max(now.as_nanos() / 1_000)).unwrap_or(FIRST)
@@ -28,7 +29,8 @@ impl State {
         self.grant_with(now, claim, mint(now, self.last_token))
     }
 
-    /// Turns the claim into a lease. The claim must fit beside the live leases, and `token` must be greater than the last one.
+    /// Turns the claim into a lease. The claim must fit beside the live leases, and `token` must be
+    /// greater than the last one.
     pub(super) fn grant_with(
         &mut self,
         now: Timestamp,
@@ -49,8 +51,9 @@ impl State {
         grant
     }
 
-    /// Removes expired leases, and grants the key to the first waiters of the queue, up to one that does not fit. A waiter
-    /// whose deadline has passed is removed instead. Call this at [`next_wake`](Self::next_wake).
+    /// Removes expired leases, and grants the key to the first waiters of the queue, up to one that
+    /// does not fit. A waiter whose deadline has passed is removed instead. Call this at
+    /// [`next_wake`](Self::next_wake).
     pub fn tick(&mut self, now: Timestamp) -> Vec<WakeUp> {
         self.leases.purge(now);
         let mut granted = Vec::new();

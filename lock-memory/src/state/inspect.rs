@@ -5,8 +5,8 @@ use leasehold::{KeyState, KeySummary, LeaseInfo, Timestamp, WaiterInfo};
 use super::{State, lease::Lease, queue::Waiter};
 
 impl State {
-    /// The live leases and the waiters at this instant. The call changes nothing: a key whose lease has expired shows as
-    /// free, with its waiters, until the next [`tick`](Self::tick).
+    /// The live leases and the waiters at this instant. The call changes nothing: a key whose lease
+    /// has expired shows as free, with its waiters, until the next [`tick`](Self::tick).
     #[must_use]
     pub fn inspect(&self, now: Timestamp) -> KeyState {
         KeyState {
@@ -15,7 +15,8 @@ impl State {
         }
     }
 
-    /// What [`inspect`](Self::inspect) shows, in brief: the exclusive lease, or how many permits are taken, and their limit.
+    /// What [`inspect`](Self::inspect) shows, in brief: the exclusive lease, or how many permits
+    /// are taken, and their limit.
     #[must_use]
     pub fn summary(&self, now: Timestamp) -> KeySummary {
         let mut summary = KeySummary::default();

@@ -28,7 +28,8 @@ impl Claim {
         }
     }
 
-    /// Whether the request repeats this claim: mode, limit and permits must be the same. Nothing else is compared.
+    /// Whether the request repeats this claim: mode, limit and permits must be the same. Nothing
+    /// else is compared.
     pub(super) fn same_terms(&self, request: &AcquireRequest) -> bool {
         self.mode == request.mode() && self.permits == request.permits()
     }
@@ -53,7 +54,8 @@ pub(super) struct Lease {
     pub(super) token: FencingToken,
     pub(super) granted_at: Timestamp,
     pub(super) ends_at: Timestamp,
-    /// Whether the lease was released. If its minimum hold still runs, it blocks the key until the hold ends, but nobody holds it.
+    /// Whether the lease was released. If its minimum hold still runs, it blocks the key until the
+    /// hold ends, but nobody holds it.
     pub(super) released: bool,
 }
 
@@ -75,8 +77,9 @@ impl Lease {
 
 /// The leases of a key in grant order, which is token order.
 ///
-/// Most keys have one lease at a time, which needs no allocation. Expired leases may still be there: reading methods take
-/// `now` and skip them, and operations that change the key [`purge`](Self::purge) them.
+/// Most keys have one lease at a time, which needs no allocation. Expired leases may still be
+/// there: reading methods take `now` and skip them, and operations that change the key
+/// [`purge`](Self::purge) them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Leases(SmallVec<[Lease; 1]>);
 
@@ -89,7 +92,8 @@ impl Leases {
         self.live(now).find(|lease| lease.claim.id == id)
     }
 
-    /// The live lease of this id, to be changed. `None` if it was released, and only lasts on for its minimum hold.
+    /// The live lease of this id, to be changed. `None` if it was released, and only lasts on for
+    /// its minimum hold.
     pub(super) fn find_unreleased(&mut self, now: Timestamp, id: LeaseId) -> Option<&mut Lease> {
         self.0
             .iter_mut()

@@ -4,12 +4,13 @@ use leasehold::{AcquireRequest, FencingToken, Timestamp, TryAcquire};
 
 use super::{Refusal, State, acquire::IdStatus, grant::mint, lease::Claim};
 
-/// Tries once for all of these keys: either every key is granted, with one token that is greater than the last token of each
-/// key, or no key changes.
+/// Tries once for all of these keys: either every key is granted, with one token that is greater
+/// than the last token of each key, or no key changes.
 ///
-/// If the request's id has a live lease with one token on every key, the request is granted again with that token. If the id
-/// has a lease on some of the keys only, the answer is [`IdReused`](Refusal::IdReused): a part of the earlier grant is lost.
-/// The request joins no queue and grants no waiter.
+/// If the request's id has a live lease with one token on every key, the request is granted again
+/// with that token. If the id has a lease on some of the keys only, the answer is
+/// [`IdReused`](Refusal::IdReused): a part of the earlier grant is lost. The request joins no queue
+/// and grants no waiter.
 ///
 /// # Errors
 /// The first refusal among the keys, in their order.
@@ -50,7 +51,8 @@ pub fn try_acquire_all(
     first.map(TryAcquire::Granted).ok_or(Refusal::IdReused)
 }
 
-/// Answers a repeated request. It is granted again if it still has its leases on all keys, and refused otherwise.
+/// Answers a repeated request. It is granted again if it still has its leases on all keys, and
+/// refused otherwise.
 fn repeat(
     now: Timestamp,
     request: &AcquireRequest,

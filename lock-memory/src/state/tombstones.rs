@@ -6,15 +6,17 @@ use foldhash::fast::FixedState;
 use hashbrown::hash_table::{Entry as Place, HashTable};
 use leasehold::{LeaseId, Timestamp};
 
-/// How long the ids that were released or given up are remembered, and how many of them on each key.
+/// How long the ids that were released or given up are remembered, and how many of them on each
+/// key.
 ///
-/// A late duplicate of an acquire is refused while its id is remembered. A duplicate that arrives after that can get a lease
-/// that nobody uses, and that blocks the key until its ttl is over.
+/// A late duplicate of an acquire is refused while its id is remembered. A duplicate that arrives
+/// after that can get a lease that nobody uses, and that blocks the key until its ttl is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// How long: at least twice the longest time that an operation may be under way.
     pub time: Duration,
-    /// How many ids on one key. If there are more, the oldest are forgotten early, so that a busy key stays small.
+    /// How many ids on one key. If there are more, the oldest are forgotten early, so that a busy
+    /// key stays small.
     pub ids: usize,
 }
 
@@ -41,7 +43,8 @@ struct Kept {
 }
 
 impl From<Retention> for Kept {
-    /// A value that does not fit becomes the greatest that does: five centuries, four thousand million ids.
+    /// A value that does not fit becomes the greatest that does: five centuries, four thousand
+    /// million ids.
     fn from(retention: Retention) -> Self {
         Self {
             nanos: retention.time.as_nanos().try_into().unwrap_or(u64::MAX),
@@ -56,7 +59,8 @@ impl Default for Kept {
     }
 }
 
-/// The remembered ids. A busy key has thousands, so the hash table keeps only a number for each, of four bytes.
+/// The remembered ids. A busy key has thousands, so the hash table keeps only a number for each, of
+/// four bytes.
 #[derive(Clone, Debug, Default)]
 struct Ids {
     by_age: VecDeque<(Timestamp, LeaseId)>,

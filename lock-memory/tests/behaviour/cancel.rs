@@ -49,8 +49,8 @@ const EVENTS: [Event; 6] = [
     |_, clock| clock.jump_to(at(5)),
 ];
 
-/// Runs the events, polls the victim and one behind it before each, and drops the victim after `polls` of its polls.
-/// Returns whether the victim was ready before that.
+/// Runs the events, polls the victim and one behind it before each, and drops the victim after
+/// `polls` of its polls. Returns whether the victim was ready before that.
 fn drop_after(polls: usize, victim: &AcquireRequest) -> bool {
     let (backend, clock) = MemoryBackend::manual(1);
     let (first, last) = (by(1).with_min_hold(secs(4)).unwrap(), by(3));
@@ -82,7 +82,8 @@ fn an_acquire_dropped_after_any_poll_leaves_neither_place_nor_lease_nor_timer() 
     for victim in [by(2), by(2).with_min_hold(secs(9)).unwrap()] {
         let ready = (0..=EVENTS.len()).map(|polls| drop_after(polls, &victim));
         let ready: Vec<_> = ready.collect();
-        // The last row shows that the victim would have been granted: the drops before it were in time.
+        // The last row shows that the victim would have been granted: the drops before it were in
+        // time.
         assert_eq!(ready, [false, false, false, false, false, true, true]);
     }
 }

@@ -51,7 +51,8 @@ async fn worker(backend: MemoryBackend, name: usize, history: History) {
     }
 }
 
-/// Starts the program with `spawn`, which starts a task; what comes back runs the clock and gives the history.
+/// Starts the program with `spawn`, which starts a task; what comes back runs the clock and gives
+/// the history.
 fn program(
     seed: u64,
     mut spawn: impl FnMut(BoxFuture<'static, ()>),

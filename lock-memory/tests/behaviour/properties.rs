@@ -146,7 +146,8 @@ impl Observer {
     }
 }
 
-/// G1, in the words of the guarantee: no exclusive lease beside another, and no more permits than any member's limit.
+/// G1, in the words of the guarantee: no exclusive lease beside another, and no more permits than
+/// any member's limit.
 fn exclusive(leases: &[(Mode, u32)]) -> bool {
     let permits: u64 = leases.iter().map(|(_, permits)| u64::from(*permits)).sum();
     leases.iter().all(|(mode, _)| match mode {
@@ -278,7 +279,8 @@ proptest! {
             if matches!(outcome, Outcome::Acquire(Ok(Turn::TimedOut(_)))) {
                 seen.forget(number);
             }
-            // Whoever asks comes after those ahead of it; whoever lets go comes before those it sets free.
+            // Whoever asks comes after those ahead of it; whoever lets go comes before those it
+            // sets free.
             let asks = matches!(outcome, Outcome::TryAcquire(_) | Outcome::Acquire(_));
             if !asks {
                 seen.see(&request_of(number), &operation, &outcome, now);

@@ -9,7 +9,8 @@ use crate::{
     support::{drifting, granted, key, ms, quorum, request, secs},
 };
 
-/// How many of 200 tokens were not greater than the one before, with one clock of three 3 s ahead and a node away by turns.
+/// How many of 200 tokens were not greater than the one before, with one clock of three 3 s ahead
+/// and a node away by turns.
 async fn not_grown(spoil: impl Fn(&Node)) -> usize {
     let (runtime, clock) = Runtime::manual(1);
     let node = |ahead| drifting(&runtime, Arc::new(clock.clone()), ahead, 0);

@@ -1,5 +1,6 @@
-//! One instance of the service: two routes under locks, a job that one instance does at a time, and an elected leader. It prints a line for
-//! each turn of its clients, and each line of its log from `INFO` on.
+//! One instance of the service: two routes under locks, a job that one instance does at a time, and
+//! an elected leader. It prints a line for each turn of its clients, and each line of its log from
+//! `INFO` on.
 
 use std::{
     fmt::{Debug, Write as _},
@@ -69,7 +70,8 @@ async fn serve(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Returns when the standard input has ended. That works on every platform, also when the process that has started this one is gone.
+/// Returns when the standard input has ended. That works on every platform, also when the process
+/// that has started this one is gone.
 async fn told_to_stop() {
     let (tell, told) = oneshot::channel::<()>();
     std::thread::spawn(move || {
@@ -127,7 +129,8 @@ impl Client {
         Self { route, failing: None }
     }
 
-    /// Prints whether requests fail or succeed, if that has changed. Returns whether the locker is closed.
+    /// Prints whether requests fail or succeed, if that has changed. Returns whether the locker is
+    /// closed.
     fn is_over(&mut self, done: Result<()>) -> bool {
         // Somebody else was faster: that is what locks are for.
         let error = done.err().filter(|error| !error.is_contended());

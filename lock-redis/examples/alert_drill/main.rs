@@ -1,13 +1,14 @@
-//! A drill: what clients, the log, the metrics and the alerts of `docs/alerts.yml` show when a lock server is full, frozen or
-//! started again, when an instance of a service is killed, and when nothing is wrong.
+//! A drill: what clients, the log, the metrics and the alerts of `docs/alerts.yml` show when a lock
+//! server is full, frozen or started again, when an instance of a service is killed, and when
+//! nothing is wrong.
 //!
 //! ```sh
 //! cargo run -p leasehold-redis --example alert_drill
 //! ```
 //!
-//! It starts servers, instances and a Prometheus of its own, and takes half a minute: here, and in the alert rules, a minute has six
-//! seconds.
-//! Exit status: 0 if each alert fired when it should and no other did, 1 if not.
+//! It starts servers, instances and a Prometheus of its own, and takes half a minute: here, and in
+//! the alert rules, a minute has six seconds. Exit status: 0 if each alert fired when it should and
+//! no other did, 1 if not.
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "a program for people")]
 
 mod events;

@@ -15,7 +15,8 @@ use worker::{Job, Worker};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A server that was found in order, and a corner of it for this run alone, which is cleared afterwards.
+/// A server that was found in order, and a corner of it for this run alone, which is cleared
+/// afterwards.
 pub(crate) struct Market {
     url: String,
     address: String,

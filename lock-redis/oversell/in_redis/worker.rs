@@ -16,7 +16,8 @@ use crate::{
     shop::{Shop, Stock},
 };
 
-/// What a process has to do. It is told on a pipe: a command line can be read by everybody on the machine.
+/// What a process has to do. It is told on a pipe: a command line can be read by everybody on the
+/// machine.
 pub(super) struct Job {
     pub(super) buyers: u32,
     pub(super) locked: bool,

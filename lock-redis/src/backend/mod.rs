@@ -10,43 +10,53 @@ use crate::{config::RedisConfig, ops::Core, queue::Queue, startup::Startup};
 
 /// Locks on Redis or Valkey: on one primary, or spread over the primaries of a Cluster.
 ///
-/// Every operation is one script and one round trip. The scripts use the server's clock. The script that releases a key grants it to the
-/// next waiter. Cloning is cheap; clones share their connections.
+/// Every operation is one script and one round trip. The scripts use the server's clock. The script
+/// that releases a key grants it to the next waiter. Cloning is cheap; clones share their
+/// connections.
 ///
-/// Connections, renewals and releases are on [a thread of Leasehold's own](leasehold::Runtime::background). So work that blocks keeps its lease,
-/// and any executor can await the operations.
+/// Connections, renewals and releases are on
+/// [a thread of Leasehold's own](leasehold::Runtime::background). So work that blocks keeps its
+/// lease, and any executor can await the operations.
 ///
 /// # Not guaranteed
-/// A request for *several* keys can be overtaken by requests for one of them (guarantee G6 does not hold): [`acquire`](leasehold::LockBackend::acquire)
-/// tries again and again to take all keys at once, with jittered backoff, and joins no queue.
-/// [`Locker::lock_all`](leasehold::Locker::lock_all) does more: if one of the keys stays busy, it waits in the queue of that key.
+/// A request for *several* keys can be overtaken by requests for one of them (guarantee G6 does not
+/// hold): [`acquire`](leasehold::LockBackend::acquire) tries again and again to take all keys at
+/// once, with jittered backoff, and joins no queue.
+/// [`Locker::lock_all`](leasehold::Locker::lock_all) does more: if one of the keys stays busy, it
+/// waits in the queue of that key.
 ///
 /// # Cancellation safety
-/// As [`LockBackend`](leasehold::LockBackend) requires: a dropped call may still take effect, and [`release`](leasehold::LockBackend::release) of its id undoes that. If the
-/// release reaches the server first, the server refuses the late call. A dropped [`acquire`](leasehold::LockBackend::acquire) leaves the queue in the background.
+/// As [`LockBackend`](leasehold::LockBackend) requires: a dropped call may still take effect, and
+/// [`release`](leasehold::LockBackend::release) of its id undoes that. If the release reaches the
+/// server first, the server refuses the late call. A dropped
+/// [`acquire`](leasehold::LockBackend::acquire) leaves the queue in the background.
 #[derive(Clone)]
 pub struct RedisBackend {
     startup: Arc<Startup>,
 }
 
 impl RedisBackend {
-    /// Connects to the server at a url with the default settings, or with those of a [`RedisConfig`]. [`RedisConfig::new`] lists the forms
-    /// of a url. If the server is a node of a Cluster, this connects to all primaries.
+    /// Connects to the server at a url with the default settings, or with those of a
+    /// [`RedisConfig`]. [`RedisConfig::new`] lists the forms of a url. If the server is a node of a
+    /// Cluster, this connects to all primaries.
     ///
     /// # Errors
-    /// - [`Invalid`](leasehold::ErrorKind::Invalid): the url can't be parsed, or a setting is out of bounds.
+    /// - [`Invalid`](leasehold::ErrorKind::Invalid): the url can't be parsed, or a setting is out
+    ///   of bounds.
     /// - [`Unavailable`](leasehold::ErrorKind::Unavailable): the server can't be reached.
     /// - [`Denied`](leasehold::ErrorKind::Denied): the server refuses the credentials.
-    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported): the server is older than Redis 6.2 or Valkey 7.2, its settings are not safe
-    ///   for locks (see [`RedisConfig::unsafe_settings`]), or it does not let Lua scripts run a command that Leasehold needs. Also for a
-    ///   url with `rediss://` without the feature `tls`.
+    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported): the server is older than Redis 6.2 or
+    ///   Valkey 7.2, its settings are not safe for locks (see [`RedisConfig::unsafe_settings`]), or
+    ///   it does not let Lua scripts run a command that Leasehold needs. Also for a url with
+    ///   `rediss://` without the feature `tls`.
     ///
     /// The error and its [`source`](std::error::Error::source) say why.
     pub async fn connect(server: impl Into<RedisConfig>) -> Result<Self> {
         Self::connect_with(server.into()).await
     }
 
-    /// Returns the default settings for the server at `url`, which can be changed before connecting.
+    /// Returns the default settings for the server at `url`, which can be changed before
+    /// connecting.
     pub fn builder(url: impl Into<String>) -> RedisConfig {
         RedisConfig::new(url)
     }
@@ -99,10 +109,10 @@ impl RedisConfig {
     /// away, and keep its locker in a `static`.
     ///
     /// Each attempt makes every check that [`connect`](Self::connect) makes. Until one succeeds,
-    /// operations behave as in an outage: a request waits for as long as it may, and then fails with
-    /// the error of the last attempt. If that was a refusal, such as of a wrong password or an unsafe
-    /// server, it fails at once. The attempts go on either way, and each new cause is logged.
-    /// [`RedisBackend::health`] says whether the backend is ready.
+    /// operations behave as in an outage: a request waits for as long as it may, and then fails
+    /// with the error of the last attempt. If that was a refusal, such as of a wrong password or an
+    /// unsafe server, it fails at once. The attempts go on either way, and each new cause is
+    /// logged. [`RedisBackend::health`] says whether the backend is ready.
     ///
     /// ```no_run
     /// use std::sync::LazyLock;

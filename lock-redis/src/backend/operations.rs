@@ -34,8 +34,8 @@ impl RedisBackend {
         self.run(|core| operation(core, key.clone())).await.map_err(about(name, key))
     }
 
-    /// As [`run`](Self::run), for an operation that may grant a lease, and waits until `deadline` if
-    /// it has one. It returns the request with its answer.
+    /// As [`run`](Self::run), for an operation that may grant a lease, and waits until `deadline`
+    /// if it has one. It returns the request with its answer.
     async fn grant<T: Send + 'static, F>(
         &self,
         request: &AcquireRequest,
@@ -70,7 +70,8 @@ async fn try_acquire(core: &Core, request: &AcquireRequest) -> Result<TryAcquire
     let answered = core.acquire(request, &args, no_ticket, Resend::UntilTimeout).await?;
     match answered.acquired {
         AcquireReply::Granted { token, ttl, .. } => {
-            // From here on, the release respects the minimum hold. That of a lease that never reached its caller does not.
+            // From here on, the release respects the minimum hold. That of a lease that never
+            // reached its caller does not.
             core.sent_ids.remember_min_hold(request);
             Ok(TryAcquire::Granted(Grant { token, ttl, since: answered.sent }))
         }
@@ -110,7 +111,8 @@ impl LockBackend for RedisBackend {
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
         let releasing = self.run_on("release", key, |core, key| async move {
-            // An acquire of this id that had no answer may reach the server after this release. The server must then refuse it.
+            // An acquire of this id that had no answer may reach the server after this release. The
+            // server must then refuse it.
             let how = core.sent_ids.release_kind(id);
             core.release(&key, id, how, Resend::UntilTimeout).await
         });
@@ -138,7 +140,8 @@ impl LockBackend for RedisBackend {
             Capability::Batch,
             Capability::Downgrade,
         ]);
-        // The keys of a Cluster are on different servers. If that turns out only later, such a request is refused, and the locker takes the keys in turn.
+        // The keys of a Cluster are on different servers. If that turns out only later, such a
+        // request is refused, and the locker takes the keys in turn.
         if !self.startup.queue().is_some_and(|queue| queue.core.nodes.is_cluster()) {
             capabilities = capabilities.with(Capability::SeveralKeys);
         }
@@ -190,9 +193,10 @@ impl AdminBackend for RedisBackend {
         self.run_on("revoke", key, |core, key| async move { core.revoke(&key).await }).await
     }
 
-    /// Lists keys with `SCAN`. A key that is held during the whole listing is there at least once. A key that is taken or released during
-    /// the listing may be missing. Keys are ordered within a page only, and can be on several pages. A page can be empty, or have a few
-    /// more keys than asked for.
+    /// Lists keys with `SCAN`. A key that is held during the whole listing is there at least once.
+    /// A key that is taken or released during the listing may be missing. Keys are ordered within a
+    /// page only, and can be on several pages. A page can be empty, or have a few more keys than
+    /// asked for.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         let request = request.clone();
         let listed = self.run(|core| async move { ops::list(&core, &request).await }).await;

@@ -37,9 +37,10 @@ impl fmt::Debug for Credentials {
 }
 
 impl RedisConfig {
-    /// Calls `provide` for user and password before each connection, and does not use those in the url. Use this if the credentials change
-    /// while the program runs. An attempt to connect fails if `provide` fails, or takes longer than the `connection_timeout`.
-    /// It runs on a thread for blocking work, within the tokio runtime that has the connections.
+    /// Calls `provide` for user and password before each connection, and does not use those in the
+    /// url. Use this if the credentials change while the program runs. An attempt to connect fails
+    /// if `provide` fails, or takes longer than the `connection_timeout`. It runs on a thread for
+    /// blocking work, within the tokio runtime that has the connections.
     ///
     /// ```no_run
     /// use leasehold_redis::{Credentials, RedisBackend};

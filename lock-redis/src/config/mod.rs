@@ -30,8 +30,9 @@ const MIN_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Settings of a [`RedisBackend`](crate::RedisBackend).
 ///
-/// The defaults suit a server in the same data centre. Everything is checked by [`connect`](Self::connect) (or
-/// [`validate`](Self::validate)), whose error names the field, its value and the bound.
+/// The defaults suit a server in the same data centre. Everything is checked by
+/// [`connect`](Self::connect) (or [`validate`](Self::validate)), whose error names the field, its
+/// value and the bound.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -126,8 +127,8 @@ impl RedisConfig {
         }
     }
 
-    /// Translates the addresses that a Cluster or Sentinels announce into addresses that this process can reach. Needed behind NAT, and for
-    /// containers with mapped ports.
+    /// Translates the addresses that a Cluster or Sentinels announce into addresses that this
+    /// process can reach. Needed behind NAT, and for containers with mapped ports.
     ///
     /// ```no_run
     /// # async fn f() -> leasehold::Result<()> {
@@ -146,32 +147,35 @@ impl RedisConfig {
         self
     }
 
-    /// The name of this backend's connections in the server's `CLIENT LIST`: up to 128 visible ASCII characters. Default: the program's
-    /// name.
+    /// The name of this backend's connections in the server's `CLIENT LIST`: up to 128 visible
+    /// ASCII characters. Default: the program's name.
     pub fn client_name(mut self, name: impl Into<String>) -> Self {
         self.client_name = Some(name.into());
         self
     }
 
-    /// What every name on the server begins with: 1 to 128 letters, digits and `:_.-/`. Default: `lh`.
+    /// What every name on the server begins with: 1 to 128 letters, digits and `:_.-/`. Default:
+    /// `lh`.
     ///
-    /// Processes with different prefixes don't see each other's locks. So to change the prefix, first deploy a version that takes each lock
-    /// under the old prefix and then under the new one. When all processes run it, wait for the longest ttl. Then deploy a version that
-    /// uses only the new prefix.
+    /// Processes with different prefixes don't see each other's locks. So to change the prefix,
+    /// first deploy a version that takes each lock under the old prefix and then under the new one.
+    /// When all processes run it, wait for the longest ttl. Then deploy a version that uses only
+    /// the new prefix.
     pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
         self.prefix = prefix.into();
         self
     }
 
     /// How many connections the keys are spread over: 1 to 16, default 1. Each is shared by all
-    /// tasks. More of them isolate keys from each other, but cost speed: only operations on the same
-    /// connection are sent as one script.
+    /// tasks. More of them isolate keys from each other, but cost speed: only operations on the
+    /// same connection are sent as one script.
     pub const fn lanes(mut self, lanes: usize) -> Self {
         self.lanes = lanes;
         self
     }
 
-    /// How long a command may go without an answer before its effect is unknown: 1 ms to 60 s, default 500 ms.
+    /// How long a command may go without an answer before its effect is unknown: 1 ms to 60 s,
+    /// default 500 ms.
     pub const fn response_timeout(mut self, timeout: Duration) -> Self {
         self.response_timeout = timeout;
         self
@@ -183,15 +187,16 @@ impl RedisConfig {
         self
     }
 
-    /// How long sent data may stay unacknowledged, or an idle peer silent, before the kernel closes the
-    /// connection: 1 s to 10 min, default 5 s.
+    /// How long sent data may stay unacknowledged, or an idle peer silent, before the kernel closes
+    /// the connection: 1 s to 10 min, default 5 s.
     pub const fn user_timeout(mut self, timeout: Duration) -> Self {
         self.user_timeout = timeout;
         self
     }
 
-    /// How long the id of a released or abandoned lease is remembered, so that a late duplicate of its acquire is refused.
-    /// Default and minimum: the response timeout, the user timeout and 5 s together; at most a day.
+    /// How long the id of a released or abandoned lease is remembered, so that a late duplicate of
+    /// its acquire is refused. Default and minimum: the response timeout, the user timeout and 5 s
+    /// together; at most a day.
     pub const fn tombstone_ttl(mut self, ttl: Duration) -> Self {
         self.tombstone_ttl = Some(ttl);
         self
@@ -201,24 +206,25 @@ impl RedisConfig {
     /// some 300 bytes a key.
     ///
     /// By default a record goes a [`tombstone_ttl`](Self::tombstone_ttl) after its release, and one
-    /// *floor* for all keys keeps tokens growing if the server's clock steps back. Set this only while
-    /// processes of a version that does not read the floor share the server.
+    /// *floor* for all keys keeps tokens growing if the server's clock steps back. Set this only
+    /// while processes of a version that does not read the floor share the server.
     pub const fn retention(mut self, retention: Duration) -> Self {
         self.retention = Some(retention);
         self
     }
 
-    /// How long a waiter keeps its place in the queue without renewing it: 100 ms to 60 s, default 3 s. Each waiter renews its place about
-    /// three times within this time. A waiter whose process hangs delays a key by at most this and one ttl.
+    /// How long a waiter keeps its place in the queue without renewing it: 100 ms to 60 s, default
+    /// 3 s. Each waiter renews its place about three times within this time. A waiter whose process
+    /// hangs delays a key by at most this and one ttl.
     pub const fn ticket_ttl(mut self, ttl: Duration) -> Self {
         self.ticket_ttl = ttl;
         self
     }
 
     /// The longest ttl that a lease can have: 1 ms to 30 days. By default there is no such limit,
-    /// except under a [full quarantine](Self::full_quarantine). Its length depends on this, so there
-    /// the default is 60 s, and all clients of a prefix must use the same value. Without quarantine
-    /// this has no effect.
+    /// except under a [full quarantine](Self::full_quarantine). Its length depends on this, so
+    /// there the default is 60 s, and all clients of a prefix must use the same value. Without
+    /// quarantine this has no effect.
     pub const fn max_ttl(mut self, ttl: Duration) -> Self {
         self.max_ttl = Some(ttl);
         self
@@ -233,8 +239,9 @@ impl RedisConfig {
         self
     }
 
-    /// After each start and each failover, the server grants no new locks until every earlier lease must have ended. That takes `max_ttl`
-    /// plus 2 % plus the [margin](Self::quarantine_margin), by default 73 s. All clients of a prefix must use the same setting.
+    /// After each start and each failover, the server grants no new locks until every earlier lease
+    /// must have ended. That takes `max_ttl` plus 2 % plus the [margin](Self::quarantine_margin),
+    /// by default 73 s. All clients of a prefix must use the same setting.
     ///
     /// By default, new locks wait only until all processes that may hold locks have reconnected,
     /// and some seconds for those that don't. A lease of such a process is then overlooked if the
@@ -246,33 +253,36 @@ impl RedisConfig {
 
     /// Grants new locks at once, also on a server that may have lost data.
     ///
-    /// Use this for servers that lose nothing, and for tests. On another server, after a restart without its data or the promotion of a
-    /// replica that lagged behind, two clients can hold one key. Fencing tokens can then decrease if the server's clock went back.
+    /// Use this for servers that lose nothing, and for tests. On another server, after a restart
+    /// without its data or the promotion of a replica that lagged behind, two clients can hold one
+    /// key. Fencing tokens can then decrease if the server's clock went back.
     pub const fn without_quarantine(mut self) -> Self {
         self.quarantined = false;
         self
     }
 
-    /// What to do about a server that may evict locks, or is a replica that accepts writes. Locks can
-    /// be evicted under an `allkeys-*` policy, and on [plain keys](crate::PlainRedis) under a
+    /// What to do about a server that may evict locks, or is a replica that accepts writes. Locks
+    /// can be evicted under an `allkeys-*` policy, and on [plain keys](crate::PlainRedis) under a
     /// `volatile-*` one too. Default: [`Refuse`](UnsafeSettings::Refuse) to connect. If a server
-    /// becomes unsafe later, leases are still renewed and released there, but no new ones are granted.
-    /// See [`RedisBackend::preflight`](crate::RedisBackend::preflight) for everything that can be
-    /// wrong with a server.
+    /// becomes unsafe later, leases are still renewed and released there, but no new ones are
+    /// granted. See [`RedisBackend::preflight`](crate::RedisBackend::preflight) for everything that
+    /// can be wrong with a server.
     pub const fn unsafe_settings(mut self, policy: UnsafeSettings) -> Self {
         self.unsafe_settings = policy;
         self
     }
 
-    /// Clock, randomness and tasks. Default: [`Runtime::background`], a thread of Leasehold's own. With [`Runtime::tokio`] everything runs
-    /// on the caller's executor, where one blocked thread can stop all renewals. A real server runs on real time, so don't pause or
-    /// advance this clock while connected to one.
+    /// Clock, randomness and tasks. Default: [`Runtime::background`], a thread of Leasehold's own.
+    /// With [`Runtime::tokio`] everything runs on the caller's executor, where one blocked thread
+    /// can stop all renewals. A real server runs on real time, so don't pause or advance this clock
+    /// while connected to one.
     pub fn runtime(mut self, runtime: Runtime) -> Self {
         self.runtime = runtime;
         self
     }
 
-    /// Stores leases in the lock keys themselves, as other libraries do, instead of in Leasehold's records.
+    /// Stores leases in the lock keys themselves, as other libraries do, instead of in Leasehold's
+    /// records.
     pub(crate) const fn on_plain_keys(mut self) -> Self {
         self.stores = Stores::PlainKeys;
         self
@@ -284,8 +294,9 @@ impl RedisConfig {
         self.without_quarantine()
     }
 
-    /// Replaces the Lua code that reads the server's clock. The new code must set `now` to the time in µs, in 16 digits. For tests that
-    /// choose the time; every client of a prefix must do the same.
+    /// Replaces the Lua code that reads the server's clock. The new code must set `now` to the time
+    /// in µs, in 16 digits. For tests that choose the time; every client of a prefix must do the
+    /// same.
     #[doc(hidden)]
     pub fn script_clock(mut self, lua: impl Into<String>) -> Self {
         self.clock = Some(lua.into());
@@ -299,7 +310,8 @@ impl RedisConfig {
         self
     }
 
-    /// Makes every usual operation wait until it can be sent in a group, as under high load. For tests: the answers must not change.
+    /// Makes every usual operation wait until it can be sent in a group, as under high load. For
+    /// tests: the answers must not change.
     #[doc(hidden)]
     pub const fn always_grouped(mut self) -> Self {
         self.script_path = ScriptPath::Grouped;

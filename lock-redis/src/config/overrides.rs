@@ -1,4 +1,5 @@
-//! Reads settings from environment variables, or from any serde format. They are validated later, like all others.
+//! Reads settings from environment variables, or from any serde format. They are validated later,
+//! like all others.
 
 use std::time::Duration;
 
@@ -113,14 +114,15 @@ impl Given {
 }
 
 impl RedisConfig {
-    /// Reads settings from the environment of this process, such as `<prefix>URL`, `<prefix>RESPONSE_TIMEOUT=250ms` or
-    /// `<prefix>QUARANTINE=false`.
+    /// Reads settings from the environment of this process, such as `<prefix>URL`,
+    /// `<prefix>RESPONSE_TIMEOUT=250ms` or `<prefix>QUARANTINE=false`.
     ///
-    /// A variable has the name of the setting in capitals. `QUARANTINE=false` means [`without_quarantine`](Self::without_quarantine), and
+    /// A variable has the name of the setting in capitals. `QUARANTINE=false` means
+    /// [`without_quarantine`](Self::without_quarantine), and
     /// [`UNSAFE_SETTINGS`](Self::unsafe_settings) is one of `refuse`, `warn`, `ignore`. A setting
-    /// whose variable is unset or empty keeps its value. [`leasehold::setting`] says
-    /// how values are written.
-    /// Nothing is checked before [`connect`](Self::connect) or [`validate`](Self::validate).
+    /// whose variable is unset or empty keeps its value. [`leasehold::setting`] says how values are
+    /// written. Nothing is checked before [`connect`](Self::connect) or
+    /// [`validate`](Self::validate).
     ///
     /// ```
     /// use leasehold_redis::RedisConfig;
@@ -131,7 +133,8 @@ impl RedisConfig {
     /// ```
     ///
     /// # Errors
-    /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be read. The error names the setting, but does not repeat the value.
+    /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be read. The error names the
+    /// setting, but does not repeat the value.
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let mut filled = filled.map_err(|error| error.with_variable_under(prefix))?;
@@ -139,7 +142,8 @@ impl RedisConfig {
         Ok(filled)
     }
 
-    /// Like [`env`](Self::env), but from any source: `lookup` is called with a name such as `URL` or `PREFIX`, and returns the value.
+    /// Like [`env`](Self::env), but from any source: `lookup` is called with a name such as `URL`
+    /// or `PREFIX`, and returns the value.
     ///
     /// # Errors
     /// As [`env`](Self::env).
@@ -148,7 +152,8 @@ impl RedisConfig {
     }
 }
 
-/// Reads any serde format (feature `serde`). Only `url` is required. Durations are text, such as `"250ms"`. Unknown names are refused.
+/// Reads any serde format (feature `serde`). Only `url` is required. Durations are text, such as
+/// `"250ms"`. Unknown names are refused.
 #[cfg(feature = "serde")]
 impl<'de> serde::Deserialize<'de> for RedisConfig {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

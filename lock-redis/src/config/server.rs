@@ -72,8 +72,9 @@ impl<U: Into<String>> From<U> for RedisConfig {
 
 #[cfg(feature = "redis-1")]
 impl RedisConfig {
-    /// The defaults, for a server that the program already uses with the `redis` crate (version 1; feature `redis-1`). Pass what
-    /// `client.get_connection_info()` returns. Its protocol version and TCP settings are not used.
+    /// The defaults, for a server that the program already uses with the `redis` crate (version 1;
+    /// feature `redis-1`). Pass what `client.get_connection_info()` returns. Its protocol version
+    /// and TCP settings are not used.
     ///
     /// If it has certificates, the `redis` crate makes the connections with them. They can't be
     /// read from outside, so `root_certificate` or `client_certificate` replaces all of them.

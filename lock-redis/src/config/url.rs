@@ -171,8 +171,8 @@ fn pasting_mistake(url: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether a `/`, `?` or `#` in the password ends the part that names the server: the user or a piece of the password would be
-/// taken for the host.
+/// Whether a `/`, `?` or `#` in the password ends the part that names the server: the user or a
+/// piece of the password would be taken for the host.
 fn is_cut(url: &str) -> bool {
     let rest = url.split_once("://").map_or("", |(_, rest)| rest);
     rest.split_once(['/', '?', '#']).is_some_and(|(_, behind)| behind.contains('@'))
@@ -190,8 +190,8 @@ fn check_tls(url: &str) -> Result<()> {
     Ok(())
 }
 
-/// Only the scheme, since the rest of the url may be secret, even if it does not parse. Text before a colon may be secret too, so it is
-/// shown only if it looks like a scheme.
+/// Only the scheme, since the rest of the url may be secret, even if it does not parse. Text before
+/// a colon may be secret too, so it is shown only if it looks like a scheme.
 fn shown(scheme: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '+';
     if !scheme.is_empty() && scheme.len() <= 16 && scheme.chars().all(plain) {

@@ -13,9 +13,11 @@ impl RedisConfig {
     /// Checks every setting, including the url, without connecting.
     ///
     /// # Errors
-    /// - [`Invalid`](leasehold::ErrorKind::Invalid): a setting is out of bounds. The error names the setting, its value and the bound. If
-    ///   [`env`](Self::env) read the setting, it also names the environment variable.
-    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported): the url is `rediss://`, and the feature `tls` is off.
+    /// - [`Invalid`](leasehold::ErrorKind::Invalid): a setting is out of bounds. The error names
+    ///   the setting, its value and the bound. If [`env`](Self::env) read the setting, it also
+    ///   names the environment variable.
+    /// - [`Unsupported`](leasehold::ErrorKind::Unsupported): the url is `rediss://`, and the
+    ///   feature `tls` is off.
     pub fn validate(&self) -> Result<()> {
         self.check().map_err(|error| match &self.environment {
             Some(prefix) => error.with_variable_under(prefix),
@@ -61,7 +63,8 @@ impl RedisConfig {
         self.client_name.clone().unwrap_or_else(server::program)
     }
 
-    /// How long after it was sent an acquire may still reach the server. For this long, the server remembers the ids that it must refuse.
+    /// How long after it was sent an acquire may still reach the server. For this long, the server
+    /// remembers the ids that it must refuse.
     pub(crate) fn max_transit(&self) -> Duration {
         self.tombstone_ttl.unwrap_or_else(|| self.least_tombstone())
     }
@@ -81,13 +84,15 @@ impl RedisConfig {
         self.max_ttl.unwrap_or(Duration::from_secs(60))
     }
 
-    /// How long a full quarantine lasts: until every lease from before a restart has ended. `None` without quarantine.
+    /// How long a full quarantine lasts: until every lease from before a restart has ended. `None`
+    /// without quarantine.
     pub(crate) fn quarantine(&self) -> Option<Duration> {
         let whole = self.outlasted_ttl() + self.outlasted_ttl() / 50 + self.quarantine_margin;
         self.quarantined.then_some(whole)
     }
 
-    /// How long records are kept: the retention, but at least one longest lease and the quarantine after it.
+    /// How long records are kept: the retention, but at least one longest lease and the quarantine
+    /// after it.
     fn kept(&self) -> Duration {
         let longest =
             self.quarantine().map_or(Duration::ZERO, |whole| self.outlasted_ttl() + whole);
@@ -104,8 +109,8 @@ impl RedisConfig {
         Ok(if self.is_plain() { keyspace.of_plain_keys() } else { keyspace })
     }
 
-    /// How to send operations to a server. Locks on plain keys have only general scripts. In a Cluster a script may use only one lock key,
-    /// so operations can't be sent in groups.
+    /// How to send operations to a server. Locks on plain keys have only general scripts. In a
+    /// Cluster a script may use only one lock key, so operations can't be sent in groups.
     pub(crate) const fn script_path(&self, cluster: bool) -> ScriptPath {
         match self.script_path {
             _ if self.is_plain() => ScriptPath::General,

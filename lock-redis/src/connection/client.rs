@@ -15,8 +15,9 @@ use redis::{
 use super::tls::Tls;
 use crate::config::RedisConfig;
 
-/// TCP settings by which the kernel notices a dead peer: by unacknowledged data, or by probes on an idle connection. Unacknowledged data must not
-/// arrive much later. So the kernel drops it after `user_timeout`, or, where it has no such setting, when the connection is closed.
+/// TCP settings by which the kernel notices a dead peer: by unacknowledged data, or by probes on an
+/// idle connection. Unacknowledged data must not arrive much later. So the kernel drops it after
+/// `user_timeout`, or, where it has no such setting, when the connection is closed.
 pub(super) fn tcp(user_timeout: Duration) -> TcpSettings {
     // The kernel counts whole seconds, and refuses zero.
     let interval = (user_timeout / 3).max(Duration::from_secs(1));

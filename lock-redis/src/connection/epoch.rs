@@ -15,8 +15,8 @@ use crate::reply::Listed;
 /// The mark of a client without quarantine, which does not ask for epochs.
 const NO_MARK: &str = "------------------------";
 
-/// An epoch of a server: one process (`run_id`) with one replication history (`master_replid`). A restart or a failover begins the next
-/// one, perhaps without some of the data.
+/// An epoch of a server: one process (`run_id`) with one replication history (`master_replid`). A
+/// restart or a failover begins the next one, perhaps without some of the data.
 #[derive(Debug)]
 pub(crate) struct Epoch {
     mark: String,
@@ -29,7 +29,8 @@ pub(crate) struct Epoch {
     releases: AtomicBool,
     /// Whether the server grants new locks.
     open: AtomicBool,
-    /// Whether this process has turned to another epoch. Then no answer from this one counts any more.
+    /// Whether this process has turned to another epoch. Then no answer from this one counts any
+    /// more.
     over: AtomicBool,
     /// Whether it was logged that the server grants no new locks, and that it waits for processes.
     closed: AtomicBool,
@@ -142,7 +143,8 @@ impl Epoch {
         &self.mark
     }
 
-    /// The beginning of a new record: its format, `-` since nothing is stored beside the lease yet, and the epoch's mark.
+    /// The beginning of a new record: its format, `-` since nothing is stored beside the lease yet,
+    /// and the epoch's mark.
     pub(crate) fn record_head(&self) -> String {
         ["lh1 - ", &self.mark].concat()
     }
@@ -189,7 +191,8 @@ impl Epoch {
         !self.closed.swap(true, Ordering::Relaxed)
     }
 
-    /// Whether to log that new locks are granted again. True only once, and only if the opposite was logged.
+    /// Whether to log that new locks are granted again. True only once, and only if the opposite
+    /// was logged.
     pub(crate) fn say_open(&self) -> bool {
         self.closed.swap(false, Ordering::Relaxed)
     }
@@ -239,7 +242,8 @@ impl Epoch {
         left.saturating_sub(now.since(last.sent))
     }
 
-    /// The quarantine as an argument for scripts that grant locks, which call it `trust`: its latest end in µs, or empty if there is none.
+    /// The quarantine as an argument for scripts that grant locks, which call it `trust`: its
+    /// latest end in µs, or empty if there is none.
     pub(crate) fn quarantine_arg(&self) -> String {
         if self.is_open() { String::new() } else { self.last_answer().closed.max(1).to_string() }
     }

@@ -20,17 +20,20 @@ use crate::{
     scripts::{Dialect, Op, Scripts},
 };
 
-/// After how many unanswered commands in a row a connection is replaced, since the network may drop everything on it.
+/// After how many unanswered commands in a row a connection is replaced, since the network may drop
+/// everything on it.
 const TIMEOUTS_BEFORE_REPLACED: u32 = 2;
 
 /// How old a connection must be before it is replaced because its server lacks replicas.
 const WITHOUT_REPLICAS: Duration = Duration::from_secs(5);
 
-/// How often a script checks that the server is still in the epoch that this connection knows. A connection always leads to the same
-/// process. So only a demotion and a promotion within this time could go unnoticed.
+/// How often a script checks that the server is still in the epoch that this connection knows. A
+/// connection always leads to the same process. So only a demotion and a promotion within this time
+/// could go unnoticed.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// A multiplexed connection. Clones share it; commands go out in the order in which they were handed over.
+/// A multiplexed connection. Clones share it; commands go out in the order in which they were
+/// handed over.
 #[derive(Clone)]
 pub(crate) struct Connection(Arc<Inner>);
 
@@ -54,7 +57,8 @@ struct Inner {
 }
 
 impl Connection {
-    /// Runs these scripts on an open socket. `declared` is given if the server is part of a Cluster.
+    /// Runs these scripts on an open socket. `declared` is given if the server is part of a
+    /// Cluster.
     pub(crate) fn new(
         socket: MultiplexedConnection,
         address: ConnectionAddr,
@@ -111,8 +115,9 @@ impl Connection {
         *self.0.epoch.lock().unwrap_or_else(PoisonError::into_inner) = epoch;
     }
 
-    /// As [`Epoch::quarantine_arg`]. But if there is no quarantine and the last check of the server's epoch is too long ago, this returns
-    /// `v` to one caller, whose script then checks the epoch.
+    /// As [`Epoch::quarantine_arg`]. But if there is no quarantine and the last check of the
+    /// server's epoch is too long ago, this returns `v` to one caller, whose script then checks the
+    /// epoch.
     pub(crate) fn quarantine_or_check(&self, epoch: &Epoch, now: Timestamp) -> String {
         let quarantine = epoch.quarantine_arg();
         if !quarantine.is_empty() || !epoch.is_tracked() {
@@ -134,7 +139,8 @@ impl Connection {
         self.0.ended.clone()
     }
 
-    /// Gives the connection up, for example because it leads to the wrong server. The next operation makes another.
+    /// Gives the connection up, for example because it leads to the wrong server. The next
+    /// operation makes another.
     pub(crate) fn abandon(&self) {
         self.0.abandoned.store(true, Ordering::Release);
     }
@@ -146,8 +152,9 @@ impl Connection {
             || self.epoch().is_over()
     }
 
-    /// Runs a script. The first call on a connection sends the whole text, later ones only the digest. If the server does not know the
-    /// digest, it has run nothing, and the text is sent again.
+    /// Runs a script. The first call on a connection sends the whole text, later ones only the
+    /// digest. If the server does not know the digest, it has run nothing, and the text is sent
+    /// again.
     pub(crate) async fn run<K: AsRef<str> + Sync>(
         &self,
         op: Op,
@@ -162,8 +169,8 @@ impl Connection {
         }
     }
 
-    /// In a Cluster, a script declares every name that it may use. So a server that is migrating the slot refuses the script as a whole if
-    /// one of them is missing there.
+    /// In a Cluster, a script declares every name that it may use. So a server that is migrating
+    /// the slot refuses the script as a whole if one of them is missing there.
     async fn run_declared<K: AsRef<str> + Sync>(
         &self,
         keyspace: &Keyspace,
@@ -176,7 +183,8 @@ impl Connection {
         self.run_with(op, &all, args).await
     }
 
-    /// Runs a script that takes any number of records, which in a Cluster may be in different slots.
+    /// Runs a script that takes any number of records, which in a Cluster may be in different
+    /// slots.
     pub(crate) async fn run_on_each(&self, op: Op, records: &[String]) -> Result<Value> {
         let Some(keyspace) = self.0.declared.as_ref().filter(|_| records.len() > 1) else {
             return self.run(op, records, &[]).await;
@@ -228,7 +236,8 @@ impl Connection {
         Err(error)
     }
 
-    /// Whether the connection must be replaced after this error. When the command was sent, `before` others in a row had no answer.
+    /// Whether the connection must be replaced after this error. When the command was sent,
+    /// `before` others in a row had no answer.
     fn ends_with(&self, error: &RedisError, before: u32) -> bool {
         if error.is_timeout() {
             return self.0.timeouts.goes_on(before);
@@ -236,15 +245,16 @@ impl Connection {
         match error::code_of(error) {
             // The server is now a replica. Connecting again may find the primary.
             Some("READONLY") => true,
-            // Connecting again may help if this server was cut off while another took over. But its replicas may only be away for a moment.
+            // Connecting again may help if this server was cut off while another took over. But its
+            // replicas may only be away for a moment.
             Some("NOREPLICAS") => self.0.runtime.now().since(self.0.made) >= WITHOUT_REPLICAS,
             _ => error.is_io_error(),
         }
     }
 }
 
-/// Counts commands in a row without an answer. Commands that waited at the same time count once. Otherwise a server that hangs for a moment
-/// would lose every busy connection.
+/// Counts commands in a row without an answer. Commands that waited at the same time count once.
+/// Otherwise a server that hangs for a moment would lose every busy connection.
 #[derive(Debug, Default)]
 struct TimeoutStreak(AtomicU32);
 
@@ -259,7 +269,8 @@ impl TimeoutStreak {
         }
     }
 
-    /// Counts a command without an answer, which was sent when the count was `before`. Returns whether that is too many.
+    /// Counts a command without an answer, which was sent when the count was `before`. Returns
+    /// whether that is too many.
     fn goes_on(&self, before: u32) -> bool {
         let counted =
             self.0.compare_exchange(before, before + 1, Ordering::Relaxed, Ordering::Relaxed);

@@ -60,7 +60,8 @@ pub(crate) fn connecting_to(address: &str, error: Error) -> Error {
     error.with_context(format_args!("can't connect to the server at {address}"))
 }
 
-/// The code with which a server refused a command. Before Redis 7, the code of a script's error is within its text.
+/// The code with which a server refused a command. Before Redis 7, the code of a script's error is
+/// within its text.
 pub(crate) fn code_of(error: &RedisError) -> Option<&'static str> {
     refusal::read(&text_of(error)).map(|(code, _)| code)
 }
@@ -74,12 +75,14 @@ pub(crate) fn node_of_a_cluster() -> Error {
     Error::unsupported(message).with_code(CLUSTER)
 }
 
-/// Whether another server of the Cluster has the key, or the key is being migrated to one. The operation has changed nothing.
+/// Whether another server of the Cluster has the key, or the key is being migrated to one. The
+/// operation has changed nothing.
 pub(crate) fn has_moved(error: &Error) -> bool {
     matches!(error.code(), Some("MOVED" | "ASK" | "TRYAGAIN"))
 }
 
-/// Whether another server of the Cluster has the key, or will have it soon. During a failover, the other servers answer `CLUSTERDOWN`.
+/// Whether another server of the Cluster has the key, or will have it soon. During a failover, the
+/// other servers answer `CLUSTERDOWN`.
 pub(crate) fn may_have_another_server(error: &Error) -> bool {
     has_moved(error) || error.code() == Some("CLUSTERDOWN")
 }
@@ -150,7 +153,8 @@ fn text_of(error: &RedisError) -> String {
     }
 }
 
-/// If a server does not know a command, its error repeats the arguments after these words. They can be a password or a lease id.
+/// If a server does not know a command, its error repeats the arguments after these words. They can
+/// be a password or a lease id.
 const REPEATS: &str = ", with args beginning with";
 
 /// A server's text, shortened and without what must stay secret.

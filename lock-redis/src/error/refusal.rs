@@ -1,4 +1,5 @@
-//! What a server's refusal means, and what to do about it. The texts differ between versions of the server, the codes hardly.
+//! What a server's refusal means, and what to do about it. The texts differ between versions of the
+//! server, the codes hardly.
 
 use std::borrow::Cow;
 
@@ -136,7 +137,8 @@ const BY_CODE: [Known; 19] = [
 /// A permission that a user lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Lack {
-    /// This command, as in `+command` of `ACL SETUSER`. `None` if a script needed it on Redis before 7.2, which does not name it.
+    /// This command, as in `+command` of `ACL SETUSER`. `None` if a script needed it on Redis
+    /// before 7.2, which does not name it.
     Command(Option<String>),
     /// Access to the keys.
     Keys,
@@ -147,7 +149,8 @@ pub(crate) enum Lack {
 impl Lack {
     /// Finds the missing permission in a server's text.
     pub(crate) fn read(text: &str) -> Option<Self> {
-        // These texts are for a client, for a script on Redis 6.2 and 7.0, and for a script on newer servers.
+        // These texts are for a client, for a script on Redis 6.2 and 7.0, and for a script on
+        // newer servers.
         let denied =
             ["o permissions to ", "The user executing the script can't ", "ACL failure in script"];
         if !text.contains("NOPERM") && !denied.iter().any(|words| text.contains(words)) {
@@ -207,8 +210,9 @@ pub(super) fn read(text: &str) -> Option<(&'static str, Error)> {
     Some((known.by, plain(known.kind, known.message.into())))
 }
 
-/// The error for a command that the server does not know. It was renamed or disabled (`rename-command`), or the server is a proxy or a
-/// Sentinel. The server's text repeats the arguments, which may be secret, so only the command's name is taken from it.
+/// The error for a command that the server does not know. It was renamed or disabled
+/// (`rename-command`), or the server is a proxy or a Sentinel. The server's text repeats the
+/// arguments, which may be secret, so only the command's name is taken from it.
 fn unknown_command(text: &str) -> Option<Error> {
     if text.contains("command called from") {
         // Earlier commands of the script have taken effect.

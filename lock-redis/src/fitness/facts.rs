@@ -46,9 +46,11 @@ pub(crate) struct Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replica {
     Refuses,
-    /// It accepts them. So it grants locks that its primary grants too, and loses them at the next synchronization.
+    /// It accepts them. So it grants locks that its primary grants too, and loses them at the next
+    /// synchronization.
     Takes,
-    /// It accepts them, and so does its primary: the two servers replicate each other, and the last write wins.
+    /// It accepts them, and so does its primary: the two servers replicate each other, and the last
+    /// write wins.
     Mutual,
 }
 
@@ -86,7 +88,8 @@ impl Facts {
         }
     }
 
-    /// Whether records in use must have no time to live, since the server may evict those that have.
+    /// Whether records in use must have no time to live, since the server may evict those that
+    /// have.
     pub(crate) fn needs_pinning(&self) -> bool {
         self.stores == Stores::Records
             && self.maxmemory_policy.as_ref().is_none_or(|it| it.starts_with("volatile-"))

@@ -81,7 +81,8 @@ impl fmt::Display for Finding {
     }
 }
 
-/// What [`RedisBackend::preflight`](crate::RedisBackend::preflight) found, the worst first. `Display` prints a line for each finding.
+/// What [`RedisBackend::preflight`](crate::RedisBackend::preflight) found, the worst first.
+/// `Display` prints a line for each finding.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[must_use]
 pub struct Preflight {

@@ -31,8 +31,9 @@ pub(crate) fn by_info(facts: &Facts) -> Vec<Finding> {
     all.into_iter().flatten().collect()
 }
 
-/// What is wrong with a server, by the `INFO` that each new connection reads anyway. These faults would
-/// show only later, when single keys are lost without a sign, or granted twice. Others show by themselves.
+/// What is wrong with a server, by the `INFO` that each new connection reads anyway. These faults
+/// would show only later, when single keys are lost without a sign, or granted twice. Others show
+/// by themselves.
 pub(crate) fn at_connect(facts: &Facts, policy: UnsafeSettings) -> Preflight {
     let twice = role(facts).filter(|_| facts.replica != Some(Replica::Refuses));
     let found =
@@ -183,7 +184,8 @@ fn slow_failover(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-/// Warns of a `min-replicas-max-lag` that is too short: a replica reports every second, and now and then a moment late.
+/// Warns of a `min-replicas-max-lag` that is too short: a replica reports every second, and now and
+/// then a moment late.
 fn lag(facts: &Facts) -> Option<Finding> {
     let short = facts.min_replicas && facts.max_lag? < Duration::from_secs(2);
     short.then(|| {

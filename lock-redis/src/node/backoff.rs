@@ -8,17 +8,20 @@ use std::{
 use leasehold::{Backoff, Runtime, Timestamp};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// The longest pause after failed attempts. It is short, since the server may be back and callers wait.
+/// The longest pause after failed attempts. It is short, since the server may be back and callers
+/// wait.
 const LONGEST_AFTER_FAILURE: Duration = Duration::from_millis(100);
-/// The longest pause after connections that did not last. With jitter it is below the default `response_timeout`.
+/// The longest pause after connections that did not last. With jitter it is below the default
+/// `response_timeout`.
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 const AFTER_FAILURE: Backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_AFTER_FAILURE);
 const AFTER_CONNECTION: Backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_PAUSE);
 /// After this time without an attempt, the pauses begin again with the shortest.
 const CALM: Duration = Duration::from_secs(5);
 
-/// Makes attempts to connect wait if they follow each other closely. Otherwise every command would try a server that is full, or one that
-/// accepts connections and is of no use, such as a replica behind its primary's address.
+/// Makes attempts to connect wait if they follow each other closely. Otherwise every command would
+/// try a server that is full, or one that accepts connections and is of no use, such as a replica
+/// behind its primary's address.
 #[derive(Debug, Default)]
 pub(super) struct ReconnectBackoff(Mutex<Last>);
 
@@ -40,7 +43,8 @@ impl ReconnectBackoff {
         runtime.sleep_until(next).await;
     }
 
-    /// For how long every attempt has failed. Zero if the last one succeeded, or was longer ago than `recent`.
+    /// For how long every attempt has failed. Zero if the last one succeeded, or was longer ago
+    /// than `recent`.
     pub(super) fn failing_for(&self, runtime: &Runtime, recent: Duration) -> Duration {
         let (now, last) = (runtime.now(), self.last());
         let failing = last.failing.filter(|_| now.since(last.next) <= recent);

@@ -1,20 +1,23 @@
-//! Sends an operation until it is answered. If its connection ends first, it is sent again on the next one.
+//! Sends an operation until it is answered. If its connection ends first, it is sent again on the
+//! next one.
 
 use leasehold::{Effect, Error, ErrorKind, Result, Timestamp, timeout_at};
 
 use super::{link::Link, server::Node};
 
-/// For how long an operation without an answer is sent again. Every copy that was written, also the last one, has one `response_timeout`
-/// for its answer.
+/// For how long an operation without an answer is sent again. Every copy that was written, also the
+/// last one, has one `response_timeout` for its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resend {
     /// One `response_timeout` to write the operation, and one for its answer, including repeats.
     UntilTimeout,
-    /// As `UntilTimeout`, but the operation is not sent again once it may have been written: a late copy could affect another holder.
+    /// As `UntilTimeout`, but the operation is not sent again once it may have been written: a late
+    /// copy could affect another holder.
     Never,
     /// Until this instant.
     Until(Timestamp),
-    /// Until this instant, for a waiter. The waiters of this process take turns, apart from all other operations.
+    /// Until this instant, for a waiter. The waiters of this process take turns, apart from all
+    /// other operations.
     AsWaiterUntil(Timestamp),
 }
 
@@ -27,7 +30,8 @@ pub(crate) struct Called<T> {
 }
 
 impl Node {
-    /// Calls `send` with the connection whose number is `lane`, until the operation is answered or its time is up. A refusal is an answer.
+    /// Calls `send` with the connection whose number is `lane`, until the operation is answered or
+    /// its time is up. A refusal is an answer.
     ///
     /// The operation must be idempotent, or have [`Resend::Never`].
     pub(crate) async fn call<T, F: Future<Output = Result<T>>>(
@@ -53,10 +57,11 @@ impl Node {
             let (turn, link) = if let Some(ready) = lane.try_turn_and_link(is_waiter) {
                 ready
             } else {
-                // This is rarely needed. In a box, it does not make the future of every operation larger.
+                // This is rarely needed. In a box, it does not make the future of every operation
+                // larger.
                 let ready = Box::pin(async {
-                    // Waits for a turn for at least one `response_timeout`, even if `until` leaves no time to connect: a server that
-                    // answers soon frees a turn.
+                    // Waits for a turn for at least one `response_timeout`, even if `until` leaves
+                    // no time to connect: a server that answers soon frees a turn.
                     let turn = lane.turn(is_waiter, until.max(now + timeout)).await?;
                     Ok((turn, lane.link(is_waiter, until).await?))
                 });
@@ -91,8 +96,8 @@ impl Node {
     }
 }
 
-/// Marks the effect of an error as unknown if an earlier copy had no answer, since that copy may have taken effect. The exception is
-/// `IdReused`: the id belongs to another acquisition.
+/// Marks the effect of an error as unknown if an earlier copy had no answer, since that copy may
+/// have taken effect. The exception is `IdReused`: the id belongs to another acquisition.
 fn unsure(error: Error, repeated: bool) -> Error {
     if repeated && error.kind() != ErrorKind::IdReused {
         return error.with_effect(Effect::Unknown);

@@ -1,4 +1,5 @@
-//! Sends operations that wait at the same moment as one script, which decides each of them for itself.
+//! Sends operations that wait at the same moment as one script, which decides each of them for
+//! itself.
 
 use std::{
     iter,
@@ -25,8 +26,9 @@ use crate::{
     scripts::Op,
 };
 
-/// How many groups are in flight at once. With more, a slow server would get many small groups, each
-/// of which costs it the start of a script. With fewer, callers would wait for a distant one's answers.
+/// How many groups are in flight at once. With more, a slow server would get many small groups,
+/// each of which costs it the start of a script. With fewer, callers would wait for a distant one's
+/// answers.
 const SENDERS: usize = 4;
 /// How many operations one script takes at most, so that it does not block the server for long.
 const MOST: usize = 64;
@@ -45,7 +47,8 @@ type Answer = Result<Option<Value>>;
 
 /// A caller that waits until the senders take its operation.
 struct Member {
-    /// `None` for a caller that sends a command of its own, as soon as everything before it is written.
+    /// `None` for a caller that sends a command of its own, as soon as everything before it is
+    /// written.
     part: Option<Part>,
     answer: oneshot::Sender<Answer>,
 }
@@ -57,7 +60,8 @@ pub(crate) struct Groups {
     under_way: AtomicUsize,
     shared: Arc<Shared>,
     waiting: mpsc::UnboundedSender<Member>,
-    /// How long an operation waits for its answer at most. An executor that hangs would send nothing.
+    /// How long an operation waits for its answer at most. An executor that hangs would send
+    /// nothing.
     timeout: Duration,
 }
 
@@ -97,7 +101,8 @@ async fn send(shared: Arc<Shared>, waiting: Waiting) {
         shared.is_busy.store(group.len() > 1, Relaxed);
         let (parts, mut callers): (Vec<_>, Vec<_>) =
             group.into_iter().filter_map(|member| Some((member.part?, member.answer))).unzip();
-        // The first poll writes the group. `members` is still locked, so that no later operation can overtake it.
+        // The first poll writes the group. `members` is still locked, so that no later operation
+        // can overtake it.
         let mut deciding = pin!(decide(&shared.connection, &parts));
         let written = poll!(deciding.as_mut());
         shared.unsent.fetch_sub(all, Relaxed);
@@ -116,7 +121,8 @@ async fn send(shared: Arc<Shared>, waiting: Waiting) {
                 }
             }
             Err(error) => {
-                // The connection does not answer. Operations that still wait get the same error now, not after another timeout.
+                // The connection does not answer. Operations that still wait get the same error
+                // now, not after another timeout.
                 if let Ok(mut members) = waiting.try_lock() {
                     let sent = callers.len();
                     callers.extend(iter::from_fn(|| Some(members.try_recv().ok()?.answer)));
@@ -164,8 +170,8 @@ impl Member {
 }
 
 impl Groups {
-    /// Sends an operation to `group.lua`, which has the fast paths: at once if it is the only one, and
-    /// otherwise together with others.
+    /// Sends an operation to `group.lua`, which has the fast paths: at once if it is the only one,
+    /// and otherwise together with others.
     pub(crate) async fn run_fast(&self, part: Part) -> Answer {
         let others = self.under_way.fetch_add(1, Relaxed);
         let _under_way = UnderWay(self);
@@ -183,8 +189,8 @@ impl Groups {
         self.join(Some(part)).await
     }
 
-    /// Waits until every operation that waits in a group is written. So the caller's command can't overtake an earlier release of this
-    /// process.
+    /// Waits until every operation that waits in a group is written. So the caller's command can't
+    /// overtake an earlier release of this process.
     pub(crate) async fn flush(&self) {
         if self.shared.unsent.load(Relaxed) > 0 {
             // An error there is returned to the callers of those operations.
@@ -239,7 +245,8 @@ pub(crate) async fn decide(connection: &Connection, parts: &[Part]) -> Result<Ve
     }
     match connection.run(Op::Group, &keys, &args).await {
         Ok(answer) => read(&answer, parts.len()).ok_or_else(|| unexpected_reply(&answer)),
-        // The server refused the group. Each operation is now sent separately, and succeeds or gets its own error.
+        // The server refused the group. Each operation is now sent separately, and succeeds or gets
+        // its own error.
         Err(error) if error.effect() == Effect::None => Ok(parts.iter().map(|_| None).collect()),
         Err(error) => Err(error),
     }

@@ -10,8 +10,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const FEWEST: usize = 16;
 const MOST: usize = 512;
 
-/// The turns of a connection: each operation needs one to be in flight. While an operation waits for its turn, the time for its answer has
-/// not begun. The number of turns adapts, so that answers come in good time even if the server, the network or this process is slow.
+/// The turns of a connection: each operation needs one to be in flight. While an operation waits
+/// for its turn, the time for its answer has not begun. The number of turns adapts, so that answers
+/// come in good time even if the server, the network or this process is slow.
 #[derive(Debug)]
 pub(super) struct InFlightLimit {
     pub(super) free: Semaphore,
@@ -32,7 +33,8 @@ impl InFlightLimit {
         self.answered.load(Relaxed)
     }
 
-    /// Ends a turn, and adapts the number of turns. The answer `took` this long, and may take `time`.
+    /// Ends a turn, and adapts the number of turns. The answer `took` this long, and may take
+    /// `time`.
     pub(super) fn end(
         &self,
         turn: SemaphorePermit<'_>,

@@ -21,8 +21,8 @@ use crate::error::{has_moved, unavailable};
 /// How long an operation waits for a connection if all attempts to connect have failed for a while.
 const WAIT_WHILE_FAILING: Duration = Duration::from_millis(200);
 
-/// A connection on which commands are sent in the order in which callers pass them to it. Each command must first get a turn, so that not too
-/// many are in flight.
+/// A connection on which commands are sent in the order in which callers pass them to it. Each
+/// command must first get a turn, so that not too many are in flight.
 #[derive(Debug)]
 pub(super) struct Lane {
     attempt: Mutex<Attempt>,
@@ -31,16 +31,19 @@ pub(super) struct Lane {
     outage_log: Arc<OutageLog>,
     /// Its number among the connections to this server.
     number: usize,
-    /// The turns of waiters. They are separate, so that a crowd of waiters does not delay operations that renew or release leases.
+    /// The turns of waiters. They are separate, so that a crowd of waiters does not delay
+    /// operations that renew or release leases.
     waiter_turns: InFlightLimit,
     other_turns: InFlightLimit,
 }
 
-/// An attempt to connect, and then the connection. It runs in the background, for all operations that wait for it.
+/// An attempt to connect, and then the connection. It runs in the background, for all operations
+/// that wait for it.
 #[derive(Clone, Debug)]
 struct Attempt {
     begun: Timestamp,
-    /// `None` while the attempt runs. The sender is gone if the attempt was cut off by a panic, or with its executor.
+    /// `None` while the attempt runs. The sender is gone if the attempt was cut off by a panic, or
+    /// with its executor.
     result: watch::Receiver<Option<Result<Link>>>,
     /// Why the previous attempt failed.
     last_error: Option<Error>,
@@ -56,7 +59,8 @@ impl Lane {
         Ok(Self::with(Some(Ok(first)), connector, outage_log, number))
     }
 
-    /// Starts to connect in the background. After a failed attempt, the next operation starts another.
+    /// Starts to connect in the background. After a failed attempt, the next operation starts
+    /// another.
     pub(super) fn begin_to_connect(
         connector: Connector,
         outage_log: Arc<OutageLog>,
@@ -99,8 +103,9 @@ impl Lane {
         Some((self.turns(is_waiter).free.try_acquire().ok()?, self.current().ok()?))
     }
 
-    /// Waits for a turn to send an operation, until `until`. Any but a waiter's goes on waiting for as
-    /// long as those ahead of it are answered in good time: it is in a crowd then, not in an outage.
+    /// Waits for a turn to send an operation, until `until`. Any but a waiter's goes on waiting for
+    /// as long as those ahead of it are answered in good time: it is in a crowd then, not in an
+    /// outage.
     pub(super) async fn turn(
         &self,
         is_waiter: bool,
@@ -125,8 +130,9 @@ impl Lane {
         })
     }
 
-    /// Returns the connection, or waits for the next one, at most until `until`. If all attempts have failed for longer than an answer may
-    /// take, only waiters go on waiting. Other operations then fail after a moment.
+    /// Returns the connection, or waits for the next one, at most until `until`. If all attempts
+    /// have failed for longer than an answer may take, only waiters go on waiting. Other operations
+    /// then fail after a moment.
     pub(super) async fn link(&self, is_waiter: bool, until: Timestamp) -> Result<Link> {
         let mut attempt = match self.current() {
             Ok(link) => return Ok(link),
@@ -162,7 +168,8 @@ impl Lane {
         }
     }
 
-    /// Returns the connection, or the attempt to make one. If the last attempt has failed, was cut off or is overdue, this starts another.
+    /// Returns the connection, or the attempt to make one. If the last attempt has failed, was cut
+    /// off or is overdue, this starts another.
     fn current(&self) -> Result<Link, Attempt> {
         let mut attempt = self.attempt.lock().unwrap_or_else(PoisonError::into_inner);
         let last_error = match &*attempt.result.borrow() {
@@ -184,7 +191,8 @@ impl Lane {
         Err(attempt.clone())
     }
 
-    /// Starts an attempt to connect. `last_error`: why the previous one failed. `reconnects`: this is not the first one.
+    /// Starts an attempt to connect. `last_error`: why the previous one failed. `reconnects`: this
+    /// is not the first one.
     fn begin(&self, last_error: Option<Error>, reconnects: bool) -> Attempt {
         let (sender, result) = watch::channel(None);
         let (connector, backoff) = (self.connector.clone(), Arc::clone(&self.backoff));
@@ -203,7 +211,8 @@ impl Lane {
         Attempt { begun: self.connector.runtime().now(), result, last_error }
     }
 
-    /// How long an attempt to connect takes at most: the pause before it, connecting, and the first questions to the server.
+    /// How long an attempt to connect takes at most: the pause before it, connecting, and the first
+    /// questions to the server.
     fn longest_attempt(&self) -> Duration {
         LONGEST_PAUSE
             + self.connector.connection_timeout()

@@ -1,4 +1,5 @@
-//! The tasks that keep this process's note at a server current, and that give up unconfirmed leases.
+//! The tasks that keep this process's note at a server current, and that give up unconfirmed
+//! leases.
 //!
 //! They are two, since the second must be on time while the first waits for the server.
 

@@ -12,8 +12,8 @@ use super::connector::Connector;
 /// How many causes of one outage are logged at most, since their text may differ each time.
 const CAUSES: usize = 8;
 
-/// Logs the outages of one server. While a connection to it can't be made, each new cause is logged once. When all connections are back,
-/// that is logged too.
+/// Logs the outages of one server. While a connection to it can't be made, each new cause is logged
+/// once. When all connections are back, that is logged too.
 #[derive(Debug, Default)]
 pub(crate) struct OutageLog(Mutex<Now>);
 

@@ -12,7 +12,8 @@ use crate::{
     recovery::Majority,
 };
 
-/// Follows a server when another one takes its place. The defaults suit an address that never changes.
+/// Follows a server when another one takes its place. The defaults suit an address that never
+/// changes.
 #[async_trait]
 pub(crate) trait Resolver: Majority {
     /// Updates the address. Called before a connection is made, and when the server says that

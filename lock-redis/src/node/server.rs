@@ -19,7 +19,8 @@ use super::{
 };
 use crate::recovery::RollCall;
 
-/// A few connections to a server. A key always uses the same one, so a later command for it never overtakes an earlier one.
+/// A few connections to a server. A key always uses the same one, so a later command for it never
+/// overtakes an earlier one.
 pub(crate) struct Node {
     pub(super) lanes: Vec<Lane>,
     pub(super) connector: Connector,

@@ -54,7 +54,8 @@ impl Settings {
         now.as_nanos() < self.fresh_until.load(Relaxed)
     }
 
-    /// Reads the settings, unless they were fresh at `now`. Callers at the same time share one command.
+    /// Reads the settings, unless they were fresh at `now`. Callers at the same time share one
+    /// command.
     pub(super) async fn check(&self, connection: &Connection, now: Timestamp) -> Result<Checked> {
         let runtime = connection.runtime();
         let turn = timeout_at(runtime.clock(), now + LONGEST_CHECK, self.reading.lock()).await;

@@ -15,7 +15,8 @@ const EVERY: Duration = Duration::from_secs(20);
 const WHILE_DENIED: Duration = Duration::from_secs(3600);
 /// How many names the server looks at in one step.
 const NAMES_PER_STEP: usize = 1000;
-/// After this many steps in a row that found nothing, a round ends. The next one goes on from there.
+/// After this many steps in a row that found nothing, a round ends. The next one goes on from
+/// there.
 const EMPTY_STEPS: usize = 8;
 /// How many records one script takes.
 const RECORDS_PER_SCRIPT: usize = 128;

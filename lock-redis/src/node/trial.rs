@@ -1,4 +1,5 @@
-//! Tries whether scripts may run the commands that locks need. Managed services forbid some of them.
+//! Tries whether scripts may run the commands that locks need. Managed services forbid some of
+//! them.
 
 use leasehold::{Error, ErrorKind, Result};
 use redis::Value;
@@ -16,11 +17,12 @@ pub(super) enum Trial {
     NoInfo,
 }
 
-/// Runs the commands that the scripts for locks use, once each. `mark` is that of the server's epoch,
-/// or empty if no script will look for it in `INFO`.
+/// Runs the commands that the scripts for locks use, once each. `mark` is that of the server's
+/// epoch, or empty if no script will look for it in `INFO`.
 ///
 /// The error names what scripts may not do, and the setting that helps if there is one. A missing
-/// permission that only some operations need is no error, since this user may only want to inspect locks.
+/// permission that only some operations need is no error, since this user may only want to inspect
+/// locks.
 pub(super) async fn trial(
     connection: &Connection,
     keyspace: &Keyspace,

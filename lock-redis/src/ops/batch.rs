@@ -13,8 +13,8 @@ use crate::node::Resend;
 /// How many leases one script extends at most. More would block the server for too long.
 const LEASES_PER_SCRIPT: usize = 256;
 
-/// Extends these leases, and returns their results in the same order. All connections are used at the same time. A lease without an answer
-/// at `deadline` gets an error.
+/// Extends these leases, and returns their results in the same order. All connections are used at
+/// the same time. A lease without an answer at `deadline` gets an error.
 pub(crate) async fn extend_many(
     core: &Core,
     leases: &[ExtendRequest],
@@ -25,7 +25,8 @@ pub(crate) async fn extend_many(
     for (index, lease) in leases.iter().enumerate() {
         match core.check_ttl(lease.ttl) {
             Ok(()) => {
-                // Leases on the same connection are sent together. In a Cluster, each lease is sent separately.
+                // Leases on the same connection are sent together. In a Cluster, each lease is sent
+                // separately.
                 let lane = core.nodes.lane_of(&lease.key).unwrap_or(index);
                 together.entry(lane).or_default().push(index);
             }

@@ -11,8 +11,8 @@ use crate::node::Resend;
 /// The pauses between tries.
 const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
 
-/// The answer to an acquire, on its way from the background thread. If this is dropped, the caller is
-/// gone, and the acquire is treated as one that was cancelled before its answer.
+/// The answer to an acquire, on its way from the background thread. If this is dropped, the caller
+/// is gone, and the acquire is treated as one that was cancelled before its answer.
 pub(crate) struct Undelivered {
     core: Arc<Core>,
     request: Option<AcquireRequest>,
@@ -40,17 +40,19 @@ impl Drop for Undelivered {
     }
 }
 
-/// Removes an id from the queue, or ends the lease that it was just granted. Returns at once, since it is called from `Drop`: a task does
-/// the work.
+/// Removes an id from the queue, or ends the lease that it was just granted. Returns at once, since
+/// it is called from `Drop`: a task does the work.
 pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
-    // Without an executor nothing is sent. The place in the queue then ends after `ticket_ttl`, and a lease after its ttl.
+    // Without an executor nothing is sent. The place in the queue then ends after `ticket_ttl`, and
+    // a lease after its ttl.
     if core.runtime.can_spawn() {
         let core = Arc::clone(core);
         core.runtime.clone().spawn(Box::pin(async move { until_left(&core, &key, id, ttl).await }));
     }
 }
 
-/// Tries until the server has answered, or until the place in the queue and the lease have ended by themselves.
+/// Tries until the server has answered, or until the place in the queue and the lease have ended by
+/// themselves.
 async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
     let until = core.runtime.now() + (core.ticket_ttl + ttl.get()).max(core.max_transit);
     let mut pauses = PAUSES.delays(core.runtime.entropy());

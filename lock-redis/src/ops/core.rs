@@ -1,8 +1,8 @@
 //! Each operation as a call of a script: its arguments, and the connection that it uses.
 //!
-//! A restart or a failover begins a new epoch of a server, which is named by its mark. The server may then have lost leases, so it grants
-//! nothing new for a while: the quarantine. Meanwhile the processes on its list of possible holders store their leases there again: the roll
-//! call.
+//! A restart or a failover begins a new epoch of a server, which is named by its mark. The server
+//! may then have lost leases, so it grants nothing new for a while: the quarantine. Meanwhile the
+//! processes on its list of possible holders store their leases there again: the roll call.
 
 use std::{fmt, pin::pin, sync::Arc, time::Duration};
 
@@ -51,7 +51,8 @@ pub(crate) struct Core {
 
 /// The answer to an acquire.
 pub(crate) struct Answered {
-    /// A local instant before the call was sent. If the call was granted a lease, this is when the lease began.
+    /// A local instant before the call was sent. If the call was granted a lease, this is when the
+    /// lease began.
     pub(crate) sent: Timestamp,
     /// The server's epoch when the call was sent.
     pub(crate) epoch: Arc<Epoch>,
@@ -66,7 +67,8 @@ enum ExtendAnswer {
 }
 
 impl Core {
-    /// One call of `acquire.lua`. Without a ticket it tries once. With a ticket it joins the queue, or renews its place there.
+    /// One call of `acquire.lua`. Without a ticket it tries once. With a ticket it joins the queue,
+    /// or renews its place there.
     pub(crate) async fn acquire(
         &self,
         request: &AcquireRequest,
@@ -92,7 +94,8 @@ impl Core {
         });
         let called = called.await?;
         match &called.answer.acquired {
-            // An earlier copy of this call may have been granted. During a quarantine that can't be known.
+            // An earlier copy of this call may have been granted. During a quarantine that can't be
+            // known.
             AcquireReply::Held { held, .. }
                 if called.repeated && held.reason == ContentionReason::Quarantine =>
             {
@@ -110,8 +113,8 @@ impl Core {
         args: &Arc<AcquireArgs>,
         ticket: Option<&Ticket<'_>>,
     ) -> Result<Answered> {
-        // The first round may find that the server has restarted, and the second that its quarantine has just ended. Only a server that
-        // restarts each time needs more than three.
+        // The first round may find that the server has restarted, and the second that its
+        // quarantine has just ended. Only a server that restarts each time needs more than three.
         for _ in 0..3 {
             link.roll_call().ensure_usable(link).await?;
             let sent = self.runtime.now();
@@ -222,8 +225,9 @@ impl Core {
         }
     }
 
-    /// Compares the server's time in an answer with the local clock. The call was sent at `sent`. If the server's clock stepped forward,
-    /// leases end early, and their holders are notified. If it stepped back, leases only end late.
+    /// Compares the server's time in an answer with the local clock. The call was sent at `sent`.
+    /// If the server's clock stepped forward, leases end early, and their holders are notified. If
+    /// it stepped back, leases only end late.
     fn compare_clocks(&self, link: &Link, sent: Timestamp, server_time: u64) {
         link.clock().compare(sent, self.runtime.clock(), server_time, &self.process.revocations);
     }
@@ -293,7 +297,8 @@ impl Core {
         }
     }
 
-    /// Reduces a shared lease to this number of permits. Without a number, turns an exclusive lease into a shared one.
+    /// Reduces a shared lease to this number of permits. Without a number, turns an exclusive lease
+    /// into a shared one.
     pub(crate) async fn downgrade(
         &self,
         key: &LockKey,
@@ -322,7 +327,8 @@ impl Core {
             });
         match downgrading.await {
             Ok(downgraded) => Ok(downgraded.answer),
-            // Even if this call did nothing, this process may have stored the lease with its new permits, after a restart of the server.
+            // Even if this call did nothing, this process may have stored the lease with its new
+            // permits, after a restart of the server.
             Err(error) if error.is_retryable() => Err(error.with_effect(Effect::Unknown)),
             Err(error) => {
                 self.process.set_permits(id, permits_before);

@@ -1,5 +1,5 @@
-//! Lists the keys in use. `SCAN` finds the names, and `summary.lua` reads many keys at once. `inspect.lua` reads those that have shared
-//! leases or waiters.
+//! Lists the keys in use. `SCAN` finds the names, and `summary.lua` reads many keys at once.
+//! `inspect.lua` reads those that have shared leases or waiters.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,8 @@ use super::{
 };
 use crate::{error::has_moved, info::field, node::Link, reply, scripts::Op};
 
-/// How many steps of `SCAN` one page takes at most. If few keys have the prefix, pages are empty instead of slow.
+/// How many steps of `SCAN` one page takes at most. If few keys have the prefix, pages are empty
+/// instead of slow.
 const STEPS: usize = 32;
 /// The smallest `COUNT` for a step of `SCAN`.
 const LEAST_STEP: usize = 100;
@@ -21,8 +22,9 @@ const LOOKS: usize = 256;
 /// How many calls of `inspect.lua` run at the same time.
 const READS: usize = 64;
 
-/// Returns one page. Its cursor consists of the server's own cursor and the id of the server's process. A restarted server has its names in
-/// another order, so the listing begins again. In a Cluster, the servers are listed one after the other, ordered by these ids.
+/// Returns one page. Its cursor consists of the server's own cursor and the id of the server's
+/// process. A restarted server has its names in another order, so the listing begins again. In a
+/// Cluster, the servers are listed one after the other, ordered by these ids.
 pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> {
     let (mut cursor, of) = match request.cursor() {
         Some(cursor) => place(cursor).ok_or_else(|| cursor.refused())?,
@@ -70,13 +72,15 @@ async fn page(
         }
     }
     if found.is_empty() {
-        // A replica answers `SCAN` too, perhaps from old data. But it refuses this script, so an empty page is certainly from a primary.
+        // A replica answers `SCAN` too, perhaps from old data. But it refuses this script, so an
+        // empty page is certainly from a primary.
         link.run(Op::Inspect, &[link.keyspace().probe()], &[]).await?;
     }
     Ok((read(core, link, found).await?, cursor))
 }
 
-/// Reads a cursor: the server's own one, and the process that it belongs to. Cursors of older versions have no process.
+/// Reads a cursor: the server's own one, and the process that it belongs to. Cursors of older
+/// versions have no process.
 fn place(cursor: &Cursor) -> Option<(u64, Option<&str>)> {
     match cursor.as_str().split_once('-') {
         Some((place, process)) => Some((place.parse().ok()?, Some(process))),
@@ -84,7 +88,8 @@ fn place(cursor: &Cursor) -> Option<(u64, Option<&str>)> {
     }
 }
 
-/// The id of the server's process: the first digits of its `run_id`. After a restart it is another one.
+/// The id of the server's process: the first digits of its `run_id`. After a restart it is another
+/// one.
 async fn process(link: &Link) -> Result<String> {
     let answer = link.command(redis::cmd("INFO").arg("server")).await?;
     let info = reply::text(&answer).unwrap_or_default();
@@ -93,14 +98,16 @@ async fn process(link: &Link) -> Result<String> {
     Ok(id.unwrap_or("0").to_owned())
 }
 
-/// Reads these keys, and omits those that nobody holds or waits for. Most keys need no call of `inspect.lua`.
+/// Reads these keys, and omits those that nobody holds or waits for. Most keys need no call of
+/// `inspect.lua`.
 async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<ListedKey>> {
     let (mut keys, mut listed) = (keys.into_iter().peekable(), Vec::new());
     while keys.peek().is_some() {
         let some: Vec<_> = keys.by_ref().take(LOOKS).collect();
         let records: Vec<_> = some.iter().map(|key| core.keyspace.record(key)).collect();
         let looked = match look(link, &records).await {
-            // The script declares the name of a single key. The server refuses it if the key has moved.
+            // The script declares the name of a single key. The server refuses it if the key has
+            // moved.
             Err(error) if has_moved(&error) => records.iter().map(|_| Err(error.clone())).collect(),
             looked => looked?,
         };
@@ -129,7 +136,8 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
                     listed.push(ListedKey { key, state });
                 }
                 Ok(_unused) => {}
-                // The value of another program has a name like a lock's. It must not make the listing fail.
+                // The value of another program has a name like a lock's. It must not make the
+                // listing fail.
                 Err(error) if error.kind() == ErrorKind::Foreign => {
                     tracing::debug!(%key, "a value at a lock's place is not Leasehold's");
                 }

@@ -1,4 +1,5 @@
-//! Logs refusals that a person has to fix: each once, not for every lock. If a refusal concerned all locks, its end is logged too.
+//! Logs refusals that a person has to fix: each once, not for every lock. If a refusal concerned
+//! all locks, its end is logged too.
 
 use std::{
     sync::{
@@ -12,14 +13,16 @@ use leasehold::{Error, ErrorKind, FencingToken, LockKey, Result, Runtime, Timest
 
 use crate::reply::AcquireReply;
 
-/// Codes of refusals that are not logged here. They end by themselves, or are logged where the connection is made again.
+/// Codes of refusals that are not logged here. They end by themselves, or are logged where the
+/// connection is made again.
 const PASSING: [&str; 4] = ["LOADING", "TRYAGAIN", "MOVED", "ASK"];
 
-/// How long nothing must be refused before a refusal counts as over. A server that is almost out of memory grants and refuses in turn.
+/// How long nothing must be refused before a refusal counts as over. A server that is almost out of
+/// memory grants and refuses in turn.
 const OVER: Duration = Duration::from_secs(10);
 
-/// How long a refusal is remembered if it does not occur again. After that, the same refusal is logged again. Refusals of single locks have
-/// no other end, since a grant may be for another lock.
+/// How long a refusal is remembered if it does not occur again. After that, the same refusal is
+/// logged again. Refusals of single locks have no other end, since a grant may be for another lock.
 const FORGOTTEN: Duration = Duration::from_secs(3600);
 
 /// By how much a token may be ahead of the clock before that is logged.
@@ -49,8 +52,8 @@ impl RefusalLog {
         Self { server, runtime, lasting, tokens_ahead, known }
     }
 
-    /// Logs once that a token is far ahead of the server's clock, which showed `now`. The floor passes
-    /// that on to all keys, and fenced stores refuse such tokens.
+    /// Logs once that a token is far ahead of the server's clock, which showed `now`. The floor
+    /// passes that on to all keys, and fenced stores refuse such tokens.
     pub(crate) fn check_token(&self, token: FencingToken, now: u64) {
         let by = Duration::from_micros(token.get().saturating_sub(now));
         if by > FAR_AHEAD && !self.tokens_ahead.swap(true, Ordering::Relaxed) {
@@ -71,7 +74,8 @@ impl RefusalLog {
         }
     }
 
-    /// Takes note of a refusal, and logs it if it is new. That somebody else holds the lock is no refusal.
+    /// Takes note of a refusal, and logs it if it is new. That somebody else holds the lock is no
+    /// refusal.
     pub(crate) fn refused(&self, key: &LockKey, error: &Error) {
         let (kind, code) = (error.kind(), error.code());
         let passing = code.is_none_or(|code| PASSING.contains(&code));
@@ -92,8 +96,8 @@ impl RefusalLog {
         tracing::warn!(server = self.server, %key, %error, "locks are refused");
     }
 
-    /// Takes note of a grant. It may end refusals that concerned all locks. Those of single locks stay known, since the grant may be for
-    /// another key.
+    /// Takes note of a grant. It may end refusals that concerned all locks. Those of single locks
+    /// stay known, since the grant may be for another key.
     fn granted(&self) {
         if !self.lasting.load(Ordering::Relaxed) {
             return;

@@ -1,4 +1,5 @@
-//! What the release of an id depends on: which calls with this id had no answer, and may still reach the server.
+//! What the release of an id depends on: which calls with this id had no answer, and may still
+//! reach the server.
 
 use std::{
     collections::BTreeMap,
@@ -16,14 +17,17 @@ use leasehold::{AcquireRequest, LeaseId, Runtime, Timestamp};
 pub(crate) enum ReleaseKind {
     /// The holder releases its lease.
     Plain,
-    /// The holder releases its lease, but a duplicate of its acquire may still reach the server, which must refuse it.
+    /// The holder releases its lease, but a duplicate of its acquire may still reach the server,
+    /// which must refuse it.
     Tombstone,
-    /// The caller never received its lease. So the lease ends at once, even within its minimum hold.
+    /// The caller never received its lease. So the lease ends at once, even within its minimum
+    /// hold.
     Abandon,
 }
 
-/// The ids of acquires and releases that had no answer, also because their caller dropped them, and of leases with a minimum hold. If an id is
-/// released whose acquire had no answer, the server keeps a mark of the id, a tombstone. With that it refuses the acquire if it arrives later.
+/// The ids of acquires and releases that had no answer, also because their caller dropped them, and
+/// of leases with a minimum hold. If an id is released whose acquire had no answer, the server
+/// keeps a mark of the id, a tombstone. With that it refuses the acquire if it arrives later.
 #[derive(Debug)]
 pub(crate) struct SentIds {
     ids: Mutex<Ids>,
@@ -50,13 +54,14 @@ impl SentIds {
         Self { ids: Mutex::default(), count: AtomicUsize::new(0), runtime, max_transit }
     }
 
-    /// Call this before an acquire is sent. Its id is added here when the returned value is dropped, unless [`InFlight::answered`] was
-    /// called. So a cancelled call adds its id, too.
+    /// Call this before an acquire is sent. Its id is added here when the returned value is
+    /// dropped, unless [`InFlight::answered`] was called. So a cancelled call adds its id, too.
     pub(crate) fn sending(&self, id: LeaseId) -> InFlight<'_> {
         InFlight { sent_ids: self, id: Some(id) }
     }
 
-    /// Call this when the caller is about to receive the lease for `request`. From then on, a release keeps the minimum hold.
+    /// Call this when the caller is about to receive the lease for `request`. From then on, a
+    /// release keeps the minimum hold.
     pub(crate) fn remember_min_hold(&self, request: &AcquireRequest) {
         if let Some(hold) = request.min_hold() {
             let now = self.runtime.now();
@@ -64,7 +69,8 @@ impl SentIds {
         }
     }
 
-    /// How to release `id`. If its caller never received a lease, not even the minimum hold may keep the key taken.
+    /// How to release `id`. If its caller never received a lease, not even the minimum hold may
+    /// keep the key taken.
     pub(crate) fn release_kind(&self, id: LeaseId) -> ReleaseKind {
         if self.count.load(Ordering::Acquire) == 0 {
             return ReleaseKind::Plain;

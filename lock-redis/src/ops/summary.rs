@@ -1,4 +1,5 @@
-//! Summaries of keys. The cost for the server does not depend on how many processes hold a key or wait for it.
+//! Summaries of keys. The cost for the server does not depend on how many processes hold a key or
+//! wait for it.
 
 use leasehold::{KeyState, KeySummary, LeaseInfo, Limit, LockKey, Result};
 use redis::Value;
@@ -46,7 +47,8 @@ impl Totals {
         summary
     }
 
-    /// The state of the key. `None` if it has shared leases or waiters, which are only counted here.
+    /// The state of the key. `None` if it has shared leases or waiters, which are only counted
+    /// here.
     pub(crate) fn state(self) -> Option<KeyState> {
         let whole = self.permits == 0 && self.waiters == 0;
         whole

@@ -1,4 +1,5 @@
-//! Receives notifications of freed keys, if the server publishes keyspace events. Without them, waiters only poll.
+//! Receives notifications of freed keys, if the server publishes keyspace events. Without them,
+//! waiters only poll.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -62,7 +63,8 @@ impl Freed {
             awaited.by == 1
         });
         let watched = self.watched.subscribe();
-        // The listening task has the only other receiver. If there is none, the task was not started yet, or has ended with its executor.
+        // The listening task has the only other receiver. If there is none, the task was not
+        // started yet, or has ended with its executor.
         if self.watched.receiver_count() == 1 && self.runtime.can_spawn() {
             let (connector, runtime) = (self.connector.clone(), self.runtime.clone());
             self.runtime.spawn(Box::pin(listen(watched, connector, runtime)));
@@ -72,7 +74,8 @@ impl Freed {
 }
 
 impl Watch {
-    /// Waits until the key is freed. Of several waiters in this process only one is notified, since only one can get the key.
+    /// Waits until the key is freed. Of several waiters in this process only one is notified, since
+    /// only one can get the key.
     pub(super) async fn until_freed(&self) {
         self.freed.notified().await;
     }

@@ -26,16 +26,20 @@ use freed::{Freed, Watch};
 /// Keys on the server expire at whole milliseconds, and a ttl is rounded up to one.
 const RESOLUTION: Duration = Duration::from_millis(2);
 
-/// Locks that other libraries respect: redis-py, redlock, redsync, rslock, and others that take a key with `SET key value NX PX ttl`,
-/// compare the value before they delete it, and wait by trying again. Use them to move to Leasehold one service at a time, or if services of both kinds will stay.
+/// Locks that other libraries respect: redis-py, redlock, redsync, rslock, and others that take a
+/// key with `SET key value NX PX ttl`, compare the value before they delete it, and wait by trying
+/// again. Use them to move to Leasehold one service at a time, or if services of both kinds will
+/// stay.
 ///
-/// The [`LockKey`] is the key's name on the server, byte for byte. If the other library puts something before the name, add it with a
-/// [`Prefix`](leasehold::wrap::Prefix). Server and database number must be the same, too. In a checkout of Leasehold, `docs/migration.md`
-/// lists the names and options of the common libraries.
+/// The [`LockKey`] is the key's name on the server, byte for byte. If the other library puts
+/// something before the name, add it with a [`Prefix`](leasehold::wrap::Prefix). Server and
+/// database number must be the same, too. In a checkout of Leasehold, `docs/migration.md` lists the
+/// names and options of the common libraries.
 ///
-/// [`RedisBackend`] does not see these locks, and this backend does not see those of `RedisBackend`. To move on to `RedisBackend`, first
-/// deploy a version that takes both locks, this one first. When all processes run it, wait for the longest ttl. Then deploy a version that
-/// takes only the lock of `RedisBackend`.
+/// [`RedisBackend`] does not see these locks, and this backend does not see those of
+/// `RedisBackend`. To move on to `RedisBackend`, first deploy a version that takes both locks, this
+/// one first. When all processes run it, wait for the longest ttl. Then deploy a version that takes
+/// only the lock of `RedisBackend`.
 ///
 /// ```no_run
 /// # async fn example() -> leasehold::Result<()> {
@@ -50,23 +54,29 @@ const RESOLUTION: Duration = Duration::from_millis(2);
 /// ```
 ///
 /// # Guaranteed
-/// Mutual exclusion, among all clients that compare the value before they delete it. Leases taken with Leasehold also have fencing tokens,
-/// which grow even if other libraries held the key in between. Everything else that a [`Locker`](leasehold::Locker) promises holds too,
-/// except order.
+/// Mutual exclusion, among all clients that compare the value before they delete it. Leases taken
+/// with Leasehold also have fencing tokens, which grow even if other libraries held the key in
+/// between. Everything else that a [`Locker`](leasehold::Locker) promises holds too, except order.
 ///
 /// # Not guaranteed
-/// - **Order**: waiters poll, and get a released key up to 250 ms late. They get it at once if the server publishes
-///   keyspace events (`notify-keyspace-events` with `K`, `g` and `x`) and is not part of a Cluster.
-/// - **Fencing of other libraries**: their holders have no token, so a resource can't refuse a late one.
-/// - **Restarts**: if the server has lost its data, Leasehold stores the locks of its running processes again before it grants new ones. Other
-///   libraries grant at once, also keys that are still held.
-/// - **Expiry**: a client of another library that locked without a ttl and crashed holds the key until somebody deletes it.
+/// - **Order**: waiters poll, and get a released key up to 250 ms late. They get it at once if the
+///   server publishes keyspace events (`notify-keyspace-events` with `K`, `g` and `x`) and is not
+///   part of a Cluster.
+/// - **Fencing of other libraries**: their holders have no token, so a resource can't refuse a late
+///   one.
+/// - **Restarts**: if the server has lost its data, Leasehold stores the locks of its running
+///   processes again before it grants new ones. Other libraries grant at once, also keys that are
+///   still held.
+/// - **Expiry**: a client of another library that locked without a ttl and crashed holds the key
+///   until somebody deletes it.
 /// - **A key that somebody deletes** is free at once; its holder notices at its next renewal.
 ///
-/// One key at a time, exclusively: a request for several keys or for a shared lease is [`Unsupported`](leasehold::ErrorKind::Unsupported).
+/// One key at a time, exclusively: a request for several keys or for a shared lease is
+/// [`Unsupported`](leasehold::ErrorKind::Unsupported).
 ///
 /// # Cancellation safety
-/// As [`LockBackend`] requires: after a dropped call, [`release`](LockBackend::release) of its id cleans up.
+/// As [`LockBackend`] requires: after a dropped call, [`release`](LockBackend::release) of its id
+/// cleans up.
 #[derive(Clone)]
 pub struct PlainRedis {
     pub(crate) redis: RedisBackend,
@@ -75,8 +85,8 @@ pub struct PlainRedis {
 }
 
 impl PlainRedis {
-    /// Connects to the server at a url, or with the settings of a [`RedisConfig`]. Their prefix is for what Leasehold stores besides the
-    /// keys, such as the last fencing tokens.
+    /// Connects to the server at a url, or with the settings of a [`RedisConfig`]. Their prefix is
+    /// for what Leasehold stores besides the keys, such as the last fencing tokens.
     ///
     /// # Errors
     /// As [`RedisBackend::connect`].
@@ -214,14 +224,16 @@ impl BatchBackend for PlainRedis {
 
 #[async_trait]
 impl AdminBackend for PlainRedis {
-    /// Ends only leases of Leasehold. If another library holds the key, this fails with [`Foreign`](leasehold::ErrorKind::Foreign) and
-    /// leaves the value, which may not even be a lock. If its holder is gone for good, delete the key.
+    /// Ends only leases of Leasehold. If another library holds the key, this fails with
+    /// [`Foreign`](leasehold::ErrorKind::Foreign) and leaves the value, which may not even be a
+    /// lock. If its holder is gone for good, delete the key.
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
         self.redis.revoke(key).await
     }
 
     /// Lists the keys in use that Leasehold holds, or held a few seconds ago (within the
-    /// [`retention`](RedisConfig::retention), if one is set), with whoever holds them now. Other keys are missing.
+    /// [`retention`](RedisConfig::retention), if one is set), with whoever holds them now. Other
+    /// keys are missing.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         self.redis.list(request).await
     }

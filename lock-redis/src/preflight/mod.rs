@@ -18,12 +18,12 @@ pub(crate) use quorum::of_quorum;
 use seen::{Seen, together};
 
 impl RedisBackend {
-    /// Checks whether the server is fit for locks: its version and role, eviction, persistence, replication, its clock, and this
-    /// user's permissions. Each finding has a reason and a remedy.
+    /// Checks whether the server is fit for locks: its version and role, eviction, persistence,
+    /// replication, its clock, and this user's permissions. Each finding has a reason and a remedy.
     ///
-    /// It changes nothing on the server. Besides the permissions for locks, the user needs `+multi` and `+config|get`. Without them, each
-    /// check that was not possible is a finding too. Use it in a start script, or as an operator. For a probe, use
-    /// [`health`](Self::health).
+    /// It changes nothing on the server. Besides the permissions for locks, the user needs `+multi`
+    /// and `+config|get`. Without them, each check that was not possible is a finding too. Use it
+    /// in a start script, or as an operator. For a probe, use [`health`](Self::health).
     ///
     /// ```no_run
     /// # async fn f() -> leasehold::Result<()> {

@@ -1,4 +1,5 @@
-//! Checks what this user may do. Each command is queued in a transaction (`MULTI`) that is never executed.
+//! Checks what this user may do. Each command is queued in a transaction (`MULTI`) that is never
+//! executed.
 
 use leasehold::{ErrorKind, Result};
 use redis::Cmd;
@@ -10,7 +11,8 @@ use crate::{
     key::Keyspace,
 };
 
-/// The commands that locks need, with arguments that do no harm: `k` stands for a key under the prefix, `c` for a channel.
+/// The commands that locks need, with arguments that do no harm: `k` stands for a key under the
+/// prefix, `c` for a channel.
 const NEEDED: &[&[&str]] = &[
     &["ping"],
     &["eval", "return 0", "1", "k"],
@@ -36,7 +38,8 @@ const NEEDED: &[&[&str]] = &[
     &["unsubscribe", "c"],
 ];
 
-/// The command by which scripts pass over waiters that are gone, even while another client listens to a pattern of channels.
+/// The command by which scripts pass over waiters that are gone, even while another client listens
+/// to a pattern of channels.
 const COUNTING: &[&[&str]] = &[&["pubsub", "numsub", "c"]];
 
 /// The commands that only administration needs.
@@ -54,7 +57,8 @@ struct Answers {
     others: Vec<Finding>,
 }
 
-/// Checks all commands. Nobody else may use the connection, and the caller must close it afterwards, which discards the transaction.
+/// Checks all commands. Nobody else may use the connection, and the caller must close it
+/// afterwards, which discards the transaction.
 pub(super) async fn check(
     connection: &Connection,
     keyspace: &Keyspace,
@@ -120,8 +124,8 @@ async fn ask(
         match lack_of(&error) {
             Some(lack) => answers.lacks.push((name, lack)),
             None if is_no_answer(&error) => return Err(error),
-            // The server can't run the command now, for example because it is a replica or has no memory. It checks permissions first, so
-            // this user has them.
+            // The server can't run the command now, for example because it is a replica or has no
+            // memory. It checks permissions first, so this user has them.
             None if error.kind() == ErrorKind::Unavailable => {}
             None => {
                 let reason = format!("could not check whether this user may run `{name}`: {error}");
@@ -132,7 +136,8 @@ async fn ask(
     Ok(answers)
 }
 
-/// The ACL rules that allow what is missing, and no more. With a pattern beside `~*` or `&*`, the server would refuse all rules.
+/// The ACL rules that allow what is missing, and no more. With a pattern beside `~*` or `&*`, the
+/// server would refuse all rules.
 fn rules(lacks: &[(&'static str, Lack)], prefix: &str) -> Vec<String> {
     let mut rules = Vec::new();
     for (name, lack) in lacks {

@@ -5,7 +5,8 @@ use leasehold::Result;
 use super::seen::{Seen, together};
 use crate::fitness::{Check, Finding, Preflight, Severity};
 
-/// Combines the findings of all nodes, or the errors of those that can't be checked. A lease needs `needed` of the nodes.
+/// Combines the findings of all nodes, or the errors of those that can't be checked. A lease needs
+/// `needed` of the nodes.
 pub(crate) fn of_quorum(needed: usize, nodes: Vec<Result<Vec<Seen>>>) -> Preflight {
     let count = nodes.len();
     let (mut away, mut seen) = (Vec::new(), Vec::<(usize, Vec<Seen>)>::new());

@@ -12,7 +12,8 @@ pub(crate) struct Seen {
     pub(super) findings: Vec<Finding>,
 }
 
-/// Combines the findings of all servers. A finding that all servers have appears once. Any other finding names its server.
+/// Combines the findings of all servers. A finding that all servers have appears once. Any other
+/// finding names its server.
 pub(super) fn together(seen: &[Seen]) -> Vec<Finding> {
     let on_all = |finding: &Finding| seen.iter().all(|other| other.findings.contains(finding));
     let mut all = Vec::new();

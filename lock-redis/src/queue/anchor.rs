@@ -6,8 +6,9 @@ use leasehold::{ServerClock, Timestamp};
 
 use super::push::Granted;
 
-/// The same moment on two clocks, as far as is known: the server's clock showed `server` when it answered a call that was sent at the local
-/// instant `sent`. So `sent` is certainly not after that moment.
+/// The same moment on two clocks, as far as is known: the server's clock showed `server` when it
+/// answered a call that was sent at the local instant `sent`. So `sent` is certainly not after that
+/// moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Anchor {
     pub(crate) sent: Timestamp,
@@ -16,14 +17,15 @@ pub(crate) struct Anchor {
 }
 
 impl Anchor {
-    /// Returns a local instant that is certainly not after the grant, whose message arrived at `received`. `None` if the two can't be
-    /// compared.
+    /// Returns a local instant that is certainly not after the grant, whose message arrived at
+    /// `received`. `None` if the two can't be compared.
     ///
-    /// The grant came `at − server` after the anchor on the server's clock. On the local clock, at least that time has passed, less the
-    /// drift.
+    /// The grant came `at − server` after the anchor on the server's clock. On the local clock, at
+    /// least that time has passed, less the drift.
     ///
-    /// A grant from before the anchor is not used: at the anchor the waiter was still waiting, so that lease was over, or the server's
-    /// clock has stepped back. A grant of another epoch may have another clock.
+    /// A grant from before the anchor is not used: at the anchor the waiter was still waiting, so
+    /// that lease was over, or the server's clock has stepped back. A grant of another epoch may
+    /// have another clock.
     pub(crate) fn since(&self, grant: &Granted, received: Timestamp) -> Option<Timestamp> {
         if grant.mark != self.mark || grant.at < self.server {
             return None;

@@ -106,13 +106,14 @@ impl Listener {
         (self.on_server_gone)();
     }
 
-    /// Connects, and delivers messages until the connection ends. `again`: this is not the first connection.
+    /// Connects, and delivers messages until the connection ends. `again`: this is not the first
+    /// connection.
     async fn listen(&self, node: Arc<Node>, tell: &watch::Sender<bool>, again: bool) -> Result<()> {
         let Core { keyspace, nodes, .. } = &*self.core;
         let mut channels = vec![self.channel.clone(), keyspace.revocations_with_keys()];
         if !nodes.is_cluster() {
-            // Older versions publish revocations without their key, on this channel. They do not support a Cluster, where each subscription
-            // would receive every message.
+            // Older versions publish revocations without their key, on this channel. They do not
+            // support a Cluster, where each subscription would receive every message.
             channels.push(keyspace.revocations());
         }
         let (connection, mut messages, moved) = node.connector().listen(&channels).await?;
@@ -125,7 +126,8 @@ impl Listener {
         // Messages that were published before this are lost.
         self.waiters.ask_all_again();
         self.core.process.listens();
-        // These run beside the delivery of messages: a waiter must learn of its grant even while they wait for the server.
+        // These run beside the delivery of messages: a waiter must learn of its grant even while
+        // they wait for the server.
         let (fails, moves) = (pin!(self.fails(connection)), pin!(moved.wait()));
         let mut failing = select(fails, moves);
         while let Either::Left((Some(message), _)) =
@@ -140,8 +142,8 @@ impl Listener {
         Ok(())
     }
 
-    /// Waits until the subscription must be replaced: its connection is dead, or stuck with an old message in it, or leads to another
-    /// server than the commands do.
+    /// Waits until the subscription must be replaced: its connection is dead, or stuck with an old
+    /// message in it, or leads to another server than the commands do.
     async fn fails(&self, mut connection: MultiplexedConnection) {
         loop {
             self.core.runtime.sleep(self.core.ticket_ttl).await;
@@ -159,9 +161,9 @@ impl Listener {
         }
     }
 
-    /// Whether to replace the subscription, because a message published on a command connection reaches no subscriber. After a failover,
-    /// the two can lead to different servers. The command connections are then replaced too, since they may be the ones that lead to the
-    /// old server.
+    /// Whether to replace the subscription, because a message published on a command connection
+    /// reaches no subscriber. After a failover, the two can lead to different servers. The command
+    /// connections are then replaced too, since they may be the ones that lead to the old server.
     async fn is_elsewhere(&self, node: &Node) -> bool {
         // This makes connections that lead to a replica reconnect to its primary.
         let _healthy = node.probe().await.is_ok();
@@ -182,8 +184,9 @@ impl Listener {
         matches!(link.command(&publish).await, Ok(Value::Int(0))).then_some(link)
     }
 
-    /// Whether a grant at that time is so old that its waiter may have been forgotten. A message can lie unread for long while the executor
-    /// hangs. The waiter may then have found the grant by asking, and hold the key.
+    /// Whether a grant at that time is so old that its waiter may have been forgotten. A message
+    /// can lie unread for long while the executor hangs. The waiter may then have found the grant
+    /// by asking, and hold the key.
     fn is_long_ago(&self, at: u64) -> bool {
         let node = self.node.upgrade();
         let now = node.and_then(|node| node.connector().clock().certainly(self.core.runtime.now()));
@@ -201,7 +204,8 @@ impl Listener {
             Some(Push::Granted { id, key, grant }) => {
                 let (ttl, at) = (grant.ttl, grant.at);
                 if !self.waiters.grant(id, grant) && !self.is_long_ago(at) {
-                    // The waiter is gone. Unless its lease is ended here, the key stays taken for the whole ttl.
+                    // The waiter is gone. Unless its lease is ended here, the key stays taken for
+                    // the whole ttl.
                     ops::leave(&self.core, key, id, ttl);
                 }
             }
@@ -214,13 +218,15 @@ impl Listener {
     }
 }
 
-/// How many attempts in a row to replace the connections did not help, and how many checks to skip before the next one. An address can lead
-/// to the old server for a while, and some proxies report a wrong number of subscribers.
+/// How many attempts in a row to replace the connections did not help, and how many checks to skip
+/// before the next one. An address can lead to the old server for a while, and some proxies report
+/// a wrong number of subscribers.
 #[derive(Debug, Default)]
 pub(super) struct Repairs(Mutex<(u32, u32)>);
 
 impl Repairs {
-    /// Returns whether to connect again after a check. `unheard`: no subscriber received the message.
+    /// Returns whether to connect again after a check. `unheard`: no subscriber received the
+    /// message.
     fn due(&self, unheard: bool) -> bool {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (tried, left) = *state;

@@ -44,8 +44,8 @@ impl Queue {
         })
     }
 
-    /// Returns the subscription at this server. The first call subscribes at all servers, since keys may move. A subscription that ended
-    /// with its executor is started again.
+    /// Returns the subscription at this server. The first call subscribes at all servers, since
+    /// keys may move. A subscription that ended with its executor is started again.
     pub(crate) fn ensure_subscribed(&self, node: &Arc<Node>) -> Subscription {
         let mut subscriptions = self.subscriptions();
         if let Some((_, current)) = of(&subscriptions, node) {

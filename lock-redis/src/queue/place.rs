@@ -22,7 +22,8 @@ use crate::{
     reply::AcquireReply,
 };
 
-/// When a lease ends, the waiters for its key ask the server one after the other, with this much time between them.
+/// When a lease ends, the waiters for its key ask the server one after the other, with this much
+/// time between them.
 const BETWEEN_WAITERS: Duration = Duration::from_millis(10);
 
 /// The answer to one call for the key.
@@ -46,8 +47,8 @@ impl Queue {
     }
 }
 
-/// A waiter, and its place in the queue if it has one yet. If this is dropped before the wait is over, the id is released in the
-/// background.
+/// A waiter, and its place in the queue if it has one yet. If this is dropped before the wait is
+/// over, the id is released in the background.
 struct Place<'a> {
     queue: &'a Queue,
     request: &'a AcquireRequest,
@@ -57,20 +58,25 @@ struct Place<'a> {
     mailbox: Arc<Mailbox>,
     /// The server that has the key, once it is known.
     node: Option<Arc<Node>>,
-    /// Keeps this process on the server's list of possible holders, since the waiter may be granted the key at any moment.
+    /// Keeps this process on the server's list of possible holders, since the waiter may be granted
+    /// the key at any moment.
     _waiting: Waiting<'a>,
-    /// Converts the server's time of a grant to local time. `None` before the first answer from the queue.
+    /// Converts the server's time of a grant to local time. `None` before the first answer from the
+    /// queue.
     anchor: Option<Anchor>,
     /// What was in the way at the last answer.
     held: Held,
     ask_again_at: Timestamp,
-    /// Whether the quarantine lasts beyond the deadline: after a restart or a failover, the server grants nothing new for a while.
+    /// Whether the quarantine lasts beyond the deadline: after a restart or a failover, the server
+    /// grants nothing new for a while.
     quarantine_outlasts_deadline: bool,
-    /// Whether the id must be released if the wait ends now: the server may have a place or a lease for it.
+    /// Whether the id must be released if the wait ends now: the server may have a place or a lease
+    /// for it.
     needs_release: bool,
     /// Whether the server has answered this waiter.
     answered: bool,
-    /// Whether the waiter may have been in the queue. Then a message about its grant can still arrive.
+    /// Whether the waiter may have been in the queue. Then a message about its grant can still
+    /// arrive.
     maybe_queued: bool,
     /// The error of the last call, if it failed.
     last_error: Option<Error>,
@@ -98,9 +104,9 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Until the subscription is confirmed, the waiter tries again and again without joining the queue. In the queue it could be passed
-    /// over, since only a process that listens is granted a key there. A Redis user without the permission to subscribe gets locks only in
-    /// this way.
+    /// Until the subscription is confirmed, the waiter tries again and again without joining the
+    /// queue. In the queue it could be passed over, since only a process that listens is granted a
+    /// key there. A Redis user without the permission to subscribe gets locks only in this way.
     async fn try_until_listening(&mut self) -> Result<Option<Grant>> {
         // A request whose deadline has already passed is tried once, also if this process listens.
         while !self.is_listening() || (self.is_wait_over() && !self.answered) {
@@ -128,7 +134,8 @@ impl<'a> Place<'a> {
         Ok(None)
     }
 
-    /// Handles a failed call. If the error may pass, the waiter asks again after a short pause. Any other error is returned, and ends the wait.
+    /// Handles a failed call. If the error may pass, the waiter asks again after a short pause. Any
+    /// other error is returned, and ends the wait.
     fn plan_retry(&mut self, error: Error) -> Result<()> {
         if !error.is_retryable() {
             return Err(error);
@@ -147,8 +154,8 @@ impl<'a> Place<'a> {
             if self.is_wait_over() {
                 return Box::pin(self.leave()).await;
             }
-            // A message about a grant does not cancel this call. A cancelled call could reach the server after that lease has ended, and
-            // join the queue again.
+            // A message about a grant does not cancel this call. A cancelled call could reach the
+            // server after that lease has ended, and join the queue again.
             let ticket = self.ticket();
             match self.call(Some(&ticket)).await {
                 Ok(Answer::Granted(grant)) => return Ok(self.end_with(grant)),
@@ -167,7 +174,8 @@ impl<'a> Place<'a> {
         self.node.as_ref().is_some_and(|node| self.queue.is_listening(node))
     }
 
-    /// Finds the server that has the key now. If the key has moved, the waiter's place has moved too, and this process must listen there.
+    /// Finds the server that has the key now. If the key has moved, the waiter's place has moved
+    /// too, and this process must listen there.
     fn follow_key(&mut self) {
         let node = self.queue.core.nodes.of(&self.args.keys[0]);
         let (before, now) = (self.node.as_ref().map(Arc::as_ptr), node.as_ref().map(Arc::as_ptr));
@@ -184,7 +192,8 @@ impl<'a> Place<'a> {
         self.quarantine_outlasts_deadline || self.queue.core.runtime.now() >= self.deadline
     }
 
-    /// The ticket for the place in the queue. It ends no later than the deadline, after which nothing may be granted.
+    /// The ticket for the place in the queue. It ends no later than the deadline, after which
+    /// nothing may be granted.
     fn ticket(&self) -> Ticket<'a> {
         let Queue { core, channel, .. } = self.queue;
         Ticket { ttl: core.ticket_ttl, until: self.deadline, channel }
@@ -197,11 +206,13 @@ impl<'a> Place<'a> {
         let called = self.queue.core.acquire(self.request, &self.args, ticket, resend).await;
         if let Err(error) = &called {
             let server_may_know_id = error.effect() == Effect::Unknown || self.answered;
-            // After `IdReused`, the id belongs to another acquisition, which must not be released here.
+            // After `IdReused`, the id belongs to another acquisition, which must not be released
+            // here.
             self.needs_release = server_may_know_id && error.kind() != ErrorKind::IdReused;
             self.maybe_queued |= error.effect() == Effect::Unknown;
         }
-        // Even if this call did nothing, an earlier one may have joined the queue, and that place may still be granted the key.
+        // Even if this call did nothing, an earlier one may have joined the queue, and that place
+        // may still be granted the key.
         let with_effect = |error: Error| {
             if self.maybe_queued { error.with_effect(Effect::Unknown) } else { error }
         };
@@ -225,7 +236,8 @@ impl<'a> Place<'a> {
                 self.ask_again_at = runtime.now() + wait;
                 self.held = held;
             }
-            // The call had no ticket, or came during the quarantine, when nobody can join the queue.
+            // The call had no ticket, or came during the quarantine, when nobody can join the
+            // queue.
             AcquireReply::Held { held, .. } => {
                 let wait = self.pause_before_asking(&held, 0);
                 self.ask_again_at = runtime.now() + wait;
@@ -238,7 +250,8 @@ impl<'a> Place<'a> {
         Ok(Answer::NotYet)
     }
 
-    /// How long to wait before asking again: a third of the ticket's time, with jitter, or less if a lease ends sooner.
+    /// How long to wait before asking again: a third of the ticket's time, with jitter, or less if
+    /// a lease ends sooner.
     fn pause_before_asking(&self, held: &Held, ahead: u64) -> Duration {
         let third = self.queue.core.ticket_ttl / 3;
         let jitter = self.queue.core.runtime.entropy().unit() * 0.2;
@@ -249,7 +262,8 @@ impl<'a> Place<'a> {
         ends.map_or(longest, |end| end.min(longest))
     }
 
-    /// Waits until it is time to ask again, or until the deadline. During a quarantine, this also returns when the quarantine ends.
+    /// Waits until it is time to ask again, or until the deadline. During a quarantine, this also
+    /// returns when the quarantine ends.
     async fn time_to_ask(&self) {
         let (until, core) = (self.ask_again_at.min(self.deadline), &self.queue.core);
         if self.quarantine_outlasts_deadline {
@@ -263,7 +277,8 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Waits for the message that the key was granted. `None` when it is time to ask the server again.
+    /// Waits for the message that the key was granted. `None` when it is time to ask the server
+    /// again.
     async fn next_message(&self) -> Option<Granted> {
         let message = std::pin::pin!(self.mailbox.next());
         match select(message, std::pin::pin!(self.time_to_ask())).await {
@@ -272,8 +287,9 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// The lease that a message announced, with the instant from which it counts. `None` if that instant is unknown, or less than half of
-    /// the lease is left. Then the waiter asks again, which also renews the lease.
+    /// The lease that a message announced, with the instant from which it counts. `None` if that
+    /// instant is unknown, or less than half of the lease is left. Then the waiter asks again,
+    /// which also renews the lease.
     fn accept(&self, message: &Granted) -> Option<Grant> {
         let received = self.queue.core.runtime.now();
         let since = self.anchor.as_ref()?.since(message, received)?;
@@ -299,7 +315,8 @@ impl<'a> Place<'a> {
         Acquire::Granted(grant)
     }
 
-    /// Ends the wait at the deadline: after this the waiter has no place and no lease. If the last call failed, its error is the result.
+    /// Ends the wait at the deadline: after this the waiter has no place and no lease. If the last
+    /// call failed, its error is the result.
     async fn leave(mut self) -> Result<Acquire> {
         let last_error = self.last_error.take();
         if let (false, Some(error)) = (self.needs_release, last_error.clone()) {
@@ -331,8 +348,8 @@ impl Drop for Place<'_> {
         let (key, id): (&LockKey, LeaseId) = (self.request.key(), self.request.id());
         self.queue.waiters.leave(id);
         if self.needs_release {
-            // The caller may release the id before the task below does. That release must also end a minimum hold, since nobody has
-            // received the lease.
+            // The caller may release the id before the task below does. That release must also end
+            // a minimum hold, since nobody has received the lease.
             self.queue.core.sent_ids.add_unanswered_acquire(id);
             ops::leave(&self.queue.core, key.clone(), id, self.request.ttl());
         }

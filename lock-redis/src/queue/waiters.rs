@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 
 use super::push::Granted;
 
-/// How long a grant is remembered after its waiter has taken it. If its message comes twice, the second must not count as a grant that
-/// nobody waits for.
+/// How long a grant is remembered after its waiter has taken it. If its message comes twice, the
+/// second must not count as a grant that nobody waits for.
 pub(super) const REMEMBERED: Duration = Duration::from_secs(60);
 
 /// The waiters of this process by id, and the latest grants that were taken.
@@ -47,7 +47,8 @@ pub(crate) enum Woken {
 }
 
 impl Waiters {
-    /// Registers a waiter. Call this before its first request is sent, since a message about a grant may overtake the answer.
+    /// Registers a waiter. Call this before its first request is sent, since a message about a
+    /// grant may overtake the answer.
     pub(crate) fn enter(&self, id: LeaseId) -> Arc<Mailbox> {
         Arc::clone(self.state().waiting.entry(id).or_default())
     }
@@ -110,7 +111,8 @@ impl Mailbox {
         self.arrived.notify_one();
     }
 
-    /// Waits for the next message. A grant comes first. Cancel safe: dropping the future loses no message.
+    /// Waits for the next message. A grant comes first. Cancel safe: dropping the future loses no
+    /// message.
     pub(crate) async fn next(&self) -> Woken {
         loop {
             let arrived = self.arrived.notified();

@@ -36,7 +36,8 @@ impl RollCall {
         let (note, covers) = self.next_note(memory, sent, call);
         let [setup, setup_with_replicas] = self.setups();
         let asks = call == Call::Heartbeat && memory.asks_for_others(sent, self.runtime.entropy());
-        // The list had a name in another slot until now. What this process knows of it is sent along.
+        // The list had a name in another slot until now. What this process knows of it is sent
+        // along.
         let moved = memory.has_another_list(&keyspace.life());
         let knows = match moved {
             true if epoch.is_settled() && epoch.is_open() => format!("kept {}", epoch.knows()),

@@ -1,4 +1,5 @@
-//! Finds out which epoch a server is in when a new connection is made, and for a while refuses an old primary that another server took over from.
+//! Finds out which epoch a server is in when a new connection is made, and for a while refuses an
+//! old primary that another server took over from.
 
 use std::sync::Arc;
 
@@ -18,8 +19,9 @@ use crate::{
 const NO_STORED_MARK: &str = "000000000000000000000000";
 
 impl RollCall {
-    /// Prepares a new connection to a server in the epoch with this mark. The connection is not used before the server knows all leases of
-    /// this process. If the server refuses to store them, it refuses new locks too, and says why each time.
+    /// Prepares a new connection to a server in the epoch with this mark. The connection is not
+    /// used before the server knows all leases of this process. If the server refuses to store
+    /// them, it refuses new locks too, and says why each time.
     pub(crate) async fn prepare(&self, connection: &Connection, mark: &str) -> Result<()> {
         let mut memory = self.lock_memory().await?;
         let before = self.epoch();
@@ -47,8 +49,8 @@ impl RollCall {
         }
     }
 
-    /// The mark of a server whose `INFO` shows none: a random value, stored by the first process that
-    /// finds it missing. So the server has another one whenever it has lost all its data.
+    /// The mark of a server whose `INFO` shows none: a random value, stored by the first process
+    /// that finds it missing. So the server has another one whenever it has lost all its data.
     pub(crate) async fn stored_mark(&self, connection: &Connection) -> Result<String> {
         let (name, random) = (self.keyspace().stored_mark(), self.runtime.lease_id().expose_hex());
         let mut store = redis::cmd("SET");
@@ -59,7 +61,8 @@ impl RollCall {
         Ok(reply::text(&stored).unwrap_or(NO_STORED_MARK).to_owned())
     }
 
-    /// Whether the server's epoch began before the last one that this process was in. Then it is an old primary that goes on.
+    /// Whether the server's epoch began before the last one that this process was in. Then it is an
+    /// old primary that goes on.
     async fn is_earlier(
         &self,
         connection: &Connection,

@@ -50,8 +50,8 @@ impl RollCall {
         doubted.is_none_or(|trust| trust.accepted(sent, self.runtime.now()))
     }
 
-    /// Whether a lease with this ttl must be in a note before its holder relies on it. Otherwise the
-    /// note follows in a moment.
+    /// Whether a lease with this ttl must be in a note before its holder relies on it. Otherwise
+    /// the note follows in a moment.
     fn needs_note_first(&self, ttl: Duration) -> bool {
         !self.lists(self.runtime.now() + ttl) || (self.takes_notes && ttl > NOTED_AHEAD)
     }
@@ -150,7 +150,8 @@ impl RollCall {
         covered
     }
 
-    /// Records leases that were extended or lost in this epoch. The answered call was sent at `sent`.
+    /// Records leases that were extended or lost in this epoch. The answered call was sent at
+    /// `sent`.
     pub(crate) async fn extended(
         &self,
         connection: &Connection,

@@ -1,7 +1,7 @@
 //! A process that holds nothing sends no heartbeats to a server without replicas.
 //!
-//! The server does not list it, and lists it again with its next acquire. It only reads the list of the
-//! others and their notes, so that it can still bring them back if the server loses its data.
+//! The server does not list it, and lists it again with its next acquire. It only reads the list of
+//! the others and their notes, so that it can still bring them back if the server loses its data.
 
 use std::{sync::atomic::Ordering, time::Duration};
 

@@ -135,7 +135,8 @@ impl Leases {
         table.held.contains_key(&id) || hold_ends().is_some()
     }
 
-    /// Whether this process has a lease or a minimum hold on this server, or waits for one anywhere.
+    /// Whether this process has a lease or a minimum hold on this server, or waits for one
+    /// anywhere.
     pub(super) fn has_any(&self, at: usize, now: Timestamp) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
             || self.table().all().any(|held| held.is_live(at, now))

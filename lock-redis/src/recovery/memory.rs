@@ -9,7 +9,8 @@ use crate::{
     reply::{Entry, Listed},
 };
 
-/// About how many processes remember all others, so that they can restore a list that the server has lost.
+/// About how many processes remember all others, so that they can restore a list that the server
+/// has lost.
 const REMEMBER: f64 = 32.0;
 
 /// How old the remembered list is at least before it is read again. During a quarantine, heartbeats
@@ -30,7 +31,8 @@ pub(super) struct Memory {
     pub(super) absent: Vec<(String, String)>,
     /// Those for which that is done, as an argument of the next call.
     pub(super) restated_for: String,
-    /// The mark of the last epoch in which this process was listed, and when that epoch was first recorded.
+    /// The mark of the last epoch in which this process was listed, and when that epoch was first
+    /// recorded.
     epoch: (String, u64),
     /// When the server was last seen to be in that epoch.
     pub(super) epoch_checked: Timestamp,
@@ -59,7 +61,8 @@ impl Memory {
         !self.list.is_empty() && self.list != name
     }
 
-    /// Takes the time until which this process is listed. It is unknown until the server answers again.
+    /// Takes the time until which this process is listed. It is unknown until the server answers
+    /// again.
     pub(super) fn take_listed(&mut self) -> String {
         std::mem::take(&mut self.listed)
     }

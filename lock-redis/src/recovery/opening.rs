@@ -19,7 +19,8 @@ const NEWS: Duration = Duration::from_millis(50);
 const WHILE_CLOSED: Duration = Duration::from_millis(250);
 
 impl RollCall {
-    /// Whether the server now grants new locks, after it has refused one. Asks the server, unless its last answer is new.
+    /// Whether the server now grants new locks, after it has refused one. Asks the server, unless
+    /// its last answer is new.
     pub(crate) async fn is_quarantine_over(&self, connection: &Connection) -> bool {
         let epoch = connection.epoch();
         let is_new = || {
@@ -37,8 +38,9 @@ impl RollCall {
         epoch.is_open()
     }
 
-    /// Waits until leases may be extended. False if that is not before `until`. After a failover, the old primary may go on for a while. It
-    /// would not know of an extension, and could grant the key to somebody else.
+    /// Waits until leases may be extended. False if that is not before `until`. After a failover,
+    /// the old primary may go on for a while. It would not know of an extension, and could grant
+    /// the key to somebody else.
     pub(crate) async fn wait_to_extend(&self, until: Timestamp) -> bool {
         let mut answers = self.grants.subscribe();
         loop {
@@ -69,7 +71,8 @@ impl RollCall {
         timeout_at(self.runtime.clock(), until, open).await.is_some_and(|open| open.is_ok())
     }
 
-    /// Whether the quarantine most likely lasts beyond `deadline`. In its first seconds this is false, since most processes come back then.
+    /// Whether the quarantine most likely lasts beyond `deadline`. In its first seconds this is
+    /// false, since most processes come back then.
     pub(crate) fn quarantine_outlasts(&self, deadline: Timestamp) -> bool {
         let (epoch, now) = (self.epoch(), self.runtime.now());
         !epoch.is_open()
@@ -77,8 +80,8 @@ impl RollCall {
             && now + epoch.remaining_quarantine(now) > deadline
     }
 
-    /// Waits until the quarantine is over, unless the server waits for other processes. So the first lock on a new server is granted, not
-    /// refused.
+    /// Waits until the quarantine is over, unless the server waits for other processes. So the
+    /// first lock on a new server is granted, not refused.
     pub(crate) async fn wait_for_short_quarantine(&self, mut until: Timestamp) {
         // After a failover by Sentinels it is longer.
         let left = self.remaining_quarantine();

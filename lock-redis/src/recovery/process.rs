@@ -1,4 +1,5 @@
-//! The leases and waiters of this process on all servers of a backend, and who is notified of a loss.
+//! The leases and waiters of this process on all servers of a backend, and who is notified of a
+//! loss.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -40,8 +41,9 @@ impl Process {
         if self.keeps_list { self.leases.wait(ttl) } else { Waiting::unlisted() }
     }
 
-    /// Takes note that a lease will keep only so many permits. From now on others may get the rest, so the lease must not be restated with
-    /// more. Returns the old value, in case the server refuses.
+    /// Takes note that a lease will keep only so many permits. From now on others may get the rest,
+    /// so the lease must not be restated with more. Returns the old value, in case the server
+    /// refuses.
     pub(crate) fn set_permits(&self, id: LeaseId, permits: Option<u32>) -> Option<u32> {
         if self.keeps_list {
             self.leases.set_permits(id, permits, self.runtime.now())
@@ -81,13 +83,14 @@ impl Process {
         }
     }
 
-    /// Called when keys have moved to other servers. `at` says which server has a record now, by the number of its roll call. Returns the
-    /// servers that must learn of a lease.
+    /// Called when keys have moved to other servers. `at` says which server has a record now, by
+    /// the number of its roll call. Returns the servers that must learn of a lease.
     pub(crate) fn move_to(&self, at: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
         self.leases.move_to(at, self.runtime.now())
     }
 
-    /// Notifies the holder of a lease that was revoked on this key. This process has revoked it, or a message has named the key.
+    /// Notifies the holder of a lease that was revoked on this key. This process has revoked it, or
+    /// a message has named the key.
     pub(crate) fn revoked_on(&self, id: LeaseId, key: &LockKey) {
         if self.announced.ids().insert(id) {
             self.leases.lost(id);
@@ -95,7 +98,8 @@ impl Process {
         }
     }
 
-    /// Handles a message without a key. It is the last one of a revocation, and the only one that older versions send.
+    /// Handles a message without a key. It is the last one of a revocation, and the only one that
+    /// older versions send.
     pub(crate) fn revoked(&self, id: LeaseId) {
         if !self.announced.ids().remove(&id) {
             self.leases.lost(id);

@@ -70,8 +70,8 @@ impl Releases {
         self.done.push(lease);
     }
 
-    /// The answered releases that still matter: those of leases that would not have ended yet. An exclusive
-    /// one stands for all earlier ones of its key.
+    /// The answered releases that still matter: those of leases that would not have ended yet. An
+    /// exclusive one stands for all earlier ones of its key.
     pub(super) fn compact(&mut self, now: Timestamp) -> &[Held] {
         let mut covered = HashSet::with_capacity(self.done.len());
         let (mut kept, mut count) = (vec![false; self.done.len()], 0);

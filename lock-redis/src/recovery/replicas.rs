@@ -75,7 +75,8 @@ impl<Note> Replicas<Note> {
         self.last_seen.len()
     }
 
-    /// Within what time all expected replicas have reported. `None` if there is none, or one is gone.
+    /// Within what time all expected replicas have reported. `None` if there is none, or one is
+    /// gone.
     pub(super) fn reported_within(&self, seen: &Replication) -> Option<Duration> {
         let lag = seen.online.iter().map(|(_, lag)| *lag).max().filter(|_| self.are_all(seen))?;
         Some(Duration::from_secs(lag.saturating_add(1)))

@@ -1,4 +1,5 @@
-//! The roll call at one server. This process says how long it may hold leases, and learns which others are missing.
+//! The roll call at one server. This process says how long it may hold leases, and learns which
+//! others are missing.
 
 use std::{
     sync::{
@@ -24,9 +25,11 @@ use crate::{
     scripts::GRACE,
 };
 
-/// The quarantine after a restart is usually shorter than this, so connecting and extending wait for its end.
+/// The quarantine after a restart is usually shorter than this, so connecting and extending wait
+/// for its end.
 pub(crate) const SHORT_QUARANTINE: Duration = Duration::from_secs(2);
-/// How much longer than its longest lease a process is listed. This covers a late renewal, and an entry that the server loses in a crash.
+/// How much longer than its longest lease a process is listed. This covers a late renewal, and an
+/// entry that the server loses in a crash.
 pub(super) const LISTED_LONGER: Duration = Duration::from_secs(5);
 
 /// Why a roll call is made.
@@ -55,7 +58,8 @@ pub(crate) struct RollCall {
     pub(super) grace: Option<Duration>,
     /// How long an old primary may go on after a failover.
     pub(super) margin: Duration,
-    /// How long a process with an older version of this library, which keeps no list, may hold leases.
+    /// How long a process with an older version of this library, which keeps no list, may hold
+    /// leases.
     pub(super) older: Duration,
     pub(super) takes_notes: bool,
     pub(super) stores: Stores,
@@ -125,7 +129,8 @@ impl RollCall {
         self.keyspace.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Sets the number of this server in a Cluster. The server has the slot of that number, and the names that end with it.
+    /// Sets the number of this server in a Cluster. The server has the slot of that number, and the
+    /// names that end with it.
     pub(crate) fn set_hash_tag(&self, number: usize) {
         let mut keyspace = self.keyspace.lock().unwrap_or_else(PoisonError::into_inner);
         *keyspace = keyspace.on_node(number);

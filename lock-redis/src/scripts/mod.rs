@@ -1,8 +1,9 @@
 //! The Lua scripts that run on the server: one for each operation, assembled from shared parts.
 //!
-//! A *record* is the text in which the server keeps the state of a lock key. Acquires and releases have *fast paths*: `group.lua`,
-//! `acquire_fast.lua` and `release_fast.lua` compare and replace parts of this text. What they can't decide is left to `acquire.lua` and
-//! `release.lua`, which read the whole record.
+//! A *record* is the text in which the server keeps the state of a lock key. Acquires and releases
+//! have *fast paths*: `group.lua`, `acquire_fast.lua` and `release_fast.lua` compare and replace
+//! parts of this text. What they can't decide is left to `acquire.lua` and `release.lua`, which
+//! read the whole record.
 
 mod plain;
 
@@ -13,25 +14,26 @@ use redis::Script as Hashed;
 /// Names the token floor, which is one for all keys.
 const NAMES: &str = "local FLOOR = '{{prefix}}:floor'\n";
 
-/// The same for a Cluster, where each slot has a floor. There a script can use only one lock key, and
-/// its call declares every name that belongs to this key: the record first, the floor last. Only the
-/// record is left in `KEYS`, as the scripts expect. A call for several keys is the exception. It
-/// declares no name, and has its records, and then their floors, in `ARGV`.
+/// The same for a Cluster, where each slot has a floor. There a script can use only one lock key,
+/// and its call declares every name that belongs to this key: the record first, the floor last.
+/// Only the record is left in `KEYS`, as the scripts expect. A call for several keys is the
+/// exception. It declares no name, and has its records, and then their floors, in `ARGV`.
 const NAMES_IN_CLUSTER: &str =
     "local FLOOR, KEYS = KEYS[#KEYS], #KEYS > 0 and {KEYS[1]} or {unpack(ARGV, 1, #ARGV / 2)}\n";
 
-/// How many waiters one script grants a key to at most, so that it does not block the server for long.
+/// How many waiters one script grants a key to at most, so that it does not block the server for
+/// long.
 const GRANTS_PER_SCRIPT: &str = "64";
 
 /// How many waiters one script removes at most from a queue because their processes are gone.
 const DEAD_PER_SCRIPT: &str = "2000";
 
-/// How much longer than the retention a record in use is kept. Older versions rely on it: they renew
-/// the record's time to live only with the first grant in each 1000 s of the server's clock.
+/// How much longer than the retention a record in use is kept. Older versions rely on it: they
+/// renew the record's time to live only with the first grant in each 1000 s of the server's clock.
 const EXTRA_RETENTION: Duration = Duration::from_secs(1_000);
 
-/// The longest ttl that the fast paths grant. They give every record the same time to live, at least
-/// 24 h, and it must outlive the lease.
+/// The longest ttl that the fast paths grant. They give every record the same time to live, at
+/// least 24 h, and it must outlive the lease.
 pub(crate) const MAX_FAST_TTL: Duration = Duration::from_secs(24 * 60 * 60 - 60);
 
 /// How long the quarantine of a new epoch lasts at least, so that holders can come back.
@@ -47,7 +49,8 @@ pub(crate) const DOUBT: Duration = Duration::from_secs(4);
 /// time, before its holder relies on it.
 pub(crate) const NOTED_AHEAD: Duration = Duration::from_secs(60);
 
-/// The text of the `.lua` files. First the shared parts, in the order in which they build on each other.
+/// The text of the `.lua` files. First the shared parts, in the order in which they build on each
+/// other.
 mod part {
     pub(super) const CLOCK: &str = include_str!("clock.lua");
     pub(super) const LIFETIME: &str = include_str!("lifetime.lua");
@@ -86,7 +89,8 @@ pub(crate) enum Op {
     Release,
     /// Reads all leases and waiters of one key.
     Inspect,
-    /// Reads any number of keys: the exclusive lease of each, or how many permits are taken, and how many requests wait.
+    /// Reads any number of keys: the exclusive lease of each, or how many permits are taken, and
+    /// how many requests wait.
     Summary,
     /// Lets pinned records expire whose leases ended without a release.
     Sweep,
@@ -94,20 +98,23 @@ pub(crate) enum Op {
     Downgrade,
     /// Replaces an exclusive lease with one for another holder.
     Resume,
-    /// Raises the fencing token of a lease, so that a lock on several servers (a quorum) has one token.
+    /// Raises the fencing token of a lease, so that a lock on several servers (a quorum) has one
+    /// token.
     RaiseToken,
     /// Checks whether the server would write a lease now. Changes nothing.
     Probe,
     /// Reads or writes a value of a [`FencedRedis`](crate::FencedRedis).
     Fenced,
-    /// Runs the commands that locks need, to find those that the server forbids in scripts. Changes nothing.
+    /// Runs the commands that locks need, to find those that the server forbids in scripts. Changes
+    /// nothing.
     TryCommands,
-    /// Updates the server's list of processes that may hold leases. After a restart, the server waits for them before it grants new leases.
+    /// Updates the server's list of processes that may hold leases. After a restart, the server
+    /// waits for them before it grants new leases.
     RollCall,
     /// Stores leases and releases again, after the server may have lost them.
     RestateLeases,
-    /// Any number of releases, and of exclusive acquires of one key each. Each is decided for itself: by a fast path, or else by
-    /// the whole script.
+    /// Any number of releases, and of exclusive acquires of one key each. Each is decided for
+    /// itself: by a fast path, or else by the whole script.
     Group,
 }
 
@@ -115,8 +122,9 @@ impl Op {
     /// How many operations there are.
     pub(crate) const COUNT: usize = Self::Group as usize + 1;
 
-    /// Whether the script is called with the names of records, or with a name that it uses like one. In a Cluster, the call must then also
-    /// declare the other names that belong to the same lock key.
+    /// Whether the script is called with the names of records, or with a name that it uses like
+    /// one. In a Cluster, the call must then also declare the other names that belong to the same
+    /// lock key.
     pub(crate) const fn takes_records(self) -> bool {
         !matches!(self, Self::Probe | Self::Fenced | Self::RollCall)
     }
@@ -125,10 +133,12 @@ impl Op {
 /// The flags of a script. Servers know them from Redis 7 on.
 #[derive(Clone, Copy)]
 enum Flags {
-    /// No flag: when memory is short, the server refuses the whole script, so that no grant is half written.
+    /// No flag: when memory is short, the server refuses the whole script, so that no grant is half
+    /// written.
     DenyOom,
-    /// The script runs even when memory is short, since it needs almost none to end or keep a lease. Scripts that only read have this flag
-    /// too, and not `no-writes`: with that flag, a replica would answer them from its own data.
+    /// The script runs even when memory is short, since it needs almost none to end or keep a
+    /// lease. Scripts that only read have this flag too, and not `no-writes`: with that flag, a
+    /// replica would answer them from its own data.
     AllowOom,
     /// As `AllowOom`, and in a Cluster the script may use keys of all slots of a server.
     AllowOomAndCrossSlot,
@@ -144,13 +154,15 @@ impl Flags {
         }
     }
 
-    /// The first line of a script, for a server that knows no flags: a write that changes nothing, since the name never has a value.
+    /// The first line of a script, for a server that knows no flags: a write that changes nothing,
+    /// since the name never has a value.
     ///
     /// - A replica refuses every write, so it does not answer the script from its own data.
-    /// - When memory is short, the server refuses a script that begins with `SETRANGE`. After a `DEL`, it lets the script write.
+    /// - When memory is short, the server refuses a script that begins with `SETRANGE`. After a
+    ///   `DEL`, it lets the script write.
     ///
-    /// The name is that of the first key, with `:-` behind it. Another program could use such a name beside a plain key, so there the name
-    /// begins with the prefix.
+    /// The name is that of the first key, with `:-` behind it. Another program could use such a
+    /// name beside a plain key, so there the name begins with the prefix.
     fn first_write(self, plain: bool) -> String {
         let name = if plain { "'{{prefix}}:-'" } else { "KEYS[1] .. ':-'" };
         match self {
@@ -224,7 +236,8 @@ pub(crate) struct Settings {
     pub(crate) tombstone_ttl: Duration,
     /// The beginning of every name that the scripts use, except the names of plain keys.
     pub(crate) prefix: String,
-    /// Whether the locks are plain keys: values that other libraries use as locks too, under the same names. Otherwise they are records.
+    /// Whether the locks are plain keys: values that other libraries use as locks too, under the
+    /// same names. Otherwise they are records.
     pub(crate) plain: bool,
     /// Whether the server is a node of a Cluster.
     pub(crate) cluster: bool,
@@ -332,7 +345,8 @@ impl Scripts {
     }
 }
 
-/// `group.lua`, with the text of the Lua function that decides a single acquire or release: by its fast path, or else by its whole script.
+/// `group.lua`, with the text of the Lua function that decides a single acquire or release: by its
+/// fast path, or else by its whole script.
 fn group() -> String {
     use part::{EPOCH, LEASE, QUEUE, RECORD, SERVER};
 

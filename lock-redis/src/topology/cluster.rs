@@ -75,7 +75,8 @@ impl Cluster {
         let connected = join_all(nodes.iter().map(|node| node.connected())).await;
         let some = connected.iter().any(Result::is_ok);
         let mut failed = connected.into_iter().filter_map(Result::err);
-        // A server that can't be reached may be back soon. One that is not fit for locks stays unfit.
+        // A server that can't be reached may be back soon. One that is not fit for locks stays
+        // unfit.
         match failed.find(|error| !some || error.kind() == ErrorKind::Unsupported) {
             Some(error) => Err(error),
             None if some => Ok(cluster),
@@ -121,7 +122,8 @@ impl Cluster {
         unavailable(message).with_code("CLUSTERDOWN")
     }
 
-    /// Like [`Node::call`], on the server that has this slot. If the slot moves, the operation follows it.
+    /// Like [`Node::call`], on the server that has this slot. If the slot moves, the operation
+    /// follows it.
     pub(super) async fn call<T: Send, F: Future<Output = Result<T>> + Send>(
         &self,
         slot: usize,
@@ -148,8 +150,8 @@ impl Cluster {
             if late || !may_have_another_server(&error) {
                 return Err(failed(error, repeated));
             }
-            // `MOVED` means that another server has the slot. Otherwise the slot is being migrated, and parts of the key are on both
-            // servers, or no server has the slot yet.
+            // `MOVED` means that another server has the slot. Otherwise the slot is being migrated,
+            // and parts of the key are on both servers, or no server has the slot yet.
             let follows = error.code() == Some("MOVED");
             if follows {
                 self.follow(node.connector().address(), reads).await;

@@ -24,7 +24,8 @@ pub(crate) enum Nodes {
 }
 
 impl Nodes {
-    /// Connects to the server that the settings name; if it belongs to a Cluster, to all of its primaries.
+    /// Connects to the server that the settings name; if it belongs to a Cluster, to all of its
+    /// primaries.
     pub(crate) async fn connect(config: &RedisConfig, process: &Arc<Process>) -> Result<Self> {
         let Endpoints { hosts, primary, .. } = config.server.endpoints()?;
         let dialer = Arc::new(Dialer::new(config)?);
@@ -50,7 +51,8 @@ impl Nodes {
         matches!(self, Self::Cluster(_))
     }
 
-    /// The number of the connection that the key uses. `None` in a Cluster, where each call is for one key.
+    /// The number of the connection that the key uses. `None` in a Cluster, where each call is for
+    /// one key.
     pub(crate) fn lane_of(&self, key: &LockKey) -> Option<usize> {
         match self {
             Self::One(node) => Some(node.lane_of(key)),

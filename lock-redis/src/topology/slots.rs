@@ -1,4 +1,5 @@
-//! The slot map of a Cluster. A key's name decides to which of 16384 slots it belongs, and each slot is on one server.
+//! The slot map of a Cluster. A key's name decides to which of 16384 slots it belongs, and each
+//! slot is on one server.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -16,7 +17,8 @@ use crate::{
     reply,
 };
 
-/// How many numbers are tried as tags: enough to find one for each server, even if it has a single slot.
+/// How many numbers are tried as tags: enough to find one for each server, even if it has a single
+/// slot.
 const MOST_TAGS: usize = 1 << 20;
 
 /// How long a number is not used as a tag after its slot did not finish a migration.
@@ -117,7 +119,8 @@ pub(super) struct Shard {
     pub(super) number: usize,
     pub(super) primary: Member,
     pub(super) replicas: Vec<Member>,
-    /// The least number whose slot is on this shard. Names with this number in braces are there too, such as that of its list of processes.
+    /// The least number whose slot is on this shard. Names with this number in braces are there
+    /// too, such as that of its list of processes.
     pub(super) tag: usize,
 }
 
@@ -156,7 +159,8 @@ impl Map {
         named.any(|member| known.contains(&member.id))
     }
 
-    /// Updates only the slots that a reply names: a node that is cut off from the Cluster may name only its own.
+    /// Updates only the slots that a reply names: a node that is cut off from the Cluster may name
+    /// only its own.
     pub(super) fn learn(&mut self, ranges: &[SlotRange], now: Timestamp) {
         let primaries: BTreeSet<_> = ranges.iter().map(|it| it.primary.id.as_str()).collect();
         for range in ranges {
@@ -178,8 +182,8 @@ impl Map {
         self.choose_tags();
     }
 
-    /// Finds the shard of a range's primary, or makes a new one. If the last owner of the range is no longer a primary, this one has taken
-    /// over from it, and the shard is the same.
+    /// Finds the shard of a range's primary, or makes a new one. If the last owner of the range is
+    /// no longer a primary, this one has taken over from it, and the shard is the same.
     fn shard_of(&mut self, range: &SlotRange, primaries: &BTreeSet<&str>) -> usize {
         let SlotRange { primary, replicas, slots } = range;
         let last = self.owner(*slots.start());

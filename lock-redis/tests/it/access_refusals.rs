@@ -23,8 +23,8 @@ async fn refused(url: &str) -> Error {
     config(url).connect().await.map(drop).unwrap_err()
 }
 
-/// The error is of this kind, nothing was done, and its one line has this advice. Nothing of it shows the secret, and no cause stands
-/// in it twice.
+/// The error is of this kind, nothing was done, and its one line has this advice. Nothing of it
+/// shows the secret, and no cause stands in it twice.
 #[track_caller]
 fn says(error: &Error, kind: ErrorKind, code: Option<&str>, advice: &str) {
     let line = error.to_string();

@@ -1,5 +1,5 @@
-//! Connections break and the server stands still, again and again: nobody meets another under a lock, tokens grow, everybody gets
-//! on, and nothing stays behind.
+//! Connections break and the server stands still, again and again: nobody meets another under a
+//! lock, tokens grow, everybody gets on, and nothing stays behind.
 
 use std::{
     sync::{

@@ -15,7 +15,8 @@ impl Fixture for OnARealServer {
         let mut server = RedisServer::start();
         let connect = || (self.0)(defaults(server.url())).connect();
         let (first, second) = futures::try_join!(connect(), connect()).unwrap();
-        // Only the roll call, which records the server's epoch, protects leases that the server lost.
+        // Only the roll call, which records the server's epoch, protects leases that the server
+        // lost.
         let may_lose_data = server.command(&["EXISTS", "lh:life"]).int() == 1;
         Running::on_real_time(first).with_second_client(second).with_restart(move || {
             if may_lose_data { server.restart_empty() } else { server.restart_with_data() }
@@ -25,6 +26,7 @@ impl Fixture for OnARealServer {
 
 leasehold_testkit::conformance! {
     mod by_value: OnARealServer(|config| config),
-    // All that differs from it: behind a trait object, several operations in one script, no quarantine.
+    // All that differs from it: behind a trait object, several operations in one script, no
+    // quarantine.
     mod erased: Erased(OnARealServer(|config| config.always_grouped().without_quarantine())),
 }

@@ -1,4 +1,5 @@
-//! Time, turned by hand: the scripts read `now` from a key of the test's instead of the server's clock.
+//! Time, turned by hand: the scripts read `now` from a key of the test's instead of the server's
+//! clock.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What goes wrong on the way to the server, on it, and on the way back; and that each says its effect.
+//! What goes wrong on the way to the server, on it, and on the way back; and that each says its
+//! effect.
 
 use std::{error::Error as _, time::Duration};
 
@@ -130,8 +131,8 @@ async fn while_the_server_is_gone_each_call_fails_at_once_and_says_why() {
     granted(&backend, &exclusive("k")).await;
 }
 
-/// Does this while the server stands still. Time jumps to the end of each wait: no limit has to be short, and whatever
-/// else is asked has all of it.
+/// Does this while the server stands still. Time jumps to the end of each wait: no limit has to be
+/// short, and whatever else is asked has all of it.
 async fn unanswered<T>(server: &RedisServer, calls: impl Future<Output = T>) -> T {
     server.pause();
     tokio::time::pause();
@@ -206,7 +207,8 @@ async fn an_id_whose_acquire_went_unanswered_is_remembered_beyond_the_record() {
     let backend =
         builder(&server).response_timeout(quick).connection_timeout(quick * 5).connect().await;
     let backend = backend.unwrap();
-    // The server knows the script: what it finds when it goes on is an acquire, not an unknown digest.
+    // The server knows the script: what it finds when it goes on is an acquire, not an unknown
+    // digest.
     granted(&backend, &exclusive("warm")).await;
     for hold in [Duration::ZERO, Duration::from_micros(1)] {
         let name = format!("held for {hold:?}");
@@ -245,7 +247,8 @@ async fn a_minimum_hold_is_kept_by_who_heard_of_the_grant_alone() {
         let released = backend.release(&key("k"), request.id()).await.unwrap();
         assert_eq!(released, Release::Released, "it was granted, heard: {heard}");
         assert_eq!(backend.inspect(&key("k")).await.unwrap().is_locked(), heard);
-        // Given up for good: also when the record has forgotten it, which remembers three ids by itself.
+        // Given up for good: also when the record has forgotten it, which remembers three ids by
+        // itself.
         backend.revoke(&key("k")).await.unwrap();
         for _ in 0..5 {
             let other = exclusive("k");

@@ -1,5 +1,5 @@
-//! Generated programs on a real server: recorded over several connections, checked, and not vacuous; and a
-//! corrupted copy of what was recorded is refused.
+//! Generated programs on a real server: recorded over several connections, checked, and not
+//! vacuous; and a corrupted copy of what was recorded is refused.
 
 use std::time::Duration;
 

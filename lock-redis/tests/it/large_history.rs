@@ -1,6 +1,6 @@
-//! A large history of a real server: tens of clients over several connections, short leases. It is accepted, and the same
-//! data are refused with one wrong token, one wrong outcome, and if leases were a fraction of a millisecond shorter
-//! than they are said to be.
+//! A large history of a real server: tens of clients over several connections, short leases. It is
+//! accepted, and the same data are refused with one wrong token, one wrong outcome, and if leases
+//! were a fraction of a millisecond shorter than they are said to be.
 
 use std::{
     sync::{
@@ -30,11 +30,12 @@ const CONNECTIONS: usize = 4;
 const KEYS: usize = 4;
 const TTL: Duration = Duration::from_millis(20);
 
-/// The scripts compare microseconds, so this is our own slack: a microsecond, and what one machine's two clocks may differ
-/// by in rate. Nothing else.
+/// The scripts compare microseconds, so this is our own slack: a microsecond, and what one
+/// machine's two clocks may differ by in rate. Nothing else.
 const SLACK: Slack = Slack { rate_ppm: 500, jitter_ns: 0, resolution_ns: 1_000 };
 
-/// So much shorter, and leases no longer explain what was read of them (100 µs was enough on a busy machine, 20 µs not).
+/// So much shorter, and leases no longer explain what was read of them (100 µs was enough on a busy
+/// machine, 20 µs not).
 const SHORTER: Duration = Duration::from_micros(500);
 
 /// What all clients share.
@@ -59,7 +60,8 @@ impl Load {
         state.leases.iter().any(|lease| lease.token == token)
     }
 
-    /// A client that asks, looks, extends and gives back, again and again; every third lease runs out.
+    /// A client that asks, looks, extends and gives back, again and again; every third lease runs
+    /// out.
     async fn client(&self, number: usize, backend: Arc<dyn LockBackend>) {
         let backend = Recorder::over(backend, self.recording.clone(), format!("c{number}"));
         let runtime = backend.runtime().clone();
@@ -84,7 +86,8 @@ impl Load {
             self.count(backend.inspect(&key)).await;
             if let (Some(token), true) = (granted, round.is_multiple_of(3)) {
                 runtime.sleep(TTL - Duration::from_millis(1)).await;
-                // Every other time up to its end, which shows how long it lasts however busy the machine is.
+                // Every other time up to its end, which shows how long it lasts however busy the
+                // machine is.
                 while self.is_held(&backend, &key, token).await && round.is_multiple_of(2) {}
                 let _lost = self.count(backend.extend(&key, request.id(), ttl)).await;
                 // Over for certain, by whichever clock.
@@ -119,8 +122,9 @@ fn verdict(history: &History) -> Verdict {
 
 /// The first operation, once the load is under way, whose outcome this changes; with its change.
 ///
-/// Not at the end: to refuse a history for good, everything up to the contradiction is searched for grants that nobody
-/// saw, which takes many times as long as to accept it. And on the key that is checked first.
+/// Not at the end: to refuse a history for good, everything up to the contradiction is searched for
+/// grants that nobody saw, which takes many times as long as to accept it. And on the key that is
+/// checked first.
 fn corrupted(history: &History, change: fn(&Outcome) -> Option<Outcome>) -> History {
     let late = &history.operations()[history.len() / 50..];
     let of = |op: &Operation| op.outcome().and_then(change).map(|outcome| (op.id, outcome));

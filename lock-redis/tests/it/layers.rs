@@ -17,7 +17,8 @@ fn modules(folder: &Path) -> BTreeMap<String, PathBuf> {
     paths.map(|path| (path.file_stem().unwrap().to_str().unwrap().to_owned(), path)).collect()
 }
 
-/// What the files at this path import from `root` (`crate` or `super`): the first name of each path.
+/// What the files at this path import from `root` (`crate` or `super`): the first name of each
+/// path.
 fn imports(path: &Path, root: &str) -> BTreeSet<String> {
     if path.is_dir() {
         return modules(path).values().flat_map(|path| imports(path, root)).collect();

@@ -1,4 +1,5 @@
-//! One operation at a time against a real server: outcomes, and what stands on the server after each.
+//! One operation at a time against a real server: outcomes, and what stands on the server after
+//! each.
 
 use std::time::Duration;
 

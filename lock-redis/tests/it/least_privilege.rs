@@ -8,7 +8,8 @@ use leasehold_testkit::suite::{Fixture, Running};
 
 use crate::support::{self, RedisServer};
 
-/// The rules in `docs/operations.md`, as they stand there: for locks, for administration, for the preflight.
+/// The rules in `docs/operations.md`, as they stand there: for locks, for administration, for the
+/// preflight.
 fn rules() -> [String; 3] {
     ["locks", "administration", "preflight"].map(rule)
 }

@@ -1,5 +1,5 @@
-//! Managed services let scripts do less than a server of one's own. What locks can't do without is said when connecting, with the setting
-//! that helps if there is one.
+//! Managed services let scripts do less than a server of one's own. What locks can't do without is
+//! said when connecting, with the setting that helps if there is one.
 
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ fn says(refused: leasehold::Result<RedisBackend>, words: &[&str]) {
     assert!(words.iter().all(|word| line.contains(word)), "{words:?}: {line}");
 }
 
-/// Lua behind which a command is none that scripts may run. The server has words of its own for that.
+/// Lua behind which a command is none that scripts may run. The server has words of its own for
+/// that.
 macro_rules! forbidding {
     ($command:literal) => {
         concat!(

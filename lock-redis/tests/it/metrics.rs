@@ -32,7 +32,8 @@ impl Seen {
         }
     }
 
-    /// Each sample is checked against what is declared. A snapshot starts everything anew, gauges too.
+    /// Each sample is checked against what is declared. A snapshot starts everything anew, gauges
+    /// too.
     fn look(&mut self) -> &mut Self {
         for (key, _, help, value) in self.snapshotter.snapshot().into_vec() {
             let key = key.key();

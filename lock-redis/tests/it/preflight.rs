@@ -1,4 +1,5 @@
-//! Each thing that can be wrong with a server is found on a server where it is so, with a reason and a remedy.
+//! Each thing that can be wrong with a server is found on a server where it is so, with a reason
+//! and a remedy.
 
 use std::time::Duration;
 
@@ -133,7 +134,8 @@ async fn a_replica_that_takes_writes_is_not_connected_to() {
     granted(&builder(&replica).connect().await.unwrap(), &exclusive("k")).await;
 }
 
-/// As Valkey 8.0.0 and 8.0.1 refuse `UNSUBSCRIBE` outside of a subscription, and as a server of tomorrow may say something new.
+/// As Valkey 8.0.0 and 8.0.1 refuse `UNSUBSCRIBE` outside of a subscription, and as a server of
+/// tomorrow may say something new.
 #[tokio::test]
 async fn an_unknown_answer_is_a_finding_and_not_the_end() {
     let server = RedisServer::start_with(&FIT);

@@ -1,4 +1,5 @@
-//! What a person reads in the log: what has to be fixed, once, with the server, the cause and the remedy; and when it is over.
+//! What a person reads in the log: what has to be fixed, once, with the server, the cause and the
+//! remedy; and when it is over.
 
 use std::{
     fmt::{Debug, Write as _},

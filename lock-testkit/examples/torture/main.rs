@@ -7,13 +7,13 @@
 //! cargo run -p leasehold-testkit --example torture -- --replay 'try a x 20ms; +20ms extend 1 20ms'
 //! ```
 //!
-//! What fails is made as small as it can be and told with the command that replays it. On a server a program may fail
-//! once and pass the next time: there it is shrunk for at most 20 s, and counts as failing if one of 12 runs fails;
-//! `--replay` runs it as often.
+//! What fails is made as small as it can be and told with the command that replays it. On a server
+//! a program may fail once and pass the next time: there it is shrunk for at most 20 s, and counts
+//! as failing if one of 12 runs fails; `--replay` runs it as often.
 //!
-//! The last line is `torture: programs=… ops=… violations=…`. The exit status is 0 if nothing was found, 1 for
-//! violations, 2 for wrong usage or a server that can't be reached, and 4 for a run that shows nothing because nobody
-//! was ever refused or nothing ever expired.
+//! The last line is `torture: programs=… ops=… violations=…`. The exit status is 0 if nothing was
+//! found, 1 for violations, 2 for wrong usage or a server that can't be reached, and 4 for a run
+//! that shows nothing because nobody was ever refused or nothing ever expired.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 

@@ -1,4 +1,5 @@
-//! Pays an order, with retries. Wrong: each attempt has its own idempotency key, so a retry after `LeaseLost` charges again.
+//! Pays an order, with retries. Wrong: each attempt has its own idempotency key, so a retry after
+//! `LeaseLost` charges again.
 use leasehold::Locker;
 use std::{sync::Arc, time::Duration};
 

@@ -2,25 +2,26 @@
 
 use std::fmt;
 
-/// Bounds on a check. They count configurations (the states that a search considers), never seconds, so that a
-/// verdict is repeatable.
+/// Bounds on a check. They count configurations (the states that a search considers), never
+/// seconds, so that a verdict is repeatable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Configurations that may be made during the whole check. The lock checker may make that many only for long
-    /// histories, see [`for_events`](Self::for_events).
+    /// Configurations that may be made during the whole check. The lock checker may make that many
+    /// only for long histories, see [`for_events`](Self::for_events).
     pub explored: u64,
     /// Configurations that may be alive at once.
     pub alive: usize,
 }
 
-/// How many configurations the lock checker may make for any history, and how many more for each event (`EVENT`).
+/// How many configurations the lock checker may make for any history, and how many more for each
+/// event (`EVENT`).
 const SHORT: u64 = 2_000_000;
 const EVENT: u64 = 100;
 
 impl Limits {
-    /// How many configurations the lock checker may make for this many events, so that a hopeless search ends soon: 2
-    /// million or a 25th of [`explored`](Limits::explored), whichever is more, and a hundred for each event, but at
-    /// most `explored`.
+    /// How many configurations the lock checker may make for this many events, so that a hopeless
+    /// search ends soon: 2 million or a 25th of [`explored`](Limits::explored), whichever is more,
+    /// and a hundred for each event, but at most `explored`.
     #[must_use]
     pub fn for_events(&self, events: usize) -> u64 {
         let allowed = SHORT.max(self.explored / 25).saturating_add(EVENT * events as u64);

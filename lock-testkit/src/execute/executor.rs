@@ -97,7 +97,8 @@ impl<'a> Executor<'a> {
         self.panic.take().unwrap_or_else(|| Box::new(()))
     }
 
-    /// Polls no task of this owner until it is resumed. Tasks that are woken in the pause run after it.
+    /// Polls no task of this owner until it is resumed. Tasks that are woken in the pause run after
+    /// it.
     pub(crate) fn pause(&mut self, owner: Owner) {
         self.paused.entry(owner).or_default();
     }
@@ -120,7 +121,8 @@ impl<'a> Executor<'a> {
         self.ready.lock().extend(woken);
     }
 
-    /// Drops every task of this owner, in the order in which they were started. A paused owner stays paused.
+    /// Drops every task of this owner, in the order in which they were started. A paused owner
+    /// stays paused.
     pub(crate) fn drop_all_of(&mut self, owner: Owner) {
         self.admit();
         let theirs = self.tasks.iter().filter(|(_, slot)| slot.owner == owner);

@@ -1,4 +1,5 @@
-//! Runs tasks on a virtual clock and one thread, without an async runtime, and always in the same way.
+//! Runs tasks on a virtual clock and one thread, without an async runtime, and always in the same
+//! way.
 
 mod executor;
 

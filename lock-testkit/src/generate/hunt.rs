@@ -34,7 +34,8 @@ pub struct SearchResult {
     pub failure: Option<Box<Failure>>,
 }
 
-/// A program that a backend fails. `Display` says what is wrong, and prints the program as text that can be parsed again.
+/// A program that a backend fails. `Display` says what is wrong, and prints the program as text
+/// that can be parsed again.
 #[derive(Clone, Debug)]
 pub struct Failure {
     /// The profile of the program that failed first.
@@ -49,8 +50,9 @@ pub struct Failure {
     pub finding: Finding,
     /// The history of the smallest program.
     pub history: History,
-    /// Whether the first program failed again when it was run again. If not, nothing was shrunk, and the finding and the history
-    /// are those of the first run. Then the backend depends on more than its seed and its clock, or the failure needs luck.
+    /// Whether the first program failed again when it was run again. If not, nothing was shrunk,
+    /// and the finding and the history are those of the first run. Then the backend depends on more
+    /// than its seed and its clock, or the failure needs luck.
     pub repeats: bool,
 }
 
@@ -75,7 +77,8 @@ pub fn generate(profile: Profile, seed: u64) -> Program {
     tree(profile, seed).map_or_else(Program::default, |tree| tree.current())
 }
 
-/// Runs program after program until one fails. `run` must run a program on the backend and judge it.
+/// Runs program after program until one fails. `run` must run a program on the backend and judge
+/// it.
 pub fn hunt(hunt: &Hunt, mut run: impl FnMut(&Program) -> CheckedRun) -> SearchResult {
     let mut hunted = SearchResult::default();
     for seed in (0..hunt.programs).map(|number| hunt.first.wrapping_add(number)) {
@@ -100,7 +103,8 @@ pub fn hunt(hunt: &Hunt, mut run: impl FnMut(&Program) -> CheckedRun) -> SearchR
     hunted
 }
 
-/// Makes the program of this seed as small as possible while it still fails. `None` if it does not fail (any more).
+/// Makes the program of this seed as small as possible while it still fails. `None` if it does not
+/// fail (any more).
 pub fn shrink(
     profile: Profile,
     seed: u64,

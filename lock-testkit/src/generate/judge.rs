@@ -28,9 +28,11 @@ pub struct CheckedRun {
 pub enum Finding {
     /// The lock checker found no way to explain the answers.
     Violation(Box<Impasse>),
-    /// The lock checker can explain every answer, but another guarantee is broken: for example, a waiter was not granted in time.
+    /// The lock checker can explain every answer, but another guarantee is broken: for example, a
+    /// waiter was not granted in time.
     Broken(Box<Broken>),
-    /// The lock checker gave up without a verdict. That is a failure of the check, not of the backend.
+    /// The lock checker gave up without a verdict. That is a failure of the check, not of the
+    /// backend.
     Undecided(LimitReached),
     /// Clients wait for something that never happens.
     Stuck(Stuck),
@@ -46,7 +48,8 @@ pub struct Criteria {
 }
 
 impl Criteria {
-    /// Checks a history: first by the lock checker, then by the invariants (liveness only where a bound is set).
+    /// Checks a history: first by the lock checker, then by the invariants (liveness only where a
+    /// bound is set).
     ///
     /// In real time, the recording does not show when a waiter joined the queue. Instead,
     /// [inspections of the key](History::with_seen_waiters) show it.
@@ -62,8 +65,9 @@ impl Criteria {
         CheckedRun { history, finding }
     }
 
-    /// A guarantee that is broken although the lock checker can explain every answer: a waiter waited beside a free key for too
-    /// long. The lock checker covers the other invariants. They are checked anyway, in case it has a bug.
+    /// A guarantee that is broken although the lock checker can explain every answer: a waiter
+    /// waited beside a free key for too long. The lock checker covers the other invariants. They
+    /// are checked anyway, in case it has a bug.
     fn broken(&self, history: &History) -> Option<Box<Broken>> {
         // If the effect of an operation is unknown, it is also unknown when a key was free.
         let unknown = history.operations().iter().any(Operation::is_unknown);

@@ -12,8 +12,8 @@ use crate::call::{Answer, Ask, backend_by_call};
 
 /// A connection to a backend that delays and loses requests and replies.
 ///
-/// A lost message is noticed at once: the answer is an error with an unknown effect. Once a call was dropped or answered, none of
-/// its messages is still under way.
+/// A lost message is noticed at once: the answer is an error with an unknown effect. Once a call
+/// was dropped or answered, none of its messages is still under way.
 #[derive(Debug)]
 pub struct Network<B> {
     inner: B,
@@ -23,8 +23,8 @@ pub struct Network<B> {
 }
 
 impl<B: LockBackend> Network<B> {
-    /// Puts `inner` behind this link. Each client has its own stream of delays and losses, so that the calls of one client do not
-    /// change those of the others.
+    /// Puts `inner` behind this link. Each client has its own stream of delays and losses, so that
+    /// the calls of one client do not change those of the others.
     #[must_use]
     pub const fn new(inner: B, link: Link, client: u64) -> Self {
         let first = link.seed ^ client.wrapping_mul(STEP);

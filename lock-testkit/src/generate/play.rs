@@ -43,8 +43,8 @@ impl Keys {
 /// Makes the ids of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Ids {
-    /// The same ids in every run. The ids of one client differ in their last bytes only, so that a backend which compares only a
-    /// part of them fails.
+    /// The same ids in every run. The ids of one client differ in their last bytes only, so that a
+    /// backend which compares only a part of them fails.
     Fixed,
     /// Ids that no other run has, as random as real ones.
     Random {
@@ -84,8 +84,8 @@ fn low(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-/// For how long an acquire may be repeated. After that, a repetition can't be a late duplicate of the first request, and the
-/// backend may have forgotten the id.
+/// For how long an acquire may be repeated. After that, a repetition can't be a late duplicate of
+/// the first request, and the backend may have forgotten the id.
 const REPEATS_WITHIN: Duration = Duration::from_secs(5);
 
 /// A lease id, what a client asked for under it, and when it first asked.
@@ -96,7 +96,8 @@ struct Asked {
     first: Timestamp,
 }
 
-/// The state that all clients of a run share: the program, its keys and ids, and what was asked for so far.
+/// The state that all clients of a run share: the program, its keys and ids, and what was asked for
+/// so far.
 pub(super) struct Stage<'a> {
     program: &'a Program,
     keys: &'a Keys,
@@ -119,7 +120,8 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Inspects every key when all clients are done, and again when every lease must have run out. Then tries to acquire each key.
+    /// Inspects every key when all clients are done, and again when every lease must have run out.
+    /// Then tries to acquire each key.
     pub(super) async fn audit(&self, backend: &dyn LockBackend) {
         let keys = self.keys.of(self.program.keys());
         self.look_at(&keys, backend).await;
@@ -242,7 +244,8 @@ impl<'a> Stage<'a> {
         of.len().checked_sub(lease.back + 1).map(|place| of[place])
     }
 
-    /// The id and the keys of a lease. If there is no such lease, an id that nobody asked for, and the first key.
+    /// The id and the keys of a lease. If there is no such lease, an id that nobody asked for, and
+    /// the first key.
     fn lease(&self, lease: LeaseRef) -> (LeaseId, Vec<LockKey>) {
         match self.find(lease) {
             Some(Asked { id, ask, .. }) => (id, self.keys.of(ask.keys)),

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// What some clients do with some locks, and when. A program decides everything about a run except the backend.
+/// What some clients do with some locks, and when. A program decides everything about a run except
+/// the backend.
 ///
-/// As text, which is also its serialized form, a program is one line that fits into single quotes of a shell. Two runs of one
-/// program on one backend of this process are the same, byte for byte.
+/// As text, which is also its serialized form, a program is one line that fits into single quotes
+/// of a shell. Two runs of one program on one backend of this process are the same, byte for byte.
 ///
 /// ```
 /// use leasehold_testkit::generate::Program;
@@ -27,16 +28,19 @@ use serde::{Deserialize, Serialize};
 /// | `extend LEASE TTL`, `downgrade LEASE`, `release LEASE` | on each key of the lease |
 /// | `look KEY`, `revoke KEY` | inspects or revokes the key |
 ///
-/// `KEYS` are letters. `MODE` is `x` (exclusive), `s` (shared) or `s3` (shared, limit 3), with `*2` for two permits. `LEASE` is
-/// the number of a client (from 1), and means the lease that this client asked for last. Each `-` after the number goes one lease
-/// further back. If there is no such lease, `again` does nothing, and other steps use an id that nobody ever asked for. `+TIME`
-/// before a step is how long the client waits first. `cut TIME` after a step drops its call after that time.
-/// `link SEED DELAY LOSS /` before all clients is a slow connection: each message takes up to `DELAY`, and `LOSS` of a thousand
-/// are lost. `order SEED /` decides which of the clients that are ready runs first.
+/// `KEYS` are letters. `MODE` is `x` (exclusive), `s` (shared) or `s3` (shared, limit 3), with `*2`
+/// for two permits. `LEASE` is the number of a client (from 1), and means the lease that this
+/// client asked for last. Each `-` after the number goes one lease further back. If there is no
+/// such lease, `again` does nothing, and other steps use an id that nobody ever asked for. `+TIME`
+/// before a step is how long the client waits first. `cut TIME` after a step drops its call after
+/// that time. `link SEED DELAY LOSS /` before all clients is a slow connection: each message takes
+/// up to `DELAY`, and `LOSS` of a thousand are lost. `order SEED /` decides which of the clients
+/// that are ready runs first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Program {
-    /// Decides which of the clients that are ready at an instant runs first: 0 for first come first served, else a seed.
+    /// Decides which of the clients that are ready at an instant runs first: 0 for first come first
+    /// served, else a seed.
     pub order: u64,
     /// The clients' connections; `None` for no latency at all.
     pub link: Option<Link>,

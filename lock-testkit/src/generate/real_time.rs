@@ -16,12 +16,13 @@ use crate::{
     record::{Recorder, Recording},
 };
 
-/// Runs a program on a server, and returns the recorded history. Client `n` uses connection `n`. If there are fewer connections
-/// than clients, clients share them. The history leaves open whether dropped calls took effect, because their requests may still
-/// arrive.
+/// Runs a program on a server, and returns the recorded history. Client `n` uses connection `n`. If
+/// there are fewer connections than clients, clients share them. The history leaves open whether
+/// dropped calls took effect, because their requests may still arrive.
 ///
-/// Each key begins with `prefix`, which must be new to the server. The lease ids are new too. A [link](super::Link) of the
-/// program adds its delays and losses to those of the real connection. All connections must use the clock of `runtime`.
+/// Each key begins with `prefix`, which must be new to the server. The lease ids are new too. A
+/// [link](super::Link) of the program adds its delays and losses to those of the real connection.
+/// All connections must use the clock of `runtime`.
 ///
 /// # Errors
 /// The prefix can't be part of a key.

@@ -1,13 +1,15 @@
 //! Shrinks a failing program further, where proptest got stuck.
 //!
-//! Proptest shrinks each part of a program once, in order. But a program fails at certain instants, and removing a step moves all
-//! later steps. The edits here keep the instants if they can. They are tried again and again until none helps.
+//! Proptest shrinks each part of a program once, in order. But a program fails at certain instants,
+//! and removing a step moves all later steps. The edits here keep the instants if they can. They
+//! are tried again and again until none helps.
 
 use std::time::Duration;
 
 use super::program::{Action, LeaseSpec, Program, Sharing, Step};
 
-/// Replaces `program` by a smaller one as long as a smaller one fails too, with at most `tries` tries.
+/// Replaces `program` by a smaller one as long as a smaller one fails too, with at most `tries`
+/// tries.
 pub(super) fn reduce(
     mut program: Program,
     tries: u32,

@@ -142,8 +142,9 @@ impl ServerCheck {
     /// gave up is not counted.
     ///
     /// # Errors
-    /// The first program that failed, shrunk for 20 s, or longer on a slow server. A failure that a step of the
-    /// server's clock or a waiter's lost place in the queue explains counts only if it repeats.
+    /// The first program that failed, shrunk for 20 s, or longer on a slow server. A failure that a
+    /// step of the server's clock or a waiter's lost place in the queue explains counts only if it
+    /// repeats.
     pub async fn search(
         &self,
         seeds: Range<u64>,

@@ -13,11 +13,11 @@ use super::program::{Action, LeaseRef, LeaseSpec, Link, Program, Sharing, Step};
 /// A kind of programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Profile {
-    /// Two or three clients without latency. They act on, just before and just after the quarters of the ttl. This profile finds
-    /// what is wrong at the ends of leases.
+    /// Two or three clients without latency. They act on, just before and just after the quarters
+    /// of the ttl. This profile finds what is wrong at the ends of leases.
     Grid,
-    /// Three to six clients with connections that delay and lose messages, which act at any time. This profile finds what is
-    /// wrong with overlapping operations.
+    /// Three to six clients with connections that delay and lose messages, which act at any time.
+    /// This profile finds what is wrong with overlapping operations.
     Latency,
     /// For a real server: three or four clients, short ttls, and no latency but the real one.
     Real,
@@ -53,7 +53,8 @@ impl FromStr for Profile {
     }
 }
 
-/// The programs of a profile. They shrink to fewer clients, fewer and simpler steps, and shorter times.
+/// The programs of a profile. They shrink to fewer clients, fewer and simpler steps, and shorter
+/// times.
 pub fn programs(profile: Profile) -> BoxedStrategy<Program> {
     let clients = match profile {
         Profile::Grid => vec(vec(raw_step(), 0..=10), 2..=3),
@@ -129,7 +130,8 @@ enum Verb {
     Revoke,
 }
 
-/// Every verb, as often as it should be drawn. The simplest come first, because shrinking moves towards the front.
+/// Every verb, as often as it should be drawn. The simplest come first, because shrinking moves
+/// towards the front.
 const VERBS: [Verb; 20] = [
     Verb::Try,
     Verb::Try,
@@ -209,8 +211,9 @@ struct Maker {
 }
 
 impl Maker {
-    /// The steps that `raw` describes: one, or two for a wait on a real server. There, the client first inspects the key, because
-    /// the waiters that it sees show whether the queue is served in order.
+    /// The steps that `raw` describes: one, or two for a wait on a real server. There, the client
+    /// first inspects the key, because the waiters that it sees show whether the queue is served in
+    /// order.
     fn steps(&self, client: usize, raw: &Raw) -> Vec<Step> {
         let step = self.step(client, raw);
         match step.action {
@@ -245,7 +248,8 @@ impl Maker {
     /// The verb, sometimes replaced by one that suits the flavour of the program.
     fn verb(&self, raw: &Raw) -> Verb {
         if let Some(rare) = RARE.get(usize::from(raw.rare).wrapping_sub(28)) {
-            // On a server, only one caller uses an id. If two waited under one id, the checks could not tell which of them has the lease.
+            // On a server, only one caller uses an id. If two waited under one id, the checks could
+            // not tell which of them has the lease.
             let waits = *rare == Verb::WaitAgain && self.profile == Profile::Real;
             return if waits { Verb::Again } else { *rare };
         }

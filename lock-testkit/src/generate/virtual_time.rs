@@ -21,21 +21,22 @@ use crate::{
 /// Longer than any pause between two tries of a backend that waits by polling.
 pub(crate) const POLLING: Duration = Duration::from_secs(2);
 
-/// The runtime on which [`on_virtual_time`] runs a program, with its clock. Make the backend for the program on this runtime.
+/// The runtime on which [`on_virtual_time`] runs a program, with its clock. Make the backend for
+/// the program on this runtime.
 #[must_use]
 pub fn virtual_runtime(program: &Program) -> (Runtime, VirtualClock) {
     Runtime::manual(program.link.map_or(0, |link| link.seed))
 }
 
-/// The criteria for a run of this program on virtual time, on a backend with a queue: times are exact, and no waiter waits beside
-/// a free key for longer than its messages take.
+/// The criteria for a run of this program on virtual time, on a backend with a queue: times are
+/// exact, and no waiter waits beside a free key for longer than its messages take.
 #[must_use]
 pub fn virtual_criteria(program: &Program) -> Criteria {
     virtual_criteria_for(program, &Capabilities::new(Duration::ZERO).with(Capability::Queue))
 }
 
-/// As [`virtual_criteria`], for a backend with these capabilities. Without a [queue](Capability::Queue) waiters poll, and may
-/// wait beside a free key for 2 s more.
+/// As [`virtual_criteria`], for a backend with these capabilities. Without a
+/// [queue](Capability::Queue) waiters poll, and may wait beside a free key for 2 s more.
 #[must_use]
 pub fn virtual_criteria_for(program: &Program, capabilities: &Capabilities) -> Criteria {
     let messages = program.link.map_or(Duration::ZERO, |link| 2 * link.delay);
@@ -46,8 +47,9 @@ pub fn virtual_criteria_for(program: &Program, capabilities: &Capabilities) -> C
 
 /// Runs a program on the backend that `start` makes, and judges what was recorded.
 ///
-/// The backend must do all its work within the calls to it, because nothing runs the tasks that it spawns. A program can repeat
-/// an acquire up to 5 s after its first one, so the backend must remember a given-up id for longer than that.
+/// The backend must do all its work within the calls to it, because nothing runs the tasks that it
+/// spawns. A program can repeat an acquire up to 5 s after its first one, so the backend must
+/// remember a given-up id for longer than that.
 pub fn on_virtual_time<B: LockBackend>(
     program: &Program,
     start: impl FnOnce(Runtime) -> B,
@@ -55,8 +57,9 @@ pub fn on_virtual_time<B: LockBackend>(
     on_virtual_time_within(program, Limits::default(), start)
 }
 
-/// As [`on_virtual_time`], with these limits on the check. Every dropped call adds to the possible histories that the check must
-/// try. If it reaches a limit, the finding is [`Undecided`](Finding::Undecided).
+/// As [`on_virtual_time`], with these limits on the check. Every dropped call adds to the possible
+/// histories that the check must try. If it reaches a limit, the finding is
+/// [`Undecided`](Finding::Undecided).
 pub fn on_virtual_time_within<B: LockBackend>(
     program: &Program,
     limits: Limits,

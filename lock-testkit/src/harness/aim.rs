@@ -4,8 +4,9 @@ use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use crate::sim::{ASK, Action, Change, Fault, FaultPlan, Kinds, Leg, Span, Trigger, Who, plans};
 
-/// Plans in which users think before they ask, a store is slow or does not answer, and two clients are stopped in turn, so that
-/// one works while the other has the lock. The plans have up to `most` faults, not counting the thinking of users.
+/// Plans in which users think before they ask, a store is slow or does not answer, and two clients
+/// are stopped in turn, so that one works while the other has the lock. The plans have up to `most`
+/// faults, not counting the thinking of users.
 pub(super) fn slow_plans(
     clients: u32,
     operations: usize,
@@ -25,7 +26,8 @@ pub(super) fn slow_plans(
     })
 }
 
-/// A fault that lets a user think before a request, often until the lease of a slow client has just ended.
+/// A fault that lets a user think before a request, often until the lease of a slow client has just
+/// ended.
 fn thinks(clients: u32, operations: u32) -> impl Strategy<Value = Fault> {
     let span = select(vec![250, 500, 1_100, 1_200, 1_500]).prop_map(Span::Ttls);
     (span, 1..=clients, 1..=operations).prop_map(|(span, client, nth)| Fault {
@@ -75,8 +77,8 @@ fn crossing(points: &'static [&'static str]) -> impl Strategy<Value = Vec<Fault>
     )
 }
 
-/// Plans of up to `most` faults. Half of the faults strike the holder right before it accesses the data, or delay a message of
-/// that access.
+/// Plans of up to `most` faults. Half of the faults strike the holder right before it accesses the
+/// data, or delay a message of that access.
 pub(super) fn aimed_plans(
     kinds: Kinds,
     clients: u32,

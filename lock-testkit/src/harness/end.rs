@@ -22,8 +22,9 @@ pub struct End<'a, S: Subject + ?Sized> {
 }
 
 impl<'a, S: Subject + ?Sized> End<'a, S> {
-    /// Whether a fault happened in this run. Without one, you can demand that every operation succeeds. Users who think or ask at
-    /// once are no fault, nor is the usual latency of the store. A dropped request is one.
+    /// Whether a fault happened in this run. Without one, you can demand that every operation
+    /// succeeds. Users who think or ask at once are no fault, nor is the usual latency of the
+    /// store. A dropped request is one.
     #[must_use]
     pub const fn had_faults(&self) -> bool {
         self.had_faults
@@ -34,10 +35,12 @@ impl<'a, S: Subject + ?Sized> End<'a, S> {
         self.calls.iter().filter_map(|call| call.out.as_ref())
     }
 
-    /// Checks whether the answers are linearizable by the model: some order of the operations must explain them all, with each
-    /// operation at an instant between its request and its answer. An operation without an answer may have taken effect or not.
+    /// Checks whether the answers are linearizable by the model: some order of the operations must
+    /// explain them all, with each operation at an instant between its request and its answer. An
+    /// operation without an answer may have taken effect or not.
     ///
-    /// A check that takes too long is no error. The run then counts as [undecided](super::SearchResult::undecided).
+    /// A check that takes too long is no error. The run then counts as
+    /// [undecided](super::SearchResult::undecided).
     ///
     /// # Errors
     /// A sentence that names an answer which no order explains.
@@ -63,9 +66,9 @@ impl<'a, S: Subject + ?Sized> End<'a, S> {
         }
     }
 
-    /// As [`linearizable`](Self::linearizable), with a function as the model. `step` returns the state after an operation that
-    /// had this answer, or `None` if the answer is impossible. For an operation without an answer, it returns the state after the
-    /// operation took effect.
+    /// As [`linearizable`](Self::linearizable), with a function as the model. `step` returns the
+    /// state after an operation that had this answer, or `None` if the answer is impossible. For an
+    /// operation without an answer, it returns the state after the operation took effect.
     ///
     /// ```
     /// # use leasehold_testkit::harness::{End, Subject};

@@ -82,7 +82,8 @@ impl<Op: fmt::Debug, Out: fmt::Debug> Failure<Op, Out> {
         self.ran.html(&self.to_string(), self.first.seed, &self.command)
     }
 
-    /// Writes [the page](Self::html) into a new file in the folder for temporary files, and returns its path.
+    /// Writes [the page](Self::html) into a new file in the folder for temporary files, and returns
+    /// its path.
     ///
     /// # Errors
     /// The file can't be written.
@@ -103,19 +104,22 @@ impl<Op, Out> CaseResult<Op, Out> {
     /// The run as a page, with `text` beside it.
     fn html(&self, text: &str, seed: u64, command: &str) -> String {
         let run = &self.run;
-        // A failure of the server shows in the server's history, a failure of the service in that of the clients.
+        // A failure of the server shows in the server's history, a failure of the service in that
+        // of the clients.
         let backend = matches!(run.finding(), Some(Finding::Backend(_)));
         let history = if backend { &run.server } else { &run.history };
         let replay = Replay { seed: Some(seed.to_string()), command: Some(command.to_owned()) };
         let options = if backend { run.options } else { Options::default() };
-        // For a failure of the service the lock is not checked, because faults may have taken leases from their holders.
+        // For a failure of the service the lock is not checked, because faults may have taken
+        // leases from their holders.
         let innocent = Checked { verdict: Verdict::Ok, explored: 0, widest: 0, parts: 0 };
         let checked = if backend { check(history, &options) } else { innocent };
         let report = Report::new(history, &options, &checked, replay);
         let sentence = run.finding().map(ToString::to_string).unwrap_or_default();
         let bands: Vec<_> = run.faults.iter().map(band).collect();
         let report = report.because(sentence, text);
-        // Without this story, the page shows the time line of the leases, which explains a failure of the lock better.
+        // Without this story, the page shows the time line of the leases, which explains a failure
+        // of the lock better.
         let report = if self.is_about_the_service() {
             report.told_by(story::tell(run, &self.calls), table(run))
         } else {

@@ -24,26 +24,30 @@ use crate::{
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct SearchResult<Op, Out> {
-    /// How many seeds were run, including the one that failed. Each seed has three plans: one of aimed faults; one in which
-    /// users think, the store is slow and answers get lost; and one in which requests overlap and are dropped.
+    /// How many seeds were run, including the one that failed. Each seed has three plans: one of
+    /// aimed faults; one in which users think, the store is slow and answers get lost; and one in
+    /// which requests overlap and are dropped.
     pub plans: u64,
     /// In how many runs a check gave up without a verdict.
     pub undecided: u64,
-    /// What the hunt never tried, one sentence each, with what to change. The subject has passed if there is no failure and no gap.
+    /// What the hunt never tried, one sentence each, with what to change. The subject has passed if
+    /// there is no failure and no gap.
     pub gaps: Vec<String>,
     /// The first case that failed, after shrinking.
     pub failure: Option<Box<Failure<Op, Out>>>,
 }
 
 impl<S: Subject> Harness<S> {
-    /// The operations of a seed and its plan of aimed faults. One version of this crate makes the same ones on every machine.
+    /// The operations of a seed and its plan of aimed faults. One version of this crate makes the
+    /// same ones on every machine.
     #[must_use]
     pub fn case(&self, seed: u64) -> Case<S::Op> {
         case(seed, self.tree(seed, self.aimed()).map(|tree| tree.current()))
     }
 
-    /// Runs the plans of this many seeds, from `first` on, until one breaks the subject. Then shrinks that case: first to fewer
-    /// and simpler faults and operations, then to fewer choices other than 0, until no fault and no operation can be left out.
+    /// Runs the plans of this many seeds, from `first` on, until one breaks the subject. Then
+    /// shrinks that case: first to fewer and simpler faults and operations, then to fewer choices
+    /// other than 0, until no fault and no operation can be left out.
     pub fn hunt(&self, first: u64, plans: u64) -> SearchResult<S::Op, S::Out> {
         let mut tally = Tally::default();
         let mut failure = None;
@@ -72,15 +76,18 @@ impl<S: Subject> Harness<S> {
         SearchResult { plans: tally.plans, undecided: tally.undecided, gaps, failure }
     }
 
-    /// For tests: passes if no plan of the first `plans` seeds breaks the subject, and if the plans tried what matters.
+    /// For tests: passes if no plan of the first `plans` seeds breaks the subject, and if the plans
+    /// tried what matters.
     ///
-    /// Some hundred seeds are enough for that. If your service is used in a way in which no lease can end under its holder, call
-    /// [`hunt`](Self::hunt) instead, and look at the [gaps](SearchResult::gaps) that matter to you.
+    /// Some hundred seeds are enough for that. If your service is used in a way in which no lease
+    /// can end under its holder, call [`hunt`](Self::hunt) instead, and look at the
+    /// [gaps](SearchResult::gaps) that matter to you.
     ///
     /// # Panics
-    /// With the report if a plan breaks the subject; its last line is the path of the report as a web page, in the folder for
-    /// temporary files. Otherwise with what was never tried: if no lease was granted, no lease ran
-    /// out while a client had it, no client reached one of [`Subject::POINTS`], or a check gave up without a verdict.
+    /// With the report if a plan breaks the subject; its last line is the path of the report as a
+    /// web page, in the folder for temporary files. Otherwise with what was never tried: if no
+    /// lease was granted, no lease ran out while a client had it, no client reached one of
+    /// [`Subject::POINTS`], or a check gave up without a verdict.
     pub fn check(&self, plans: u64) {
         let SearchResult { plans, gaps, failure, .. } = self.hunt(0, plans);
         if let Some(failure) = failure {
@@ -96,7 +103,8 @@ impl<S: Subject> Harness<S> {
         );
     }
 
-    /// Plans that strike between a check and the work that the check should protect. [`case`](Self::case) returns one of them.
+    /// Plans that strike between a check and the work that the check should protect.
+    /// [`case`](Self::case) returns one of them.
     fn aimed(&self) -> BoxedStrategy<FaultPlan> {
         let kinds = if self.unfenced { Kinds::Survivable } else { self.kinds };
         aimed_plans(kinds, self.clients, self.faults, self.points).boxed()
@@ -107,7 +115,8 @@ impl<S: Subject> Harness<S> {
         slow_plans(self.clients, self.operations, self.faults, self.points).boxed()
     }
 
-    /// Plans in which accesses take time and requests overlap: alone, with dropped requests, or with aimed faults.
+    /// Plans in which accesses take time and requests overlap: alone, with dropped requests, or
+    /// with aimed faults.
     fn busy(&self) -> BoxedStrategy<FaultPlan> {
         let asks = !self.points.contains(&ASK);
         let dropped = if asks && self.cancellations && self.faults > 0 {

@@ -11,7 +11,8 @@ pub struct Called<Op, Out> {
     pub client: u32,
     /// What was asked.
     pub op: Op,
-    /// What was answered. `None` if the service could not tell, or if the client crashed before the answer.
+    /// What was answered. `None` if the service could not tell, or if the client crashed before the
+    /// answer.
     pub out: Option<Out>,
     /// When it was asked, in true time.
     pub from: Moment,
@@ -43,7 +44,8 @@ impl<Op: Clone, Out> Ledger<Op, Out> {
         self.state().left.get(place).is_some_and(|left| !left.as_slice().is_empty())
     }
 
-    /// Takes the client's next operation, and records that it begins. Returns its number and the operation.
+    /// Takes the client's next operation, and records that it begins. Returns its number and the
+    /// operation.
     pub(super) fn begin(&self, node: &Node) -> Option<(usize, Op)> {
         let mut state = self.state();
         let client = node.number();

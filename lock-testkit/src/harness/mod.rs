@@ -1,9 +1,9 @@
 //! A harness for your own services that use locks: do they stay right when the lock fails?
 //!
-//! A [`Subject`] describes the service, the operations that it is asked for, and what must hold; a [`Scenario`] is one made
-//! of closures. A [`Harness`] runs many clients
-//! of the service in the [simulator](crate::sim), under one generated fault plan after another. It shrinks the first case that
-//! breaks the service, until no fault and no operation can be left out.
+//! A [`Subject`] describes the service, the operations that it is asked for, and what must hold; a
+//! [`Scenario`] is one made of closures. A [`Harness`] runs many clients of the service in the
+//! [simulator](crate::sim), under one generated fault plan after another. It shrinks the first case
+//! that breaks the service, until no fault and no operation can be left out.
 
 mod aim;
 mod end;

@@ -19,7 +19,8 @@ use crate::{
     sim::{ASK, Attempt, Choices, FaultPlan, Finding, Kinds, Run, Sim, is_point},
 };
 
-/// Tests a [`Subject`]: runs many clients of it on virtual time, first with faults, then without until they finish.
+/// Tests a [`Subject`]: runs many clients of it on virtual time, first with faults, then without
+/// until they finish.
 ///
 /// The seed of a run decides everything about it.
 ///
@@ -92,7 +93,8 @@ pub struct Case<Op> {
     pub plan: FaultPlan,
     /// The choices to repeat; `None` to let the seed decide.
     pub choices: Option<Choices>,
-    /// The operations of each client, one after the other. There may be fewer programs than clients.
+    /// The operations of each client, one after the other. There may be fewer programs than
+    /// clients.
     pub programs: Vec<Vec<Op>>,
 }
 
@@ -110,7 +112,8 @@ pub struct CaseResult<Op, Out> {
 pub(super) type TriedOf<S> = CaseResult<<S as Subject>::Op, <S as Subject>::Out>;
 
 impl<S: Subject> Harness<S> {
-    /// Three clients with up to three operations each, and plans of up to three faults of all kinds.
+    /// Three clients with up to three operations each, and plans of up to three faults of all
+    /// kinds.
     ///
     /// # Panics
     /// If a plan can't name one of [`Subject::POINTS`].
@@ -132,7 +135,8 @@ impl<S: Subject> Harness<S> {
         harness.points(S::POINTS)
     }
 
-    /// The names of the points that plans aim at, in place of [`Subject::POINTS`]. A real database has one, `db`.
+    /// The names of the points that plans aim at, in place of [`Subject::POINTS`]. A real database
+    /// has one, `db`.
     ///
     /// # Panics
     /// If a plan can't name one of them.
@@ -148,32 +152,36 @@ impl<S: Subject> Harness<S> {
         self
     }
 
-    /// The ttl of the service's leases, to which faults are scaled: [`Sim::ttl`]. A second unless set. Call it after
-    /// [`simulation`](Self::simulation), which replaces it.
+    /// The ttl of the service's leases, to which faults are scaled: [`Sim::ttl`]. A second unless
+    /// set. Call it after [`simulation`](Self::simulation), which replaces it.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.sim = self.sim.ttl(ttl);
         self
     }
 
-    /// For a service that relies on its lock alone, without fencing tokens or idempotency keys: finds its other mistakes.
+    /// For a service that relies on its lock alone, without fencing tokens or idempotency keys:
+    /// finds its other mistakes.
     ///
-    /// Plans then leave out what only those survive. The server keeps its data, and pauses of clients and delays of the store
-    /// add up to 0.3 ttl at most. Leases are still lost, when the lock server or the way to it fails.
+    /// Plans then leave out what only those survive. The server keeps its data, and pauses of
+    /// clients and delays of the store add up to 0.3 ttl at most. Leases are still lost, when the
+    /// lock server or the way to it fails.
     #[must_use]
     pub const fn unfenced(mut self) -> Self {
         self.unfenced = true;
         self
     }
 
-    /// For a service that never serves two requests of one process at once. By default some overlap.
+    /// For a service that never serves two requests of one process at once. By default some
+    /// overlap.
     #[must_use]
     pub const fn without_overlaps(mut self) -> Self {
         self.overlaps = false;
         self
     }
 
-    /// For a service whose requests always run to their end. By default some are dropped, as when a caller hangs up.
+    /// For a service whose requests always run to their end. By default some are dropped, as when a
+    /// caller hangs up.
     #[must_use]
     pub const fn without_cancellations(mut self) -> Self {
         self.cancellations = false;
@@ -194,8 +202,8 @@ impl<S: Subject> Harness<S> {
         self
     }
 
-    /// Which faults happen. Default: all of them, also those that take the lease from its holder, for example when the server
-    /// loses its data. Only fencing protects a resource then.
+    /// Which faults happen. Default: all of them, also those that take the lease from its holder,
+    /// for example when the server loses its data. Only fencing protects a resource then.
     #[must_use]
     pub const fn kinds(mut self, kinds: Kinds) -> Self {
         self.kinds = kinds;
@@ -209,8 +217,8 @@ impl<S: Subject> Harness<S> {
         self
     }
 
-    /// The settings of the simulation: its ttl, latency, backend and so on. The harness sets its seed, plan, choices and number
-    /// of clients.
+    /// The settings of the simulation: its ttl, latency, backend and so on. The harness sets its
+    /// seed, plan, choices and number of clients.
     #[must_use]
     pub fn simulation(mut self, sim: Sim) -> Self {
         self.sim = sim;

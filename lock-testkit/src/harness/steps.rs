@@ -4,7 +4,8 @@ use std::{fmt::Debug, hash::Hash, marker::PhantomData};
 
 use crate::model::{Model, Window};
 
-/// A model made of a first state and a function. Its operations are not divided into independent parts.
+/// A model made of a first state and a function. Its operations are not divided into independent
+/// parts.
 pub(super) struct Steps<State, Op, Ret, F> {
     initial: State,
     step: F,

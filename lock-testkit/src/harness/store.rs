@@ -16,10 +16,11 @@ use crate::sim::Node;
 
 /// One client's connection to the data that all clients share.
 ///
-/// Every access first stops at a [point](Node::point). There, plans can pause the client between its last look at its lease and
-/// its access to the data. Then the request is sent. It takes effect in one step, even if the client crashes: at once, or as late
-/// as a plan says (`delay request of write by 2 ttl`). Implement your service's own store trait for a type around it, since
-/// Rust lets a test implement no trait of your library for a type of this one:
+/// Every access first stops at a [point](Node::point). There, plans can pause the client between
+/// its last look at its lease and its access to the data. Then the request is sent. It takes effect
+/// in one step, even if the client crashes: at once, or as late as a plan says
+/// (`delay request of write by 2 ttl`). Implement your service's own store trait for a type around
+/// it, since Rust lets a test implement no trait of your library for a type of this one:
 ///
 /// ```
 /// use leasehold_testkit::harness::SimStore;
@@ -43,8 +44,8 @@ use crate::sim::Node;
 ///
 /// For a real database in its place, see [`postgres`](Self::postgres) and [`redis`](Self::redis).
 ///
-/// A `SimStore` over an `Arc` of a [`FencedStore`] is a [`FencedStore`] itself, with the points `read`, `write` and `remove`. The
-/// inner store must answer at once, as one in memory does.
+/// A `SimStore` over an `Arc` of a [`FencedStore`] is a [`FencedStore`] itself, with the points
+/// `read`, `write` and `remove`. The inner store must answer at once, as one in memory does.
 pub struct SimStore<T> {
     node: Node,
     data: Arc<Mutex<T>>,
@@ -66,9 +67,11 @@ impl<T> SimStore<T> {
 }
 
 impl<T: Send + 'static> SimStore<T> {
-    /// Stops at the point of this name, then changes or reads the data in one step, and waits for the answer.
+    /// Stops at the point of this name, then changes or reads the data in one step, and waits for
+    /// the answer.
     ///
-    /// If the future is dropped at the point, nothing happens. If it is dropped later, the request still takes effect.
+    /// If the future is dropped at the point, nothing happens. If it is dropped later, the request
+    /// still takes effect.
     pub async fn access<R: Send + 'static>(
         &self,
         point: &str,
@@ -77,7 +80,8 @@ impl<T: Send + 'static> SimStore<T> {
         self.node.access(point, self.touching(touch)).await
     }
 
-    /// As [`access`](Self::access), over a connection that can break: plans can lose the request and the answer (`lose reply of write`).
+    /// As [`access`](Self::access), over a connection that can break: plans can lose the request
+    /// and the answer (`lose reply of write`).
     ///
     /// # Errors
     /// `Unavailable` with the effect `Unknown`, if no answer came. `touch` may have run or not.

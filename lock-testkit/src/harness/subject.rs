@@ -9,9 +9,10 @@ use crate::sim::Node;
 
 /// A service that uses locks, the operations that it is asked for, and what must hold.
 ///
-/// The service is your own code, unchanged. It takes its locks from a [`Locker`](leasehold::Locker) or a backend, and may use
-/// tokio's tasks and timers. Only the way to its database is replaced, by a [`SimStore`]: plain data that all clients share, or a
-/// connection to a real server. For most tests a [`Scenario`](super::Scenario) is shorter than an implementation of this trait.
+/// The service is your own code, unchanged. It takes its locks from a [`Locker`](leasehold::Locker)
+/// or a backend, and may use tokio's tasks and timers. Only the way to its database is replaced, by
+/// a [`SimStore`]: plain data that all clients share, or a connection to a real server. For most
+/// tests a [`Scenario`](super::Scenario) is shorter than an implementation of this trait.
 pub trait Subject: Send + Sync + 'static {
     /// The data that all clients share.
     type Store: Send + 'static;
@@ -22,23 +23,26 @@ pub trait Subject: Send + Sync + 'static {
     /// The service's answer to an operation.
     type Out: Clone + Debug + Send + Sync + 'static;
 
-    /// The names of the points that plans may aim at: those of the store's accesses, and of every [`Node::point`] in the service.
-    /// [`Harness::check`](super::Harness::check) fails if no client reaches one of them.
+    /// The names of the points that plans may aim at: those of the store's accesses, and of every
+    /// [`Node::point`] in the service. [`Harness::check`](super::Harness::check) fails if no client
+    /// reaches one of them.
     const POINTS: &'static [&'static str] = &["read", "write"];
 
     /// The data at the start. Called once for each run.
     fn store(&self) -> Self::Store;
 
-    /// The data in a few words, such as `2 left`, which reports show after each access. By default they show nothing.
+    /// The data in a few words, such as `2 left`, which reports show after each access. By default
+    /// they show nothing.
     fn shows(_store: &Self::Store) -> Option<String> {
         None
     }
 
-    /// Makes the service of one client. `node` has the backend, a locker for it, and the runtime. Called when a client starts,
-    /// and again when it restarts after a crash.
+    /// Makes the service of one client. `node` has the backend, a locker for it, and the runtime.
+    /// Called when a client starts, and again when it restarts after a crash.
     fn service(&self, node: &Node, store: SimStore<Self::Store>) -> Self::Service;
 
-    /// Waits until the service is ready for its first operation, for example until it has connected. By default it is ready.
+    /// Waits until the service is ready for its first operation, for example until it has
+    /// connected. By default it is ready.
     fn start(_service: &Self::Service) -> impl Future<Output = ()> + Send {
         future::ready(())
     }
@@ -46,27 +50,31 @@ pub trait Subject: Send + Sync + 'static {
     /// The operations that clients may ask for.
     fn operations(&self) -> impl Strategy<Value = Self::Op>;
 
-    /// Asks the service for an operation. Return `None` only if the service can't tell whether the operation took effect. If it
-    /// certainly did not, return an answer that says so. A client that crashes during the call gets no answer, and goes on with
-    /// its next operation. Calls of one client may overlap, and a call may be dropped, as in a web server.
+    /// Asks the service for an operation. Return `None` only if the service can't tell whether the
+    /// operation took effect. If it certainly did not, return an answer that says so. A client that
+    /// crashes during the call gets no answer, and goes on with its next operation. Calls of one
+    /// client may overlap, and a call may be dropped, as in a web server.
     fn call(
         service: &Self::Service,
         operation: Self::Op,
     ) -> impl Future<Output = Option<Self::Out>> + Send;
 
-    /// Ends the service of a client that has no more operations, as your program does at its shutdown. By default the service is dropped.
+    /// Ends the service of a client that has no more operations, as your program does at its
+    /// shutdown. By default the service is dropped.
     ///
-    /// Implement this if the service works in the background. A leader that has not resigned, for example, looks like a lease
-    /// that nobody released.
+    /// Implement this if the service works in the background. A leader that has not resigned, for
+    /// example, looks like a lease that nobody released.
     fn stop(service: Self::Service) -> impl Future<Output = ()> + Send {
         drop(service);
         future::ready(())
     }
 
-    /// What must hold at the end of a run: an invariant over the data and the answers, or a model by [`End::linearizable`], or both.
+    /// What must hold at the end of a run: an invariant over the data and the answers, or a model
+    /// by [`End::linearizable`], or both.
     ///
     /// # Errors
-    /// One sentence that says what is wrong. Begin it with the same words for the same flaw, and put figures after them: while a
-    /// failure is shrunk, the text before the first digit or colon tells flaws apart.
+    /// One sentence that says what is wrong. Begin it with the same words for the same flaw, and
+    /// put figures after them: while a failure is shrunk, the text before the first digit or colon
+    /// tells flaws apart.
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String>;
 }

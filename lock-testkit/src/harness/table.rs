@@ -1,4 +1,5 @@
-//! A run as a table. Time runs down, and there are columns for the lock server, each client and the store.
+//! A run as a table. Time runs down, and there are columns for the lock server, each client and the
+//! store.
 
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc, time::Duration};
 
@@ -184,7 +185,8 @@ impl Table {
     }
 }
 
-/// The CSS classes of a cell: the colour of a lease, and a pattern for a client that is struck by a fault.
+/// The CSS classes of a cell: the colour of a lease, and a pattern for a client that is struck by a
+/// fault.
 fn colour(lease: Option<u32>, struck: bool) -> String {
     let lease = lease
         .map_or_else(String::new, |lease| format!("lease l{}", lease.saturating_sub(1) % COLOURS));

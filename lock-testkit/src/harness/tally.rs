@@ -30,7 +30,8 @@ impl Tally {
         self.coverage += run.coverage.clone();
     }
 
-    /// What was never tried, and what to change. `expiries` is whether plans were made to outlast leases.
+    /// What was never tried, and what to change. `expiries` is whether plans were made to outlast
+    /// leases.
     pub(super) fn gaps(&self, points: &[&str], ttl: Duration, expiries: bool) -> Vec<String> {
         let Coverage { granted, outlived, points: reached } = &self.coverage;
         let mut gaps = Vec::new();

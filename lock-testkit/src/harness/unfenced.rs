@@ -1,4 +1,5 @@
-//! Takes out of a plan what only fencing survives: a holder that is held up until its lease is over.
+//! Takes out of a plan what only fencing survives: a holder that is held up until its lease is
+//! over.
 
 use std::time::Duration;
 

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use super::{Call, History, HistoryError, OpId, Operation, Outcome, Stamp};
 
-/// The largest time that a history may carry: about 73 years of nanoseconds. A ttl can be added to it
-/// without an overflow.
+/// The largest time that a history may carry: about 73 years of nanoseconds. A ttl can be added to
+/// it without an overflow.
 const LATEST_NS: u64 = u64::MAX / 8;
 
 /// Records events in the order in which they happen.
 ///
 /// A recorder calls [`invoke`](Self::invoke) before it forwards a call, and
-/// [`returned`](Self::returned) after the answer. It does both under one lock, so that the events have
-/// an order that the recorded program could see. An operation whose future is dropped is left
+/// [`returned`](Self::returned) after the answer. It does both under one lock, so that the events
+/// have an order that the recorded program could see. An operation whose future is dropped is left
 /// open; [`settled`](Self::settled) closes it when it certainly can take no effect any more.
 ///
 /// ```
@@ -48,8 +48,8 @@ impl HistoryBuilder {
     /// Records that a call is about to be made at `at_ns` (nanoseconds of the recorder's clock).
     ///
     /// # Errors
-    /// [`HistoryError::Contradiction`] if time ran back, or if the call has no key, names a key twice,
-    /// or asks for no permits or no ttl.
+    /// [`HistoryError::Contradiction`] if time ran back, or if the call has no key, names a key
+    /// twice, or asks for no permits or no ttl.
     pub fn invoke(
         &mut self,
         at_ns: u64,
@@ -74,8 +74,8 @@ impl HistoryBuilder {
     /// Records that a waiting acquire is now certainly in the queue of its keys.
     ///
     /// # Errors
-    /// [`HistoryError::Contradiction`] if time ran back, or if the operation does not wait, is over, or was
-    /// enqueued before.
+    /// [`HistoryError::Contradiction`] if time ran back, or if the operation does not wait, is
+    /// over, or was enqueued before.
     pub fn enqueued(&mut self, at_ns: u64, op: OpId) -> Result<(), HistoryError> {
         let open = self.open(op)?;
         if !open.call.waits() || open.enqueued.is_some() {
@@ -89,8 +89,8 @@ impl HistoryBuilder {
     /// Records that a call returned, and with what.
     ///
     /// # Errors
-    /// [`HistoryError::Contradiction`] if time ran back, if the operation is not open, or if the outcome
-    /// cannot answer the call.
+    /// [`HistoryError::Contradiction`] if time ran back, if the operation is not open, or if the
+    /// outcome cannot answer the call.
     pub fn returned(&mut self, at_ns: u64, op: OpId, outcome: Outcome) -> Result<(), HistoryError> {
         let open = self.open(op)?;
         if !outcome.answers(&open.call) {
@@ -105,7 +105,8 @@ impl HistoryBuilder {
         Ok(())
     }
 
-    /// Records that an open operation, or one that returned with an unknown effect, can take no effect any more.
+    /// Records that an open operation, or one that returned with an unknown effect, can take no
+    /// effect any more.
     ///
     /// # Errors
     /// [`HistoryError::Contradiction`] if time ran back, or if the operation's effect is known or

@@ -18,8 +18,8 @@ pub(super) struct Header {
     pub(super) note: Option<String>,
 }
 
-/// Every other line: one event, with its time `t` in nanoseconds and the number `op` of its operation.
-/// Exactly one of `invoke`, `enqueued`, `return`, `settled` is there.
+/// Every other line: one event, with its time `t` in nanoseconds and the number `op` of its
+/// operation. Exactly one of `invoke`, `enqueued`, `return`, `settled` is there.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Line {

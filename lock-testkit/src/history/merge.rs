@@ -8,14 +8,15 @@ use super::{Call, History, HistoryBuilder, HistoryError, OpId, Operation};
 impl History {
     /// Merges the recordings of several processes. All of their times must come from one clock.
     ///
-    /// The system clock of a [`Runtime`](leasehold::Runtime) starts when the runtime is made. So the histories that
-    /// [`Recorder`](crate::record::Recorder)s of different processes write can't be merged: with shifted times, they
-    /// could show two holders at once where there was one, or one where there were two.
+    /// The system clock of a [`Runtime`](leasehold::Runtime) starts when the runtime is made. So
+    /// the histories that [`Recorder`](crate::record::Recorder)s of different processes write can't
+    /// be merged: with shifted times, they could show two holders at once where there was one, or
+    /// one where there were two.
     ///
-    /// Events are ordered by time. At equal times, invocations of all processes come first, so that the
-    /// operations count as concurrent.
-    /// Clients and leases get the name of their process in front (`a:c3`), because two recorders may use the same
-    /// names. A process without a name of its own is called `p1`, `p2`, … by its place in `parts`.
+    /// Events are ordered by time. At equal times, invocations of all processes come first, so that
+    /// the operations count as concurrent. Clients and leases get the name of their process in
+    /// front (`a:c3`), because two recorders may use the same names. A process without a name of
+    /// its own is called `p1`, `p2`, … by its place in `parts`.
     ///
     /// # Errors
     /// [`HistoryError::Contradiction`] if a part was not well formed.

@@ -1,12 +1,13 @@
 //! Histories: what was asked of a lock service, what it answered, and when.
 //!
-//! A [`History`] is a plain value. It is made with a [`HistoryBuilder`] while a program runs, written
-//! and read as JSON lines ([`History::write_to`], [`History::read_from`]), and merged from several
-//! processes ([`History::merge`]). The format is described in `docs/history-format.md`.
+//! A [`History`] is a plain value. It is made with a [`HistoryBuilder`] while a program runs,
+//! written and read as JSON lines ([`History::write_to`], [`History::read_from`]), and merged from
+//! several processes ([`History::merge`]). The format is described in `docs/history-format.md`.
 //!
-//! Each event has an index and a time. The *event index* tells whether one operation returned before another
-//! was invoked. The *time* (nanoseconds of the recorder's clock) only serves to compute when leases end. It
-//! can't order events, because under a virtual clock dozens of them share one instant.
+//! Each event has an index and a time. The *event index* tells whether one operation returned
+//! before another was invoked. The *time* (nanoseconds of the recorder's clock) only serves to
+//! compute when leases end. It can't order events, because under a virtual clock dozens of them
+//! share one instant.
 
 mod builder;
 mod call;
@@ -53,8 +54,8 @@ pub struct Stamp {
 pub struct Operation {
     /// Number of the operation in its history.
     pub id: OpId,
-    /// Who called: a task or a process. A client usually has one operation open at a time, but nothing
-    /// here depends on that.
+    /// Who called: a task or a process. A client usually has one operation open at a time, but
+    /// nothing here depends on that.
     pub client: Arc<str>,
     /// What was called.
     pub call: Call,
@@ -64,7 +65,8 @@ pub struct Operation {
     pub enqueued: Option<Stamp>,
     /// When it returned and with what; `None` if it never returned.
     pub returned: Option<(Stamp, Outcome)>,
-    /// When an operation that never returned, or whose effect is unknown, could no longer take effect (optional).
+    /// When an operation that never returned, or whose effect is unknown, could no longer take
+    /// effect (optional).
     pub settled: Option<Stamp>,
 }
 
@@ -99,7 +101,8 @@ impl Operation {
         one.chain(&mut self.enqueued).chain(returned).chain(&mut self.settled)
     }
 
-    /// The last event at which the operation can take effect; `None` if it may take effect at any later time.
+    /// The last event at which the operation can take effect; `None` if it may take effect at any
+    /// later time.
     #[must_use]
     pub fn closed(&self) -> Option<Stamp> {
         if self.is_unknown() { self.settled } else { self.returned_at() }
@@ -157,13 +160,14 @@ impl History {
         self.operations.iter().flat_map(|op| op.call.keys()).map(|key| &**key).collect()
     }
 
-    /// Whether any answer shows a quarantine, in which the server may refuse every acquire, whatever its key.
+    /// Whether any answer shows a quarantine, in which the server may refuse every acquire,
+    /// whatever its key.
     pub(crate) fn in_quarantine(&self) -> bool {
         self.operations.iter().filter_map(Operation::outcome).any(Outcome::tells_of_quarantine)
     }
 
-    /// The history without the operations for which `keep` returns `false`. Event indices are kept, so the
-    /// remaining events are ordered as before. Operations get new numbers.
+    /// The history without the operations for which `keep` returns `false`. Event indices are kept,
+    /// so the remaining events are ordered as before. Operations get new numbers.
     #[must_use]
     pub fn filter(&self, mut keep: impl FnMut(&Operation) -> bool) -> Self {
         let mut operations: Vec<Operation> =
@@ -174,8 +178,8 @@ impl History {
         Self { process: self.process.clone(), operations, events: self.events }
     }
 
-    /// The history with its events numbered without gaps, in the same order. Checking it then takes time only for
-    /// the events that it has.
+    /// The history with its events numbered without gaps, in the same order. Checking it then takes
+    /// time only for the events that it has.
     #[must_use]
     pub(crate) fn compact(mut self) -> Self {
         let mut stamps: Vec<&mut Stamp> =
@@ -184,7 +188,8 @@ impl History {
         let mut last = None;
         let mut events = 0;
         for stamp in stamps {
-            // One event can have two stamps: a return whose effect counts as unknown is also settled there.
+            // One event can have two stamps: a return whose effect counts as unknown is also
+            // settled there.
             if last.replace(stamp.index) != Some(stamp.index) {
                 events += 1;
             }
@@ -194,8 +199,8 @@ impl History {
         self
     }
 
-    /// A copy of the history in which `change` was applied to every operation: to corrupt it in tests, or to
-    /// make it less strict. `change` must leave `id` and the stamps' order alone.
+    /// A copy of the history in which `change` was applied to every operation: to corrupt it in
+    /// tests, or to make it less strict. `change` must leave `id` and the stamps' order alone.
     #[must_use]
     pub fn map(&self, mut change: impl FnMut(&mut Operation)) -> Self {
         let mut copy = self.clone();

@@ -11,8 +11,8 @@ impl History {
     /// Reads a history in the JSON-lines format. Blank lines are skipped.
     ///
     /// # Errors
-    /// [`HistoryError::Syntax`] with line and column if the text is not such a history or its events
-    /// contradict each other; [`HistoryError::Io`] if reading fails.
+    /// [`HistoryError::Syntax`] with line and column if the text is not such a history or its
+    /// events contradict each other; [`HistoryError::Io`] if reading fails.
     pub fn read_from(input: impl BufRead) -> Result<Self, HistoryError> {
         let mut reader = Reader::default();
         for (index, line) in input.lines().enumerate() {

@@ -8,13 +8,14 @@ use std::{
 use super::{Call, History, OpId, Operation, Outcome, Stamp};
 
 impl History {
-    /// The history with more waiting acquires marked as [enqueued](Operation::enqueued): those that the answer to an
-    /// `inspect` proves to be in the queue.
+    /// The history with more waiting acquires marked as [enqueued](Operation::enqueued): those that
+    /// the answer to an `inspect` proves to be in the queue.
     ///
-    /// The answer has the number of waiters. If no more acquires than that can have waited during the `inspect`, each of
-    /// them was in the queue when the `inspect` returned. With a server, nothing else shows when a waiter got its place,
-    /// so the checkers need these marks to judge the order of service. They assume that the waiter then keeps its place
-    /// until its deadline. Where a waiter may lose its place earlier, set
+    /// The answer has the number of waiters. If no more acquires than that can have waited during
+    /// the `inspect`, each of them was in the queue when the `inspect` returned. With a server,
+    /// nothing else shows when a waiter got its place, so the checkers need these marks to judge
+    /// the order of service. They assume that the waiter then keeps its place until its deadline.
+    /// Where a waiter may lose its place earlier, set
     /// [`Policy::fifo`](crate::model::lock::Policy::fifo) to false.
     #[must_use]
     pub fn with_seen_waiters(&self) -> Self {
@@ -42,7 +43,8 @@ impl History {
         self.with_notes(&mut seen)
     }
 
-    /// The first and the last event of each operation, in order: index of the event, operation, whether it is the first.
+    /// The first and the last event of each operation, in order: index of the event, operation,
+    /// whether it is the first.
     fn first_and_last_events(&self) -> Vec<(usize, usize, bool)> {
         let begin = |op: &Operation| (op.invoked.index, op.id.0, true);
         let end = |op: &Operation| op.closed().map(|closed| (closed.index, op.id.0, false));
@@ -52,8 +54,8 @@ impl History {
         events
     }
 
-    /// If the answer to the `inspect` counts as many waiters as `waiting` has: `waiting`, and when the answer came. Each of
-    /// these acquires was then certainly in the queue.
+    /// If the answer to the `inspect` counts as many waiters as `waiting` has: `waiting`, and when
+    /// the answer came. Each of these acquires was then certainly in the queue.
     fn proven_waiters<'a>(
         &self,
         reading: &Operation,
@@ -68,7 +70,8 @@ impl History {
         told.then_some((*returned, waiting))
     }
 
-    /// The history with an `enqueued` event for each acquire in `seen`, right after the answer that proves it.
+    /// The history with an `enqueued` event for each acquire in `seen`, right after the answer that
+    /// proves it.
     fn with_notes(&self, seen: &mut [(Stamp, OpId)]) -> Self {
         seen.sort();
         let mut next = self.clone();
@@ -94,7 +97,8 @@ impl History {
 struct Sight {
     /// By key, the acquires that may be waiting now.
     open: BTreeMap<Arc<str>, BTreeSet<OpId>>,
-    /// By key, each `inspect` in flight, with the acquires that may have waited since it was invoked.
+    /// By key, each `inspect` in flight, with the acquires that may have waited since it was
+    /// invoked.
     looking: BTreeMap<Arc<str>, BTreeMap<OpId, BTreeSet<OpId>>>,
 }
 

@@ -17,9 +17,10 @@ use leasehold::{
 
 /// A backend that takes its answers from a list.
 ///
-/// Each call gets the first answer left in the list that fits its operation. So the order matters only among the answers to one
-/// operation, and a renewal in between does not upset the rest. A call without an answer left fails with [`ErrorKind::Internal`].
-/// The backend keeps every call, see [`calls`](Self::calls). It declares no capabilities, unless you
+/// Each call gets the first answer left in the list that fits its operation. So the order matters
+/// only among the answers to one operation, and a renewal in between does not upset the rest. A
+/// call without an answer left fails with [`ErrorKind::Internal`]. The backend keeps every call,
+/// see [`calls`](Self::calls). It declares no capabilities, unless you
 /// [set some](Self::with_capabilities).
 ///
 /// ```
@@ -49,8 +50,9 @@ use leasehold::{
 /// # }).unwrap();
 /// ```
 ///
-/// A [`Locker`](leasehold::Locker) sends a release without an answer again in the background, after the test moves the clock on.
-/// Add an answer for that call too. A [`strict`](Self::strict) backend fails the test if you forgot one.
+/// A [`Locker`](leasehold::Locker) sends a release without an answer again in the background, after
+/// the test moves the clock on. Add an answer for that call too. A [`strict`](Self::strict) backend
+/// fails the test if you forgot one.
 pub struct ScriptedBackend {
     runtime: Runtime,
     capabilities: Capabilities,
@@ -156,7 +158,8 @@ impl ScriptedBackend {
         }
     }
 
-    /// Makes the backend check, when it is dropped, that every call had an answer and that every answer was used.
+    /// Makes the backend check, when it is dropped, that every call had an answer and that every
+    /// answer was used.
     ///
     /// ```should_panic
     /// use leasehold::{Locker, Runtime};
@@ -171,8 +174,9 @@ impl ScriptedBackend {
     /// ```
     ///
     /// # Panics
-    /// When the backend is dropped, if a call found no answer, or an answer was not used. A [`Locker`](leasehold::Locker) drops
-    /// its backend with the last of its handles, clones and guards included.
+    /// When the backend is dropped, if a call found no answer, or an answer was not used. A
+    /// [`Locker`](leasehold::Locker) drops its backend with the last of its handles, clones and
+    /// guards included.
     #[must_use]
     pub fn strict(mut self) -> Self {
         self.runtime = self.runtime.clone().for_mocks();

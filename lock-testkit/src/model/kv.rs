@@ -79,8 +79,9 @@ impl Model for Kv {
     }
 }
 
-/// Whether a get may return its value later. The value must begin with what the key has now, or with what one of
-/// `between` puts there. If more follows, it must begin with what one of `between` appends.
+/// Whether a get may return its value later. The value must begin with what the key has now, or
+/// with what one of `between` puts there. If more follows, it must begin with what one of `between`
+/// appends.
 pub(super) fn leads_to(now: &str, between: &[&KvOp], op: &KvOp, ret: &KvRet) -> bool {
     let (KvOp::Get(key), KvRet::Value(read)) = (op, ret) else { return true };
     let appended = |rest: &str| {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::kv::leads_to;
 use super::{Kv, KvOp, KvRet, Model, Window};
 
-/// The map of [`Kv`] as one object without parts. It serves for comparison, and as a template for models
-/// whose operations touch several keys.
+/// The map of [`Kv`] as one object without parts. It serves for comparison, and as a template for
+/// models whose operations touch several keys.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WholeKv;
 

@@ -48,8 +48,9 @@ pub trait Model {
     /// The state before anything happened.
     fn init(&self) -> Self::State;
 
-    /// Pushes onto `next` each state in which `op` can leave `state` when it takes effect at some instant of
-    /// `window` and returns `ret`. With `None` for `ret`, it takes effect, but what it returns is unknown.
+    /// Pushes onto `next` each state in which `op` can leave `state` when it takes effect at some
+    /// instant of `window` and returns `ret`. With `None` for `ret`, it takes effect, but what it
+    /// returns is unknown.
     fn step(
         &self,
         state: &Self::State,
@@ -59,14 +60,16 @@ pub trait Model {
         next: &mut Vec<Self::State>,
     );
 
-    /// Whether `op` with outcome `ret` leaves **every** state as it is (when it is possible at all).
+    /// Whether `op` with outcome `ret` leaves **every** state as it is (when it is possible at
+    /// all).
     ///
     /// This is a property of the operation and its outcome, never of one state: writing 3 into a
     /// register that happens to hold 3 is *not* pure. A wrong `true` makes the checker raise false
     /// alarms; debug builds assert `step(s) == [s]` for each pure step taken.
     ///
-    /// `false` is always right. It is the only right answer where `step` reads its window: the checker places a pure
-    /// operation as early as it fits, and the operations after it can't take effect at an earlier instant.
+    /// `false` is always right. It is the only right answer where `step` reads its window: the
+    /// checker places a pure operation as early as it fits, and the operations after it can't take
+    /// effect at an earlier instant.
     fn is_pure(&self, op: &Self::Op, ret: &Self::Ret) -> bool {
         let _ = (op, ret);
         false
@@ -79,22 +82,23 @@ pub trait Model {
         false
     }
 
-    /// Whether the order of two operations never matters: from every state, whatever they return and
-    /// whenever they take effect, both orders allow the same outcomes and end in the same states.
+    /// Whether the order of two operations never matters: from every state, whatever they return
+    /// and whenever they take effect, both orders allow the same outcomes and end in the same
+    /// states.
     ///
-    /// This shortens the search where [`Model::part`] cannot, because some operations touch several parts.
-    /// A wrong `true` hides violations and raises false alarms. `false` is always right, and the only right answer where
-    /// `step` reads its window.
+    /// This shortens the search where [`Model::part`] cannot, because some operations touch several
+    /// parts. A wrong `true` hides violations and raises false alarms. `false` is always right, and
+    /// the only right answer where `step` reads its window.
     fn commute(&self, one: &Self::Op, other: &Self::Op) -> bool {
         let _ = (one, other);
         false
     }
 
-    /// Whether `op` may return `ret` after some of the operations in `between`, or none, were done from `state` in any
-    /// order.
+    /// Whether `op` may return `ret` after some of the operations in `between`, or none, were done
+    /// from `state` in any order.
     ///
-    /// If not, the search gives this state up at once, because the history has that answer later. A wrong `false` raises
-    /// false alarms; `true` is always right.
+    /// If not, the search gives this state up at once, because the history has that answer later. A
+    /// wrong `false` raises false alarms; `true` is always right.
     fn leads_to(
         &self,
         state: &Self::State,
@@ -106,7 +110,7 @@ pub trait Model {
         true
     }
 
-    /// The independent part that `op` touches. Operations of different parts must not influence each
-    /// other.
+    /// The independent part that `op` touches. Operations of different parts must not influence
+    /// each other.
     fn part(&self, op: &Self::Op) -> Self::Part;
 }

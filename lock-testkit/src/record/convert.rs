@@ -70,7 +70,8 @@ fn seen(state: &KeyState) -> Outcome {
     Outcome::State { leases, waiters: Some(state.waiters.len()) }
 }
 
-/// The outcomes that record an answer in a history: one for each lease of a batch, none for a summary or a listing, else one.
+/// The outcomes that record an answer in a history: one for each lease of a batch, none for a
+/// summary or a listing, else one.
 pub(super) fn outcomes(answer: &Result<Answer>) -> SmallVec<[Outcome; 1]> {
     smallvec![match answer {
         Err(error) => failed(error),

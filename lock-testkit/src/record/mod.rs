@@ -1,8 +1,9 @@
 //! Recording what a backend is asked and what it answers.
 //!
-//! A [`Recorder`] wraps a backend and is one, so it also works under a [`Locker`](leasehold::Locker).
-//! All handles of one [`Recording`] write into one [`History`](crate::history::History), in the order
-//! in which the recorded program could see the events.
+//! A [`Recorder`] wraps a backend and is one, so it also works under a
+//! [`Locker`](leasehold::Locker). All handles of one [`Recording`] write into one
+//! [`History`](crate::history::History), in the order in which the recorded program could see the
+//! events.
 //!
 //! ```
 //! use std::time::Duration;

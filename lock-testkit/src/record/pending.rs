@@ -5,7 +5,8 @@ use leasehold::LeaseId;
 use super::Recording;
 use crate::history::{OpId, Outcome};
 
-/// A call in flight. If this is dropped before the answer came, the recording notes the call as dropped.
+/// A call in flight. If this is dropped before the answer came, the recording notes the call as
+/// dropped.
 #[derive(Debug)]
 pub(super) struct Pending<'a> {
     recording: &'a Recording,

@@ -10,8 +10,9 @@ use crate::call::{Answer, Ask, backend_by_call};
 /// Wraps a backend of this process and notes in a [`Recording`] when a waiting
 /// acquire is certainly in the queue: when the backend's own future has been polled and waits.
 ///
-/// Put it directly around the backend, inside any wrapper that delays calls: from outside, a request that waits can't be told
-/// from one that is still on its way. Don't put it around a backend that enqueues only after a round trip.
+/// Put it directly around the backend, inside any wrapper that delays calls: from outside, a
+/// request that waits can't be told from one that is still on its way. Don't put it around a
+/// backend that enqueues only after a round trip.
 #[derive(Clone, Debug)]
 pub struct QueueProbe<B> {
     inner: B,

@@ -11,13 +11,14 @@ use crate::{
     history::{Call, History},
 };
 
-/// Wraps a backend, and records the operations that it forwards. Clones are the same client of the same recording.
+/// Wraps a backend, and records the operations that it forwards. Clones are the same client of the
+/// same recording.
 ///
-/// Each operation is recorded when it is called and when it returns; one that is dropped, or answered with an unknown
-/// effect, stays open ([`Recording`] says until when). Under a [`Locker`](leasehold::Locker), the recorder
-/// records the locker's calls. Listings are forwarded, but not recorded.
-/// [`keep_permits`](leasehold::DowngradeBackend::keep_permits) and handovers are refused, since a history has no
-/// operation for them.
+/// Each operation is recorded when it is called and when it returns; one that is dropped, or
+/// answered with an unknown effect, stays open ([`Recording`] says until when). Under a
+/// [`Locker`](leasehold::Locker), the recorder records the locker's calls. Listings are forwarded,
+/// but not recorded. [`keep_permits`](leasehold::DowngradeBackend::keep_permits) and handovers are
+/// refused, since a history has no operation for them.
 ///
 /// # Cancellation safety
 /// As the inner backend. The history shows which calls were dropped.
@@ -29,7 +30,8 @@ pub struct Recorder<B: ?Sized> {
 }
 
 impl<B: LockBackend> Recorder<B> {
-    /// Records a backend that may still act on a call that was dropped or answered with an unknown effect.
+    /// Records a backend that may still act on a call that was dropped or answered with an unknown
+    /// effect.
     #[must_use]
     pub fn new(backend: B) -> Self {
         let recording = Recording::new(backend.runtime());
@@ -44,7 +46,8 @@ impl<B: LockBackend> Recorder<B> {
 }
 
 impl<B: LockBackend> Recorder<QueueProbe<B>> {
-    /// Records a backend of this process: a dropped call does nothing more, and the first poll of a wait joins the queue.
+    /// Records a backend of this process: a dropped call does nothing more, and the first poll of a
+    /// wait joins the queue.
     #[must_use]
     pub fn in_process(backend: B) -> Self {
         let recording = Recording::in_process(backend.runtime());
@@ -80,7 +83,8 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
 
     async fn call(&self, ask: Ask) -> Result<Answer> {
         match &ask {
-            // A history has no operation for this, and could not explain the permits that are free afterwards.
+            // A history has no operation for this, and could not explain the permits that are free
+            // afterwards.
             Ask::KeepPermits { .. } => return Err(unsupported()),
             // A history has no operation for a summary, so this inspects the whole state instead.
             Ask::Summary(key) => return Ok(KeySummary::from(&self.inspect(key).await?).into()),

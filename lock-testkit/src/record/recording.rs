@@ -15,8 +15,9 @@ const LATEST_NS: u64 = u64::MAX / 8;
 
 /// A history that is being recorded. Cloning is cheap, and all clones write into the same history.
 ///
-/// All times come from the clock of the [`Runtime`] that the recording was made with. Lease ids never
-/// appear in a history: each gets a short name, such as `c1.3` for the third new id that client `c1` used.
+/// All times come from the clock of the [`Runtime`] that the recording was made with. Lease ids
+/// never appear in a history: each gets a short name, such as `c1.3` for the third new id that
+/// client `c1` used.
 #[derive(Clone)]
 pub struct Recording(Arc<Shared>);
 
@@ -45,15 +46,15 @@ struct State {
 impl Recording {
     /// An empty recording with this runtime's clock, for a backend that talks to a server.
     ///
-    /// The server may still carry out a call that was dropped, or that failed with an unknown effect.
-    /// [`settle`](Self::settle) notes when it no longer can.
+    /// The server may still carry out a call that was dropped, or that failed with an unknown
+    /// effect. [`settle`](Self::settle) notes when it no longer can.
     #[must_use]
     pub fn new(runtime: &Runtime) -> Self {
         Self::with(runtime, false)
     }
 
-    /// As [`new`](Self::new), for a backend that lives in this process. There, a call that was dropped or
-    /// answered can take no more effect, so it is settled at once.
+    /// As [`new`](Self::new), for a backend that lives in this process. There, a call that was
+    /// dropped or answered can take no more effect, so it is settled at once.
     #[must_use]
     pub fn in_process(runtime: &Runtime) -> Self {
         Self::with(runtime, true)
@@ -70,8 +71,9 @@ impl Recording {
         self.state().builder.clone().finish()
     }
 
-    /// Declares that this client's calls that were dropped, or failed with an unknown effect, can take no
-    /// more effect. Call this once its connections are closed and the server has forgotten them.
+    /// Declares that this client's calls that were dropped, or failed with an unknown effect, can
+    /// take no more effect. Call this once its connections are closed and the server has forgotten
+    /// them.
     ///
     /// Calls that are still in flight are not touched.
     pub fn settle(&self, client: &str) {
@@ -83,8 +85,9 @@ impl Recording {
         }
     }
 
-    /// Notes that the waiting acquire of this id is now certainly in the queue of its key. Call this where
-    /// the queue is visible: without such notes, the order of waiters (guarantee G6) can't be judged.
+    /// Notes that the waiting acquire of this id is now certainly in the queue of its key. Call
+    /// this where the queue is visible: without such notes, the order of waiters (guarantee G6)
+    /// can't be judged.
     pub fn enqueued(&self, id: LeaseId) {
         let mut state = self.state();
         let Some(ops) = state.arriving.remove(&id) else { return };
@@ -162,7 +165,8 @@ impl Recording {
         self.0.runtime.now()
     }
 
-    /// The time for the next event. It is read under the recording's lock, so that times never decrease.
+    /// The time for the next event. It is read under the recording's lock, so that times never
+    /// decrease.
     fn now(&self, state: &mut State) -> u64 {
         let now = self.0.runtime.now().as_nanos().min(LATEST_NS);
         state.last_ns = state.last_ns.max(now);

@@ -67,7 +67,8 @@ impl Evidence {
         evidence
     }
 
-    /// Whether the run could hardly have failed: nothing was granted, nobody was refused, or nothing expired.
+    /// Whether the run could hardly have failed: nothing was granted, nobody was refused, or
+    /// nothing expired.
     #[must_use]
     pub fn is_vacuous(&self) -> bool {
         !self.gaps().is_empty()
@@ -88,8 +89,8 @@ impl Evidence {
 /// The leases of a key, by token.
 type Granted<'a> = BTreeMap<u64, (&'a Arc<str>, Mode)>;
 
-/// Counts the leases that nobody gave back and that were found gone: an answer was "lost" or "not held", or another
-/// lease was granted that could not live beside them.
+/// Counts the leases that nobody gave back and that were found gone: an answer was "lost" or "not
+/// held", or another lease was granted that could not live beside them.
 fn expired(history: &History) -> usize {
     let mut ended: BTreeSet<&Arc<str>> = BTreeSet::new();
     let mut revoked: BTreeSet<&Arc<str>> = BTreeSet::new();
@@ -100,7 +101,8 @@ fn expired(history: &History) -> usize {
             (Call::Release { lease, .. }, outcome) if outcome != Some(&Outcome::NotHeld) => {
                 ended.insert(lease);
             }
-            // After a downgrade, another reader can be granted beside the lease, which need not have expired.
+            // After a downgrade, another reader can be granted beside the lease, which need not
+            // have expired.
             (Call::Downgrade { lease, .. }, outcome) if outcome != Some(&Outcome::Lost) => {
                 ended.insert(lease);
             }

@@ -17,11 +17,11 @@ use serde::{Deserialize, Serialize};
 pub struct FaultBand {
     /// When it began, in nanoseconds of the recorder's clock.
     pub from_ns: u64,
-    /// When it was over, in nanoseconds of the recorder's clock. With `from_ns` the fault is an instant, with
-    /// `u64::MAX` it lasts to the end of the history.
+    /// When it was over, in nanoseconds of the recorder's clock. With `from_ns` the fault is an
+    /// instant, with `u64::MAX` it lasts to the end of the history.
     pub to_ns: u64,
-    /// The client that it struck, by the name that it has in the history; `None` for all of them (the
-    /// backend, the network as a whole).
+    /// The client that it struck, by the name that it has in the history; `None` for all of them
+    /// (the backend, the network as a whole).
     pub client: Option<Arc<str>>,
     /// What it was, in a few words.
     pub words: String,

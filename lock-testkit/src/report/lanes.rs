@@ -1,4 +1,5 @@
-//! A drawing: one line per operation, sorted by client, with leases as bars that have an uncertain end.
+//! A drawing: one line per operation, sorted by client, with leases as bars that have an uncertain
+//! end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -36,15 +37,16 @@ impl Scale {
     }
 }
 
-/// A lease as a bar: from the answer that granted or extended it, over its earliest possible end, to its latest one.
+/// A lease as a bar: from the answer that granted or extended it, over its earliest possible end,
+/// to its latest one.
 struct Bar {
     from: u64,
     surely: u64,
     possibly: u64,
 }
 
-/// Draws the operations of the core. `|` is a call, `>` its answer, `[===~~)` a lease with its uncertain
-/// end, `x` the answer that nothing explains.
+/// Draws the operations of the core. `|` is a call, `>` its answer, `[===~~)` a lease with its
+/// uncertain end, `x` the answer that nothing explains.
 pub(super) fn draw(history: &History, options: &Options, core: &Core) -> String {
     let ops: Vec<&Operation> = core.operations.iter().filter_map(|id| history.get(*id)).collect();
     let mut instants: BTreeSet<u64> = BTreeSet::new();

@@ -1,9 +1,9 @@
 //! Reports: why a history is wrong, in the vocabulary of locks.
 //!
-//! [`Report`] gathers what a person needs to understand a violation: one sentence, the few operations
-//! that contradict each other, a drawing, the states that were possible just before and why each failed, how to
-//! run it again, and how much the run has tried at all. [`html`](html()) makes a page of the report, with a drawing of the whole
-//! history.
+//! [`Report`] gathers what a person needs to understand a violation: one sentence, the few
+//! operations that contradict each other, a drawing, the states that were possible just before and
+//! why each failed, how to run it again, and how much the run has tried at all. [`html`](html())
+//! makes a page of the report, with a drawing of the whole history.
 
 mod core;
 mod evidence;
@@ -52,7 +52,8 @@ pub struct Report {
     listing: String,
     /// The text given to [`because`](Self::because).
     details: String,
-    /// Only for the page: how the failure came about, in plain words, and a table of the steps as HTML.
+    /// Only for the page: how the failure came about, in plain words, and a table of the steps as
+    /// HTML.
     story: Option<(String, String)>,
     /// The limit that ended the check without a verdict.
     limit: Option<String>,
@@ -88,8 +89,8 @@ impl Report {
         report
     }
 
-    /// Makes this the report of a violation that the lock checker can't find, such as one of a service that uses locks.
-    /// `sentence` says what is wrong, and `details` explains it.
+    /// Makes this the report of a violation that the lock checker can't find, such as one of a
+    /// service that uses locks. `sentence` says what is wrong, and `details` explains it.
     #[must_use]
     pub fn because(self, sentence: impl Into<String>, details: impl Into<String>) -> Self {
         Self { word: "violation", sentence: Some(sentence.into()), details: details.into(), ..self }
@@ -116,7 +117,8 @@ impl Report {
     }
 }
 
-/// The sentence of the report: the guarantee that the core breaks, or if no invariant finds one, why nothing explains its last operation.
+/// The sentence of the report: the guarantee that the core breaks, or if no invariant finds one,
+/// why nothing explains its last operation.
 fn sentence(history: &History, options: &Options, core: &Core) -> String {
     let bounds = Bounds::default();
     let in_core = |found: &&Broken| found.operations.iter().all(|op| core.operations.contains(op));

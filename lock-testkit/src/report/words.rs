@@ -73,7 +73,8 @@ fn outcome(op: &Operation) -> String {
     }
 }
 
-/// Writes the states that were possible just before the answer that nothing explains, and why each failed.
+/// Writes the states that were possible just before the answer that nothing explains, and why each
+/// failed.
 pub(super) fn states(f: &mut fmt::Formatter<'_>, impasse: &Impasse) -> fmt::Result {
     writeln!(f, "possible just before the answer of #{} at {} ns:", impasse.op.0, impasse.at_ns)?;
     for state in &impasse.states {

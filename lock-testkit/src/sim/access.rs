@@ -1,5 +1,5 @@
-//! Requests of clients to a store: the data that the locks protect, not the lock server. The store carries out every request that
-//! reaches it, even if the client has crashed since.
+//! Requests of clients to a store: the data that the locks protect, not the lock server. The store
+//! carries out every request that reaches it, even if the client has crashed since.
 
 use std::{future, sync::Arc, time::Duration};
 
@@ -20,9 +20,10 @@ fn way(leg: Leg, changes: &[(Leg, Change)], ttl: Duration) -> Way {
 }
 
 impl Node {
-    /// Stops at the [point](Self::point) of this name, then has a store do `work`, and waits for the answer. If the future is
-    /// dropped at the point, nothing is sent. If it is dropped later, the store does `work` nevertheless. Beside the answer,
-    /// `work` returns how the data looks afterwards.
+    /// Stops at the [point](Self::point) of this name, then has a store do `work`, and waits for
+    /// the answer. If the future is dropped at the point, nothing is sent. If it is dropped later,
+    /// the store does `work` nevertheless. Beside the answer, `work` returns how the data looks
+    /// afterwards.
     pub(crate) async fn access<R: Send + 'static>(
         &self,
         name: &str,
@@ -35,8 +36,8 @@ impl Node {
         }
     }
 
-    /// As [`access`](Self::access), but the request or the answer can get lost. The result is then `None`, after the timeout of
-    /// an operation.
+    /// As [`access`](Self::access), but the request or the answer can get lost. The result is then
+    /// `None`, after the timeout of an operation.
     pub(crate) async fn try_access<R: Send + 'static>(
         &self,
         name: &str,

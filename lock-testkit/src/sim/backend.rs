@@ -12,8 +12,9 @@ use crate::call::{Answer, Ask, backend_by_call};
 
 /// A client's connection to the lock server.
 ///
-/// A call without an answer within the operation's timeout fails with an unknown effect, because its request may still arrive.
-/// Dropping a call does not take the request back either. If the call waited for a key, one more message ends the wait.
+/// A call without an answer within the operation's timeout fails with an unknown effect, because
+/// its request may still arrive. Dropping a call does not take the request back either. If the call
+/// waited for a key, one more message ends the wait.
 #[derive(Debug)]
 pub(super) struct SimBackend {
     pub(super) world: Arc<World>,
@@ -26,7 +27,8 @@ pub(super) struct SimBackend {
     pub(super) listeners: Arc<RevocationListeners>,
 }
 
-/// How far two clocks may drift apart, in parts per million. It is used to date the grants of waiters.
+/// How far two clocks may drift apart, in parts per million. It is used to date the grants of
+/// waiters.
 const DRIFT_PPM: u32 = 10_000;
 
 impl SimBackend {
@@ -76,8 +78,9 @@ impl SimBackend {
     }
 }
 
-/// Converts the date of a grant from the server's clock to the client's. The new date is never later than the grant: the request
-/// was `sent` before it `came` to the server, and the client's clock runs at most `DRIFT_PPM` slower than the server's.
+/// Converts the date of a grant from the server's clock to the client's. The new date is never
+/// later than the grant: the request was `sent` before it `came` to the server, and the client's
+/// clock runs at most `DRIFT_PPM` slower than the server's.
 fn dated(grant: Grant, sent: Timestamp, came: Timestamp) -> Grant {
     let waited = grant.since.since(came);
     let since = sent + waited.saturating_mul(1_000_000 - DRIFT_PPM) / 1_000_000;

@@ -11,8 +11,9 @@ use futures::{FutureExt as _, channel::oneshot::Receiver};
 
 use super::{message::Reply, world::World};
 
-/// A request that was sent, and the wait for its reply, which is `None` if the connection broke. Dropping the call does not take
-/// the request back. But if the call waits for a key, the drop notifies the server, which removes the call from the queue.
+/// A request that was sent, and the wait for its reply, which is `None` if the connection broke.
+/// Dropping the call does not take the request back. But if the call waits for a key, the drop
+/// notifies the server, which removes the call from the queue.
 pub(super) struct Call {
     pub(super) world: Arc<World>,
     pub(super) number: u64,

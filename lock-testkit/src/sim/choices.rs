@@ -4,11 +4,11 @@ use std::{fmt, str::FromStr};
 
 use crate::generate::mix;
 
-/// The choices of a run, in the order in which they were made. 0 is always the plainest choice: first come first served, no
-/// delay, no fault. After the last number, every choice is 0.
+/// The choices of a run, in the order in which they were made. 0 is always the plainest choice:
+/// first come first served, no delay, no fault. After the last number, every choice is 0.
 ///
-/// A run records its choices, and [`Sim::choices`](super::Sim::choices) repeats them. Their text is short: numbers with commas,
-/// where `0x5` means five zeros.
+/// A run records its choices, and [`Sim::choices`](super::Sim::choices) repeats them. Their text is
+/// short: numbers with commas, where `0x5` means five zeros.
 ///
 /// ```
 /// use leasehold_testkit::sim::Choices;

@@ -11,7 +11,8 @@ use super::{
 };
 
 impl World {
-    /// Records that a client claims to hold a key. The claim is checked now, and at the last instant for which `probe` confirms it.
+    /// Records that a client claims to hold a key. The claim is checked now, and at the last
+    /// instant for which `probe` confirms it.
     pub(super) fn claim(
         &self,
         (client, life): (u32, u32),
@@ -30,7 +31,8 @@ impl World {
         state.events.put(now, Event::Claim(number));
     }
 
-    /// Reports every other client that believes it holds this key now, unless its lease was taken away.
+    /// Reports every other client that believes it holds this key now, unless its lease was taken
+    /// away.
     fn report_other_holders(&self, client: u32, key: &LockKey, token: FencingToken) {
         let mut state = self.state();
         let mut others = Vec::new();
@@ -91,8 +93,8 @@ impl World {
         }
         let until = probe().filter(|until| clock.now() < *until);
         let Some(until) = until else { return self.end_claim(number, probe) };
-        // Ask the server also before the end of the client's belief, because a lease that is renewed again and again never
-        // reaches its end.
+        // Ask the server also before the end of the client's belief, because a lease that is
+        // renewed again and again never reaches its end.
         if !has(&key, token) && !self.is_excused(&key, token) {
             let (key, token, at_ns) = (key.to_string(), token.get(), now.as_nanos());
             self.state().findings.push(Finding::NotHeld { client, key, token, at_ns });
@@ -130,15 +132,16 @@ impl World {
         drop(probes);
     }
 
-    /// Whether the lease may have ended early for a reason that the client could not know: it was taken away, or the server lost
-    /// its data.
+    /// Whether the lease may have ended early for a reason that the client could not know: it was
+    /// taken away, or the server lost its data.
     fn is_excused(&self, key: &LockKey, token: FencingToken) -> bool {
         let last = self.state().host.last_data_loss;
         self.was_taken_away(key, token) || self.was_granted_before(key, token, last)
     }
 
-    /// Whether the key may have been granted again after this lease, because the lease was revoked, the server's clock was set,
-    /// or the server lost its data and did not wait until the lost leases were over.
+    /// Whether the key may have been granted again after this lease, because the lease was revoked,
+    /// the server's clock was set, or the server lost its data and did not wait until the lost
+    /// leases were over.
     fn was_taken_away(&self, key: &LockKey, token: FencingToken) -> bool {
         let state = self.state();
         let (step, loss) = (state.host.last_step, state.host.last_data_loss);
@@ -150,7 +153,8 @@ impl World {
         self.was_granted_before(key, token, last)
     }
 
-    /// Whether the lease was requested before `at`. A grant that is not on record counts as older than anything.
+    /// Whether the lease was requested before `at`. A grant that is not on record counts as older
+    /// than anything.
     fn was_granted_before(
         &self,
         key: &LockKey,

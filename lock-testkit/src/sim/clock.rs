@@ -12,7 +12,8 @@ use leasehold::{Clock, Sleep, Timestamp, VirtualClock};
 
 /// A machine's view of the true time.
 ///
-/// Unlike other clocks, it can be set, also back. That happens to the server's clock and to the wall clocks of clients.
+/// Unlike other clocks, it can be set, also back. That happens to the server's clock and to the
+/// wall clocks of clients.
 #[derive(Clone, Debug)]
 pub(super) struct LocalClock(Arc<Shared>);
 
@@ -31,7 +32,8 @@ struct State {
     waiting: BTreeMap<u64, Waker>,
 }
 
-/// What the clock shows: `local` at the instant `truth`, and from there at a rate of `1 + ppm / 10⁶`.
+/// What the clock shows: `local` at the instant `truth`, and from there at a rate of
+/// `1 + ppm / 10⁶`.
 #[derive(Clone, Copy, Debug)]
 struct View {
     truth: u64,

@@ -7,7 +7,8 @@ use std::{collections::BTreeSet, ops::AddAssign, sync::Arc};
 pub struct Coverage {
     /// How many leases the server granted.
     pub granted: u64,
-    /// How many leases ran out before their client released them. Leases of clients that crashed don't count.
+    /// How many leases ran out before their client released them. Leases of clients that crashed
+    /// don't count.
     pub outlived: u64,
     /// The names of the [points](super::Node::point) that clients reached.
     pub points: BTreeSet<Arc<str>>,

@@ -84,10 +84,12 @@ pub fn generate_plan(
     PlanHunt { kinds, clients, points, faults, ..PlanHunt::default() }.plan(seed)
 }
 
-/// Runs plan after plan until one breaks something, then shrinks that plan: first to fewer and simpler faults, then to fewer
-/// [choices](Choices) other than 0, until nothing more can be left out.
+/// Runs plan after plan until one breaks something, then shrinks that plan: first to fewer and
+/// simpler faults, then to fewer [choices](Choices) other than 0, until nothing more can be left
+/// out.
 ///
-/// `run` gets an [`Attempt`] and must simulate it, for example with [`Sim::attempt`](super::Sim::attempt):
+/// `run` gets an [`Attempt`] and must simulate it, for example with
+/// [`Sim::attempt`](super::Sim::attempt):
 ///
 /// ```
 /// use leasehold_testkit::{selftest::broken::{BrokenBackend, Bug}, sim::{PlanHunt, Sim, hunt_plans}};
@@ -126,7 +128,8 @@ pub fn hunt_plans(hunt: &PlanHunt, mut run: impl FnMut(&Attempt) -> Run) -> Plan
     PlanSearchResult { plans: hunt.plans, failure: None }
 }
 
-/// One run that [`hunt_plans`] asks for: a [`SimReplay`] whose choices may be missing. If they are, the seed decides them.
+/// One run that [`hunt_plans`] asks for: a [`SimReplay`] whose choices may be missing. If they are,
+/// the seed decides them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attempt {
     /// The seed.

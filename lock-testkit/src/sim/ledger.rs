@@ -13,7 +13,8 @@ pub(super) struct Claims {
     pub(super) revoked: BTreeMap<LockKey, Timestamp>,
 }
 
-/// Returns until when the client believes in its lease, by its own clock; `None` if it no longer does.
+/// Returns until when the client believes in its lease, by its own clock; `None` if it no longer
+/// does.
 pub(super) type Probe = Box<dyn Fn() -> Option<Timestamp> + Send>;
 
 pub(super) struct Claim {
@@ -23,13 +24,14 @@ pub(super) struct Claim {
     pub(super) token: FencingToken,
     /// `None` while it is being called, and when the claim is not checked any more.
     pub(super) probe: Option<Probe>,
-    /// Whether the client no longer believes in the lease. The next message that it receives can change that.
+    /// Whether the client no longer believes in the lease. The next message that it receives can
+    /// change that.
     pub(super) ended: bool,
 }
 
 impl Claims {
-    /// Takes the ended claims of a client that has received a message, as indices. They must be checked again, because after the
-    /// message the client may believe in these leases again.
+    /// Takes the ended claims of a client that has received a message, as indices. They must be
+    /// checked again, because after the message the client may believe in these leases again.
     pub(super) fn take_ended(&mut self, client: u32) -> Vec<usize> {
         let ended = |claim: &mut Claim| {
             claim.client == client && std::mem::take(&mut claim.ended) && claim.probe.is_some()

@@ -1,15 +1,19 @@
-//! A deterministic simulator: clients, clocks, a network and a server, and what goes wrong with them.
+//! A deterministic simulator: clients, clocks, a network and a server, and what goes wrong with
+//! them.
 //!
-//! A [`Sim`] runs the code of some clients (each is a [`Node`]) against a backend behind a simulated network, on virtual time and
-//! on one thread. One seed decides everything: which task runs next, how long messages take, how far clocks are apart. The same
-//! seed gives the same run, byte for byte. A [`SimReplay`] describes a run in one line of text.
+//! A [`Sim`] runs the code of some clients (each is a [`Node`]) against a backend behind a
+//! simulated network, on virtual time and on one thread. One seed decides everything: which task
+//! runs next, how long messages take, how far clocks are apart. The same seed gives the same run,
+//! byte for byte. A [`SimReplay`] describes a run in one line of text.
 //!
-//! A [`FaultPlan`] says what goes wrong and when: for example a pause of the holder of a lease, at a renewal or before a write.
-//! [`plans`] makes plans at random. [`hunt_plans`] looks for one that breaks something, and shrinks it.
+//! A [`FaultPlan`] says what goes wrong and when: for example a pause of the holder of a lease, at
+//! a renewal or before a write. [`plans`] makes plans at random. [`hunt_plans`] looks for one that
+//! breaks something, and shrinks it.
 //!
-//! A run has a stormy phase with faults, and then a calm one without, in which every client must finish. Four checks judge the
-//! run ([`Run::findings`]). The lock checker checks the answers of the server. What clients believed ([`Node::watch`]) must agree
-//! with the leases on the server. No unused lease may be left on the server. And clients can report failures themselves
+//! A run has a stormy phase with faults, and then a calm one without, in which every client must
+//! finish. Four checks judge the run ([`Run::findings`]). The lock checker checks the answers of
+//! the server. What clients believed ([`Node::watch`]) must agree with the leases on the server. No
+//! unused lease may be left on the server. And clients can report failures themselves
 //! ([`Node::fail`]).
 //!
 //! The guide is `docs/simulator.md`.

@@ -51,7 +51,8 @@ impl World {
             state.forget_wait(id, now);
             state.give_back(id, now);
         }
-        // If no deadline ends the wait within the run, the client must notice by itself that a message was lost.
+        // If no deadline ends the wait within the run, the client must notice by itself that a
+        // message was lost.
         let (horizon, calm) = self.settings.phases();
         let notices_after = (within > horizon + calm).then(|| self.settings.op_timeout());
         state.calls.insert(number, Open { client, answer, lost: false, ends, notices_after });
@@ -62,7 +63,8 @@ impl World {
         call
     }
 
-    /// Carries out the faults that wait for this request. Returns the changes to the request, and those to its reply.
+    /// Carries out the faults that wait for this request. Returns the changes to the request, and
+    /// those to its reply.
     fn strike_call(&self, state: &mut State, client: u32, ask: &Ask) -> (Vec<Change>, Vec<Change>) {
         let changes = self.occur(state, Occasion::Message(ask.operation()), client);
         let (mut there, mut back) = (Vec::new(), Vec::new());
@@ -100,7 +102,8 @@ impl World {
         }
     }
 
-    /// Sends the server's answer back. `asked_at` is the true instant at which the request reached the server.
+    /// Sends the server's answer back. `asked_at` is the true instant at which the request reached
+    /// the server.
     pub(super) fn answer(&self, letter: &Letter, asked_at: Timestamp, reply: Reply) {
         let now = self.now();
         let mut state = self.state();
@@ -152,7 +155,8 @@ impl World {
         let _unheard = open.answer.send(Some(reply));
     }
 
-    /// Records that a caller dropped its call. If the call waited for a key, the server is notified.
+    /// Records that a caller dropped its call. If the call waited for a key, the server is
+    /// notified.
     pub(super) fn hang_up(&self, call: u64, client: u32, life: u32, waits: bool) {
         let now = self.now();
         let mut state = self.state();
@@ -241,6 +245,7 @@ impl RevocationListener for Push {
             state.events.put(at, Event::Revoked { client, id });
         }
     }
-    /// Does nothing. A listener expects the instant of a step on its own clock, which the simulated server does not know.
+    /// Does nothing. A listener expects the instant of a step on its own clock, which the simulated
+    /// server does not know.
     fn clock_stepped(&self, _by: Duration, _seen: Timestamp) {}
 }

@@ -17,9 +17,9 @@ use super::{
 
 /// One client: a machine with its own clock, a process on it, and a connection to the server.
 ///
-/// The code of the client gets its node from [`Sim::run`](super::Sim::run). Cloning is cheap, and clones are the same client.
-/// Tokio's tasks and timers are part of the simulation, and so are those of [`runtime`](Self::runtime). Sockets and threads are
-/// not.
+/// The code of the client gets its node from [`Sim::run`](super::Sim::run). Cloning is cheap, and
+/// clones are the same client. Tokio's tasks and timers are part of the simulation, and so are
+/// those of [`runtime`](Self::runtime). Sockets and threads are not.
 #[derive(Clone)]
 pub struct Node {
     pub(super) world: Arc<World>,
@@ -49,20 +49,22 @@ impl Node {
         &self.runtime
     }
 
-    /// The client's wall clock, which faults can set, also back. Never compute the end of a lease from it.
+    /// The client's wall clock, which faults can set, also back. Never compute the end of a lease
+    /// from it.
     #[must_use]
     pub fn wall_clock(&self) -> Arc<dyn Clock> {
         Arc::clone(&self.wall)
     }
 
-    /// The lock server as a backend: behind the simulated network, and on this client's runtime. Its calls are recorded.
+    /// The lock server as a backend: behind the simulated network, and on this client's runtime.
+    /// Its calls are recorded.
     #[must_use]
     pub fn backend(&self) -> Arc<dyn LockBackend> {
         Arc::clone(&self.backend)
     }
 
-    /// Settings that fit the run: its [ttl](super::Sim::ttl) is the default and the longest ttl of a lease, and an operation
-    /// times out after a fifth of it.
+    /// Settings that fit the run: its [ttl](super::Sim::ttl) is the default and the longest ttl of
+    /// a lease, and an operation times out after a fifth of it.
     pub fn config(&self) -> ConfigBuilder {
         let settings = &self.world.settings;
         Config::builder()
@@ -75,7 +77,8 @@ impl Node {
     /// A locker with [these settings](Self::config).
     ///
     /// # Panics
-    /// If the run's [ttl](super::Sim::ttl) is too short for the default drift allowance: below 3 ms.
+    /// If the run's [ttl](super::Sim::ttl) is too short for the default drift allowance: below 3
+    /// ms.
     #[must_use]
     pub fn locker(&self) -> Locker {
         let config = self.config().build();
@@ -90,10 +93,12 @@ impl Node {
         Locker::from_arc(self.backend(), config)
     }
 
-    /// Marks a place that plans can name (`pause holder for 2 ttl before write`), and lets other tasks run.
+    /// Marks a place that plans can name (`pause holder for 2 ttl before write`), and lets other
+    /// tasks run.
     ///
-    /// Put one wherever a pause would matter, above all between the check of a lease and the work that the lease protects. A name
-    /// begins with a small letter; small letters, digits, `_` and `-` may follow.
+    /// Put one wherever a pause would matter, above all between the check of a lease and the work
+    /// that the lease protects. A name begins with a small letter; small letters, digits, `_` and
+    /// `-` may follow.
     pub async fn point(&self, name: &str) {
         let _no_message = self.arrive_at(name, Sends::Nothing);
         self.let_others_run().await;
@@ -111,7 +116,8 @@ impl Node {
         .await;
     }
 
-    /// Records that the client reached a point. Returns how faults change the messages that it sends from there.
+    /// Records that the client reached a point. Returns how faults change the messages that it
+    /// sends from there.
     pub(super) fn arrive_at(&self, name: &str, sends: Sends) -> Vec<(Leg, Change)> {
         let world = &self.world;
         let now = world.now().as_nanos();
@@ -129,20 +135,21 @@ impl Node {
         changes
     }
 
-    /// Checks this lease from now on, up to the last instant at which it says that it is valid. The run fails with
-    /// [`Finding::NotHeld`] if the server ended the lease earlier, and with [`Finding::TwoHolders`] if two watched leases are
-    /// valid on one key at once.
+    /// Checks this lease from now on, up to the last instant at which it says that it is valid. The
+    /// run fails with [`Finding::NotHeld`] if the server ended the lease earlier, and with
+    /// [`Finding::TwoHolders`] if two watched leases are valid on one key at once.
     ///
-    /// Only for exclusive leases. It is no failure if a lease ended early because it was revoked, the server lost its data, or
-    /// the server's clock was set.
+    /// Only for exclusive leases. It is no failure if a lease ended early because it was revoked,
+    /// the server lost its data, or the server's clock was set.
     pub fn watch<B: LockBackend + ?Sized>(&self, lease: &Lease<B>) {
         let (key, token) = (lease.key().clone(), lease.token());
         let lease = lease.clone();
         self.claim(key, token, move || lease.is_valid().then(|| lease.valid_until()));
     }
 
-    /// As [`watch`](Self::watch), for code that holds a lease without a [`Lease`]. `until` returns until when the code believes
-    /// that it has the lease, on this client's clock, or `None` if it no longer does.
+    /// As [`watch`](Self::watch), for code that holds a lease without a [`Lease`]. `until` returns
+    /// until when the code believes that it has the lease, on this client's clock, or `None` if it
+    /// no longer does.
     pub fn claim(
         &self,
         key: LockKey,
@@ -162,7 +169,8 @@ impl Node {
         self.world.step(Step::Words { client: self.client, words: words.into() });
     }
 
-    /// The true time since the run began, for histories and final checks. A real client could not know it.
+    /// The true time since the run began, for histories and final checks. A real client could not
+    /// know it.
     #[must_use]
     pub fn true_time(&self) -> Timestamp {
         self.world.now()

@@ -9,16 +9,20 @@ use crate::{check::lock::Options, generate, history::History};
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Run {
-    /// The requests of the clients and the answers that they received, in true time, for people and reports.
+    /// The requests of the clients and the answers that they received, in true time, for people and
+    /// reports.
     pub history: History,
-    /// The requests that reached the server and its answers, which the lock checker judges. It ends where the specification can't
-    /// judge the rest, for example at a failover or when the server's clock is set back: both can make ended leases live again.
+    /// The requests that reached the server and its answers, which the lock checker judges. It ends
+    /// where the specification can't judge the rest, for example at a failover or when the server's
+    /// clock is set back: both can make ended leases live again.
     pub server: History,
-    /// The options with which the lock checker judged `server`, such as how far the server's clock was from true time.
+    /// The options with which the lock checker judged `server`, such as how far the server's clock
+    /// was from true time.
     pub options: Options,
     /// The faults that happened, in order.
     pub faults: Vec<FaultNote>,
-    /// The faults of the plan that did not happen, because their moment never came or there was no client to strike.
+    /// The faults of the plan that did not happen, because their moment never came or there was no
+    /// client to strike.
     pub missed: Vec<Fault>,
     /// What the clients did. If they did little, a run without findings proves little.
     pub coverage: Coverage,
@@ -54,8 +58,8 @@ impl Run {
             || self.trace.steps().any(|(_, step)| matches!(step, super::Step::Lost { .. }))
     }
 
-    /// Whether `again`, a second run of the same replay, has the same trace and the same findings. If not,
-    /// [`Finding::Unrepeatable`] becomes the first finding.
+    /// Whether `again`, a second run of the same replay, has the same trace and the same findings.
+    /// If not, [`Finding::Unrepeatable`] becomes the first finding.
     pub(crate) fn is_repeated_by(&mut self, again: &Self) -> bool {
         let same = self.trace == again.trace && self.findings == again.findings;
         if !same {
@@ -66,7 +70,8 @@ impl Run {
     }
 }
 
-/// Everything that decides a run of a [`Sim`](super::Sim) with given settings: the seed, the fault plan, and the choices.
+/// Everything that decides a run of a [`Sim`](super::Sim) with given settings: the seed, the fault
+/// plan, and the choices.
 ///
 /// Reports print it as text. [`Sim::again`](super::Sim::again) repeats the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -123,11 +128,11 @@ pub enum ParseReplayError {
 pub struct FaultNote {
     /// When it began, in nanoseconds of true time.
     pub from_ns: u64,
-    /// When it ended, in nanoseconds of true time: equal to `from_ns` for a fault that takes no time, `u64::MAX` for one that
-    /// never ended.
+    /// When it ended, in nanoseconds of true time: equal to `from_ns` for a fault that takes no
+    /// time, `u64::MAX` for one that never ended.
     pub to_ns: u64,
-    /// The number of the client that the fault struck, from 1. `None` for the server and for several clients, and also if the
-    /// plan sets or skews the clock of `client N`.
+    /// The number of the client that the fault struck, from 1. `None` for the server and for
+    /// several clients, and also if the plan sets or skews the clock of `client N`.
     pub client: Option<u32>,
     /// What it was, in the words of the plan.
     pub words: Arc<str>,
@@ -161,8 +166,8 @@ pub enum Finding {
         /// When the second client began to believe so, in nanoseconds.
         at_ns: u64,
     },
-    /// G5: all clients have finished, but a lease is still on the server. Its client has not crashed, and no lost or duplicated
-    /// message explains the lease.
+    /// G5: all clients have finished, but a lease is still on the server. Its client has not
+    /// crashed, and no lost or duplicated message explains the lease.
     Orphan {
         /// The number of the client that was granted it, from 1.
         client: u32,
@@ -185,8 +190,8 @@ pub enum Finding {
         /// When, in nanoseconds.
         at_ns: u64,
     },
-    /// These clients wait for something outside the simulation, such as a thread. Nothing in the simulation woke
-    /// them until the run ended.
+    /// These clients wait for something outside the simulation, such as a thread. Nothing in the
+    /// simulation woke them until the run ended.
     Foreign {
         /// The numbers of the clients, from 1.
         clients: Vec<u32>,
@@ -195,7 +200,8 @@ pub enum Finding {
     },
     /// Another thread woke a task, or blocking work did not end. Such a run can't be repeated.
     Thread,
-    /// A run that failed went differently when it was repeated. The text says what was wrong the first time.
+    /// A run that failed went differently when it was repeated. The text says what was wrong the
+    /// first time.
     Unrepeatable(String),
     /// The code of a client or the server panicked.
     Panicked {
@@ -207,10 +213,11 @@ pub enum Finding {
     /// Your own code reported this sentence: a client by [`Node::fail`](super::Node::fail), or
     /// [`Subject::holds`](crate::harness::Subject::holds).
     Failed(String),
-    /// [`Subject::holds`](crate::harness::Subject::holds) panicked with this message, so it is unknown whether the service is right.
+    /// [`Subject::holds`](crate::harness::Subject::holds) panicked with this message, so it is
+    /// unknown whether the service is right.
     Unjudged(String),
-    /// Without any fault, requests to a [harness](crate::harness)'s service waited for each other's keys, for a sixth of a ttl or
-    /// more. Only a timeout or the end of a lease could end that.
+    /// Without any fault, requests to a [harness](crate::harness)'s service waited for each other's
+    /// keys, for a sixth of a ttl or more. Only a timeout or the end of a lease could end that.
     Deadlock {
         /// The waits. Each is for the key that the next one holds.
         cycle: Vec<Wait>,
@@ -220,8 +227,9 @@ pub enum Finding {
 }
 
 impl Finding {
-    /// Names the check that made this finding, in a few words. Two runs with the same words probably have the same flaw. For
-    /// [`Failed`](Self::Failed), the words are those before the first digit or colon of the user's sentence.
+    /// Names the check that made this finding, in a few words. Two runs with the same words
+    /// probably have the same flaw. For [`Failed`](Self::Failed), the words are those before the
+    /// first digit or colon of the user's sentence.
     #[must_use]
     pub fn check(&self) -> String {
         match self {

@@ -148,19 +148,20 @@ impl Server {
         Arc::clone(&self.state().made.backend)
     }
 
-    /// Ends the history that is judged, because the specification does not cover what follows. For example, ended leases live
-    /// again after the clock was set back or a replica took over.
+    /// Ends the history that is judged, because the specification does not cover what follows. For
+    /// example, ended leases live again after the clock was set back or a replica took over.
     pub(super) fn stop_judging(&self) {
         self.state().stop_judging(&self.recording);
     }
 
-    /// The requests that reached the server and its answers, as far as the specification can judge them.
+    /// The requests that reached the server and its answers, as far as the specification can judge
+    /// them.
     pub(super) fn history(&self) -> History {
         self.state().judged.clone().unwrap_or_else(|| self.recording.history())
     }
 
-    /// Handles a request of this client (from 1). The first poll hands the request to the backend. Dropping the future gives up
-    /// the wait for a key.
+    /// Handles a request of this client (from 1). The first poll hands the request to the backend.
+    /// Dropping the future gives up the wait for a key.
     pub(super) fn handle(
         &self,
         client: usize,
@@ -186,7 +187,8 @@ impl Server {
     pub(super) fn lose_data(&self) {
         let mut state = self.state();
         state.forwarder = None;
-        // The specification knows no loss of data, so the loss is recorded as a revocation of every key.
+        // The specification knows no loss of data, so the loss is recorded as a revocation of every
+        // key.
         let loss = Recorder::over(Arc::clone(&state.made.backend), self.recording.clone(), "loss");
         match loss.admin() {
             Some(admin) if state.judged.is_none() => {
@@ -200,7 +202,8 @@ impl Server {
         self.begin(&mut state, made);
     }
 
-    /// Replaces the server by a replica that lacks the last `lost` writes. No call may be in progress.
+    /// Replaces the server by a replica that lacks the last `lost` writes. No call may be in
+    /// progress.
     pub(super) fn fail_over(&self, lost: u32) {
         let mut state = self.state();
         state.stop_judging(&self.recording);

@@ -48,11 +48,11 @@ impl Default for Settings {
     }
 }
 
-/// Random faults, in addition to those of the [fault plan](super::FaultPlan). Each number says how often a fault happens, in a
-/// thousand cases.
+/// Random faults, in addition to those of the [fault plan](super::FaultPlan). Each number says how
+/// often a fault happens, in a thousand cases.
 ///
-/// Plans find more mistakes than storms, because random pauses rarely hit the moment that matters. A storm adds faults at moments
-/// that plans leave out.
+/// Plans find more mistakes than storms, because random pauses rarely hit the moment that matters.
+/// A storm adds faults at moments that plans leave out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Storm {
     /// Of a thousand messages, how many are lost.
@@ -63,7 +63,8 @@ pub struct Storm {
     pub reorder: u32,
     /// Of a thousand messages, how many are delivered twice.
     pub duplicate: u32,
-    /// Of a thousand grants and arrivals at a [point](super::Node::point), how many pause the client, for up to two ttls.
+    /// Of a thousand grants and arrivals at a [point](super::Node::point), how many pause the
+    /// client, for up to two ttls.
     pub pause: u32,
 }
 

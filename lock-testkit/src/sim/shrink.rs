@@ -35,8 +35,9 @@ pub(crate) struct Smallest<'a, T, X> {
     attempt: Rerun<'a, T, X>,
 }
 
-/// Shrinks the current value of this tree, in at most `most` tries: first to fewer and simpler parts, then to fewer choices other
-/// than 0, until nothing can be left out. `run` and `extra` are what `attempt` returned for that value.
+/// Shrinks the current value of this tree, in at most `most` tries: first to fewer and simpler
+/// parts, then to fewer choices other than 0, until nothing can be left out. `run` and `extra` are
+/// what `attempt` returned for that value.
 pub(crate) fn shrink<'a, T: Parts, X>(
     tree: impl ValueTree<Value = T>,
     (mut run, extra): (Run, X),
@@ -69,8 +70,8 @@ impl<T: Parts, X> Smallest<'_, T, X> {
         while self.leave_out() || self.choose_plainly() {}
     }
 
-    /// Runs these parts with these choices, and returns whether the run fails in the same way as the first. If so, it becomes the
-    /// smallest so far.
+    /// Runs these parts with these choices, and returns whether the run fails in the same way as
+    /// the first. If so, it becomes the smallest so far.
     fn fails(&mut self, parts: T, choices: Option<Choices>) -> bool {
         if self.tried >= self.most {
             return false;
@@ -84,8 +85,8 @@ impl<T: Parts, X> Smallest<'_, T, X> {
         fails
     }
 
-    /// Whether these parts fail in the same way with every choice 0, with the choices of the smallest run so far, or with those
-    /// of the seed.
+    /// Whether these parts fail in the same way with every choice 0, with the choices of the
+    /// smallest run so far, or with those of the seed.
     fn fails_somehow(&mut self, parts: &T) -> bool {
         let ways = [Some(Choices::default()), Some(self.run.replay.choices.clone()), None];
         ways.into_iter().any(|choices| self.fails(parts.clone(), choices))
@@ -104,7 +105,8 @@ impl<T: Parts, X> Smallest<'_, T, X> {
         any
     }
 
-    /// Sets ever shorter ranges of the choices to 0. Returns whether fewer choices other than 0 are left.
+    /// Sets ever shorter ranges of the choices to 0. Returns whether fewer choices other than 0 are
+    /// left.
     fn choose_plainly(&mut self) -> bool {
         let before = self.run.replay.choices.unusual();
         let mut stretch = self.run.replay.choices.numbers().len();

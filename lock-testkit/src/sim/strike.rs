@@ -12,7 +12,8 @@ use super::{
 };
 
 impl World {
-    /// Carries out the faults that wait for this occasion of this client. Returns the changes that they make to its message.
+    /// Carries out the faults that wait for this occasion of this client. Returns the changes that
+    /// they make to its message.
     pub(super) fn occur(
         &self,
         state: &mut State,
@@ -43,7 +44,8 @@ impl World {
         let _no_message = self.strike_nth(&mut state, place, subject);
     }
 
-    /// Carries out the fault at index `place`. Returns the change that it makes to a message, if any.
+    /// Carries out the fault at index `place`. Returns the change that it makes to a message, if
+    /// any.
     fn strike_nth(
         &self,
         state: &mut State,
@@ -62,7 +64,8 @@ impl World {
         }
     }
 
-    /// Carries out a fault, and notes it if it strikes somebody. `subject` is the client that the trigger is about.
+    /// Carries out a fault, and notes it if it strikes somebody. `subject` is the client that the
+    /// trigger is about.
     fn strike(&self, state: &mut State, fault: &Fault, subject: Option<u32>) {
         if fault.action.who().is_some_and(|who| owners(state, who, subject).is_empty()) {
             return;
@@ -176,10 +179,12 @@ impl World {
             self.server_clock.step(nanos);
             state.host.stepped_ns = state.host.stepped_ns.saturating_add(nanos.unsigned_abs());
             state.host.last_step = Some(self.now());
-            // In the specification, every lease lives for an instant at least. If steps add up to a ttl, a lease may not live at all.
+            // In the specification, every lease lives for an instant at least. If steps add up to a
+            // ttl, a lease may not live at all.
             let stepped = Duration::from_nanos(state.host.stepped_ns);
             if nanos < 0 || state.host.shortest_ttl.is_some_and(|ttl| stepped >= ttl) {
-                // Ahead of the other orders in the queue, because the driver carries them out when the clock is already set.
+                // Ahead of the other orders in the queue, because the driver carries them out when
+                // the clock is already set.
                 state.orders.push_front(Order::StopJudging);
             }
         }

@@ -46,7 +46,8 @@ impl State {
         self.record_run_out(now);
         let keys = request.keys().to_vec();
         let exclusive = matches!(request.mode(), Mode::Exclusive);
-        // The server has granted this lease, so every lease that excludes it has ended, even if its time is not up.
+        // The server has granted this lease, so every lease that excludes it has ended, even if its
+        // time is not up.
         self.end_leases(now, Ended::Forgotten, |_, other| {
             (exclusive || other.exclusive) && other.keys.iter().any(|key| keys.contains(key))
         });
@@ -117,7 +118,8 @@ impl State {
         }
     }
 
-    /// Counts the leases that ran out and were never released. Called when the clients have finished.
+    /// Counts the leases that ran out and were never released. Called when the clients have
+    /// finished.
     pub(super) fn count_unreleased(&mut self, now: Timestamp) {
         self.record_run_out(now);
         let open: Vec<_> = self
@@ -150,7 +152,8 @@ impl State {
 }
 
 impl World {
-    /// Records that a client received a grant or an extension, and believes in the lease until this true instant.
+    /// Records that a client received a grant or an extension, and believes in the lease until this
+    /// true instant.
     pub(super) fn believe(&self, client: u32, id: LeaseId, until: Timestamp) {
         let now = self.now().as_nanos();
         let mut state = self.state();

@@ -6,7 +6,8 @@ use leasehold::LockKey;
 
 use super::plan::Operation;
 
-/// Everything that a run decided and did, in order. Two runs with one seed have the same trace, byte for byte.
+/// Everything that a run decided and did, in order. Two runs with one seed have the same trace,
+/// byte for byte.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Trace(Vec<Line>);
 
@@ -96,8 +97,9 @@ pub(crate) enum Step {
         lease: u32,
         until_ns: u64,
     },
-    /// A store does what a client asked for under the leases `held`. `lease` is the one of them that matters most, `live` is
-    /// whether the server still has it, and `shows` is how the data looks afterwards.
+    /// A store does what a client asked for under the leases `held`. `lease` is the one of them
+    /// that matters most, `live` is whether the server still has it, and `shows` is how the data
+    /// looks afterwards.
     Does {
         client: u32,
         name: Arc<str>,

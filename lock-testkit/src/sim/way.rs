@@ -34,8 +34,8 @@ impl Way {
         way
     }
 
-    /// Returns when the message arrives; without faults it would arrive at `at`. `last` is the latest arrival on the same
-    /// connection, and is updated.
+    /// Returns when the message arrives; without faults it would arrive at `at`. `last` is the
+    /// latest arrival on the same connection, and is updated.
     pub(super) fn arrival(&self, at: Timestamp, last: &mut Timestamp) -> Timestamp {
         let at = at + self.delay;
         if self.overtaken {

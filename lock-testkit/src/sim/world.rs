@@ -26,7 +26,8 @@ use super::{
 };
 use crate::{call::Ask, execute::Incoming};
 
-/// What the driver, the nodes and the network share. The mutex of the state is never locked while the user's code runs.
+/// What the driver, the nodes and the network share. The mutex of the state is never locked while
+/// the user's code runs.
 #[derive(Debug)]
 pub(super) struct World {
     /// The true time. The clocks of the machines differ from it.
@@ -121,7 +122,8 @@ pub(super) struct Letter {
     pub(super) within: Duration,
     /// How faults will change the reply.
     pub(super) reply: Vec<Change>,
-    /// The server's epoch when the request was sent. Every restart of the server begins a new epoch.
+    /// The server's epoch when the request was sent. Every restart of the server begins a new
+    /// epoch.
     pub(super) epoch: u32,
     /// Whether this is the second copy of a duplicated request.
     pub(super) copy: bool,
@@ -202,14 +204,16 @@ pub(super) struct Open {
     pub(super) lost: bool,
     /// The lease that the call releases, if it is a release.
     pub(super) ends: Option<LeaseId>,
-    /// How long after the loss of a message the client notices it. Only for a wait that no deadline ends within the run.
+    /// How long after the loss of a message the client notices it. Only for a wait that no deadline
+    /// ends within the run.
     pub(super) notices_after: Option<Duration>,
 }
 
 /// What the simulation knows of a grant.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GrantNote {
-    /// When the request reached the server. Any later change of the server's clock can affect the lease.
+    /// When the request reached the server. Any later change of the server's clock can affect the
+    /// lease.
     pub(super) asked: Timestamp,
     pub(super) client: u32,
     pub(super) life: u32,
@@ -292,7 +296,8 @@ impl Events {
         errands.map(|((at, _), _)| *at).next_back()
     }
 
-    /// Removes and returns the events of faults: the beginnings and the ends that are still to come.
+    /// Removes and returns the events of faults: the beginnings and the ends that are still to
+    /// come.
     pub(super) fn take_ends(&mut self) -> Vec<Event> {
         let ends = |event: &Event| matches!(event, Event::Over(..) | Event::Fault(_));
         let places = self.queue.iter().filter(|(_, event)| ends(event));

@@ -82,7 +82,8 @@ macro_rules! capability {
     };
 }
 
-/// The future that runs a case. The cases of the family `spec` are vectors, all others are functions in `cases`.
+/// The future that runs a case. The cases of the family `spec` are vectors, all others are
+/// functions in `cases`.
 macro_rules! run {
     (spec $case:ident $trial:ident) => {
         spec::keeps_to($trial, stringify!($case))

@@ -1,12 +1,16 @@
 //! The macro `conformance!`, which makes the tests of the conformance suite for a backend.
 
-/// Tests a backend with the conformance suite: makes a `#[test]` function for each [`Case`](crate::suite::Case), with the name of the case.
+/// Tests a backend with the conformance suite: makes a `#[test]` function for each
+/// [`Case`](crate::suite::Case), with the name of the case.
 ///
-/// The first argument is an expression that makes a [`Fixture`](crate::suite::Fixture), which starts the backend. Every test makes its own.
+/// The first argument is an expression that makes a [`Fixture`](crate::suite::Fixture), which
+/// starts the backend. Every test makes its own.
 ///
-/// In the `without` list, write each capability that your backend does not declare among its [`Capabilities`](leasehold::Capabilities), with
-/// a reason. The cases that need such a capability become ignored tests with this reason. One more test,
-/// `the_without_list_is_exactly_what_the_backend_lacks`, fails if the list names too much or too little.
+/// In the `without` list, write each capability that your backend does not declare among its
+/// [`Capabilities`](leasehold::Capabilities), with a reason. The cases that need such a capability
+/// become ignored tests with this reason. One more test,
+/// `the_without_list_is_exactly_what_the_backend_lacks`, fails if the list names too much or too
+/// little.
 ///
 /// ```
 /// # mod conformance {
@@ -24,7 +28,8 @@
 /// # }
 /// ```
 ///
-/// To test with several fixtures, give each a module. These two test one backend as an `Arc<T>` and as an `Arc<dyn LockBackend>`:
+/// To test with several fixtures, give each a module. These two test one backend as an `Arc<T>` and
+/// as an `Arc<dyn LockBackend>`:
 ///
 /// ```
 /// # use leasehold_testkit::suite::{Erased, Fixture, InArc, Running};
@@ -68,10 +73,12 @@ macro_rules! conformance {
     };
 }
 
-/// Sorts the `without` list, so that `__conformance_test!` finds the reason for each capability at a fixed place.
+/// Sorts the `without` list, so that `__conformance_test!` finds the reason for each capability at
+/// a fixed place.
 ///
-/// There are seven places, each with `["reason"]`, or `[]` if the capability is not on the list: `$q` queue, `$s` shared, `$k` several keys,
-/// `$m` minimum hold, `$r` revoke, `$b` batch, `$d` downgrade. `$f` is the fixture.
+/// There are seven places, each with `["reason"]`, or `[]` if the capability is not on the list:
+/// `$q` queue, `$s` shared, `$k` several keys, `$m` minimum hold, `$r` revoke, `$b` batch, `$d`
+/// downgrade. `$f` is the fixture.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __sort_without_list {
@@ -111,7 +118,8 @@ macro_rules! __sort_without_list {
     };
 }
 
-/// Makes a test for each case. `$needs` lists the capabilities that the case needs, and `$without` is the sorted `without` list.
+/// Makes a test for each case. `$needs` lists the capabilities that the case needs, and `$without`
+/// is the sorted `without` list.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __conformance_tests {
@@ -120,10 +128,12 @@ macro_rules! __conformance_tests {
     };
 }
 
-/// Makes the test for one case. If a capability that the case needs is on the `without` list, the test is ignored, with the reason there.
+/// Makes the test for one case. If a capability that the case needs is on the `without` list, the
+/// test is ignored, with the reason there.
 ///
-/// The needed capabilities are looked up one after the other. For each, the macro calls itself with `@reason` and what the sorted list has for
-/// the capability: `["reason"]`, or `[]` if the backend has the capability.
+/// The needed capabilities are looked up one after the other. For each, the macro calls itself with
+/// `@reason` and what the sorted list has for the capability: `["reason"]`, or `[]` if the backend
+/// has the capability.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __conformance_test {

@@ -6,8 +6,8 @@ use leasehold::{
     runtime::OsEntropy,
 };
 
-/// Puts a [`FencedStore`] to the test, and panics where it breaks a promise. It only uses names that nobody else has, so other users of
-/// the store are not disturbed.
+/// Puts a [`FencedStore`] to the test, and panics where it breaks a promise. It only uses names
+/// that nobody else has, so other users of the store are not disturbed.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -75,7 +75,8 @@ fn stale(shown: Fence, newest: Fence) -> StaleFence {
     StaleFence { shown: shown.token, newest: newest.token }
 }
 
-/// Otherwise a paused holder could write between the read and the write of the next holder, and its update would be lost.
+/// Otherwise a paused holder could write between the read and the write of the next holder, and its
+/// update would be lost.
 async fn a_read_alone_raises_the_fence(value: Value<'_, impl FencedStore + ?Sized>) {
     let (first, next) = (writer(1, 1), writer(2, 2));
     assert_eq!(value.read(first).await, Ok(None));

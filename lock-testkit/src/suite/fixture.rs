@@ -28,13 +28,15 @@ pub trait Fixture: Send + Sync {
     /// The backend that is put to the test.
     type Backend: LockBackend;
 
-    /// Starts the backend. This runs on a tokio runtime that has [`threads`](Self::threads) threads and lives as long as the case.
+    /// Starts the backend. This runs on a tokio runtime that has [`threads`](Self::threads) threads
+    /// and lives as long as the case.
     ///
     /// A server may be shared between cases: their keys are random, and nothing is ever flushed.
     fn start(&self) -> impl Future<Output = Running<Self::Backend>> + Send;
 
-    /// How many threads the runtime of a case has. The default is 1, with which one run is like another.
-    /// A backend that blocks its thread, for example by [`block_in_place`](tokio::task::block_in_place), needs more.
+    /// How many threads the runtime of a case has. The default is 1, with which one run is like
+    /// another. A backend that blocks its thread, for example by
+    /// [`block_in_place`](tokio::task::block_in_place), needs more.
     fn threads(&self) -> usize {
         1
     }
@@ -45,8 +47,8 @@ pub trait Fixture: Send + Sync {
 pub enum TestTime {
     /// This virtual clock: the cases turn it, and look at exact instants.
     Virtual(VirtualClock),
-    /// Tokio's time: the cases wait, and look only where the contract is certain. A fixture that calls
-    /// [`tokio::time::pause`] belongs here too.
+    /// Tokio's time: the cases wait, and look only where the contract is certain. A fixture that
+    /// calls [`tokio::time::pause`] belongs here too.
     Real,
 }
 
@@ -64,8 +66,8 @@ pub struct Running<B> {
 pub(crate) type Restart = Box<dyn FnMut() + Send>;
 
 impl<B> Running<B> {
-    /// A backend that uses this clock. If its calls take time on the clock, the suite lets that time pass, and the cases look only
-    /// where the contract is certain, as in real time.
+    /// A backend that uses this clock. If its calls take time on the clock, the suite lets that
+    /// time pass, and the cases look only where the contract is certain, as in real time.
     #[must_use]
     pub const fn on_virtual_time(backend: B, clock: VirtualClock) -> Self {
         Self::new(backend, TestTime::Virtual(clock))
@@ -81,8 +83,8 @@ impl<B> Running<B> {
         Self { backend, time, timeout: None, guard: None, second: None, restart: None }
     }
 
-    /// Keeps `guard` until the backend was dropped. Use it for what must be cleaned up then, such as a server that the fixture
-    /// started.
+    /// Keeps `guard` until the backend was dropped. Use it for what must be cleaned up then, such
+    /// as a server that the fixture started.
     #[must_use]
     pub fn with_guard(mut self, guard: impl Any + Send) -> Self {
         self.guard = Some(Box::new(guard));

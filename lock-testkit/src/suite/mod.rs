@@ -1,8 +1,10 @@
 //! The conformance suite: one case for each promise that a backend makes.
 //!
-//! To test a backend, call [`conformance!`](crate::conformance) in a test file of its crate. Each case becomes a test that can be run by
-//! its name. Most cases are [vectors](crate::vectors): lists of operations with their expected outcomes. The others are code. On a virtual
-//! clock, the cases check exact instants. In real time, they measure no durations, and check only what the contract makes certain.
+//! To test a backend, call [`conformance!`](crate::conformance) in a test file of its crate. Each
+//! case becomes a test that can be run by its name. Most cases are [vectors](crate::vectors): lists
+//! of operations with their expected outcomes. The others are code. On a virtual clock, the cases
+//! check exact instants. In real time, they measure no durations, and check only what the contract
+//! makes certain.
 //!
 //! The guarantees have the numbers of `docs/guarantees.md`:
 //!
@@ -19,8 +21,8 @@
 //! | generated | G8 | every call changes what it names, and nothing else |
 //! | inspect, extras | G8 | what a backend answers is true |
 //!
-//! The part of G3 about `is_valid` and `lost` is a promise of the `Locker`, not of a backend. G9 is a promise of the resource that checks the
-//! tokens: [`check_fenced_store`] tests such a store.
+//! The part of G3 about `is_valid` and `lost` is a promise of the `Locker`, not of a backend. G9 is
+//! a promise of the resource that checks the tokens: [`check_fenced_store`] tests such a store.
 
 mod case;
 mod cases;

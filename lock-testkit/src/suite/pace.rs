@@ -1,4 +1,5 @@
-//! Lets time pass for a backend whose calls take time on a virtual clock: a case that waits for an answer can't turn the clock.
+//! Lets time pass for a backend whose calls take time on a virtual clock: a case that waits for an
+//! answer can't turn the clock.
 
 use std::{convert::Infallible, pin::pin};
 
@@ -9,8 +10,9 @@ use leasehold::{
 
 use super::{Running, TestTime};
 
-/// The virtual clock, if calls of the backend take time on it. It must then be turned while a case runs, and `running` is set to real
-/// time: the cases can't know at which instant a call takes effect.
+/// The virtual clock, if calls of the backend take time on it. It must then be turned while a case
+/// runs, and `running` is set to real time: the cases can't know at which instant a call takes
+/// effect.
 pub(super) async fn clock_to_tick<B: LockBackend>(
     running: &mut Running<B>,
 ) -> Option<VirtualClock> {

@@ -96,7 +96,8 @@ pub fn run_case(fixture: &impl Fixture, name: &str) {
     run(fixture, case);
 }
 
-/// Compares the `without` list of [`conformance!`](crate::conformance) with the capabilities that the backend lacks.
+/// Compares the `without` list of [`conformance!`](crate::conformance) with the capabilities that
+/// the backend lacks.
 ///
 /// # Panics
 /// If they differ.

@@ -22,7 +22,8 @@ pub(super) async fn keeps_to(trial: &Trial, case: &str) {
     }
 }
 
-/// Runs the vector in a time that the suite does not control, and again with longer times if the machine was too slow for it.
+/// Runs the vector in a time that the suite does not control, and again with longer times if the
+/// machine was too slow for it.
 async fn run_in_backend_time(trial: &Trial, vector: &Vector) {
     // If nothing ends in the vector, its leases can be so long that no machine is too slow.
     let ends = vector.length() >= vector.shortest() / 2;

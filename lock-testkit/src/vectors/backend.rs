@@ -7,7 +7,8 @@ use leasehold::{Capability, Clock as _, KeyState, LockBackend, LockKey, Timestam
 
 use super::{Answer, Machine, Operation, Outcome, calls::Calls};
 
-/// A backend and its clock. It must be used within a single-threaded tokio runtime: waiters are tasks.
+/// A backend and its clock. It must be used within a single-threaded tokio runtime: waiters are
+/// tasks.
 #[derive(Debug)]
 pub struct BackendMachine {
     calls: Calls,

@@ -1,4 +1,5 @@
-//! The operations of a vector as calls to a backend. Each `acquire` is a task, so that it can wait during other calls.
+//! The operations of a vector as calls to a backend. Each `acquire` is a task, so that it can wait
+//! during other calls.
 
 use std::{mem::take, sync::Arc};
 

@@ -13,27 +13,32 @@ use leasehold::{
 /// All instants are durations since the vector began, and never go back.
 #[async_trait]
 pub trait Machine: Send {
-    /// Whether the implementation has this capability. Vectors that need a capability which it lacks are left out.
+    /// Whether the implementation has this capability. Vectors that need a capability which it
+    /// lacks are left out.
     fn can(&self, capability: Capability) -> bool;
 
-    /// Lets time pass until `at`, then does `operation`. Returns its outcome, and what happened to waiters since the last
-    /// operation.
+    /// Lets time pass until `at`, then does `operation`. Returns its outcome, and what happened to
+    /// waiters since the last operation.
     async fn apply(&mut self, at: Duration, operation: &Operation) -> Answer;
 
-    /// Reads the state of the key, and changes nothing. `at` is never later than that of the last operation.
+    /// Reads the state of the key, and changes nothing. `at` is never later than that of the last
+    /// operation.
     async fn inspect(&mut self, at: Duration, key: &LockKey) -> KeyState;
 
-    /// Waits a moment, and returns what happened to waiters since the last answer. `None` if waiting longer is useless.
+    /// Waits a moment, and returns what happened to waiters since the last answer. `None` if
+    /// waiting longer is useless.
     ///
-    /// Only a machine whose waiters may be granted after [`apply`](Self::apply) has returned needs this. By default, nothing
-    /// happens later.
+    /// Only a machine whose waiters may be granted after [`apply`](Self::apply) has returned needs
+    /// this. By default, nothing happens later.
     async fn later(&mut self) -> Option<Vec<Event>> {
         None
     }
 
-    /// Whether a lease ends at `ends`, given the time `remaining` that the last [`inspect`](Self::inspect) showed at `at`.
+    /// Whether a lease ends at `ends`, given the time `remaining` that the last
+    /// [`inspect`](Self::inspect) showed at `at`.
     ///
-    /// Only a machine that can't keep the vector's instants needs this. By default, the end must match exactly.
+    /// Only a machine that can't keep the vector's instants needs this. By default, the end must
+    /// match exactly.
     fn ends(&self, at: Duration, remaining: Duration, ends: Duration) -> bool {
         at + remaining == ends
     }

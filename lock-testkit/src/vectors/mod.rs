@@ -1,9 +1,10 @@
-//! Outcome vectors: lists of operations with their expected outcomes. Together they are the sequential specification, and can be run
-//! against every implementation of it.
+//! Outcome vectors: lists of operations with their expected outcomes. Together they are the
+//! sequential specification, and can be run against every implementation of it.
 //!
-//! The vectors and their format are in `spec` of this package. An implementation needs a small adapter, a [`Machine`]. For
-//! any [`LockBackend`](leasehold::LockBackend) on a virtual clock there is one already, [`BackendMachine`]. The
-//! [conformance suite](crate::suite) runs the vectors against every backend, on a virtual clock or in real time.
+//! The vectors and their format are in `spec` of this package. An implementation needs a small
+//! adapter, a [`Machine`]. For any [`LockBackend`](leasehold::LockBackend) on a virtual clock there
+//! is one already, [`BackendMachine`]. The [conformance suite](crate::suite) runs the vectors
+//! against every backend, on a virtual clock or in real time.
 //!
 //! ```
 //! use leasehold_memory::MemoryBackend;

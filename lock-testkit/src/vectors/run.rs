@@ -24,8 +24,8 @@ pub struct Mismatch {
     pub what: String,
 }
 
-/// Runs the vector on a machine in its empty state. Returns `false` if the machine [lacks](Machine::can) a capability
-/// that the vector needs.
+/// Runs the vector on a machine in its empty state. Returns `false` if the machine
+/// [lacks](Machine::can) a capability that the vector needs.
 ///
 /// # Errors
 /// The first step at which the machine's answer differs.
@@ -67,7 +67,8 @@ impl Runner<'_> {
             // The waiter that was granted first may report it last. The tokens show the order.
             events.sort_by_key(|event| step.then.iter().position(|then| self.fits(then, event)));
         }
-        // Waiters are checked first, because they may have been granted smaller tokens than the one in this outcome.
+        // Waiters are checked first, because they may have been granted smaller tokens than the one
+        // in this outcome.
         self.events(&step.then, &events)?;
         self.outcome(step, &outcome)?;
         for (key, expected) in &step.state {

@@ -12,7 +12,8 @@ pub(super) struct Tokens {
 }
 
 impl Tokens {
-    /// Notes a grant on these keys. The same label must have the same token, and on each key a greater label must have a greater token.
+    /// Notes a grant on these keys. The same label must have the same token, and on each key a
+    /// greater label must have a greater token.
     pub(super) fn granted(
         &mut self,
         keys: &[LockKey],

@@ -9,8 +9,8 @@ use crate::{
 
 const SLOTS: usize = 16_384;
 
-/// The node timeout in ms, and whether replicas leave their primary alone. What a server is gets known by pings, two in each timeout: these
-/// are for a Cluster that starts.
+/// The node timeout in ms, and whether replicas leave their primary alone. What a server is gets
+/// known by pings, two in each timeout: these are for a Cluster that starts.
 const EAGER: [&str; 2] = ["1000", "yes"];
 
 /// The defaults: on a busy machine a living server may not answer for seconds.
@@ -70,7 +70,8 @@ impl Node {
         format!("redis://127.0.0.1:{}", self.port)
     }
 
-    /// Its slot map: the first and last slot of each range, and the ids of the servers that have it, the primary first.
+    /// Its slot map: the first and last slot of each range, and the ids of the servers that have
+    /// it, the primary first.
     fn slots(&self) -> Vec<([usize; 2], Vec<String>)> {
         let ranges = self.server.command(&["CLUSTER", "SLOTS"]).list().into_iter();
         ranges
@@ -163,7 +164,8 @@ impl Cluster {
         usize::try_from(slot).unwrap()
     }
 
-    /// The number of the primary that has the slot. A server may lose one for a moment when an old claim reaches it.
+    /// The number of the primary that has the slot. A server may lose one for a moment when an old
+    /// claim reaches it.
     pub fn owner(&self, slot: usize) -> usize {
         let has_it = |node: &Node| node.sees([slot, slot], &node.id);
         let mut owner = None;
@@ -174,7 +176,8 @@ impl Cluster {
         owner.unwrap()
     }
 
-    /// From now on this primary has all slots from the first to the last. What lies in them stays where it is.
+    /// From now on this primary has all slots from the first to the last. What lies in them stays
+    /// where it is.
     pub fn give(&self, [first, last]: [usize; 2], to: usize) {
         let (range, to) = ([first, last].map(|slot| slot.to_string()), &self.nodes[to]);
         for node in &self.nodes {
@@ -213,8 +216,9 @@ impl Cluster {
         }
     }
 
-    /// Has a replica take over from its primary, and waits until all know what these two are now: a server counts votes only of those that it
-    /// takes for primaries. They vote against a successor if they voted for another one of the same primary less than two node timeouts ago.
+    /// Has a replica take over from its primary, and waits until all know what these two are now: a
+    /// server counts votes only of those that it takes for primaries. They vote against a successor
+    /// if they voted for another one of the same primary less than two node timeouts ago.
     pub fn take_over(&self, replica: usize, primary: usize) {
         let [next, last] = [replica, primary].map(|number| &self.nodes[number]);
         next.server.command(&["CLUSTER", "FAILOVER"]);

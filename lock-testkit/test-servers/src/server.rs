@@ -1,5 +1,5 @@
-//! A real `redis-server` (or `valkey-server`) of a test's own: started on a socket of its own, ended with the value,
-//! also by a panic.
+//! A real `redis-server` (or `valkey-server`) of a test's own: started on a socket of its own,
+//! ended with the value, also by a panic.
 
 use std::{
     env, fs,
@@ -201,7 +201,8 @@ impl Drop for RedisServer {
     }
 }
 
-/// A port that nobody uses, below those that systems give to outgoing connections: one of these could take it before its server does.
+/// A port that nobody uses, below those that systems give to outgoing connections: one of these
+/// could take it before its server does.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     const FIRST: u32 = 10_000;

@@ -1,4 +1,5 @@
-//! A headless Chromium, spoken to over a pipe: its DevTools protocol is JSON messages that end with a zero byte.
+//! A headless Chromium, spoken to over a pipe: its DevTools protocol is JSON messages that end with
+//! a zero byte.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
@@ -182,7 +183,8 @@ impl Chromium {
         self.eval(expression) == json!(true)
     }
 
-    /// The pointer moves, goes down or up, or its wheel turns (`delta`), at this point of the window.
+    /// The pointer moves, goes down or up, or its wheel turns (`delta`), at this point of the
+    /// window.
     pub(crate) fn pointer(&mut self, kind: &str, (x, y): (f64, f64), delta: f64) {
         let held = u8::from(kind != "mouseReleased" && kind != "mouseWheel");
         let mut params = json!({ "type": kind, "x": x, "y": y, "deltaX": 0, "deltaY": delta });
@@ -222,7 +224,8 @@ impl Chromium {
 
 impl Drop for Chromium {
     fn drop(&mut self) {
-        // Asked to close it ends its children and leaves its profile alone, which then can be removed.
+        // Asked to close it ends its children and leaves its profile alone, which then can be
+        // removed.
         let closing = b"{\"id\":0,\"method\":\"Browser.close\"}\0";
         if self.input.write_all(closing).is_err() || std::thread::panicking() {
             self.child.kill().ok();

@@ -65,7 +65,8 @@ pub(crate) fn click(browser: &mut Chromium, id: &str) {
     browser.pointer("mouseReleased", point, 0.0);
 }
 
-/// Each operation of the core is inside the window and its number is painted there in the colour of what is wrong.
+/// Each operation of the core is inside the window and its number is painted there in the colour of
+/// what is wrong.
 pub(crate) fn assert_the_violation_is_visible(browser: &mut Chromium) {
     let count = browser.number("core.length");
     assert!(count >= 2.0, "{count} operations in the core");

@@ -1,4 +1,5 @@
-//! The HTML report in a real browser: `./test --browser`, or `cargo test --test browser -- --ignored`.
+//! The HTML report in a real browser: `./test --browser`, or
+//! `cargo test --test browser -- --ignored`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests")]
 

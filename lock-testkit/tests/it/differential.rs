@@ -4,8 +4,8 @@ use leasehold_testkit::selftest::differential::{compare, random_history};
 
 use crate::searches::seeds;
 
-/// One of four tests, so that they share the machine's cores; every twentieth history goes to the general checker,
-/// which is the slowest.
+/// One of four tests, so that they share the machine's cores; every twentieth history goes to the
+/// general checker, which is the slowest.
 fn agree(quarter: usize) {
     let (mut allowed, mut refused) = (0, 0);
     for seed in seeds(2_000).skip(quarter).step_by(4) {

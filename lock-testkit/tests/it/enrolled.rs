@@ -1,5 +1,5 @@
-//! The testkit's own wrappers keep every promise of the backend in them, and so does the backend that the
-//! broken ones deviate from.
+//! The testkit's own wrappers keep every promise of the backend in them, and so does the backend
+//! that the broken ones deviate from.
 
 use std::time::Duration;
 

@@ -52,7 +52,8 @@ fn many_leases_that_end_together_are_followed_as_one() {
     assert!(check(&history.finish(), &Options::default()).verdict.is_ok());
 }
 
-/// Each may have left a lease that lives until then, and of all these only the one that ends last matters.
+/// Each may have left a lease that lives until then, and of all these only the one that ends last
+/// matters.
 #[test]
 fn dropped_reads_do_not_multiply() {
     let history = |refused_at| {

@@ -1,4 +1,5 @@
-//! Generated programs: the same every time, text and back, minimal when they fail, and no alarm on what is correct.
+//! Generated programs: the same every time, text and back, minimal when they fail, and no alarm on
+//! what is correct.
 
 use std::{
     env,

@@ -80,7 +80,8 @@ fn is_case(name: &str) -> bool {
     name.starts_with('g') && name[1..].starts_with(|c: char| c.is_ascii_digit())
 }
 
-/// The words in backquotes in the lists, which may go over several lines, of each section that is a guarantee.
+/// The words in backquotes in the lists, which may go over several lines, of each section that is a
+/// guarantee.
 fn cited(text: &str) -> Cited {
     let mut cited = Cited::new();
     let mut section = None;

@@ -201,7 +201,8 @@ fn who_loses_a_grant_loses_its_place() {
     assert!(barging(false).is_violation(), "nothing was granted that could be lost");
 }
 
-/// The random histories that compare the checkers have such grants: else comparing would show nothing.
+/// The random histories that compare the checkers have such grants: else comparing would show
+/// nothing.
 #[test]
 fn random_histories_of_servers_have_late_grants() {
     let only_on_a_server = |seed: &u64| {

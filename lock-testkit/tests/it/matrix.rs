@@ -1,5 +1,5 @@
-//! Every backend of the workspace is enrolled in the conformance suite: an `impl LockBackend for` in `lock-*/src`
-//! must be named in a test file that calls `conformance!`.
+//! Every backend of the workspace is enrolled in the conformance suite: an `impl LockBackend for`
+//! in `lock-*/src` must be named in a test file that calls `conformance!`.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,5 @@
-//! A minimum hold begins when somebody hears of the grant: every checker says so, on a virtual clock and on a server.
+//! A minimum hold begins when somebody hears of the grant: every checker says so, on a virtual
+//! clock and on a server.
 
 use leasehold_testkit::{
     check::{

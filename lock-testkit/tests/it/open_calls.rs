@@ -31,7 +31,8 @@ fn releasing(lease: impl Into<String>) -> Call {
     Call::Release { lease: lease.into().into(), key: "k".into() }
 }
 
-/// A client takes the key, makes `open` calls that nobody answers, and is gone; another one takes the key in turns.
+/// A client takes the key, makes `open` calls that nobody answers, and is gone; another one takes
+/// the key in turns.
 fn history(open: u64, call: impl Fn(u64) -> Call) -> History {
     let mut history = HistoryBuilder::new();
     let first = history.invoke(0, CRASHED, Call::TryAcquire(exclusive("first", 5_000))).unwrap();

@@ -22,7 +22,8 @@ fn granting(times: usize) -> (MockLockBackend, VirtualClock) {
     (mock, clock)
 }
 
-/// What the test says that has this body, on an executor of its own as every test; `None` if it passes.
+/// What the test says that has this body, on an executor of its own as every test; `None` if it
+/// passes.
 fn failure<F: Future<Output = ()>>(body: impl Fn() -> F) -> Option<String> {
     let said = [1, 4].map(|threads| {
         let mut executor = match threads {

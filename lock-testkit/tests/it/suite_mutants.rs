@@ -1,4 +1,5 @@
-//! The suite's own test: backends with one flaw each, and every one fails a case of the guarantee it breaks.
+//! The suite's own test: backends with one flaw each, and every one fails a case of the guarantee
+//! it breaks.
 
 use leasehold::{LockBackend, Runtime};
 use leasehold_memory::MemoryBackend;

@@ -1,5 +1,5 @@
-//! A backend of somebody else, in one file: exclusive leases in one map, waiting by polling. The last
-//! lines enrol it.
+//! A backend of somebody else, in one file: exclusive leases in one map, waiting by polling. The
+//! last lines enrol it.
 
 use std::{
     collections::BTreeMap,

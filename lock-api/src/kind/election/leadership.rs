@@ -6,8 +6,9 @@ use crate::{FencingToken, Guard, Holder, Lease, LeaseInfo, LockBackend, Release,
 
 /// Leads until it is dropped, resigned or lost. Dropping it resigns in the background.
 ///
-/// It derefs to the [`Lease`]: stop when its [`lost`](Lease::lost) is ready. No other candidate can lead before that, except after a
-/// revocation: then two leaders can overlap, and the resource must compare their terms.
+/// It derefs to the [`Lease`]: stop when its [`lost`](Lease::lost) is ready. No other candidate can
+/// lead before that, except after a revocation: then two leaders can overlap, and the resource must
+/// compare their terms.
 #[must_use = "dropping a leadership resigns it"]
 pub struct Leadership<B: LockBackend + ?Sized = dyn LockBackend>(Guard<B>);
 
@@ -16,7 +17,8 @@ impl<B: LockBackend + ?Sized> Leadership<B> {
         Self(guard)
     }
 
-    /// The term: a number greater than that of every leader before. Send it along, so that resources can refuse earlier leaders.
+    /// The term: a number greater than that of every leader before. Send it along, so that
+    /// resources can refuse earlier leaders.
     #[must_use]
     pub fn term(&self) -> FencingToken {
         self.0.token()
@@ -37,8 +39,8 @@ impl<B: LockBackend + ?Sized> Leadership<B> {
     /// Ends the leader's work and makes room for the next, as [`Guard::finish`].
     ///
     /// # Errors
-    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the leadership was over before this call, so that somebody else may have led at
-    /// the same time.
+    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the leadership was over before this call, so
+    /// that somebody else may have led at the same time.
     ///
     /// # Cancellation safety
     /// The release goes on in the background.
@@ -57,7 +59,8 @@ impl<B: LockBackend + ?Sized> Leadership<B> {
         self.resign().await
     }
 
-    /// Makes room for the next and waits for the answer: [`Release::NotHeld`] if the leadership had been lost before.
+    /// Makes room for the next and waits for the answer: [`Release::NotHeld`] if the leadership had
+    /// been lost before.
     ///
     /// # Errors
     /// As [`Guard::release`].

@@ -1,7 +1,7 @@
 //! One leader at a time: an exclusive lease that is kept alive, and watched.
 //!
-//! [`leadership`] is what the leader holds, [`observe`] what the others see, [`mod@run`] a loop that campaigns again after a loss, and
-//! [`owner`] an election as an owner lock.
+//! [`leadership`] is what the leader holds, [`observe`] what the others see, [`mod@run`] a loop
+//! that campaigns again after a loss, and [`owner`] an election as an owner lock.
 
 mod leadership;
 mod observe;
@@ -18,15 +18,18 @@ pub use observe::LeaderChanges;
 use self::owner::Owner;
 use crate::{IntoLockKey, LockBackend, LockKey, LockRequest, Locker, Result};
 
-/// An election: at most one of the candidates leads, and when it stops, the next one does. Made by [`Locker::election`].
+/// An election: at most one of the candidates leads, and when it stops, the next one does. Made by
+/// [`Locker::election`].
 ///
-/// The leader holds an exclusive lease, which is renewed until it [resigns](Leadership::resign). Its term is the fencing token: each later
-/// leader has a greater one. A leader that can't renew its lease learns of the loss from its own clock, before anybody else can lead. But
-/// its last work can still reach a resource later. So send the term along, and let the resource refuse older ones (see
-/// [`fenced`](crate::fenced)).
+/// The leader holds an exclusive lease, which is renewed until it [resigns](Leadership::resign).
+/// Its term is the fencing token: each later leader has a greater one. A leader that can't renew
+/// its lease learns of the loss from its own clock, before anybody else can lead. But its last work
+/// can still reach a resource later. So send the term along, and let the resource refuse older ones
+/// (see [`fenced`](crate::fenced)).
 ///
-/// The other candidates wait in the backend's queue, or poll if it has none. After the `max_lifetime` of the [`Config`](crate::Config) a
-/// leader's lease is not renewed any more, and ends after one ttl at the most.
+/// The other candidates wait in the backend's queue, or poll if it has none. After the
+/// `max_lifetime` of the [`Config`](crate::Config) a leader's lease is not renewed any more, and
+/// ends after one ttl at the most.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -55,7 +58,8 @@ pub struct Election<B: LockBackend + ?Sized = dyn LockBackend> {
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// The election of this name, which is a key like any other. A bad key is reported when the election is used.
+    /// The election of this name, which is a key like any other. A bad key is reported when the
+    /// election is used.
     #[must_use]
     pub fn election(&self, key: impl IntoLockKey) -> Election<B> {
         let (locker, key) = (self.clone(), key.into_lock_key());
@@ -64,15 +68,17 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 impl<B: LockBackend + ?Sized> Election<B> {
-    /// How long after a leader's crash the next one leads, at the latest. The leader renews its lease after a third of this time.
+    /// How long after a leader's crash the next one leads, at the latest. The leader renews its
+    /// lease after a third of this time.
     #[must_use]
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// What this candidate calls itself, which others see in [`leader`](Self::leader) and [`owner`](Self::owner()). This makes it a
-    /// separate candidate: an ownership that it had stays with its other clones, and ends if there are none.
+    /// What this candidate calls itself, which others see in [`leader`](Self::leader) and
+    /// [`owner`](Self::owner()). This makes it a separate candidate: an ownership that it had stays
+    /// with its other clones, and ends if there are none.
     #[must_use]
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = Some(label.into());
@@ -80,7 +86,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
         self
     }
 
-    /// Shows in the metrics who leads: `leasehold_family_leases` under this name is 1 where the leader is, and 0 elsewhere.
+    /// Shows in the metrics who leads: `leasehold_family_leases` under this name is 1 where the
+    /// leader is, and 0 elsewhere.
     #[must_use]
     pub const fn family(mut self, name: &'static str) -> Self {
         self.family = Some(name);
@@ -90,9 +97,10 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// Waits until this candidate leads, however long that takes.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad key, ttl or label; [`Closed`](crate::ErrorKind::Closed) after a shutdown;
-    /// [`Contended`](crate::ErrorKind::Contended) only if the `Config` has a backoff with a number of attempts; or the backend failed.
-    /// [`run`](Self::run) tries again after failures that pass.
+    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad key, ttl or label;
+    /// [`Closed`](crate::ErrorKind::Closed) after a shutdown;
+    /// [`Contended`](crate::ErrorKind::Contended) only if the `Config` has a backoff with a number
+    /// of attempts; or the backend failed. [`run`](Self::run) tries again after failures that pass.
     ///
     /// # Cancellation safety
     /// The candidate withdraws, and nothing stays behind.

@@ -20,8 +20,8 @@ use crate::{Error, LockBackend, Result, runtime::Exclusive};
 const EVERY: Duration = Duration::from_secs(1);
 
 impl<B: LockBackend + ?Sized> Election<B> {
-    /// The current leader, then each new one: `None` when nobody leads. The leader is read once a second, so of several changes within a
-    /// second only the last is seen.
+    /// The current leader, then each new one: `None` when nobody leads. The leader is read once a
+    /// second, so of several changes within a second only the last is seen.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -86,7 +86,8 @@ impl<B: LockBackend + ?Sized> Watch<B> {
     }
 }
 
-/// The changes of a leader, made by [`Election::observe`]: a stream that never ends, not even after an error.
+/// The changes of a leader, made by [`Election::observe`]: a stream that never ends, not even after
+/// an error.
 #[must_use = "streams do nothing unless polled"]
 pub struct LeaderChanges(Exclusive<BoxStream<'static, Result<Option<Leader>>>>);
 

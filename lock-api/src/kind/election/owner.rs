@@ -1,4 +1,5 @@
-//! The owner lock: one of many processes is the owner, and each process checks whether it is the owner before it acts.
+//! The owner lock: one of many processes is the owner, and each process checks whether it is the
+//! owner before it acts.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -9,21 +10,23 @@ use crate::{Holder, LockBackend, Release, Result, observe};
 
 /// The ownership that an [`Election`] and its clones hold, if they do.
 pub(super) struct Owner<B: LockBackend + ?Sized> {
-    /// Locked while the ownership changes, so that two clones that claim it at once don't refuse each other.
+    /// Locked while the ownership changes, so that two clones that claim it at once don't refuse
+    /// each other.
     changing: sync::Mutex<()>,
     leadership: Mutex<Option<Leadership<B>>>,
 }
 
 impl<B: LockBackend + ?Sized> Election<B> {
-    /// Claims the ownership without waiting, and keeps it until [`resign_ownership`](Self::resign_ownership), or until this election and all
-    /// its clones are dropped. Returns whether this election is the owner now, also if it was before.
+    /// Claims the ownership without waiting, and keeps it until
+    /// [`resign_ownership`](Self::resign_ownership), or until this election and all its clones are
+    /// dropped. Returns whether this election is the owner now, also if it was before.
     ///
     /// Keep the election in a variable. `locker.election(key).claim().await?` drops it, and with it
     /// the ownership, before the work begins: every process would do the work. A warning is logged
     /// when an election is dropped as the owner.
     ///
-    /// Call `resign_ownership` before [`Locker::shutdown`](crate::Locker::shutdown), which otherwise waits for the ownership until its
-    /// timeout.
+    /// Call `resign_ownership` before [`Locker::shutdown`](crate::Locker::shutdown), which
+    /// otherwise waits for the ownership until its timeout.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -69,21 +72,24 @@ impl<B: LockBackend + ?Sized> Election<B> {
         Ok(owns)
     }
 
-    /// Whether this election is certainly the owner, by the clock at this call and without asking the backend. Your process can pause
-    /// between this answer and what you do with it. Only the [`term`](Self::owner_term) protects the resource then.
+    /// Whether this election is certainly the owner, by the clock at this call and without asking
+    /// the backend. Your process can pause between this answer and what you do with it. Only the
+    /// [`term`](Self::owner_term) protects the resource then.
     #[must_use]
     pub fn is_owner(&self) -> bool {
         self.owner.leadership().as_ref().is_some_and(Leadership::is_leader)
     }
 
-    /// The fencing token of the ownership, for the resource to check; `None` if this election is not the owner.
+    /// The fencing token of the ownership, for the resource to check; `None` if this election is
+    /// not the owner.
     #[must_use]
     pub fn owner_term(&self) -> Option<crate::FencingToken> {
         let leadership = self.owner.leadership();
         leadership.as_ref().filter(|it| it.is_leader()).map(Leadership::term)
     }
 
-    /// The current owner, as the backend sees it: the label that the owner gave itself, its host and its process.
+    /// The current owner, as the backend sees it: the label that the owner gave itself, its host
+    /// and its process.
     ///
     /// # Errors
     /// As [`leader`](Self::leader).
@@ -106,15 +112,17 @@ impl<B: LockBackend + ?Sized> Election<B> {
         self.claim().await
     }
 
-    /// Gives the ownership up, and returns whether there was one. If a clone is just [claiming](Self::claim) it, this waits for the clone.
-    /// It never ends the ownership of another candidate: [`Locker::revoke`](crate::Locker::revoke) does that.
+    /// Gives the ownership up, and returns whether there was one. If a clone is just
+    /// [claiming](Self::claim) it, this waits for the clone. It never ends the ownership of another
+    /// candidate: [`Locker::revoke`](crate::Locker::revoke) does that.
     ///
     /// # Errors
-    /// The backend failed. If the effect is unknown, the ownership may last until its ttl. This election is no longer the owner in any
-    /// case.
+    /// The backend failed. If the effect is unknown, the ownership may last until its ttl. This
+    /// election is no longer the owner in any case.
     ///
     /// # Cancellation safety
-    /// If this is dropped while it waits for a clone, nothing changes. If it is dropped after that, the release goes on in the background.
+    /// If this is dropped while it waits for a clone, nothing changes. If it is dropped after that,
+    /// the release goes on in the background.
     pub async fn resign_ownership(&self) -> Result<bool> {
         let _changing = self.owner.changing.lock().await;
         let leadership = self.owner.leadership().take();

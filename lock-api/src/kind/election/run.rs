@@ -16,12 +16,14 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from
 const CALM: Duration = Duration::from_secs(60);
 
 impl<B: LockBackend + ?Sized> Election<B> {
-    /// Campaigns, runs `body` while this candidate leads, resigns, and returns what the body returned. If the leadership is lost, the body
-    /// is dropped at its next await, and the candidate campaigns again. It also campaigns again, after a pause, if the backend fails in a
+    /// Campaigns, runs `body` while this candidate leads, resigns, and returns what the body
+    /// returned. If the leadership is lost, the body is dropped at its next await, and the
+    /// candidate campaigns again. It also campaigns again, after a pause, if the backend fails in a
     /// way that passes. The token of the body's lease is the term.
     ///
-    /// A [`shutdown`](crate::Locker::shutdown) drops the body, too, so that the next candidate leads at once. If the body must finish in
-    /// its own way, ask it to stop, and await it, before the shutdown.
+    /// A [`shutdown`](crate::Locker::shutdown) drops the body, too, so that the next candidate
+    /// leads at once. If the body must finish in its own way, ask it to stop, and await it, before
+    /// the shutdown.
     ///
     /// For an `async move` closure that has state of its own, use [`lead`](Self::lead).
     ///
@@ -41,7 +43,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// ```
     ///
     /// # Errors
-    /// Those of [`campaign`](Self::campaign) for which another try can't help: a bad argument, missing permissions, a shutdown.
+    /// Those of [`campaign`](Self::campaign) for which another try can't help: a bad argument,
+    /// missing permissions, a shutdown.
     ///
     /// # Cancellation safety
     /// The body is dropped and the leadership resigned in the background.
@@ -63,8 +66,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
         }
     }
 
-    /// As [`run`](Self::run), for an async closure with state of its own, which it keeps from term to term. The future owns all it needs,
-    /// so it can be spawned.
+    /// As [`run`](Self::run), for an async closure with state of its own, which it keeps from term
+    /// to term. The future owns all it needs, so it can be spawned.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -162,7 +165,8 @@ impl<'a> Terms<'a> {
                 tracing::info!(%error, "no longer the leader, campaigning again");
                 self.delays = self.pauses.delays(self.runtime.entropy());
             }
-            // A server that lost its data grants greater tokens again as soon as its clock has caught up.
+            // A server that lost its data grants greater tokens again as soon as its clock has
+            // caught up.
             Err(error) if error.is_retryable() || error.kind() == ErrorKind::FenceRegressed => {
                 if self.is_new_failure(&error) {
                     tracing::warn!(%error, "campaign failed, trying again");
@@ -176,7 +180,8 @@ impl<'a> Terms<'a> {
         None
     }
 
-    /// Notes the failure. Returns whether it differs from the last one, or comes more than `CALM` later.
+    /// Notes the failure. Returns whether it differs from the last one, or comes more than `CALM`
+    /// later.
     fn is_new_failure(&mut self, error: &Error) -> bool {
         let (kind, code, last) =
             (error.kind(), error.code().map(str::to_owned), self.runtime.now());

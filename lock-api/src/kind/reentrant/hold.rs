@@ -31,7 +31,8 @@ impl<B: LockBackend + ?Sized> Hold<B> {
         hold
     }
 
-    /// Makes sure that the lease does what `request` asks for, if need be by an extension. Fails if it can't.
+    /// Makes sure that the lease does what `request` asks for, if need be by an extension. Fails if
+    /// it can't.
     pub(super) async fn covers(&self, request: &LockRequest<B>) -> Result<()> {
         let (wanted, share) = (request.share(), *self.share());
         if share.0 != Mode::Exclusive && share != wanted {
@@ -75,8 +76,8 @@ impl<B: LockBackend + ?Sized> Hold<B> {
     }
 }
 
-/// One of the guards of a lease that a [`ReentrantScope`](super::ReentrantScope) holds. Dropping the last one releases the lease in the
-/// background.
+/// One of the guards of a lease that a [`ReentrantScope`](super::ReentrantScope) holds. Dropping
+/// the last one releases the lease in the background.
 ///
 /// It derefs to the [`Lease`].
 #[must_use = "a dropped guard lets go of its lease"]
@@ -99,11 +100,12 @@ impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
         Arc::strong_count(&self.0)
     }
 
-    /// Turns a write lock into a read lock, as [`Guard::downgrade`]. From then on, the key can be taken in the scope only to read.
+    /// Turns a write lock into a read lock, as [`Guard::downgrade`]. From then on, the key can be
+    /// taken in the scope only to read.
     ///
     /// # Errors
-    /// [`Invalid`](ErrorKind::Invalid) while the scope has other guards on the key, under which somebody may write; else as
-    /// [`Guard::downgrade`].
+    /// [`Invalid`](ErrorKind::Invalid) while the scope has other guards on the key, under which
+    /// somebody may write; else as [`Guard::downgrade`].
     ///
     /// # Cancellation safety
     /// The lease may be a read lock already, and the scope treats it as one.
@@ -125,7 +127,8 @@ impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
     /// Ends the work under the lease; the last guard releases it, as [`Guard::finish`] does.
     ///
     /// # Errors
-    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call, and no other guard holds it.
+    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call, and no
+    /// other guard holds it.
     ///
     /// # Cancellation safety
     /// The release goes on in the background.
@@ -136,7 +139,8 @@ impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
         }
     }
 
-    /// Drops this guard. The last guard releases the lease, and waits for the answer. `None` if other guards still hold the lease.
+    /// Drops this guard. The last guard releases the lease, and waits for the answer. `None` if
+    /// other guards still hold the lease.
     ///
     /// # Errors
     /// As [`Guard::release`].

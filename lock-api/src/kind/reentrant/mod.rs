@@ -16,12 +16,13 @@ use crate::{
     GuardSet, IntoLockKey, Lease, Limit, LockBackend, LockKey, LockRequest, Locker, Mode, Result,
 };
 
-/// Code that may share leases. Taking a key that the scope already holds gives another guard of the same lease, which is released when its
-/// last guard is dropped.
+/// Code that may share leases. Taking a key that the scope already holds gives another guard of the
+/// same lease, which is released when its last guard is dropped.
 ///
-/// A scope is a value, not a thread and not a task. You can pass it on across awaits and into `spawn`. Code without the scope waits like
-/// everybody else. Clones are the same scope. If a lease is lost, the scope can't take its key again while a guard of that lease is left,
-/// because the code that took it first works under the old token.
+/// A scope is a value, not a thread and not a task. You can pass it on across awaits and into
+/// `spawn`. Code without the scope waits like everybody else. Clones are the same scope. If a lease
+/// is lost, the scope can't take its key again while a guard of that lease is left, because the
+/// code that took it first works under the old token.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -78,26 +79,31 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 impl<B: LockBackend + ?Sized> ReentrantScope<B> {
     /// Starts a request for `key` within this scope; await it for a [`ReentrantGuard`].
     ///
-    /// If the scope already holds the key, the request joins that lease. The lease is then extended to the request's ttl from now, if the
-    /// server answers, and renewed if the request asks for keep-alive. The lease keeps its label. A longer minimum hold than that of the
-    /// lease is refused. An exclusive lease can be joined in every mode, a shared one only with the same mode and permits.
+    /// If the scope already holds the key, the request joins that lease. The lease is then extended
+    /// to the request's ttl from now, if the server answers, and renewed if the request asks for
+    /// keep-alive. The lease keeps its label. A longer minimum hold than that of the lease is
+    /// refused. An exclusive lease can be joined in every mode, a shared one only with the same
+    /// mode and permits.
     pub fn lock(&self, key: impl IntoLockKey) -> LockRequest<B, InScope<B>> {
         let key = key.into_lock_key();
         self.locker.request(key.map(|key| InScope::new(self.clone(), key)))
     }
 
-    /// Starts a request to read what `key` protects, as [`Locker::read`]. It can join a read lock or an exclusive lock of the scope.
+    /// Starts a request to read what `key` protects, as [`Locker::read`]. It can join a read lock
+    /// or an exclusive lock of the scope.
     pub fn read(&self, key: impl IntoLockKey) -> LockRequest<B, InScope<B>> {
         self.lock(key).mode(Mode::READ)
     }
 
-    /// Starts a request to write what `key` protects, as [`Locker::write`]: [`lock`](Self::lock) by another name.
+    /// Starts a request to write what `key` protects, as [`Locker::write`]: [`lock`](Self::lock) by
+    /// another name.
     pub fn write(&self, key: impl IntoLockKey) -> LockRequest<B, InScope<B>> {
         self.lock(key)
     }
 
-    /// Starts a request for a permit of a semaphore, as [`Locker::semaphore`], or for several by [`permits`](LockRequest::permits). Another
-    /// request for the same number within the scope joins that lease, and takes no more permits.
+    /// Starts a request for a permit of a semaphore, as [`Locker::semaphore`], or for several by
+    /// [`permits`](LockRequest::permits). Another request for the same number within the scope
+    /// joins that lease, and takes no more permits.
     pub fn semaphore(&self, key: impl IntoLockKey, limit: u32) -> LockRequest<B, InScope<B>> {
         self.lock(key).one_of(Limit::new(limit))
     }
@@ -130,8 +136,8 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         self.lock(key).try_acquire()
     }
 
-    /// Runs `body` under `key` with the defaults; see [`Locker::with`]. Functions that the body calls can take the same key again with this
-    /// scope.
+    /// Runs `body` under `key` with the defaults; see [`Locker::with`]. Functions that the body
+    /// calls can take the same key again with this scope.
     ///
     /// # Errors
     /// As [`LockRequest::with`] within a scope.
@@ -151,9 +157,10 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         self.lock(key).with(body)
     }
 
-    /// Starts a request for all of `keys` or none, as [`Locker::lock_all`]. If this scope already holds one of the keys, or is about to
-    /// take it, the request fails with [`Invalid`](crate::ErrorKind::Invalid), because it would wait for itself. While the keys are held, a
-    /// request of the scope for one of them fails, too: several keys can't be joined.
+    /// Starts a request for all of `keys` or none, as [`Locker::lock_all`]. If this scope already
+    /// holds one of the keys, or is about to take it, the request fails with
+    /// [`Invalid`](crate::ErrorKind::Invalid), because it would wait for itself. While the keys are
+    /// held, a request of the scope for one of them fails, too: several keys can't be joined.
     pub fn lock_all<K: IntoLockKey>(
         &self,
         keys: impl IntoIterator<Item = K>,
@@ -165,7 +172,8 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
     /// Waits for all of `keys` with the defaults.
     ///
     /// # Errors
-    /// As [`Locker::acquire_all`]; [`Invalid`](crate::ErrorKind::Invalid) if this scope holds one of them already.
+    /// As [`Locker::acquire_all`]; [`Invalid`](crate::ErrorKind::Invalid) if this scope holds one
+    /// of them already.
     ///
     /// # Cancellation safety
     /// Nothing stays behind.

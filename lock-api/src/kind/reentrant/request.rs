@@ -32,12 +32,15 @@ impl<B: LockBackend + ?Sized, T> InScope<B, T> {
 }
 
 impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
-    /// Waits for the key, or joins the lease that the scope holds. Awaiting the request does the same.
+    /// Waits for the key, or joins the lease that the scope holds. Awaiting the request does the
+    /// same.
     ///
     /// # Errors
-    /// [`Contended`](ErrorKind::Contended) if somebody outside of the scope held it for all of the wait; [`LeaseLost`](ErrorKind::LeaseLost) if
-    /// the lease that the scope holds is over; [`Invalid`](ErrorKind::Invalid) for a mode that this lease does not cover (a reader can't
-    /// become a writer: it would wait for itself), and for a key that the scope holds as one of several; else as for a key without a scope.
+    /// [`Contended`](ErrorKind::Contended) if somebody outside of the scope held it for all of the
+    /// wait; [`LeaseLost`](ErrorKind::LeaseLost) if the lease that the scope holds is over;
+    /// [`Invalid`](ErrorKind::Invalid) for a mode that this lease does not cover (a reader can't
+    /// become a writer: it would wait for itself), and for a key that the scope holds as one of
+    /// several; else as for a key without a scope.
     ///
     /// # Cancellation safety
     /// Nothing stays behind; a lease that was joined may have been extended.
@@ -56,7 +59,8 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
         Ok(ReentrantGuard::new(Hold::new(guard, slot, share)))
     }
 
-    /// Tries once: `None` if somebody outside of the scope holds the key, or another task of the scope waits for it.
+    /// Tries once: `None` if somebody outside of the scope holds the key, or another task of the
+    /// scope waits for it.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), without the timeout.
@@ -76,11 +80,12 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
         Ok(guard.map(|guard| ReentrantGuard::new(Hold::new(guard, slot, share))))
     }
 
-    /// Waits for the key, or joins the lease that the scope holds, runs `body` under it, and drops its guard. As without a scope, the body
-    /// is stopped as soon as the lease is lost.
+    /// Waits for the key, or joins the lease that the scope holds, runs `body` under it, and drops
+    /// its guard. As without a scope, the body is stopped as soon as the lease is lost.
     ///
     /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was stopped.
+    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
+    /// stopped.
     ///
     /// # Cancellation safety
     /// The body is dropped, and its guard with it.
@@ -112,8 +117,8 @@ enum Entry<B: LockBackend + ?Sized> {
     Busy,
 }
 
-/// Joins the lease that the scope holds, or waits for `lock` to take the key. Joining does not wait for `lock`, which another task may keep
-/// for long.
+/// Joins the lease that the scope holds, or waits for `lock` to take the key. Joining does not wait
+/// for `lock`, which another task may keep for long.
 async fn enter<B: LockBackend + ?Sized>(
     slot: &SlotRef<Hold<B>>,
     request: &LockRequest<B>,
@@ -143,7 +148,8 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
     /// Waits for all of the keys. Awaiting the request does the same.
     ///
     /// # Errors
-    /// As without a scope; [`Invalid`](ErrorKind::Invalid) if the scope holds one of the keys, or is about to.
+    /// As without a scope; [`Invalid`](ErrorKind::Invalid) if the scope holds one of the keys, or
+    /// is about to.
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
@@ -154,7 +160,8 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
         Ok(occupy_all(refs, guards))
     }
 
-    /// Tries once: `None` if somebody outside of the scope holds any of the keys, and then the request holds none of them.
+    /// Tries once: `None` if somebody outside of the scope holds any of the keys, and then the
+    /// request holds none of them.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), without the timeout.
@@ -172,7 +179,8 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
     /// Waits for all of the keys, runs `body` under them, and releases them; as without a scope.
     ///
     /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was stopped.
+    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
+    /// stopped.
     ///
     /// # Cancellation safety
     /// The body is dropped and the leases released in the background.

@@ -20,7 +20,8 @@ struct InUse<H> {
 
 /// A key of a scope.
 struct Slot<H> {
-    /// Locked while a task of the scope takes the key, so that two such tasks don't wait for each other at the backend.
+    /// Locked while a task of the scope takes the key, so that two such tasks don't wait for each
+    /// other at the backend.
     lock: Arc<sync::Mutex<()>>,
     occupant: Mutex<Occupant<H>>,
 }
@@ -37,7 +38,8 @@ pub(super) enum Occupant<H> {
     OneOfSeveral(Weak<Vec<SlotRef<H>>>),
 }
 
-/// A use of a slot, by a lease or by a task that takes the key. Dropping the last one removes the slot.
+/// A use of a slot, by a lease or by a task that takes the key. Dropping the last one removes the
+/// slot.
 pub(super) struct SlotRef<H> {
     slots: Arc<Slots<H>>,
     pub(super) key: LockKey,

@@ -9,8 +9,8 @@ use futures::FutureExt as _;
 
 use crate::{Lease, LockBackend, LockKey, Loss, Lost};
 
-/// Ready once the first of several leases is lost, with the key that was lost; never if they are released. Made by
-/// [`LeaseSet::first_lost`](crate::LeaseSet::first_lost).
+/// Ready once the first of several leases is lost, with the key that was lost; never if they are
+/// released. Made by [`LeaseSet::first_lost`](crate::LeaseSet::first_lost).
 ///
 /// As [`Lost`], it reads the clock at each poll. Cancel safe.
 #[derive(Debug)]

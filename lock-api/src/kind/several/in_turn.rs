@@ -1,22 +1,25 @@
-//! Takes several keys from a backend that can take them in one step, while others keep one of the keys busy.
+//! Takes several keys from a backend that can take them in one step, while others keep one of the
+//! keys busy.
 //!
-//! A busy key goes from each holder straight to the next waiter in its queue. So a request that only asks for all keys at once never finds
-//! it free. After a while the request therefore waits in the queue of the busy key, and takes the others when it has that one.
+//! A busy key goes from each holder straight to the next waiter in its queue. So a request that
+//! only asks for all keys at once never finds it free. After a while the request therefore waits in
+//! the queue of the busy key, and takes the others when it has that one.
 
 use std::time::Duration;
 
 use super::kept::Kept;
 use crate::{AcquireRequest, Guard, LockBackend, LockKey, LockRequest, Result, Timestamp};
 
-/// How long the request asks for all keys at once before it waits in a queue. If a quarter of the whole wait is shorter, that applies.
+/// How long the request asks for all keys at once before it waits in a queue. If a quarter of the
+/// whole wait is shorter, that applies.
 const AT_ONCE: Duration = Duration::from_millis(250);
 
-/// How long the request keeps its keys while it waits for the next one. Then it gives them back and begins again, with twice the time: the
-/// holder of the next key may be waiting for one of these.
+/// How long the request keeps its keys while it waits for the next one. Then it gives them back and
+/// begins again, with twice the time: the holder of the next key may be waiting for one of these.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Waits for all keys. While it waits in the queue of a key, it keeps only keys that come before that key in the canonical order. So two
-/// requests never wait for each other.
+/// Waits for all keys. While it waits in the queue of a key, it keeps only keys that come before
+/// that key in the canonical order. So two requests never wait for each other.
 pub(super) async fn acquire_in_turn<B: LockBackend + ?Sized>(
     request: LockRequest<B, Vec<LockKey>>,
 ) -> Result<Vec<Guard<B>>> {
@@ -25,8 +28,8 @@ pub(super) async fn acquire_in_turn<B: LockBackend + ?Sized>(
     let keys = AcquireRequest::in_order(request.target()?.clone())?;
     let aim = request.map_target(|_| Ok(()));
     let (mut kept, mut timeout) = (Kept::new(&runtime, aim.effective_ttl()), FIRST_TIMEOUT);
-    // Whether `error` only means that a wait until `until` is over, with time left for another. Before `until`, the error is the backend's
-    // own decision, and the request ends.
+    // Whether `error` only means that a wait until `until` is over, with time left for another.
+    // Before `until`, the error is the backend's own decision, and the request ends.
     let goes_on = |error: &crate::Error, until: Timestamp| {
         error.is_retryable() && runtime.now() >= until && until < deadline
     };

@@ -15,8 +15,8 @@ pub(super) struct Kept<B: LockBackend + ?Sized> {
     ttl: Duration,
     /// When the first lease was granted.
     since: Timestamp,
-    /// When the leases are renewed next. It stays the same over several waits: otherwise many short waits would put off the renewal each
-    /// time.
+    /// When the leases are renewed next. It stays the same over several waits: otherwise many short
+    /// waits would put off the renewal each time.
     renew_at: Timestamp,
     /// Whether an earlier request may still hold something, because its effect is unknown.
     unsure: bool,
@@ -72,7 +72,8 @@ impl<B: LockBackend + ?Sized> Kept<B> {
         }
     }
 
-    /// Extends each lease once. The guards report a loss themselves. A failed extension is repeated with the next renewal.
+    /// Extends each lease once. The guards report a loss themselves. A failed extension is repeated
+    /// with the next renewal.
     async fn renew(&mut self) {
         let each = self.guards.iter().map(|guard| guard.extend(self.ttl));
         for answer in join_all(each).await {
@@ -83,7 +84,8 @@ impl<B: LockBackend + ?Sized> Kept<B> {
         self.renew_at = self.runtime.now() + self.ttl / 3;
     }
 
-    /// Returns the guards, now that all keys are held. If the first lease is old, all are renewed before, so that none is about to end.
+    /// Returns the guards, now that all keys are held. If the first lease is old, all are renewed
+    /// before, so that none is about to end.
     pub(super) async fn into_guards(mut self) -> Result<Vec<Guard<B>>> {
         if self.runtime.now().since(self.since) > self.ttl / 10 {
             self.renew().await;
@@ -95,13 +97,15 @@ impl<B: LockBackend + ?Sized> Kept<B> {
         }
     }
 
-    /// Notes the error of a wait. Returns whether one of the kept leases was lost: then the request can begin again.
+    /// Notes the error of a wait. Returns whether one of the kept leases was lost: then the request
+    /// can begin again.
     pub(super) fn lets_go_on(&mut self, error: &Error) -> bool {
         self.unsure |= error.effect() == Effect::Unknown;
         self.guards.iter().any(|guard| guard.loss().is_some())
     }
 
-    /// Releases everything, so that the request can begin again. Releases that do not reach the server now are repeated in the background.
+    /// Releases everything, so that the request can begin again. Releases that do not reach the
+    /// server now are repeated in the background.
     pub(super) async fn begin_again(&mut self) -> Result<()> {
         match self.give_back(Ok(())).await {
             Err(error) if error.is_retryable() => {
@@ -112,7 +116,8 @@ impl<B: LockBackend + ?Sized> Kept<B> {
         }
     }
 
-    /// Releases everything, then returns `answer`, or an error with an unknown effect if a release failed.
+    /// Releases everything, then returns `answer`, or an error with an unknown effect if a release
+    /// failed.
     pub(super) async fn give_back<T>(&mut self, answer: Result<T>) -> Result<T> {
         let mut answer = answer;
         for released in join_all(self.guards.drain(..).map(Guard::release)).await {

@@ -1,8 +1,10 @@
 //! Several keys, all or nothing.
 //!
-//! If the backend can take several keys in one step, the request gets one lease over all of them, or a few if others keep one of the keys
-//! busy ([`in_turn`]). Otherwise it gets a lease for each key. It takes those in the canonical order, so that requests never wait for each
-//! other in a circle ([`one_by_one`]). [`set`] is what a holder gets, [`kept`] what a request has while it waits for the other keys.
+//! If the backend can take several keys in one step, the request gets one lease over all of them,
+//! or a few if others keep one of the keys busy ([`in_turn`]). Otherwise it gets a lease for each
+//! key. It takes those in the canonical order, so that requests never wait for each other in a
+//! circle ([`one_by_one`]). [`set`] is what a holder gets, [`kept`] what a request has while it
+//! waits for the other keys.
 
 mod first_lost;
 mod in_turn;
@@ -29,14 +31,17 @@ use crate::{
 };
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// Starts a request for all of `keys` or none; await it for a [`GuardSet`]. A key that is given twice counts once. There can be at most
-    /// [`MAX_KEYS`](crate::AcquireRequest::MAX_KEYS) different ones. A bad key is reported when the request is awaited.
+    /// Starts a request for all of `keys` or none; await it for a [`GuardSet`]. A key that is given
+    /// twice counts once. There can be at most [`MAX_KEYS`](crate::AcquireRequest::MAX_KEYS)
+    /// different ones. A bad key is reported when the request is awaited.
     ///
-    /// If the backend can take several keys in one step, the request asks for all of them at once, and gets one lease with one token. If
-    /// others keep one of the keys busy, it waits in the queue of that key, and then has a separate lease for each key that it waited for.
+    /// If the backend can take several keys in one step, the request asks for all of them at once,
+    /// and gets one lease with one token. If others keep one of the keys busy, it waits in the
+    /// queue of that key, and then has a separate lease for each key that it waited for.
     ///
-    /// Otherwise (also if the keys lie in different slots of a cluster) the keys are taken one by one, in order. The leases that the
-    /// request already has are renewed while it waits for the next key. If it can't get all keys, it releases everything.
+    /// Otherwise (also if the keys lie in different slots of a cluster) the keys are taken one by
+    /// one, in order. The leases that the request already has are renewed while it waits for the
+    /// next key. If it can't get all keys, it releases everything.
     pub fn lock_all<K: IntoLockKey>(
         &self,
         keys: impl IntoIterator<Item = K>,
@@ -78,9 +83,10 @@ impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
     /// Waits for all of the keys. Awaiting the request does the same.
     ///
     /// # Errors
-    /// [`Contended`](ErrorKind::Contended) if one of them was held for all of the wait; [`Invalid`](ErrorKind::Invalid) for a bad
-    /// argument, before anything is sent; [`Unsupported`](ErrorKind::Unsupported) for a minimum hold where the
-    /// keys must be taken one by one; [`Unavailable`](ErrorKind::Unavailable) if one was lost while the next was awaited;
+    /// [`Contended`](ErrorKind::Contended) if one of them was held for all of the wait;
+    /// [`Invalid`](ErrorKind::Invalid) for a bad argument, before anything is sent;
+    /// [`Unsupported`](ErrorKind::Unsupported) for a minimum hold where the keys must be taken one
+    /// by one; [`Unavailable`](ErrorKind::Unavailable) if one was lost while the next was awaited;
     /// [`Closed`](ErrorKind::Closed) after a shutdown; or the backend failed.
     ///
     /// # Cancellation safety
@@ -118,11 +124,13 @@ impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
         Ok(Box::pin(try_each(self)).await?.map(GuardSet::new))
     }
 
-    /// Waits for all of the keys, runs `body` under them, releases them, and returns what the body returned; as
-    /// [`LockRequest::with`] for one key: the body is stopped as soon as any of them is lost.
+    /// Waits for all of the keys, runs `body` under them, releases them, and returns what the body
+    /// returned; as [`LockRequest::with`] for one key: the body is stopped as soon as any of them
+    /// is lost.
     ///
     /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was stopped.
+    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
+    /// stopped.
     ///
     /// # Cancellation safety
     /// The body is dropped and the leases released in the background.

@@ -1,10 +1,11 @@
-//! Takes several keys from a backend that takes only one at a time: in canonical order. If one can't be had, all are released.
+//! Takes several keys from a backend that takes only one at a time: in canonical order. If one
+//! can't be had, all are released.
 
 use super::kept::Kept;
 use crate::{AcquireRequest, Error, Guard, LockBackend, LockKey, LockRequest, Result};
 
-/// Waits for each key in turn, and renews the leases that it already has. If this future is dropped, so are their guards. If it fails, it
-/// has released them before.
+/// Waits for each key in turn, and renews the leases that it already has. If this future is
+/// dropped, so are their guards. If it fails, it has released them before.
 pub(super) async fn acquire_each<B: LockBackend + ?Sized>(
     request: LockRequest<B, Vec<LockKey>>,
 ) -> Result<Vec<Guard<B>>> {

@@ -18,7 +18,8 @@ use crate::{
 
 /// Holds several keys; dropping it releases them in the background, without blocking.
 ///
-/// It derefs to the [`LeaseSet`], which has the tokens, the validity, and the futures that report a loss.
+/// It derefs to the [`LeaseSet`], which has the tokens, the validity, and the futures that report a
+/// loss.
 #[must_use = "a dropped guard releases its leases"]
 pub struct GuardSet<B: LockBackend + ?Sized = dyn LockBackend> {
     // Dropped in this order: `kept` must outlive the guards.
@@ -45,8 +46,8 @@ impl<B: LockBackend + ?Sized> GuardSet<B> {
         &self.leases
     }
 
-    /// Ends the work under the leases, and releases them. It fails as [`Guard::finish`] does, for the first key whose lease was over
-    /// before.
+    /// Ends the work under the leases, and releases them. It fails as [`Guard::finish`] does, for
+    /// the first key whose lease was over before.
     ///
     /// # Errors
     /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if one of the leases was over before this call.
@@ -58,7 +59,8 @@ impl<B: LockBackend + ?Sized> GuardSet<B> {
         join_all(guards.into_iter().map(Guard::finish)).await.into_iter().collect()
     }
 
-    /// Turns the write locks on all keys into read locks, as [`Guard::downgrade`]. The answer is [`Downgrade::Lost`] if any lease is lost.
+    /// Turns the write locks on all keys into read locks, as [`Guard::downgrade`]. The answer is
+    /// [`Downgrade::Lost`] if any lease is lost.
     ///
     /// # Errors
     /// As [`Guard::downgrade`], for the first key that failed. The others are still downgraded.
@@ -72,10 +74,12 @@ impl<B: LockBackend + ?Sized> GuardSet<B> {
         Ok(if lost { Downgrade::Lost } else { Downgrade::Downgraded })
     }
 
-    /// Gives all keys up and waits for the answers: [`Release::NotHeld`] if any had been lost before.
+    /// Gives all keys up and waits for the answers: [`Release::NotHeld`] if any had been lost
+    /// before.
     ///
     /// # Errors
-    /// The backend failed for a key. If the effect is unknown, its lease may last until its ttl. The other keys are still released.
+    /// The backend failed for a key. If the effect is unknown, its lease may last until its ttl.
+    /// The other keys are still released.
     ///
     /// # Cancellation safety
     /// The releases go on in the background.
@@ -110,8 +114,8 @@ impl<B: LockBackend + ?Sized> fmt::Debug for GuardSet<B> {
     }
 }
 
-/// A view of the leases of several keys, without their [`GuardSet`]: one lease over all keys, or several. A clone does not keep them from
-/// being released.
+/// A view of the leases of several keys, without their [`GuardSet`]: one lease over all keys, or
+/// several. A clone does not keep them from being released.
 pub struct LeaseSet<B: LockBackend + ?Sized = dyn LockBackend>(Vec<Lease<B>>);
 
 impl<B: LockBackend + ?Sized> LeaseSet<B> {
@@ -126,7 +130,8 @@ impl<B: LockBackend + ?Sized> LeaseSet<B> {
         self.0.iter().find(|lease| lease.keys().iter().any(|held| held.as_str() == key))
     }
 
-    /// Each key in order, with the fencing token for the resource behind it. Keys that were taken in one step share one token.
+    /// Each key in order, with the fencing token for the resource behind it. Keys that were taken
+    /// in one step share one token.
     pub fn tokens(&self) -> impl Iterator<Item = (&LockKey, FencingToken)> {
         let each = self.0.iter();
         let each = each.flat_map(|lease| lease.keys().iter().map(|key| (key, lease.token())));
@@ -135,8 +140,8 @@ impl<B: LockBackend + ?Sized> LeaseSet<B> {
         each.into_iter()
     }
 
-    /// Token and id of the lease that holds this key, for a resource that checks both; see [`fenced`](crate::fenced). `None` for a key that
-    /// is not in the set.
+    /// Token and id of the lease that holds this key, for a resource that checks both; see
+    /// [`fenced`](crate::fenced). `None` for a key that is not in the set.
     #[must_use]
     pub fn fence(&self, key: &str) -> Option<Fence> {
         self.lease(key).map(Lease::fence)
@@ -154,7 +159,8 @@ impl<B: LockBackend + ?Sized> LeaseSet<B> {
         self.0.iter().map(Lease::remaining).min().unwrap_or_default()
     }
 
-    /// Whether all leases are certainly still held, by the clock at this call; see [`Lease::is_valid`].
+    /// Whether all leases are certainly still held, by the clock at this call; see
+    /// [`Lease::is_valid`].
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.0.iter().all(Lease::is_valid)
@@ -166,28 +172,33 @@ impl<B: LockBackend + ?Sized> LeaseSet<B> {
         self.0.iter().find_map(|lease| Some((lease.lost_key().clone(), lease.loss()?)))
     }
 
-    /// Ready once the first of the leases is lost, with its key and the reason; never if they are released. Cancel safe.
+    /// Ready once the first of the leases is lost, with its key and the reason; never if they are
+    /// released. Cancel safe.
     pub fn first_lost(&self) -> FirstLost {
         FirstLost::of(&self.0)
     }
 
-    /// The same as [`first_lost`](Self::first_lost) in a box, which can't be shared between threads.
+    /// The same as [`first_lost`](Self::first_lost) in a box, which can't be shared between
+    /// threads.
     pub fn lost(&self) -> BoxFuture<'static, (LockKey, Loss)> {
         self.first_lost().boxed()
     }
 
-    /// A token that is cancelled when the first of the leases is lost, never by a release; see [`Lease::lost_token`].
+    /// A token that is cancelled when the first of the leases is lost, never by a release; see
+    /// [`Lease::lost_token`].
     #[must_use]
     pub fn lost_token(&self) -> CancellationToken {
         Lease::any_lost_token(&self.0)
     }
 
-    /// Ready some time before the first of the leases runs out, as [`Lease::expiring`]. Cancel safe.
+    /// Ready some time before the first of the leases runs out, as [`Lease::expiring`]. Cancel
+    /// safe.
     pub fn expiring(&self) -> impl Future<Output = ()> + Send + Sync + use<B> {
         select_all(self.0.iter().map(Lease::expiring)).map(drop)
     }
 
-    /// Makes all leases last at least `ttl` from now, as [`Lease::extend`] does; [`Extension::Lost`] if any is lost.
+    /// Makes all leases last at least `ttl` from now, as [`Lease::extend`] does;
+    /// [`Extension::Lost`] if any is lost.
     ///
     /// # Errors
     /// As [`Lease::extend`], for the first lease that failed. The others are still extended.

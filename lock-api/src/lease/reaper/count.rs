@@ -13,7 +13,8 @@ pub(super) struct Count {
     ended: Notify,
 }
 
-/// A release that a guard sends itself, or that is about to be handed to the reaper. It counts as pending until this value is dropped.
+/// A release that a guard sends itself, or that is about to be handed to the reaper. It counts as
+/// pending until this value is dropped.
 #[must_use]
 pub(crate) struct PendingRelease<'a>(&'a Count);
 

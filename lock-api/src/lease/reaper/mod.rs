@@ -17,11 +17,12 @@ use self::releases::{Releases, Sending};
 use super::worker::{Worker, alarm};
 use crate::{LeaseId, LockBackend, LockKey, Release, Result, Runtime, observe, time};
 
-/// How many releases are sent at once. There are so many that a part of the backend that does not answer does not delay releases to the
-/// other parts.
+/// How many releases are sent at once. There are so many that a part of the backend that does not
+/// answer does not delay releases to the other parts.
 const IN_FLIGHT: usize = 1024;
 
-/// Releases leases and ids that were dropped. While the backend can't be reached, it tries again, until the lease has run out.
+/// Releases leases and ids that were dropped. While the backend can't be reached, it tries again,
+/// until the lease has run out.
 #[derive(Debug)]
 pub(crate) struct Reaper<B: ?Sized> {
     worker: Worker,
@@ -47,8 +48,9 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
         self.releases.push(job);
     }
 
-    /// Sends `operation` on these keys, but first the releases of dropped leases on them. If the reaper's task has not sent these releases
-    /// yet, or has ended with its executor, they are sent from here.
+    /// Sends `operation` on these keys, but first the releases of dropped leases on them. If the
+    /// reaper's task has not sent these releases yet, or has ended with its executor, they are sent
+    /// from here.
     pub(crate) async fn send_after_releases<T>(
         &self,
         runtime: &Runtime,
@@ -92,8 +94,8 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
         self.releases.forget();
     }
 
-    /// Waits until every release has been answered or given up. If nobody held the lease, or it has run out, one try is enough: it fails
-    /// only if the server can't be reached.
+    /// Waits until every release has been answered or given up. If nobody held the lease, or it has
+    /// run out, one try is enough: it fails only if the server can't be reached.
     pub(crate) async fn drained(&self, runtime: &Runtime) {
         loop {
             let one_ended = self.releases.count.next_end();
@@ -104,8 +106,8 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
         }
     }
 
-    /// Counts a release as pending until the returned value is dropped. Call this before the keeper forgets the lease, so that a shutdown
-    /// misses no release.
+    /// Counts a release as pending until the returned value is dropped. Call this before the keeper
+    /// forgets the lease, so that a shutdown misses no release.
     pub(crate) fn count_as_pending(&self) -> PendingRelease<'_> {
         self.releases.count.count_as_pending()
     }
@@ -136,14 +138,16 @@ impl<B: ?Sized> Drop for Reaper<B> {
 async fn run<B: LockBackend + ?Sized>(left: Left<B>, runtime: Runtime) {
     let (releases, mut on_their_way) = (&left.releases, FuturesUnordered::new());
     loop {
-        // Read before the queue: if the reaper is closed, every release that was handed over is in the queue by now.
+        // Read before the queue: if the reaper is closed, every release that was handed over is in
+        // the queue by now.
         let closed = releases.is_closed();
         while on_their_way.len() < IN_FLIGHT
             && let Some(job) = releases.next(&runtime)
         {
             let id = job.id;
             let mut reaping = Box::pin(reap(&runtime, job));
-            // Polled at once, which sends it: the next request for the key waits until the release was sent.
+            // Polled at once, which sends it: the next request for the key waits until the release
+            // was sent.
             let answered = reaping.as_mut().now_or_never();
             releases.sent(id);
             if answered.is_none() {
@@ -165,8 +169,8 @@ async fn run<B: LockBackend + ?Sized>(left: Left<B>, runtime: Runtime) {
     }
 }
 
-/// What the task works on. If the task ends with its executor, and no other task can take over, dropping this reports how many releases are
-/// left.
+/// What the task works on. If the task ends with its executor, and no other task can take over,
+/// dropping this reports how many releases are left.
 struct Left<B: ?Sized> {
     releases: Arc<Releases<B>>,
     worker: Worker,
@@ -202,8 +206,8 @@ async fn reap<B: LockBackend + ?Sized>(runtime: &Runtime, sending: Sending<'_, B
     }
 }
 
-/// Releases an id on each of its keys, within one `timeout` for all. The answer is [`Release::Released`] if the lease was live on every
-/// key.
+/// Releases an id on each of its keys, within one `timeout` for all. The answer is
+/// [`Release::Released`] if the lease was live on every key.
 pub(crate) async fn release_all<B: LockBackend + ?Sized>(
     backend: &B,
     runtime: &Runtime,

@@ -130,12 +130,14 @@ impl<B: ?Sized> Releases<B> {
 
     /// How many releases have no answer yet.
     pub(super) fn pending(&self) -> usize {
-        // Read before the queue: a release that `elsewhere` no longer counts is in the queue by now.
+        // Read before the queue: a release that `elsewhere` no longer counts is in the queue by
+        // now.
         let elsewhere = self.count.elsewhere();
         elsewhere + self.queue().len()
     }
 
-    /// Whether a release is under way, or a failed one could still free its key before the lease runs out.
+    /// Whether a release is under way, or a failed one could still free its key before the lease
+    /// runs out.
     pub(super) fn matter(&self, runtime: &Runtime) -> bool {
         let elsewhere = self.count.elsewhere();
         let queue = self.queue();
@@ -181,7 +183,8 @@ fn overlap(one: &[LockKey], other: &[LockKey]) -> bool {
     one.iter().any(|key| other.contains(key))
 }
 
-/// A job that is being sent. If that is cut off, for example by the end of the executor, the job goes back to the queue.
+/// A job that is being sent. If that is cut off, for example by the end of the executor, the job
+/// goes back to the queue.
 pub(super) struct Sending<'a, B: ?Sized> {
     releases: &'a Releases<B>,
     pub(super) id: LeaseId,

@@ -17,8 +17,8 @@ impl<T: Send + 'static> Asked<T> {
         Self(questions.into_iter().collect())
     }
 
-    /// Waits for the next answers, and returns all that have arrived, in the order of the nodes. Returns none at the deadline, or if every
-    /// question was answered.
+    /// Waits for the next answers, and returns all that have arrived, in the order of the nodes.
+    /// Returns none at the deadline, or if every question was answered.
     ///
     /// The first call sends every question, whichever is answered first.
     pub(super) async fn answers(

@@ -47,7 +47,8 @@ impl<'a> Ballot<'a> {
             TryAcquire::Granted(grant) => Ok(grant.token),
             TryAcquire::Held(held) => Err(held),
         };
-        // If the votes are split between several requests, none of these may keep its votes for long.
+        // If the votes are split between several requests, none of these may keep its votes for
+        // long.
         let answered = quorum.hear(&mut votes, &mut asked, node_timeout(ttl), granted).await;
         if votes.yes.len() < quorum.needed {
             // The other answers still show whether there is anything to release.

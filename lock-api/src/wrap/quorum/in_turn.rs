@@ -16,12 +16,14 @@ use crate::{
 };
 
 impl QuorumBackend {
-    /// Holds a key on several backends together, to move from one to the other without a gap. A lease has the votes of *all* of these
-    /// backends. They are taken one after the other in this order, which must be the same in every process. At each backend, the request
-    /// waits in that backend's own way.
+    /// Holds a key on several backends together, to move from one to the other without a gap. A
+    /// lease has the votes of *all* of these backends. They are taken one after the other in this
+    /// order, which must be the same in every process. At each backend, the request waits in that
+    /// backend's own way.
     ///
-    /// A process that uses only one of the backends excludes those that use all. If one backend can't be reached, or loses the lease, the
-    /// lease ends. `leasehold-redis` shows how to move from another library's keys to its own records.
+    /// A process that uses only one of the backends excludes those that use all. If one backend
+    /// can't be reached, or loses the lease, the lease ends. `leasehold-redis` shows how to move
+    /// from another library's keys to its own records.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -101,7 +103,8 @@ impl Quorum {
         }
     }
 
-    /// Extends the votes of the first `nodes` nodes again and again. Returns when one of them is lost.
+    /// Extends the votes of the first `nodes` nodes again and again. Returns when one of them is
+    /// lost.
     async fn keep(&self, nodes: usize, Ballot { vote, ttl, .. }: &Ballot<'_>) {
         loop {
             self.runtime.sleep(ttl.get() / 3).await;
@@ -115,7 +118,8 @@ impl Quorum {
         }
     }
 
-    /// All nodes have voted: writes the token to each, and extends the lease, which counts from now on.
+    /// All nodes have voted: writes the token to each, and extends the lease, which counts from now
+    /// on.
     async fn complete(&self, ballot: &Ballot<'_>, token: FencingToken) -> Result<Grant> {
         let Ballot { place, ref vote, ttl, .. } = *ballot;
         let raise =

@@ -29,8 +29,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 type Connect = Box<dyn Fn() -> BoxFuture<'static, Result<Arc<dyn LockBackend>>> + Send + Sync>;
 
 impl QuorumBackend {
-    /// Connects to all servers at once, and needs a majority of them. The others are tried again every second, and join when they can be
-    /// reached: so a program can start although some servers are down. Each of `servers` is called once for each attempt to connect.
+    /// Connects to all servers at once, and needs a majority of them. The others are tried again
+    /// every second, and join when they can be reached: so a program can start although some
+    /// servers are down. Each of `servers` is called once for each attempt to connect.
     ///
     /// ```no_run
     /// # async fn f() -> leasehold::Result<()> {
@@ -51,8 +52,8 @@ impl QuorumBackend {
     /// # Errors
     /// - As [`new`](Self::new).
     /// - [`Unavailable`](ErrorKind::Unavailable) if no majority can be reached; it names the nodes.
-    /// - The error of a server that refuses for good, for example because of a wrong password or unsafe settings, even if the others are
-    ///   enough.
+    /// - The error of a server that refuses for good, for example because of a wrong password or
+    ///   unsafe settings, even if the others are enough.
     pub async fn connect<C, F, B>(servers: impl IntoIterator<Item = C>) -> Result<Self>
     where
         C: Fn() -> F + Send + Sync + 'static,

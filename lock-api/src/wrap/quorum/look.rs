@@ -24,8 +24,8 @@ impl Quorum {
         })
     }
 
-    /// The lease of the holder with the most votes, with the values that a majority shows. At a minority of the nodes the lease may end
-    /// sooner or later, or have a greater token.
+    /// The lease of the holder with the most votes, with the values that a majority shows. At a
+    /// minority of the nodes the lease may end sooner or later, or have a greater token.
     fn together(&self, leases: &[&LeaseInfo]) -> Option<LeaseInfo> {
         let votes =
             |lease: &LeaseInfo| leases.iter().filter(|it| it.holder == lease.holder).count();

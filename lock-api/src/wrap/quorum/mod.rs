@@ -37,8 +37,8 @@ const MOST_NODES: usize = 9;
 /// The pauses between the tries of a waiter.
 const POLLING: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::from_millis(100));
 
-/// One lock over several independent servers: the client with the votes of a majority holds it, so the lock survives the loss of a
-/// minority.
+/// One lock over several independent servers: the client with the votes of a majority holds it, so
+/// the lock survives the loss of a minority.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -63,20 +63,22 @@ const POLLING: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::f
 /// asks the nodes that don't have the lease for their votes.
 ///
 /// # Not guaranteed
-/// Order: a waiter tries again with jittered backoff ([`poll_acquire`](crate::poll_acquire)). Permits, several keys in one request, minimum
-/// holds, revocation and listing are [`Unsupported`](crate::ErrorKind::Unsupported).
+/// Order: a waiter tries again with jittered backoff ([`poll_acquire`](crate::poll_acquire)).
+/// Permits, several keys in one request, minimum holds, revocation and listing are
+/// [`Unsupported`](crate::ErrorKind::Unsupported).
 ///
 /// # Assumes
-/// - A node that lost its data grants nothing until the leases that it had are over. `RedisBackend` waits for the processes that it knows
-///   to hold leases. That misses a process that can't reconnect and that no other process remembers. With `RedisConfig::full_quarantine` it
-///   misses none.
-/// - The clocks of the nodes differ by less than the time for which such a node grants nothing. They need not agree with the clock of this
-///   process.
+/// - A node that lost its data grants nothing until the leases that it had are over. `RedisBackend`
+///   waits for the processes that it knows to hold leases. That misses a process that can't
+///   reconnect and that no other process remembers. With `RedisConfig::full_quarantine` it misses
+///   none.
+/// - The clocks of the nodes differ by less than the time for which such a node grants nothing.
+///   They need not agree with the clock of this process.
 /// - A lease is extended and released through the backend that acquired it, or a clone.
 ///
 /// # Cancellation safety
-/// As [`LockBackend`] asks: a dropped call may leave votes at the nodes. A [`release`](LockBackend::release) of its id takes them back;
-/// otherwise they end with the ttl.
+/// As [`LockBackend`] asks: a dropped call may leave votes at the nodes. A
+/// [`release`](LockBackend::release) of its id takes them back; otherwise they end with the ttl.
 #[derive(Clone)]
 pub struct QuorumBackend(Arc<Quorum>);
 
@@ -92,14 +94,17 @@ struct Quorum {
 }
 
 impl QuorumBackend {
-    /// A quorum of these servers, in which a majority decides. Its time, randomness and tasks are those of the first one.
+    /// A quorum of these servers, in which a majority decides. Its time, randomness and tasks are
+    /// those of the first one.
     ///
-    /// Backends of different types go in as `Arc<dyn LockBackend>`. Every process must be given the same servers. If some may be out of
-    /// reach when a program starts, use [`connect`](Self::connect).
+    /// Backends of different types go in as `Arc<dyn LockBackend>`. Every process must be given the
+    /// same servers. If some may be out of reach when a program starts, use
+    /// [`connect`](Self::connect).
     ///
     /// # Errors
     /// - [`Invalid`](crate::ErrorKind::Invalid) unless there are 3, 5, 7 or 9.
-    /// - [`Unsupported`](crate::ErrorKind::Unsupported) for a backend that can't [vote](LockBackend::voter).
+    /// - [`Unsupported`](crate::ErrorKind::Unsupported) for a backend that can't
+    ///   [vote](LockBackend::voter).
     pub fn new<B: LockBackend>(nodes: impl IntoIterator<Item = B>) -> Result<Self> {
         let erased = nodes.into_iter().map(|node| Arc::new(node) as Arc<dyn LockBackend>);
         Self::of(erased.collect())

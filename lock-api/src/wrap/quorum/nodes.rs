@@ -15,7 +15,8 @@ impl QuorumBackend {
         self.0.needed
     }
 
-    /// The nodes in the order given, for what only their own type can do, such as a health check of the server.
+    /// The nodes in the order given, for what only their own type can do, such as a health check of
+    /// the server.
     ///
     /// ```
     /// # fn main() -> leasehold::Result<()> {
@@ -29,8 +30,9 @@ impl QuorumBackend {
     /// ```
     ///
     /// # Errors
-    /// Each node has its own error: why it could not be reached so far, or [`Unsupported`](crate::ErrorKind::Unsupported) if it is no `B`.
-    /// A `B` is also found inside an `Arc`, a `Box` or a [wrapper](LockBackend::inner_backend).
+    /// Each node has its own error: why it could not be reached so far, or
+    /// [`Unsupported`](crate::ErrorKind::Unsupported) if it is no `B`. A `B` is also found inside
+    /// an `Arc`, a `Box` or a [wrapper](LockBackend::inner_backend).
     #[must_use]
     pub fn nodes<B: LockBackend>(&self) -> Vec<Result<&B>> {
         self.0.nodes.iter().map(|node| find(&*node.server)).collect()

@@ -116,7 +116,8 @@ impl Quorum {
     }
 }
 
-/// The error if fewer than `needed` of the `nodes` answered. It names each node that did not, and why.
+/// The error if fewer than `needed` of the `nodes` answered. It names each node that did not, and
+/// why.
 pub(super) fn unanswered<Y, N>(
     needed: usize,
     nodes: usize,

@@ -1,5 +1,6 @@
-//! Programs as people write them in their first month with Leasehold: one for each crate that they use beside it. Each is compiled and run
-//! as a test; in a program of your own the backend is `RedisBackend::connect(url).await?`.
+//! Programs as people write them in their first month with Leasehold: one for each crate that they
+//! use beside it. Each is compiled and run as a test; in a program of your own the backend is
+//! `RedisBackend::connect(url).await?`.
 #![cfg(feature = "macros")]
 
 mod anyhow;

@@ -1,4 +1,5 @@
-//! A nightly job with spans: the lock's events are in the span of the function, and a request can have its own.
+//! A nightly job with spans: the lock's events are in the span of the function, and a request can
+//! have its own.
 
 use leasehold::{Locker, Result, with_lock};
 use leasehold_memory::MemoryBackend;

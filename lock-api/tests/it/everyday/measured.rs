@@ -1,9 +1,11 @@
-//! What the futures of the library take: measured here, held by a test, and shown by the benchmarks.
+//! What the futures of the library take: measured here, held by a test, and shown by the
+//! benchmarks.
 #![expect(clippy::large_futures, reason = "they are what is measured")]
 
 use leasehold::{Locker, Result, with_lock};
 
-/// The most that a lock may add: room for an acquisition on its way, or for a lease that is watched.
+/// The most that a lock may add: room for an acquisition on its way, or for a lease that is
+/// watched.
 pub(crate) const LOCK: usize = 3 * 1024;
 
 /// A body that keeps this many bytes over an await.

@@ -1,4 +1,5 @@
-//! The types as programs of a first month use them: as text, in structs, in tasks, behind `?`, in files of settings.
+//! The types as programs of a first month use them: as text, in structs, in tasks, behind `?`, in
+//! files of settings.
 
 mod errors;
 mod leading;

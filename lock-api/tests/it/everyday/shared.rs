@@ -1,4 +1,5 @@
-//! Every public type can be sent to other threads and shared between them, so that a program's own structs can.
+//! Every public type can be sent to other threads and shared between them, so that a program's own
+//! structs can.
 
 use std::{collections::BTreeSet, fs, path::Path};
 

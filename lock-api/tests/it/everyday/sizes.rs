@@ -1,4 +1,5 @@
-//! What a lock adds to a future is fixed: it depends neither on the body nor on the locks around it.
+//! What a lock adds to a future is fixed: it depends neither on the body nor on the locks around
+//! it.
 #![expect(clippy::large_futures, reason = "they are what is measured")]
 
 use leasehold::Locker;

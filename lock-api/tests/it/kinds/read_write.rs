@@ -25,7 +25,8 @@ async fn readers_share_and_a_writer_is_alone() {
     assert!(locker.write("doc").try_acquire().await.unwrap().is_none());
 }
 
-/// Readers that follow each other without a gap never let a writer in, unless it has its place in the queue.
+/// Readers that follow each other without a gap never let a writer in, unless it has its place in
+/// the queue.
 #[tokio::test]
 async fn a_writer_does_not_starve_behind_readers_that_never_end() {
     let (locker, _, clock) = manual();

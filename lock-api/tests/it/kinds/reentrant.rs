@@ -86,7 +86,8 @@ async fn a_scope_handed_to_a_task_is_the_same_holder_there() {
     assert_untouched(&locker, "k").await;
 }
 
-/// Two tasks of one scope that come at once, while somebody else holds the key, must not wait for each other.
+/// Two tasks of one scope that come at once, while somebody else holds the key, must not wait for
+/// each other.
 #[tokio::test]
 async fn two_who_come_at_once_share_one_lease() {
     let (locker, faults, clock) = manual();
@@ -272,7 +273,8 @@ async fn takes_within_a_scope_leave_nothing_wherever_they_are_dropped() {
     }
 }
 
-/// One that joins may take a while to make the lease long enough; another still finds the key held by its scope.
+/// One that joins may take a while to make the lease long enough; another still finds the key held
+/// by its scope.
 #[tokio::test]
 async fn two_who_join_at_once_both_do() {
     let (locker, faults, _clock) = manual();

@@ -334,7 +334,8 @@ fn transfer() -> impl Strategy<Value = Transfer> {
         .prop_map(|(from, to, comes, takes)| Transfer { from, to, comes, takes })
 }
 
-/// Money moves between accounts, each read and written under both locks: the sum stays, and nobody waits for ever.
+/// Money moves between accounts, each read and written under both locks: the sum stays, and nobody
+/// waits for ever.
 async fn money_stays(how: How, transfers: Vec<Transfer>) {
     let (locker, _, clock) = start(how);
     let accounts: Arc<[AtomicI64; 4]> = Arc::new(std::array::from_fn(|_| AtomicI64::new(100)));

@@ -1,4 +1,5 @@
-//! What is counted: every outcome once, under names and labels that are declared, and gauges that come back to zero.
+//! What is counted: every outcome once, under names and labels that are declared, and gauges that
+//! come back to zero.
 
 #![cfg(feature = "metrics")]
 #![allow(
@@ -35,7 +36,8 @@ struct Seen {
 }
 
 impl Seen {
-    /// The samples so far; each is checked against what is declared. A snapshot resets everything, gauges too.
+    /// The samples so far; each is checked against what is declared. A snapshot resets everything,
+    /// gauges too.
     fn look(&mut self) -> &mut Self {
         for (key, unit, help, value) in self.snapshotter.snapshot().into_vec() {
             let (kind, key) = key.into_parts();

@@ -1,4 +1,5 @@
-//! A key or a label from a constant: it is taken as it is, and refused where it was meant as a template.
+//! A key or a label from a constant: it is taken as it is, and refused where it was meant as a
+//! template.
 
 use leasehold::{ErrorKind, Locker, Result, with_lock};
 use leasehold_memory::MemoryBackend;

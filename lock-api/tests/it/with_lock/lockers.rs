@@ -1,4 +1,5 @@
-//! Whatever `let locker: &Locker = &…` takes can be named as the locker, and a re-entrant scope too.
+//! Whatever `let locker: &Locker = &…` takes can be named as the locker, and a re-entrant scope
+//! too.
 
 use std::{
     io,

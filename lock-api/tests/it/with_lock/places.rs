@@ -1,4 +1,5 @@
-//! Functions that are asynchronous without an `async fn`: written so, or rewritten by an attribute that is expanded first.
+//! Functions that are asynchronous without an `async fn`: written so, or rewritten by an attribute
+//! that is expanded first.
 
 use std::{future::Future, pin::Pin, sync::Arc};
 

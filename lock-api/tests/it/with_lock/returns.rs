@@ -1,4 +1,5 @@
-//! Whatever a function can return, it can return under a lock: each of these compiles without the attribute as well.
+//! Whatever a function can return, it can return under a lock: each of these compiles without the
+//! attribute as well.
 
 use std::{borrow::Cow, error::Error as StdError, fmt, io, sync::Mutex};
 

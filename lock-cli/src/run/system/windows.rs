@@ -102,7 +102,8 @@ impl Job {
         let _nobody_is_left = self.0.start_kill();
     }
 
-    /// The processes that still run after the first one has ended. Never any here, since all of them end with this process.
+    /// The processes that still run after the first one has ended. Never any here, since all of
+    /// them end with this process.
     pub(in crate::run) fn still_running(&self) -> Vec<String> {
         Vec::new()
     }

@@ -37,7 +37,8 @@ impl Place {
         Self { server, dir: tempfile::tempdir().unwrap(), clock: SystemClock::new() }
     }
 
-    /// Starts `leasehold` with these arguments, in a session of its own: there is no terminal, as under cron.
+    /// Starts `leasehold` with these arguments, in a session of its own: there is no terminal, as
+    /// under cron.
     pub(crate) fn start(&self, args: &[&str]) -> Running {
         self.start_with(args, |_| {})
     }
@@ -215,8 +216,8 @@ fn text(file: &File) -> String {
     String::from_utf8(text).unwrap()
 }
 
-/// A shell starts a background job with some signals ignored, and so does `nohup`. Children would inherit
-/// that, but they don't inherit a handler.
+/// A shell starts a background job with some signals ignored, and so does `nohup`. Children would
+/// inherit that, but they don't inherit a handler.
 fn inherit_no_ignored_signals() {
     static HANDLED: Once = Once::new();
     HANDLED.call_once(|| {

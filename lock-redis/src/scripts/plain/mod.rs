@@ -1,4 +1,5 @@
-//! The scripts for plain keys. They have the same arguments and answers as those for records, so that their callers are the same.
+//! The scripts for plain keys. They have the same arguments and answers as those for records, so
+//! that their callers are the same.
 
 use super::{Flags, Script, Scripts, part};
 
@@ -13,8 +14,9 @@ const RAISE: &str = include_str!("raise.lua");
 const RESTATE: &str = include_str!("restate.lua");
 
 impl Scripts {
-    /// Replaces the scripts for records by those for plain keys. Every operation that `PlainRedis` has on a key needs one here, since the
-    /// script for records would refuse the value as foreign. The other scripts are never used on plain keys.
+    /// Replaces the scripts for records by those for plain keys. Every operation that `PlainRedis`
+    /// has on a key needs one here, since the script for records would refuse the value as foreign.
+    /// The other scripts are never used on plain keys.
     pub(super) fn on_plain_keys(
         self,
         [names, clock]: [&str; 2],

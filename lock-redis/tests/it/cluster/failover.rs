@@ -1,4 +1,5 @@
-//! A replica takes over, by order or because its primary is gone: those who hold something keep it, and the other servers never stop.
+//! A replica takes over, by order or because its primary is gone: those who hold something keep it,
+//! and the other servers never stop.
 
 use std::time::Duration;
 
@@ -79,7 +80,8 @@ async fn what_the_replica_missed_is_restated() {
     assert_eq!(extended, Extension::Extended);
 }
 
-/// When the first primary comes back as a replica and its successor dies, nobody has told the clients that it is one.
+/// When the first primary comes back as a replica and its successor dies, nobody has told the
+/// clients that it is one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_that_fails_twice_serves_those_who_wait() {
     let mut cluster = Cluster::start(3, true);
@@ -99,7 +101,8 @@ async fn a_shard_that_fails_twice_serves_those_who_wait() {
     }
 }
 
-/// For a moment a process listens to the server that was the primary, and hears what the new one says.
+/// For a moment a process listens to the server that was the primary, and hears what the new one
+/// says.
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_that_take_turns_let_nobody_in_twice() {
     let cluster = Cluster::start(2, true);

@@ -54,7 +54,8 @@ async fn a_plain_key_moves_with_its_lease() {
     }
 }
 
-/// The list of those who may hold something lies in a slot, too. Where that comes to, nobody waits for them: they lost nothing.
+/// The list of those who may hold something lies in a slot, too. Where that comes to, nobody waits
+/// for them: they lost nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_of_processes_that_moves_closes_no_server() {
     let cluster = Cluster::start(2, false);
@@ -197,7 +198,8 @@ async fn slots_that_move_disturb_nobody() {
     assert!(longest < Duration::from_secs(2), "somebody waited {longest:?}");
 }
 
-/// A message reaches who listens to any server of the Cluster, but a grant is made only for who listens to this one.
+/// A message reaches who listens to any server of the Cluster, but a grant is made only for who
+/// listens to this one.
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_hears_of_a_grant_that_is_not_made() {
     let cluster = Cluster::start(2, false);

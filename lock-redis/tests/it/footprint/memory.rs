@@ -11,7 +11,8 @@ use crate::support::{RedisServer, cluster::Cluster, eventually, exclusive, grant
 
 const HOLD: Duration = Duration::from_millis(200);
 
-/// Takes and releases a key in each way that the backend has, and waits until no name of it is left.
+/// Takes and releases a key in each way that the backend has, and waits until no name of it is
+/// left.
 async fn leaves_nothing(backend: impl LockBackend + 'static, servers: &[&RedisServer]) {
     let capabilities = backend.capabilities();
     let locker = Locker::new(backend);

@@ -45,7 +45,8 @@ async fn a_revocation_by_the_holders_own_process_needs_no_message() {
         let guard = processes.one.acquire("k").await.unwrap();
         processes.cut_subscriptions();
         processes.one.revoke("k").await.unwrap();
-        // On Redis, the check after a lost subscription may be the first to see that the lease is gone.
+        // On Redis, the check after a lost subscription may be the first to see that the lease is
+        // gone.
         assert!(matches!(guard.loss(), Some(Loss::Revoked | Loss::Refused)), "{:?}", guard.loss());
     })
     .await;

@@ -1,4 +1,5 @@
-//! Services that move from another library to Leasehold one by one lose no update, if no step is left out.
+//! Services that move from another library to Leasehold one by one lose no update, if no step is
+//! left out.
 
 use std::{process::Command, sync::Arc, time::Duration};
 

@@ -8,8 +8,8 @@ use leasehold_redis::RedisBackend;
 use super::{hold, listen};
 use crate::support::{RedisServer, Relay, process::Process, server::until};
 
-/// Two servers, and an address that leads to the first of them, until it is said to lead to the other. Connections stay where they
-/// are.
+/// Two servers, and an address that leads to the first of them, until it is said to lead to the
+/// other. Connections stay where they are.
 struct Moving {
     old: RedisServer,
     new: RedisServer,
@@ -104,7 +104,8 @@ fn a_subscription_that_fell_silent_is_made_anew() {
     });
 }
 
-/// A primary that must have replicas refuses all scripts once it has lost them, and goes on counting those who listen.
+/// A primary that must have replicas refuses all scripts once it has lost them, and goes on
+/// counting those who listen.
 #[test]
 fn a_process_does_not_stay_with_a_primary_that_lost_its_replicas() {
     let moving = Moving::start();

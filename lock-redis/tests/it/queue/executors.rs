@@ -117,7 +117,8 @@ fn an_attempt_to_connect_that_stands_still_is_made_elsewhere() {
     let config = builder(&server).response_timeout(short).connection_timeout(short);
     let process = Process::start(config.lanes(1));
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
-    // It was closed by then; the process only has to live to notice. Its attempt to connect can't end.
+    // It was closed by then; the process only has to live to notice. Its attempt to connect can't
+    // end.
     server.pause();
     process.live(Duration::from_millis(10));
     let asked = process.run(async { process.backend.inspect(&key("k")).now_or_never() });

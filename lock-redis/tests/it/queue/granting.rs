@@ -50,7 +50,8 @@ fn a_waiter_whose_process_is_gone_is_passed_over_but_keeps_its_place() {
     let first = hold(&holder, "k");
     let lost = exclusive("k");
     let _waiting = gone.queue(&lost, 0);
-    // The next one listens only after the other's connection was cut: that process stands still, and stays away.
+    // The next one listens only after the other's connection was cut: that process stands still,
+    // and stays away.
     server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     let next = exclusive("k");
     let waiting = holder.queue(&next, 1);
@@ -166,7 +167,8 @@ fn when_nobody_ahead_hears_the_one_that_asks_takes_the_grant() {
     });
     release(&holder, &first);
     assert!(!holder.run(holder.backend.inspect(&key("k"))).unwrap().is_locked());
-    // A try may not pass by the one that waits; one that waits itself may, since it hears its own answer.
+    // A try may not pass by the one that waits; one that waits itself may, since it hears its own
+    // answer.
     assert_eq!(holder.run(held(&*holder.backend, &exclusive("k"))).reason, ContentionReason::Queue);
     let next = exclusive("k");
     let (_grant, took) = timed(&holder, || holder.granted(holder.wait(&next, SOON * 4)));

@@ -86,7 +86,8 @@ fn a_late_word_of_a_grant_from_before_the_last_answer_is_not_believed() {
     let first = hold(&holder, "k");
     let next = exclusive("k");
     let waiting = waiter.queue(&next, 0);
-    // Granted long ago, over since, and queued for again: nothing of that lease is left but this word.
+    // Granted long ago, over since, and queued for again: nothing of that lease is left but this
+    // word.
     let asked = server.calls("evalsha");
     say_granted(&server, &next, Duration::from_secs(60));
     until("it asks rather than believe it", || {
@@ -107,8 +108,8 @@ fn a_grant_pushed_to_nobody_is_given_back() {
     stray_is_given_back(&server, &process, &other);
 }
 
-/// Tells a process of a lease that nobody in it waits for, and lives until that is given back: what was said to it before has
-/// been heard by then.
+/// Tells a process of a lease that nobody in it waits for, and lives until that is given back: what
+/// was said to it before has been heard by then.
 fn stray_is_given_back(server: &RedisServer, process: &Process, other: &Process) {
     let stray = hold(other, "stray");
     say_granted(server, &stray, Duration::ZERO);
@@ -129,7 +130,8 @@ fn say_granted(server: &RedisServer, request: &AcquireRequest, ago: Duration) {
     server.command(&["PUBLISH", &process_channel(server), &push]);
 }
 
-/// It may lie for long before an executor that stands still, while its waiter has found the grant by itself.
+/// It may lie for long before an executor that stands still, while its waiter has found the grant
+/// by itself.
 #[test]
 fn stale_grant_message_is_ignored() {
     let (server, process, other) = two(patient);
@@ -244,7 +246,8 @@ fn a_process_that_may_not_listen_is_granted_by_trying_again() {
     assert!(took < SOON, "{took:?}");
 }
 
-/// A replica repeats what is published on its primary: who listens there would hear of grants that are not made.
+/// A replica repeats what is published on its primary: who listens there would hear of grants that
+/// are not made.
 #[test]
 fn a_grant_is_said_only_where_its_listeners_are_counted() {
     let (server, holder, waiter) = two(patient);

@@ -43,7 +43,8 @@ async fn a_new_server_gets_each_script_once_for_a_connection() {
     assert_eq!(server.info("errorstats", "errorstat_NOSCRIPT"), None);
 }
 
-/// A question does not overtake the release of a dropped guard, however many operations wait to be sent.
+/// A question does not overtake the release of a dropped guard, however many operations wait to be
+/// sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_somebody_dropped_is_free_to_him_in_a_crowd() {
     let server = RedisServer::start();

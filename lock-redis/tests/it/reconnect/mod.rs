@@ -1,4 +1,5 @@
-//! Nobody notices the connection: whatever ends it, operations go on over the next one, for as long as their callers have time.
+//! Nobody notices the connection: whatever ends it, operations go on over the next one, for as long
+//! as their callers have time.
 
 mod connecting;
 mod crowd;

@@ -69,7 +69,8 @@ async fn a_release_that_finds_a_lease_ended_or_revoked_says_so_when_it_is_repeat
     assert_eq!(backend.release(request.key(), request.id()).await.unwrap(), Release::NotHeld);
 }
 
-/// A second copy would take the key from whoever came next. And half an answer is a broken connection, no strange reply.
+/// A second copy would take the key from whoever came next. And half an answer is a broken
+/// connection, no strange reply.
 #[tokio::test]
 async fn a_revocation_is_never_repeated() {
     let (server, relay, backend) = start().await;

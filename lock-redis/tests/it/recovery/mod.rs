@@ -1,4 +1,5 @@
-//! A server that may have lost data: who holds something says so again, and new locks come a second later.
+//! A server that may have lost data: who holds something says so again, and new locks come a second
+//! later.
 
 mod doubt;
 mod drill;

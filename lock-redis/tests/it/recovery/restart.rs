@@ -157,7 +157,8 @@ async fn a_full_quarantine_waits_for_every_lease_there_can_have_been() {
     );
 }
 
-/// Versions that keep no list leave a note when they connect: what they hold is not known to anybody.
+/// Versions that keep no list leave a note when they connect: what they hold is not known to
+/// anybody.
 #[tokio::test]
 async fn older_versions_are_waited_for_as_they_do_it_themselves() {
     for with_data in [true, false] {
@@ -179,7 +180,8 @@ async fn older_versions_are_waited_for_as_they_do_it_themselves() {
     }
 }
 
-/// The answer to a downgrade is lost, and then all data: readers that came in must not be put out by the writer of before.
+/// The answer to a downgrade is lost, and then all data: readers that came in must not be put out
+/// by the writer of before.
 #[tokio::test]
 async fn a_writer_that_may_be_a_reader_comes_back_as_one() {
     let mut server = RedisServer::start();

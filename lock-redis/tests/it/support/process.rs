@@ -1,4 +1,5 @@
-//! A process that can be stopped: a backend on a runtime of its own, which only lives while something is run on it.
+//! A process that can be stopped: a backend on a runtime of its own, which only lives while
+//! something is run on it.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -56,7 +57,8 @@ impl Process {
         self.run(async { self.backend.runtime().sleep(time).await });
     }
 
-    /// Starts to wait, with a deadline that does not come, and lives until it stands in the queue behind `ahead`.
+    /// Starts to wait, with a deadline that does not come, and lives until it stands in the queue
+    /// behind `ahead`.
     pub fn queue(&self, request: &AcquireRequest, ahead: usize) -> JoinHandle<Result<Acquire>> {
         let waiting = self.wait(request, Duration::from_secs(600));
         until("it stands in the queue", || {

@@ -30,7 +30,8 @@ struct Sentinel {
 }
 
 impl Sentinels {
-    /// Watches the primary that listens on this port, and waits until they know each other and the replica.
+    /// Watches the primary that listens on this port, and waits until they know each other and the
+    /// replica.
     pub fn watch(port: u16) -> Self {
         let all = Self((0..3).map(|_| Sentinel::start(port)).collect());
         until("the Sentinels know each other", || {

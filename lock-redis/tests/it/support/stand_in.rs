@@ -1,4 +1,5 @@
-//! What another server would say: it stands before a real one, and answers some commands itself, in the words of another version.
+//! What another server would say: it stands before a real one, and answers some commands itself, in
+//! the words of another version.
 #![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
 
 use std::{
@@ -13,8 +14,8 @@ use super::RedisServer;
 pub struct StandIn(tempfile::TempDir);
 
 impl StandIn {
-    /// Has `says` answer a command, which it gets in capitals, and the server where that says nothing. One command after the other:
-    /// it is no place to listen.
+    /// Has `says` answer a command, which it gets in capitals, and the server where that says
+    /// nothing. One command after the other: it is no place to listen.
     pub fn before(
         server: &RedisServer,
         says: impl Fn(&str) -> Option<String> + Send + Sync + 'static,

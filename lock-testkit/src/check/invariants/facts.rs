@@ -26,7 +26,8 @@ pub(super) struct Session<'a> {
     pub(super) since: (usize, u64),
     /// It is certainly live from `since` until just before this instant.
     pub(super) certain_until: u64,
-    /// It certainly blocks the key until just before this instant. With a minimum hold, that may be after `certain_until`.
+    /// It certainly blocks the key until just before this instant. With a minimum hold, that may be
+    /// after `certain_until`.
     pub(super) taken_until: u64,
     /// It may be live from here (nanoseconds) …
     pub(super) possible_from: u64,
@@ -96,9 +97,9 @@ impl<'a> Facts<'a> {
         self.by_lease.get(&(key, lease)).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a waiter may have lost a grant before it received it, and queued again behind others. On a server it may, if
-    /// it waited past its deadline or for as long as a lease lives, or if the lease may have been revoked or released
-    /// during the wait.
+    /// Whether a waiter may have lost a grant before it received it, and queued again behind
+    /// others. On a server it may, if it waited past its deadline or for as long as a lease lives,
+    /// or if the lease may have been revoked or released during the wait.
     pub(super) fn may_queue_again(&self, op: &Operation) -> bool {
         let (Some(request), Some(returned)) = (op.call.request(), op.returned_at()) else {
             return true;
@@ -190,7 +191,8 @@ impl<'a> Facts<'a> {
         at.saturating_add(u64::try_from(self.options.slack.span(ttl_ns).lo).unwrap_or(0))
     }
 
-    /// What the answers prove about the lease with this token. `alone`: whether its id can't have had any other lease on the key.
+    /// What the answers prove about the lease with this token. `alone`: whether its id can't have
+    /// had any other lease on the key.
     fn session(
         &self,
         key: &'a Arc<str>,
@@ -221,7 +223,8 @@ impl<'a> Facts<'a> {
             }
         }
         let first = grants.iter().map(|op| op.invoked).min()?;
-        // A lease id may have been granted several times. Then it is unknown which of its leases an extension was for.
+        // A lease id may have been granted several times. Then it is unknown which of its leases an
+        // extension was for.
         if alone {
             for op in ops {
                 let extended = matches!(op.outcome(), Some(Outcome::Extended));
@@ -311,7 +314,8 @@ pub(super) fn timed_out(op: &Operation) -> bool {
     op.outcome().is_some_and(Outcome::is_timed_out)
 }
 
-/// Whether an operation may have ended its lease, or downgraded it: it then no longer excludes readers.
+/// Whether an operation may have ended its lease, or downgraded it: it then no longer excludes
+/// readers.
 fn may_end(op: &Operation) -> bool {
     match &op.call {
         Call::Release { .. } => op.is_unknown() || matches!(op.outcome(), Some(Outcome::Released)),

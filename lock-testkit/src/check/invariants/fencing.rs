@@ -14,8 +14,8 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
     facts.sessions.values().flat_map(|sessions| on_key(sessions)).collect()
 }
 
-/// Finds tokens that were granted twice, and leases that were asked for after the grant of a greater token was answered.
-/// Expects the sessions in order of token.
+/// Finds tokens that were granted twice, and leases that were asked for after the grant of a
+/// greater token was answered. Expects the sessions in order of token.
 fn on_key(sessions: &[Session<'_>]) -> Vec<Broken> {
     let mut broken = Vec::new();
     for pair in sessions.windows(2).filter(|pair| pair[0].token == pair[1].token) {

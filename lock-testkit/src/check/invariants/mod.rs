@@ -1,11 +1,12 @@
 //! The guarantees as invariants over a history, one per file.
 //!
-//! Each invariant looks for a direct contradiction between a few operations, and names them. The invariants find less
-//! than the [lock checker](super::lock), but they report it in the words of the guarantees. They take `O(n log n)`,
-//! also on histories that are too hard for a full search.
+//! Each invariant looks for a direct contradiction between a few operations, and names them. The
+//! invariants find less than the [lock checker](super::lock), but they report it in the words of
+//! the guarantees. They take `O(n log n)`, also on histories that are too hard for a full search.
 //!
-//! The lock checker refuses every history that breaks an invariant, with three exceptions, which no answer shows: a
-//! waiter waits though its key is free (G7), is passed over until it times out (G6), or times out too soon (G8).
+//! The lock checker refuses every history that breaks an invariant, with three exceptions, which no
+//! answer shows: a waiter waits though its key is free (G7), is passed over until it times out
+//! (G6), or times out too soon (G8).
 
 mod exclusion;
 mod facts;

@@ -28,8 +28,8 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
     broken
 }
 
-/// Finds grants that came too early: they were asked for when a waiter that got a greater token was already in the
-/// queue. Expects the sessions in order of token.
+/// Finds grants that came too early: they were asked for when a waiter that got a greater token was
+/// already in the queue. Expects the sessions in order of token.
 fn barging(facts: &Facts<'_>, key: &Arc<str>, sessions: &[Session<'_>]) -> Vec<Broken> {
     let mut broken = Vec::new();
     let mut waiting: Option<(Stamp, &Operation)> = None;
@@ -67,10 +67,12 @@ fn passed_over(facts: &Facts<'_>) -> Vec<Broken> {
         if !timed_out(op) || facts.revokes.contains_key(key) {
             continue;
         }
-        // The waiter may have had a lease that ran out before it received the grant. It is then at the end of the queue.
+        // The waiter may have had a lease that ran out before it received the grant. It is then at
+        // the end of the queue.
         let until = enqueued.at_ns.saturating_add(request.ttl_ns).min(*deadline_ns);
         let first = served.get(key).and_then(|served| served.first_asked_after(enqueued));
-        // Two shared leases may have been granted together, and one of the waiters may not have received its grant.
+        // Two shared leases may have been granted together, and one of the waiters may not have
+        // received its grant.
         let beside = |other: &Operation| {
             let other = other.call.request().map(|request| request.mode);
             request.mode != Mode::Exclusive && other.is_some_and(|mode| mode != Mode::Exclusive)
@@ -83,8 +85,8 @@ fn passed_over(facts: &Facts<'_>) -> Vec<Broken> {
     broken
 }
 
-/// The grants of a key in the order in which they were asked for. Each place has the event of the request, and the
-/// grant that was answered first among this one and all after it.
+/// The grants of a key in the order in which they were asked for. Each place has the event of the
+/// request, and the grant that was answered first among this one and all after it.
 struct Served<'a>(Vec<(usize, &'a Session<'a>)>);
 
 impl<'a> Served<'a> {

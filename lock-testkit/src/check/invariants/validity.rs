@@ -19,7 +19,8 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
         };
         let named = facts.of(session.key, session.lease).iter().find(lost);
         let readings = facts.readings.get(session.key).map_or(&[][..], Vec::as_slice);
-        // Calls of `inspect` are in order of invocation. One made before the grant was answered proves nothing.
+        // Calls of `inspect` are in order of invocation. One made before the grant was answered
+        // proves nothing.
         let from = readings.partition_point(|op| op.invoked.index < session.since.0);
         let during = readings[from..].iter();
         let read = during

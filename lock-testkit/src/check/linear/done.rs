@@ -4,8 +4,8 @@ use std::hash::Hasher;
 
 use crate::check::hash::FixedHasher;
 
-/// A set of operations, as bits. In a long history nearly all operations are either done or not yet possible, so two sets
-/// differ only in the few words in between.
+/// A set of operations, as bits. In a long history nearly all operations are either done or not yet
+/// possible, so two sets differ only in the few words in between.
 #[derive(Clone, Debug)]
 pub(super) struct Done {
     words: Vec<u64>,

@@ -1,19 +1,21 @@
 //! The general linearizability checker: any object that has a [`Model`].
 //!
-//! It searches depth-first over the orders that real time allows, as Wing and Gong do. As Lowe added, it
-//! remembers which configurations (operations done, and state) it has visited. Six reductions keep the search
-//! short, and none of them changes a verdict:
+//! It searches depth-first over the orders that real time allows, as Wing and Gong do. As Lowe
+//! added, it remembers which configurations (operations done, and state) it has visited. Six
+//! reductions keep the search short, and none of them changes a verdict:
 //!
 //! - a pure operation ([`Model::is_pure`]) is taken as soon as it fits;
-//! - of unknown operations with the same effect ([`Model::same_effect`]) the earliest is used first;
+//! - of unknown operations with the same effect ([`Model::same_effect`]) the earliest is used
+//!   first;
 //! - an operation with an unknown outcome is not tried in a state that it would not change;
-//! - of the operations that may come next, only these are tried: the one that closes first, and each that does not
-//!   commute ([`Model::commute`]) with one chosen already;
+//! - of the operations that may come next, only these are tried: the one that closes first, and
+//!   each that does not commute ([`Model::commute`]) with one chosen already;
 //! - a state from which a later answer can't be reached ([`Model::leads_to`]) is given up at once;
-//! - the search ends once every operation with a known outcome has its place: the others may have had no effect.
+//! - the search ends once every operation with a known outcome has its place: the others may have
+//!   had no effect.
 //!
-//! Independent parts ([`Model::part`]) are searched in turns with growing budgets of steps, so that one
-//! hard part cannot hide that another is plainly wrong; the first refuted part ends the check.
+//! Independent parts ([`Model::part`]) are searched in turns with growing budgets of steps, so that
+//! one hard part cannot hide that another is plainly wrong; the first refuted part ends the check.
 
 mod done;
 mod order;
@@ -38,7 +40,8 @@ pub struct Recorded<Op, Ret> {
     pub ret: Option<Ret>,
     /// When it was called.
     pub invoked: Moment,
-    /// When it returned. If its outcome is unknown, the moment after which it can't take effect any more; `None` if there is no such moment.
+    /// When it returned. If its outcome is unknown, the moment after which it can't take effect any
+    /// more; `None` if there is no such moment.
     pub closed: Option<Moment>,
 }
 
@@ -75,7 +78,8 @@ pub enum Verdict {
 pub struct Refuted {
     /// The part, as `Debug` prints it.
     pub part: String,
-    /// The operation at which the longest valid order ended (index into the history): no order found allows what it returned.
+    /// The operation at which the longest valid order ended (index into the history): no order
+    /// found allows what it returned.
     pub op: usize,
     /// The longest valid order that was found, as indices into the history.
     pub explained: Vec<usize>,
@@ -133,7 +137,8 @@ pub fn check<M: Model>(model: &M, history: &[Recorded<M::Op, M::Ret>], limits: L
     Checked { verdict, explored, parts: count }
 }
 
-/// Gives each search a turn with a budget that doubles from round to round, until one refutes its part or all have found a valid order.
+/// Gives each search a turn with a budget that doubles from round to round, until one refutes its
+/// part or all have found a valid order.
 fn take_turns<M: Model>(
     mut searches: Vec<(String, Search<'_, M>)>,
     limits: Limits,

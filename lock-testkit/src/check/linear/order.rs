@@ -1,4 +1,5 @@
-//! The events that are still to be explained, in real-time order. Operations can be taken out and put back.
+//! The events that are still to be explained, in real-time order. Operations can be taken out and
+//! put back.
 
 /// An event of an operation (a number within the part).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,7 +8,8 @@ pub(super) enum Event {
     Closed(usize),
 }
 
-/// A doubly linked list over the events; taking an operation out and putting it back is constant time.
+/// A doubly linked list over the events; taking an operation out and putting it back is constant
+/// time.
 #[derive(Debug)]
 pub(super) struct Order {
     events: Vec<Event>,

@@ -11,7 +11,8 @@ pub(super) struct Seen<S> {
     /// For each hash, the configuration that was added last.
     heads: HashMap<u64, usize, FixedState>,
     visited: Vec<Visited<S>>,
-    /// For all configurations, the words of their done operations between the full and the empty ones.
+    /// For all configurations, the words of their done operations between the full and the empty
+    /// ones.
     words: Vec<u64>,
 }
 

@@ -7,8 +7,8 @@ use super::zone::Zone;
 use crate::check::hash::FixedHasher;
 use crate::model::lock::Span;
 
-/// A set of open operations, by their slots. Each open operation that is not [optional](Op::is_optional) has a slot: a small number of
-/// its own.
+/// A set of open operations, by their slots. Each open operation that is not
+/// [optional](Op::is_optional) has a slot: a small number of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slots<const W: usize>([u64; W]);
 
@@ -72,7 +72,8 @@ impl<const W: usize> Slots<W> {
 /// No operation.
 pub(super) const NOTHING: u32 = u32::MAX;
 
-/// A lease on a key. The [`Zone`] has a variable for its end, and another for that of its minimum hold.
+/// A lease on a key. The [`Zone`] has a variable for its end, and another for that of its minimum
+/// hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) key: u32,
@@ -84,9 +85,11 @@ pub(super) struct Entry {
     pub(super) released: bool,
     /// Whether it still has a minimum hold, and the variable for that.
     pub(super) holds: bool,
-    /// Granted without the minimum hold that was asked for. That is possible only if no caller ever receives the grant.
+    /// Granted without the minimum hold that was asked for. That is possible only if no caller ever
+    /// receives the grant.
     pub(super) lacks_hold: bool,
-    /// The open operation that got it in a grant that no answer shows, and may still give it back; else [`NOTHING`].
+    /// The open operation that got it in a grant that no answer shows, and may still give it back;
+    /// else [`NOTHING`].
     pub(super) by: u32,
 }
 
@@ -109,11 +112,14 @@ pub(super) struct Config<const W: usize> {
     pub(super) tokens: SmallVec<[Tokens; 1]>,
     /// Slots of operations that took effect, or whose outcome fitted a state without changing it.
     pub(super) done: Slots<W>,
-    /// Open operations that did what no answer shows: took effect, were granted, or gave up; sorted.
+    /// Open operations that did what no answer shows: took effect, were granted, or gave up;
+    /// sorted.
     pub(super) used: Small,
-    /// Open waiting acquires that had a grant before the one in their answer, and so lost their place in the queue; sorted.
+    /// Open waiting acquires that had a grant before the one in their answer, and so lost their
+    /// place in the queue; sorted.
     pub(super) ghosts: Small,
-    /// Pairs of a key and a lease whose id can't be granted there any more, if that matters; sorted.
+    /// Pairs of a key and a lease whose id can't be granted there any more, if that matters;
+    /// sorted.
     pub(super) dead: SmallVec<[(u32, u32); 1]>,
     pub(super) zone: Zone,
 }
@@ -212,7 +218,8 @@ impl<const W: usize> Config<W> {
         (0..self.entries.len()).all(|entry| zone.alive(self.end(entry)))
     }
 
-    /// A hash over what [`same`](Self::same) compares. `pure`: slots of operations that change nothing.
+    /// A hash over what [`same`](Self::same) compares. `pure`: slots of operations that change
+    /// nothing.
     pub(super) fn hash(&self, pure: &Slots<W>) -> u64 {
         let mut hasher = FixedHasher::default();
         for entry in &self.entries {
@@ -237,9 +244,10 @@ impl<const W: usize> Config<W> {
             && self.tokens.iter().zip(&other.tokens).all(|(a, b)| a.granted == b.granted)
     }
 
-    /// Whether all that may follow `other` may follow this configuration too, zones left aside. The two must be the
-    /// [`same`](Self::same). Then it is so if this one has no outcomes left to explain that `other` has not, no greater last tokens, no
-    /// more operations used up, and no more waiters that keep their places.
+    /// Whether all that may follow `other` may follow this configuration too, zones left aside. The
+    /// two must be the [`same`](Self::same). Then it is so if this one has no outcomes left to
+    /// explain that `other` has not, no greater last tokens, no more operations used up, and no
+    /// more waiters that keep their places.
     pub(super) fn freer(&self, other: &Self) -> bool {
         other.done.within(&self.done)
             && self.tokens.iter().zip(&other.tokens).all(|(a, b)| a.last <= b.last)

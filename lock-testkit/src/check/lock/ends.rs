@@ -5,7 +5,8 @@ use smallvec::SmallVec;
 use super::config::{Config, NOTHING};
 use crate::model::lock::Span;
 
-/// Moves the end of a lease to the later of its old end and `ends` after now. Makes a configuration for each of the two cases.
+/// Moves the end of a lease to the later of its old end and `ends` after now. Makes a configuration
+/// for each of the two cases.
 pub(super) fn refresh_one<const W: usize>(
     config: Config<W>,
     key: u32,
@@ -29,7 +30,8 @@ pub(super) fn refresh_one<const W: usize>(
     }
 }
 
-/// Releases a lease: it is gone, or it blocks the key until its minimum hold ends. Makes a configuration for each case that is possible.
+/// Releases a lease: it is gone, or it blocks the key until its minimum hold ends. Makes a
+/// configuration for each case that is possible.
 pub(super) fn release_one<const W: usize>(
     mut config: Config<W>,
     key: u32,

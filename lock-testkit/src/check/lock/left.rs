@@ -9,9 +9,9 @@ use crate::model::lock::Span;
 /// The name that all leases which were left behind on a key have in common.
 pub(super) const LEFT: u32 = u32::MAX - 1;
 
-/// Closes an acquire without an answer whose lease no other operation names. A lease that it got stays until it runs
-/// out, and blocks the key like any other that was left behind. So they get one name, and of two on a key only the one
-/// that ends last is kept.
+/// Closes an acquire without an answer whose lease no other operation names. A lease that it got
+/// stays until it runs out, and blocks the key like any other that was left behind. So they get one
+/// name, and of two on a key only the one that ends last is kept.
 pub(super) fn leave_behind<const W: usize>(config: Config<W>, op: &Op) -> SmallVec<[Config<W>; 2]> {
     let mut configs = smallvec![config];
     for &key in &op.keys {

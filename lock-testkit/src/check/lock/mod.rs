@@ -1,22 +1,26 @@
 //! The lock checker: an exact streaming search over what the backend's state may have been.
 //!
-//! The checker reads the events of a history in order. After each event it has a set of *configurations*: every state
-//! that the backend may be in, with the open operations that have taken effect in it. The ends of leases
-//! and the instant "now" are kept as a *zone* (bounds on differences), so one algorithm serves exact and
-//! uncertain time. When an operation returns and no configuration explains its outcome, the history is
-//! a violation. The cost depends on how many operations are open at once, not on the length of the history.
+//! The checker reads the events of a history in order. After each event it has a set of
+//! *configurations*: every state that the backend may be in, with the open operations that have
+//! taken effect in it. The ends of leases and the instant "now" are kept as a *zone* (bounds on
+//! differences), so one algorithm serves exact and uncertain time. When an operation returns and no
+//! configuration explains its outcome, the history is a violation. The cost depends on how many
+//! operations are open at once, not on the length of the history.
 //!
 //! Five reductions keep the set small, and none of them changes a verdict:
 //!
-//! - A *pure* operation, whose outcome changes no state (`held`, `lost`, …), is done as soon as the outcome fits.
+//! - A *pure* operation, whose outcome changes no state (`held`, `lost`, …), is done as soon as the
+//!   outcome fits.
 //! - Tokens only grow, so those that occur in answers were granted in ascending order.
-//! - Of operations without an answer that ask for the same, the earliest is used first. Of two configurations that
-//!   are otherwise alike, the one that used up more of these operations is dropped.
-//! - A dropped acquire may leave a lease behind. Of several such leases, only the one that ends last is kept.
+//! - Of operations without an answer that ask for the same, the earliest is used first. Of two
+//!   configurations that are otherwise alike, the one that used up more of these operations is
+//!   dropped.
+//! - A dropped acquire may leave a lease behind. Of several such leases, only the one that ends
+//!   last is kept.
 //! - Of several readers without an answer, only one at a time blocks the key.
 //!
-//! On a server, a waiting acquire may also lose a grant before it receives it, and queue again. The checker considers
-//! that only where the search fails without it.
+//! On a server, a waiting acquire may also lose a grant before it receives it, and queue again. The
+//! checker considers that only where the search fails without it.
 //!
 //! Each key is checked alone, unless a request for several keys connects it with others.
 
@@ -63,7 +67,8 @@ pub struct Options {
 pub enum Verdict {
     /// The specification allows the history.
     Ok,
-    /// The specification does not allow the history: nothing that may have happened explains one of its outcomes.
+    /// The specification does not allow the history: nothing that may have happened explains one of
+    /// its outcomes.
     Violation(Box<Impasse>),
     /// A limit was reached before there was a verdict.
     Unknown(LimitReached),
@@ -139,8 +144,8 @@ pub fn check(history: &History, options: &Options) -> Checked {
     checked
 }
 
-/// Searches a part. If this finds a violation under uncertain time, the search is repeated with more waiting acquires that may lose a grant
-/// and queue again, until all of them may.
+/// Searches a part. If this finds a violation under uncertain time, the search is repeated with
+/// more waiting acquires that may lose a grant and queue again, until all of them may.
 fn check_part(part: &mut Part, options: &Options, checked: &mut Checked) -> Verdict {
     let mut look_back = part.longest_lease();
     loop {

@@ -119,7 +119,8 @@ impl<'a, const W: usize> Moves<'a, W> {
         }
     }
 
-    /// Whether a token is, on each of the keys, the smallest that answers show and that was not granted yet.
+    /// Whether a token is, on each of the keys, the smallest that answers show and that was not
+    /// granted yet.
     fn is_next(&self, op: &Op, token: u64) -> bool {
         op.keys.iter().all(|key| {
             let granted = self.from.tokens[*key as usize].granted as usize;
@@ -127,8 +128,8 @@ impl<'a, const W: usize> Moves<'a, W> {
         })
     }
 
-    /// Whether the lease of a request is live under this token (0: any). The request then gets it as its answer, and nothing
-    /// new is granted.
+    /// Whether the lease of a request is live under this token (0: any). The request then gets it
+    /// as its answer, and nothing new is granted.
     pub(super) fn is_live(&self, op: &Op, token: u64) -> bool {
         op.keys.iter().all(|key| {
             self.from.held(*key, op.lease).is_some_and(|entry| {
@@ -140,7 +141,8 @@ impl<'a, const W: usize> Moves<'a, W> {
         })
     }
 
-    /// Grants under a new token (0: one that no answer shows), unless a token would be granted out of order.
+    /// Grants under a new token (0: one that no answer shows), unless a token would be granted out
+    /// of order.
     pub(super) fn grant(&mut self, spec: Spec, mut next: Config<W>, op: &Op, token: u64, by: u32) {
         let shown = &self.guards.part.tokens;
         let last = op.keys.iter().map(|key| next.tokens[*key as usize].last).max().unwrap_or(0);
@@ -183,7 +185,8 @@ impl<'a, const W: usize> Moves<'a, W> {
         self.made.extend(made);
     }
 
-    /// Downgrades a lease: an exclusive one becomes a read lock, and a read lock stays one. Other shared leases can't be downgraded.
+    /// Downgrades a lease: an exclusive one becomes a read lock, and a read lock stays one. Other
+    /// shared leases can't be downgraded.
     pub(super) fn downgrade(&mut self, mut next: Config<W>, op: &Op) {
         let Some(entry) = next.held(op.keys[0], op.lease) else { return };
         let spec = &mut next.entries[entry].spec;
@@ -208,7 +211,8 @@ impl<'a, const W: usize> Moves<'a, W> {
         self.made.push(next);
     }
 
-    /// Lets an `inspect` take effect whose answer shows remaining times: they limit when the leases can end.
+    /// Lets an `inspect` take effect whose answer shows remaining times: they limit when the leases
+    /// can end.
     fn read(&mut self, mut next: Config<W>, key: u32, views: &[LeaseView]) {
         for index in 0..next.entries.len() {
             let entry = next.entries[index];

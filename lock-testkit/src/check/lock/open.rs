@@ -21,7 +21,8 @@ pub(super) struct Open<const W: usize> {
     waits: BTreeSet<u32>,
     /// Open acquires that are going to time out.
     pub(super) timed_out: BTreeSet<u32>,
-    /// Open acquires that may give up before any answer shows it, and whose id other operations may use.
+    /// Open acquires that may give up before any answer shows it, and whose id other operations may
+    /// use.
     pub(super) quitters: BTreeSet<u32>,
     /// Open acquires that are going to return, and may lose a grant and queue again before that.
     pub(super) may_requeue: BTreeSet<u32>,
@@ -29,7 +30,8 @@ pub(super) struct Open<const W: usize> {
     enqueued: BTreeSet<u32>,
     /// For each open request: the slots of the acquires that were enqueued before it.
     ahead: BTreeMap<u32, Slots<W>>,
-    /// Acquires with an unknown outcome, by whether other operations name their lease, and by class.
+    /// Acquires with an unknown outcome, by whether other operations name their lease, and by
+    /// class.
     acquires: BTreeMap<(bool, u32), BTreeSet<u32>>,
     /// Unknown extensions, downgrades and releases, by lease and class.
     by_lease: BTreeMap<(u32, u32), BTreeSet<u32>>,
@@ -166,7 +168,8 @@ impl<const W: usize> Open<W> {
         }
     }
 
-    /// Closes the unknown acquires of an id that can't be granted on their key any more: they no longer wait either.
+    /// Closes the unknown acquires of an id that can't be granted on their key any more: they no
+    /// longer wait either.
     pub(super) fn bury(&mut self, key: u32, lease: u32, part: &Part) -> Vec<u32> {
         let buried: Vec<u32> = self
             .acquires
@@ -201,7 +204,8 @@ impl<const W: usize> Open<W> {
         self.by_lease.range((lease, 0)..=(lease, u32::MAX)).next().is_some()
     }
 
-    /// The unknown extensions, downgrades and releases of a lease that may be used next: one of each class.
+    /// The unknown extensions, downgrades and releases of a lease that may be used next: one of
+    /// each class.
     pub(super) fn unknown_of<'a>(
         &'a self,
         lease: u32,
@@ -239,8 +243,8 @@ impl<const W: usize> Open<W> {
         })
     }
 
-    /// How many ids certainly wait for the key of `number`. An id has one place in the queue, however many calls wait
-    /// with it, and none once it is granted.
+    /// How many ids certainly wait for the key of `number`. An id has one place in the queue,
+    /// however many calls wait with it, and none once it is granted.
     pub(super) fn certainly_waiting(&self, number: u32, part: &Part, config: &Config<W>) -> usize {
         let me = &part.ops[number as usize];
         let waits = |number: &&u32| {

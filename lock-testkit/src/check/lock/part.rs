@@ -71,19 +71,24 @@ pub(super) struct Op {
     pub(super) keys: SmallVec<[u32; 2]>,
     pub(super) spec: Option<Spec>,
     pub(super) waits: bool,
-    /// Another call with the same lease id waits when this one is made, and both share one place in the queue.
+    /// Another call with the same lease id waits when this one is made, and both share one place in
+    /// the queue.
     pub(super) joins: bool,
     /// Whether the history shows when it was enqueued.
     pub(super) queued: bool,
-    /// A waiting acquire that may lose a grant and queue again before it returns, see [`Part::let_more_requeue`].
+    /// A waiting acquire that may lose a grant and queue again before it returns, see
+    /// [`Part::let_more_requeue`].
     pub(super) may_requeue: bool,
-    /// Another acquire of the same lease may be granted after this call began, so it matters whether this one ends the id.
+    /// Another acquire of the same lease may be granted after this call began, so it matters
+    /// whether this one ends the id.
     pub(super) kills: bool,
-    /// Operations without an answer are interchangeable if they have the same class. All others have `u32::MAX`.
+    /// Operations without an answer are interchangeable if they have the same class. All others
+    /// have `u32::MAX`.
     pub(super) class: u32,
     /// An operation without an answer whose lease other operations name too.
     pub(super) named: bool,
-    /// An acquire without an answer whose lease can't be told from others [left behind](super::left) once it is closed.
+    /// An acquire without an answer whose lease can't be told from others
+    /// [left behind](super::left) once it is closed.
     pub(super) nameless: bool,
     /// Index of its invocation in the history's events.
     pub(super) invoked: usize,
@@ -100,8 +105,9 @@ impl Op {
         }
     }
 
-    /// What a request without an answer may have been granted instead: a lease without its minimum hold. If nobody received
-    /// the grant, the minimum hold need not have begun, and a backend may free the key when the id is released.
+    /// What a request without an answer may have been granted instead: a lease without its minimum
+    /// hold. If nobody received the grant, the minimum hold need not have begun, and a backend may
+    /// free the key when the id is released.
     pub(super) fn without_hold(&self) -> Option<Spec> {
         let unheard = matches!(self.kind, Kind::MayAcquire);
         let spec = self.spec.filter(|spec| unheard && spec.holds.is_some())?;
@@ -145,7 +151,8 @@ pub(super) struct Part {
     pub(super) keys: Vec<Arc<str>>,
     pub(super) ops: Vec<Op>,
     pub(super) events: Vec<Event>,
-    /// For each key, the tokens that answers showed, in ascending order. They were granted in this order.
+    /// For each key, the tokens that answers showed, in ascending order. They were granted in this
+    /// order.
     pub(super) tokens: Vec<Vec<u64>>,
     /// For each key, the lease to which a shown token belongs, if an answer says so.
     pub(super) owners: Vec<BTreeMap<u64, u32>>,
@@ -155,13 +162,14 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// Lets more waiting acquires queue again, as they may on a server. A lease may end before its waiter receives the grant, and
-    /// the waiter then queues again inside the same call. A waiter that receives its grant late extends the lease
-    /// before it returns.
+    /// Lets more waiting acquires queue again, as they may on a server. A lease may end before its
+    /// waiter receives the grant, and the waiter then queues again inside the same call. A waiter
+    /// that receives its grant late extends the lease before it returns.
     ///
-    /// That happens rarely, and is costly to search. So the search begins without it. If the search fails at `at`, this
-    /// allows it for the waiters that were open at most `look_back` earlier, and increases `look_back` for the next call. Returns
-    /// false if all waiters up to `at` may queue again already.
+    /// That happens rarely, and is costly to search. So the search begins without it. If the search
+    /// fails at `at`, this allows it for the waiters that were open at most `look_back` earlier,
+    /// and increases `look_back` for the next call. Returns false if all waiters up to `at` may
+    /// queue again already.
     pub(super) fn let_more_requeue(&mut self, at: i64, look_back: &mut i64) -> bool {
         let mut open: BTreeMap<u32, i64> = BTreeMap::new();
         let mut waited: Vec<(u32, i64)> = Vec::new();

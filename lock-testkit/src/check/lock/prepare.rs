@@ -113,8 +113,9 @@ fn components(history: &History, numbers: &BTreeMap<Arc<str>, usize>) -> (Vec<us
     (part_of, count)
 }
 
-/// The leases that only calls without an answer name: one acquire of one key, and releases. The acquire may take effect
-/// at any time, and its lease may go at any time anyway, so the releases can be left out.
+/// The leases that only calls without an answer name: one acquire of one key, and releases. The
+/// acquire may take effect at any time, and its lease may go at any time anyway, so the releases
+/// can be left out.
 fn never_answered(history: &History) -> BTreeSet<&Arc<str>> {
     let mut acquired = BTreeSet::new();
     let mut heard = BTreeSet::new();
@@ -172,7 +173,8 @@ fn kind_of(op: &Operation, options: &Options, quarantined: bool) -> Option<Kind>
     }
 }
 
-/// Everything about an operation without an answer that matters to the search. Equal ones are interchangeable.
+/// Everything about an operation without an answer that matters to the search. Equal ones are
+/// interchangeable.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Class {
     /// [`NOBODY`] for an acquire whose lease nothing else names.

@@ -11,7 +11,8 @@ use super::part::{Event, Kind, Part, What};
 use super::table::Table;
 use crate::check::LimitReached;
 
-/// How many comparisons are allowed for each configuration. Where many are alike, comparing them takes most of the time.
+/// How many comparisons are allowed for each configuration. Where many are alike, comparing them
+/// takes most of the time.
 const COMPARISONS: u64 = 20;
 
 /// Why a search ended early.
@@ -146,7 +147,8 @@ impl<'a, const W: usize> Search<'a, W> {
         self.within_limits()
     }
 
-    /// Moves the configurations that are possible at the instant `to` from the table to the frontier.
+    /// Moves the configurations that are possible at the instant `to` from the table to the
+    /// frontier.
     fn settle_table(&mut self, to: i64) {
         let pure = self.open.pure;
         for config in self.frontier.drain(..) {
@@ -225,7 +227,8 @@ impl<'a, const W: usize> Search<'a, W> {
         Ok(())
     }
 
-    /// Closes an operation that returned, or that can take no more effect. Drops the configurations that do not explain its outcome.
+    /// Closes an operation that returned, or that can take no more effect. Drops the configurations
+    /// that do not explain its outcome.
     fn close(&mut self, number: u32) -> Result<(), Stop> {
         let op = &self.part.ops[number as usize];
         let slot = self.open.slot(number);
@@ -268,7 +271,8 @@ impl<'a, const W: usize> Search<'a, W> {
         }
     }
 
-    /// Drops configurations that others cover, now that a closed operation no longer tells them apart.
+    /// Drops configurations that others cover, now that a closed operation no longer tells them
+    /// apart.
     fn merge(&mut self) {
         if self.frontier.len() < 2 {
             return;
@@ -295,8 +299,8 @@ fn forget<const W: usize>(config: &mut Config<W>, number: u32, slot: u32) {
     }
 }
 
-/// Marks the open pure operations that fit. They change nothing in any state, so taking them at once
-/// loses no possibility.
+/// Marks the open pure operations that fit. They change nothing in any state, so taking them at
+/// once loses no possibility.
 fn observe<const W: usize>(guards: &Guards<'_, W>, config: &mut Config<W>) {
     for slot in guards.open.pure.without(&config.done).iter() {
         if guards.fits(config, guards.open.op_in(slot)) {
@@ -305,8 +309,8 @@ fn observe<const W: usize>(guards: &Guards<'_, W>, config: &mut Config<W>) {
     }
 }
 
-/// Makes a configuration for each way in which leases from `first` on can have ended by `to`, the rest being live.
-/// `ended`: whether one has ended already. Stops after `most` configurations.
+/// Makes a configuration for each way in which leases from `first` on can have ended by `to`, the
+/// rest being live. `ended`: whether one has ended already. Stops after `most` configurations.
 fn expire<const W: usize>(
     mut config: Config<W>,
     first: usize,

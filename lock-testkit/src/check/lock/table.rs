@@ -10,8 +10,8 @@ use crate::check::hash::FixedState;
 /// From this many configurations on, lookups go through a map.
 const LARGE: usize = 48;
 
-/// Configurations without those that another covers. One covers another if everything that may follow the other may follow it
-/// too. Places are stable until [`drain`](Self::drain).
+/// Configurations without those that another covers. One covers another if everything that may
+/// follow the other may follow it too. Places are stable until [`drain`](Self::drain).
 #[derive(Debug)]
 pub(super) struct Table<const W: usize> {
     configs: Vec<Option<Config<W>>>,
@@ -20,7 +20,8 @@ pub(super) struct Table<const W: usize> {
     alive: usize,
     /// How often two configurations were compared.
     compared: u64,
-    /// How many comparisons are allowed. After that all configurations are kept, because the search is about to stop.
+    /// How many comparisons are allowed. After that all configurations are kept, because the search
+    /// is about to stop.
     most: u64,
 }
 

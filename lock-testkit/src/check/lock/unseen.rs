@@ -1,4 +1,5 @@
-//! What no answer shows: grants, refreshes and releases whose outcome is unknown, and callers that give up.
+//! What no answer shows: grants, refreshes and releases whose outcome is unknown, and callers that
+//! give up.
 
 use smallvec::SmallVec;
 
@@ -8,7 +9,8 @@ use super::moves::Moves;
 use super::part::{Kind, NOBODY, Op};
 
 impl<const W: usize> Moves<'_, W> {
-    /// Makes the grants that a request may get without an answer that says so. A request has only one, unless it may queue again.
+    /// Makes the grants that a request may get without an answer that says so. A request has only
+    /// one, unless it may queue again.
     pub(super) fn unseen_grant(&mut self, number: u32) {
         if self.is_used(number) || !self.guards.grantable(self.from, number) {
             return;
@@ -35,9 +37,9 @@ impl<const W: usize> Moves<'_, W> {
         }
     }
 
-    /// Whether these keys already have a reader that no answer shows, and whose lease can end at any time. A second such
-    /// reader changes nothing: if its lease ends later, the first lease can end when the second begins; if not, the second
-    /// need not begin.
+    /// Whether these keys already have a reader that no answer shows, and whose lease can end at
+    /// any time. A second such reader changes nothing: if its lease ends later, the first lease can
+    /// end when the second begins; if not, the second need not begin.
     fn has_stand_in(&self, op: &Op) -> bool {
         let stands_in = |entry: &Entry| {
             let goes = entry.by != NOTHING && !entry.released && !entry.holds;
@@ -49,7 +51,8 @@ impl<const W: usize> Moves<'_, W> {
         op.nameless && self.from.entries.iter().any(stands_in)
     }
 
-    /// Lets a waiting acquire get a grant before the one that it returns, or extend the lease that it is going to return.
+    /// Lets a waiting acquire get a grant before the one that it returns, or extend the lease that
+    /// it is going to return.
     pub(super) fn act_before_return(&mut self, number: u32) {
         let op = self.op(number);
         match op.kind {
@@ -83,8 +86,8 @@ impl<const W: usize> Moves<'_, W> {
         self.refresh(next, &op.keys, op.lease, op.spec.map(|spec| spec.ends));
     }
 
-    /// The tokens in answers that an unseen grant may have had: the next one on any of its keys, unless it
-    /// belongs to another lease.
+    /// The tokens in answers that an unseen grant may have had: the next one on any of its keys,
+    /// unless it belongs to another lease.
     fn possible_tokens(&self, op: &Op) -> SmallVec<[u64; 2]> {
         let part = self.guards.part;
         let mut tokens: SmallVec<[u64; 2]> = SmallVec::new();
@@ -101,7 +104,8 @@ impl<const W: usize> Moves<'_, W> {
         tokens
     }
 
-    /// Makes what may happen to a live lease without an answer that says so: it is extended, downgraded, released or given up.
+    /// Makes what may happen to a live lease without an answer that says so: it is extended,
+    /// downgraded, released or given up.
     pub(super) fn unknown_on(&mut self, entry: usize) {
         let entry = self.from.entries[entry];
         if entry.released || entry.lease == NOBODY {
@@ -139,8 +143,8 @@ impl<const W: usize> Moves<'_, W> {
         first.is_some_and(|first| first.key == entry.key)
     }
 
-    /// Lets a request give up that may still be waiting. That matters only if other operations use its id. A request
-    /// that timed out must have been refused before.
+    /// Lets a request give up that may still be waiting. That matters only if other operations use
+    /// its id. A request that timed out must have been refused before.
     pub(super) fn give_up(&mut self, number: u32) {
         let op = self.op(number);
         let held = op.keys.iter().any(|key| self.from.held(*key, op.lease).is_some());
@@ -151,9 +155,9 @@ impl<const W: usize> Moves<'_, W> {
         }
     }
 
-    /// Lets the caller of a request give up: the leases of its id are gone from every key, and the id is dead. If the call waited, no
-    /// minimum hold delays that, because a minimum hold only begins when somebody receives the grant. A server can't tell whether
-    /// anybody did.
+    /// Lets the caller of a request give up: the leases of its id are gone from every key, and the
+    /// id is dead. If the call waited, no minimum hold delays that, because a minimum hold only
+    /// begins when somebody receives the grant. A server can't tell whether anybody did.
     fn leave(&mut self, number: u32) {
         let op = self.op(number);
         let mut next = self.from.clone();

@@ -9,8 +9,8 @@ const ZERO: usize = 0;
 /// Index of the variable "now".
 pub(super) const NOW: usize = 1;
 
-/// All integer points `(now, x2, x3, …)` with `x_i − x_j ≤ bound(i, j)` for each pair, kept closed: every
-/// bound is as tight as the others imply. The zone is never empty.
+/// All integer points `(now, x2, x3, …)` with `x_i − x_j ≤ bound(i, j)` for each pair, kept closed:
+/// every bound is as tight as the others imply. The zone is never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Zone {
     size: usize,
@@ -40,7 +40,8 @@ impl Zone {
         self.get(var, ZERO)
     }
 
-    /// Keeps the points with `x_i − x_j ≤ bound`; false (and the zone is garbage) if there are none.
+    /// Keeps the points with `x_i − x_j ≤ bound`; false (and the zone is garbage) if there are
+    /// none.
     #[must_use]
     pub(super) fn constrain(&mut self, i: usize, j: usize, bound: i64) -> bool {
         if bound >= self.get(i, j) {

@@ -19,7 +19,8 @@ const FENCING: &str = "A store that refuses every fencing token older than the n
     for reads and writes, turns such an access away; where a store can't, an idempotency key makes \
     a repetition harmless.";
 
-/// One line for each kind of event that happened. The subject's own judgement is reported elsewhere.
+/// One line for each kind of event that happened. The subject's own judgement is reported
+/// elsewhere.
 pub(super) fn tell<Op, Out>(run: &Run, calls: &[Called<Op, Out>]) -> String {
     let story = Story { run, facts: Facts::of(run) };
     let at_the_store = [story.late(), story.unlocked(), story.apart()];

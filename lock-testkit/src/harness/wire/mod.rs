@@ -119,7 +119,8 @@ fn connect(node: &Node, port: u16, protocol: impl Protocol) -> DuplexStream {
     theirs
 }
 
-/// Takes the driver's requests to the server, and passes on each answer with the time when it is due.
+/// Takes the driver's requests to the server, and passes on each answer with the time when it is
+/// due.
 async fn send<P: Protocol>(
     node: Node,
     server: Server<P>,

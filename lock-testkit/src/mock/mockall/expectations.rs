@@ -7,7 +7,8 @@ use leasehold::{
 };
 
 mockall::mock! {
-    /// The expectations of a [`MockLockBackend`](crate::mock::MockLockBackend): `expect_try_acquire`, `expect_release`, and so on.
+    /// The expectations of a [`MockLockBackend`](crate::mock::MockLockBackend):
+    /// `expect_try_acquire`, `expect_release`, and so on.
     #[derive(Debug)]
     pub LockBackend {}
 

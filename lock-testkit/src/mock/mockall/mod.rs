@@ -1,4 +1,5 @@
-//! A mock made with mockall. It fails its test even if the unexpected call came from a background task.
+//! A mock made with mockall. It fails its test even if the unexpected call came from a background
+//! task.
 
 mod expectations;
 
@@ -20,7 +21,8 @@ use leasehold::{
 
 pub use expectations::MockLockBackend as Expectations;
 
-/// A [`LockBackend`] with mockall's expectations: `expect_try_acquire`, `expect_release`, and so on.
+/// A [`LockBackend`] with mockall's expectations: `expect_try_acquire`, `expect_release`, and so
+/// on.
 ///
 /// ```
 /// use leasehold::{Effect, Error, ErrorKind, Locker, Release, Runtime};
@@ -43,9 +45,9 @@ pub use expectations::MockLockBackend as Expectations;
 /// ```
 ///
 /// # Panics
-/// When the mock is dropped, if an expected call did not come or an unexpected one did, even from a background task of a
-/// [`Locker`](leasehold::Locker). A locker drops the mock with the last of its handles (clones and guards), so no task may still
-/// have one when the test ends.
+/// When the mock is dropped, if an expected call did not come or an unexpected one did, even from a
+/// background task of a [`Locker`](leasehold::Locker). A locker drops the mock with the last of its
+/// handles (clones and guards), so no task may still have one when the test ends.
 #[derive(Debug, Default)]
 pub struct MockLockBackend {
     expectations: Expectations,
@@ -62,7 +64,8 @@ impl MockLockBackend {
         Self::default()
     }
 
-    /// A mock on this runtime with every capability but revocation, batches and downgrades. Its operations expect nothing yet.
+    /// A mock on this runtime with every capability but revocation, batches and downgrades. Its
+    /// operations expect nothing yet.
     #[must_use]
     pub fn on(runtime: Runtime) -> Self {
         let all = Capabilities::new(Duration::ZERO).with_all(Capability::ALL.iter().copied());
@@ -87,7 +90,8 @@ impl MockLockBackend {
         self.noting(AssertUnwindSafe(answer).catch_unwind().await)
     }
 
-    /// Keeps the panic of an unexpected call until the mock is dropped, because the caller may catch it, as background tasks do.
+    /// Keeps the panic of an unexpected call until the mock is dropped, because the caller may
+    /// catch it, as background tasks do.
     fn noting<T>(&self, answer: std::result::Result<T, Box<dyn Any + Send>>) -> T {
         answer.unwrap_or_else(|panic| {
             // Any other panic comes from an expectation that the test made panic.

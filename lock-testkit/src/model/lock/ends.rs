@@ -20,8 +20,8 @@ pub(super) fn intersection(one: Span, other: Span) -> Option<Span> {
     (span.lo <= span.hi).then_some(span)
 }
 
-/// Pushes onto `next` the states after a release: the lease is gone, or it blocks its keys until its minimum hold ends. Its id
-/// is *dead*, so it is not granted again.
+/// Pushes onto `next` the states after a release: the lease is gone, or it blocks its keys until
+/// its minimum hold ends. Its id is *dead*, so it is not granted again.
 pub(super) fn release(
     state: &LockState,
     now: i64,

@@ -1,13 +1,13 @@
 //! The sequential specification of leases, as a small pure type.
 //!
-//! [`LockModel::step`] answers: from this state, at this instant of the recorder's clock, can this call
-//! have this outcome, and in which states does that leave the keys? It reads no clock and shares no
-//! code with any backend. The end of a lease is kept as an interval. Under a virtual clock
-//! ([`Slack::EXACT`]) the interval is one instant. With a real server it is as wide as the declared
-//! [`Slack`], and each observation narrows it.
+//! [`LockModel::step`] answers: from this state, at this instant of the recorder's clock, can this
+//! call have this outcome, and in which states does that leave the keys? It reads no clock and
+//! shares no code with any backend. The end of a lease is kept as an interval. Under a virtual
+//! clock ([`Slack::EXACT`]) the interval is one instant. With a real server it is as wide as the
+//! declared [`Slack`], and each observation narrows it.
 //!
-//! The queue is not part of the state, because a history shows only some of the waiters. What it shows is passed
-//! as a [`QueueView`].
+//! The queue is not part of the state, because a history shows only some of the waiters. What it
+//! shows is passed as a [`QueueView`].
 
 mod ends;
 mod observe;

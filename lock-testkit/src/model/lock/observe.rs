@@ -35,7 +35,8 @@ impl LockModel {
         }
     }
 
-    /// The state after an `inspect`, if its answer fits: it must show every usable lease, and only live ones.
+    /// The state after an `inspect`, if its answer fits: it must show every usable lease, and only
+    /// live ones.
     pub(super) fn shown(
         &self,
         state: &LockState,

@@ -3,9 +3,9 @@
 /// How the backend's clock may differ from the recorder's.
 ///
 /// For two instants `r1 < r2` of the recorder, the backend's clock advances by at least
-/// `(1 − rate)·(r2 − r1) − jitter` and at most `(1 + rate)·(r2 − r1) + jitter`, and the backend may let a
-/// lease live up to `resolution` longer than its ttl. A lease granted at `t` with ttl `d` then ends in
-/// `[t + lo(d), t + hi(d)]` of the recorder's clock, see [`Slack::span`].
+/// `(1 − rate)·(r2 − r1) − jitter` and at most `(1 + rate)·(r2 − r1) + jitter`, and the backend may
+/// let a lease live up to `resolution` longer than its ttl. A lease granted at `t` with ttl `d`
+/// then ends in `[t + lo(d), t + hi(d)]` of the recorder's clock, see [`Slack::span`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slack {
     /// Difference in rate, in parts per million (500 = 0.05 %).
@@ -29,7 +29,8 @@ impl Slack {
     /// Backend and recorder share one exact clock, as in virtual time.
     pub const EXACT: Self = Self { rate_ppm: 0, jitter_ns: 0, resolution_ns: 0 };
 
-    /// Whether the recorder's clock is the backend's, and leases end on the nanosecond: virtual time.
+    /// Whether the recorder's clock is the backend's, and leases end on the nanosecond: virtual
+    /// time.
     #[must_use]
     pub fn is_exact(&self) -> bool {
         *self == Self::EXACT
@@ -41,8 +42,9 @@ impl Slack {
         Self { resolution_ns: micros.saturating_mul(1_000), ..Self::EXACT }
     }
 
-    /// How long after its grant or refresh a lease of this ttl may end: `lo = (d − jitter)/(1 + rate)`,
-    /// at least 1 ns, and `hi = (d + jitter + resolution)/(1 − rate)`.
+    /// How long after its grant or refresh a lease of this ttl may end:
+    /// `lo = (d − jitter)/(1 + rate)`, at least 1 ns, and
+    /// `hi = (d + jitter + resolution)/(1 − rate)`.
     #[must_use]
     pub fn span(&self, ttl_ns: u64) -> Span {
         let (ttl, jitter) = (i128::from(ttl_ns), i128::from(self.jitter_ns));
@@ -54,23 +56,23 @@ impl Slack {
         Span { lo: narrow(lo), hi: narrow(hi.max(lo)) }
     }
 
-    /// The least time that a wait of `wait_ns` may take. Unlike a lease, it may end in the instant in which it began,
-    /// because the backend's clock may step.
+    /// The least time that a wait of `wait_ns` may take. Unlike a lease, it may end in the instant
+    /// in which it began, because the backend's clock may step.
     #[must_use]
     pub fn shortest_wait(&self, wait_ns: u64) -> u64 {
         let least = self.least(i128::from(wait_ns)).max(0);
         u64::try_from(least).unwrap_or(u64::MAX).min(wait_ns)
     }
 
-    /// The least time on the recorder's clock in which `span` may pass on the backend's. Below 0 if `span` is shorter than
-    /// the jitter.
+    /// The least time on the recorder's clock in which `span` may pass on the backend's. Below 0 if
+    /// `span` is shorter than the jitter.
     fn least(&self, span: i128) -> i128 {
         let rate = i128::from(self.rate_ppm.min(999_999));
         ((span - i128::from(self.jitter_ns)) * 1_000_000).div_euclid(1_000_000 + rate)
     }
 
-    /// How long after an `inspect` a lease may end if the answer says that `remaining_ns` remain of it. The answer
-    /// may be rounded by the resolution.
+    /// How long after an `inspect` a lease may end if the answer says that `remaining_ns` remain of
+    /// it. The answer may be rounded by the resolution.
     #[must_use]
     pub fn remaining(&self, remaining_ns: u64) -> Span {
         let span = self.span(remaining_ns);

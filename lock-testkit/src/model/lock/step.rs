@@ -6,7 +6,8 @@ use super::ends::{after, live, release};
 use super::{LiveLease, LockState, Policy, Slack};
 use crate::history::{Call, LeaseRequest, Mode, Outcome};
 
-/// The specification of leases, given how exact the backend's clock is and what the backend promises.
+/// The specification of leases, given how exact the backend's clock is and what the backend
+/// promises.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LockModel {
     /// How the backend's clock may differ from the recorder's.
@@ -15,7 +16,8 @@ pub struct LockModel {
     pub policy: Policy,
 }
 
-/// What is known about the queue of the keys that an operation touches. The operation itself is not counted.
+/// What is known about the queue of the keys that an operation touches. The operation itself is not
+/// counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueView {
     /// Requests that may be waiting.
@@ -37,11 +39,11 @@ pub enum StepEffect<'a> {
 }
 
 impl LockModel {
-    /// The states in which `call` can leave `state` when it takes effect at `now` (nanoseconds of the
-    /// recorder's clock) as `took` says. No states mean that it cannot.
+    /// The states in which `call` can leave `state` when it takes effect at `now` (nanoseconds of
+    /// the recorder's clock) as `took` says. No states mean that it cannot.
     ///
-    /// Of a waiting acquire that timed out, this only checks that it was refused. It may also have been granted
-    /// and then have left: see [`grant`](Self::grant) and [`leave`](Self::leave).
+    /// Of a waiting acquire that timed out, this only checks that it was refused. It may also have
+    /// been granted and then have left: see [`grant`](Self::grant) and [`leave`](Self::leave).
     #[must_use]
     pub fn step(
         &self,
@@ -157,7 +159,8 @@ impl LockModel {
         }
     }
 
-    /// The states after a possible grant to a waiting acquire that later timed out, or to one whose outcome is unknown.
+    /// The states after a possible grant to a waiting acquire that later timed out, or to one whose
+    /// outcome is unknown.
     #[must_use]
     pub fn grant(
         &self,
@@ -187,8 +190,9 @@ impl LockModel {
         next
     }
 
-    /// The states after a waiting acquire ended without receiving a grant: a lease that it got is gone at once, and its id is
-    /// not granted again. No minimum hold delays the end, because a minimum hold only begins when the caller receives the grant.
+    /// The states after a waiting acquire ended without receiving a grant: a lease that it got is
+    /// gone at once, and its id is not granted again. No minimum hold delays the end, because a
+    /// minimum hold only begins when the caller receives the grant.
     #[must_use]
     pub fn leave(&self, state: &LockState, now: i64, request: &LeaseRequest) -> Vec<LockState> {
         let mut next = state.at(now);
@@ -296,8 +300,8 @@ impl LockModel {
     }
 }
 
-/// The state after a downgrade: an exclusive lease becomes a read lock, and a read lock stays one. `None` for other shared
-/// leases, which can't be downgraded.
+/// The state after a downgrade: an exclusive lease becomes a read lock, and a read lock stays one.
+/// `None` for other shared leases, which can't be downgraded.
 fn downgraded(state: &LockState, key: &Arc<str>, lease: &Arc<str>) -> Option<LockState> {
     let mut state = state.clone();
     let live = state.leases.get_mut(&(Arc::clone(key), Arc::clone(lease)))?;

@@ -1,11 +1,12 @@
 //! The few operations that contradict each other.
 //!
-//! Operations are never just deleted, because that can make a sound history wrong: without the grant, the
-//! refusals beside it look invented. Each step here only [relaxes](relax) the history, which never makes a sound one
-//! wrong. So what is still wrong in the end is wrong whatever the other operations did.
+//! Operations are never just deleted, because that can make a sound history wrong: without the
+//! grant, the refusals beside it look invented. Each step here only [relaxes](relax) the history,
+//! which never makes a sound one wrong. So what is still wrong in the end is wrong whatever the
+//! other operations did.
 //!
-//! Operations that contradict each other are mostly close in time, so the search begins with the last ones. Each of its
-//! checks reads only what is left of the history.
+//! Operations that contradict each other are mostly close in time, so the search begins with the
+//! last ones. Each of its checks reads only what is left of the history.
 
 mod relax;
 
@@ -14,7 +15,8 @@ use crate::check::Limits;
 use crate::check::lock::{Impasse, Options, Verdict, check};
 use crate::history::{History, OpId, Operation};
 
-/// How many configurations all checks of the search together may make: `SHORT`, and `OPERATION` for each operation.
+/// How many configurations all checks of the search together may make: `SHORT`, and `OPERATION` for
+/// each operation.
 const SHORT: u64 = 16_000_000;
 const OPERATION: u64 = 200;
 
@@ -28,8 +30,8 @@ pub struct Core {
     pub operations: Vec<OpId>,
     /// How many other operations the history has. They do not matter.
     pub relaxed: usize,
-    /// Where the check of the relaxed history ended. Its operation has the number that it has in the
-    /// whole history.
+    /// Where the check of the relaxed history ended. Its operation has the number that it has in
+    /// the whole history.
     pub impasse: Impasse,
     /// The relaxed history, in which the operations have new numbers.
     pub history: History,
@@ -75,8 +77,8 @@ impl Shrink {
         }
     }
 
-    /// Leaves out operations on other keys or after the impasse, and then as many early units as possible. Returns the
-    /// units that may still be relaxed.
+    /// Leaves out operations on other keys or after the impasse, and then as many early units as
+    /// possible. Returns the units that may still be relaxed.
     fn look_back(&mut self) -> Vec<Unit> {
         let end = self.left.history().get(self.impasse.op).and_then(Operation::returned_at);
         let matters = |op: &Operation| {

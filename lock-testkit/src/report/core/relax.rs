@@ -1,7 +1,8 @@
 //! Steps that make a history say less, and never make a sound one wrong:
 //!
 //! - an answer that changes nothing is dropped;
-//! - a lease is dropped with all of its operations, and with every answer to others that it may explain;
+//! - a lease is dropped with all of its operations, and with every answer to others that it may
+//!   explain;
 //! - an extension, downgrade, release or revocation becomes one that may or may not have happened.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,8 @@ pub(super) enum Unit {
     Lease(Arc<str>),
     /// An answer that changes nothing, which is dropped.
     Observation(OpId),
-    /// An extension, downgrade, release or revocation, which becomes one that may or may not have happened.
+    /// An extension, downgrade, release or revocation, which becomes one that may or may not have
+    /// happened.
     Optional(OpId),
 }
 
@@ -71,7 +73,8 @@ impl Left {
     /// Everything that can be relaxed. What was over first comes first.
     pub(super) fn units(&self) -> Vec<Unit> {
         let mut leases: BTreeSet<&Arc<str>> = BTreeSet::new();
-        // A release ends its id even if it is answered "not held". That may be why an acquire was refused.
+        // A release ends its id even if it is answered "not held". That may be why an acquire was
+        // refused.
         let mut refused: BTreeSet<&Arc<str>> = BTreeSet::new();
         let mut acquired: BTreeSet<&Arc<str>> = BTreeSet::new();
         for (_, op) in self.operations() {
@@ -209,7 +212,8 @@ fn join(spans: &mut Vec<(u64, u64)>) {
     });
 }
 
-/// Whether any of these stretches, which must be sorted and apart, has an instant in common with `span`.
+/// Whether any of these stretches, which must be sorted and apart, has an instant in common with
+/// `span`.
 fn meets(spans: &[(u64, u64)], span: (u64, u64)) -> bool {
     let begun = spans.partition_point(|(from, _)| *from <= span.1);
     spans[..begun].last().is_some_and(|(_, until)| *until >= span.0)

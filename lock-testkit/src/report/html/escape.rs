@@ -18,8 +18,8 @@ pub(crate) fn text(raw: &str) -> String {
     safe
 }
 
-/// JSON for a `<script>` element. Letters with which a tag, a comment or an entity could begin are escaped. JSON has
-/// them only inside strings, so its meaning stays the same.
+/// JSON for a `<script>` element. Letters with which a tag, a comment or an entity could begin are
+/// escaped. JSON has them only inside strings, so its meaning stays the same.
 pub(super) fn json(value: &impl Serialize) -> String {
     // Plain data with string keys: serializing it can't fail.
     let plain = serde_json::to_string(value).unwrap_or_default();

@@ -23,7 +23,8 @@ pub(super) struct LeaseBar {
     /// It has certainly ended from this instant on.
     pub(super) possibly_ns: u64,
     pub(super) end: End,
-    /// Further operations on the lease, such as extensions and its release, also those that were refused.
+    /// Further operations on the lease, such as extensions and its release, also those that were
+    /// refused.
     pub(super) more: Vec<usize>,
 }
 
@@ -125,14 +126,16 @@ impl<'a> Bars<'a> {
         });
     }
 
-    /// The bar of the lease that an operation names, if its end is still open. Notes the operation on the bar.
+    /// The bar of the lease that an operation names, if its end is still open. Notes the operation
+    /// on the bar.
     fn named(&mut self, op: &Operation, key: &'a str, lease: &'a str) -> Option<usize> {
         let bar = self.open.get(&(key, lease)).copied()?;
         self.made[bar].more.push(op.id.0);
         Some(bar)
     }
 
-    /// When an operation returned, and the earliest and the latest end of a lease of this ttl that it granted or refreshed.
+    /// When an operation returned, and the earliest and the latest end of a lease of this ttl that
+    /// it granted or refreshed.
     fn ends(&self, op: &Operation, ttl_ns: u64) -> (u64, u64, u64) {
         let span = self.slack.span(ttl_ns);
         let returned = op.closed().map_or(u64::MAX, |stamp| stamp.at_ns);
@@ -187,7 +190,8 @@ impl<'a> Bars<'a> {
         }
     }
 
-    /// Until when the minimum hold of a lease certainly blocks the key, and until when it may; 0 without one.
+    /// Until when the minimum hold of a lease certainly blocks the key, and until when it may; 0
+    /// without one.
     fn hold(&self, bar: usize) -> (u64, u64) {
         let grant = self.history.get(OpId(self.made[bar].op));
         let hold = grant.and_then(|op| op.call.request()).map_or(0, |request| request.min_hold_ns);

@@ -1,7 +1,7 @@
 //! The report as one HTML file that needs nothing else.
 //!
-//! The page is a template with style and scripts beside it; what it shows is embedded as JSON, so that labels
-//! never become markup. Everything is drawn by the page itself, on canvases.
+//! The page is a template with style and scripts beside it; what it shows is embedded as JSON, so
+//! that labels never become markup. Everything is drawn by the page itself, on canvases.
 
 mod data;
 mod escape;
@@ -26,11 +26,13 @@ const SCRIPTS: [&str; 6] = [
     include_str!("start.js"),
 ];
 
-/// The report on a history as one HTML file: a time line per client or key with leases as bars, their certain and
-/// uncertain ends, queue waits, the faults of the run as bands, and the operations that contradict each other marked.
+/// The report on a history as one HTML file: a time line per client or key with leases as bars,
+/// their certain and uncertain ends, queue waits, the faults of the run as bands, and the
+/// operations that contradict each other marked.
 ///
-/// The file opens from disk and asks nothing of the network. It has the history as data, so that no label in it becomes
-/// markup. It grows by about 400 bytes with each operation, and is meant for up to some ten thousand operations.
+/// The file opens from disk and asks nothing of the network. It has the history as data, so that no
+/// label in it becomes markup. It grows by about 400 bytes with each operation, and is meant for up
+/// to some ten thousand operations.
 ///
 /// `report` must be the report on `history`.
 ///
@@ -76,7 +78,8 @@ fn headline(report: &Report) -> String {
     }
 }
 
-/// Replaces each `{{name}}` of the template in one pass, so that text that was filled in is not searched.
+/// Replaces each `{{name}}` of the template in one pass, so that text that was filled in is not
+/// searched.
 fn fill(template: &str, value: impl Fn(&str) -> String) -> String {
     let mut page = String::with_capacity(template.len() * 16);
     let mut rest = template;

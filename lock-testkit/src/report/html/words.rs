@@ -1,7 +1,7 @@
 //! Long times in a unit that people read.
 
-/// The text with every time of five or more digits in a greater unit than nanoseconds, not rounded: `1200000
-/// ns` becomes `1.2 ms`. Quoted parts are names and stay as they are.
+/// The text with every time of five or more digits in a greater unit than nanoseconds, not rounded:
+/// `1200000 ns` becomes `1.2 ms`. Quoted parts are names and stay as they are.
 pub(super) fn readable(text: &str) -> String {
     let quoted = text.split('"').enumerate();
     let parts: Vec<String> = quoted

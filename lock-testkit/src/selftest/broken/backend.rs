@@ -1,4 +1,5 @@
-//! The backend around the simulated lock server ([`Machine`]). Here are the bugs that are not within one step of that server.
+//! The backend around the simulated lock server ([`Machine`]). Here are the bugs that are not
+//! within one step of that server.
 
 use std::{
     fmt,
@@ -108,7 +109,8 @@ impl BrokenBackend {
         fresh.unwrap_or_else(|_| request.clone())
     }
 
-    /// Tries in the way of a bug that needs two steps or another id. `None` if the usual try must follow.
+    /// Tries in the way of a bug that needs two steps or another id. `None` if the usual try must
+    /// follow.
     async fn try_in_steps(&self, request: &AcquireRequest) -> Option<Result<TryAcquire>> {
         let limited = !request.mode().is_exclusive();
         match self.0.bug? {
@@ -146,8 +148,8 @@ impl BrokenBackend {
         }
     }
 
-    /// Acquires several keys one after the other, and keeps the first ones while it waits for the next. Some callers begin with
-    /// the last key.
+    /// Acquires several keys one after the other, and keeps the first ones while it waits for the
+    /// next. Some callers begin with the last key.
     async fn lock_one_by_one(
         &self,
         request: &AcquireRequest,

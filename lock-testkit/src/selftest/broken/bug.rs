@@ -5,8 +5,9 @@
 pub enum FoundBy {
     /// The lock checker, on generated programs.
     Programs,
-    /// The case of the conformance suite that has this name here. The histories of such a bug never contradict the specification,
-    /// because the bug is that something does not happen, or not in time.
+    /// The case of the conformance suite that has this name here. The histories of such a bug never
+    /// contradict the specification, because the bug is that something does not happen, or not in
+    /// time.
     Scenario(&'static str),
 }
 

@@ -6,7 +6,8 @@ use leasehold::{LockBackend, Runtime, VirtualClock};
 
 use crate::suite::{Fixture, Running, run_case};
 
-/// A case of the conformance suite, under the name that [`FoundBy::Scenario`](super::FoundBy::Scenario) has for it.
+/// A case of the conformance suite, under the name that
+/// [`FoundBy::Scenario`](super::FoundBy::Scenario) has for it.
 #[deprecated(
     note = "each is a case of the conformance suite: see `suite::Case` and `suite::Suite`"
 )]
@@ -64,7 +65,8 @@ impl Scenario {
         self.guarantee
     }
 
-    /// Runs the case on the backend that `start` makes, which must live in this process and use the given runtime.
+    /// Runs the case on the backend that `start` makes, which must live in this process and use the
+    /// given runtime.
     ///
     /// # Errors
     /// A sentence on what did not happen, or not in time.

@@ -102,7 +102,8 @@ impl<'a> Seat<'a> {
     }
 }
 
-/// What a waiter finds when it looks at its keys: the outcome, or the instant until which it may sleep.
+/// What a waiter finds when it looks at its keys: the outcome, or the instant until which it may
+/// sleep.
 enum Look {
     Over(Acquire),
     Until(Timestamp),

@@ -14,7 +14,8 @@ pub struct Trial {
     pub bug: Bug,
     /// The check that caught the bug; `None` if no check did.
     pub caught_by: Option<String>,
-    /// How many generated programs were needed, in the median of the hunts; `None` if no program caught the bug.
+    /// How many generated programs were needed, in the median of the hunts; `None` if no program
+    /// caught the bug.
     pub median: Option<u64>,
 }
 
@@ -26,15 +27,17 @@ impl fmt::Display for Trial {
     }
 }
 
-/// The program that a hunt tries as its `number`th: three of [`Profile::Grid`], then one of [`Profile::Latency`].
+/// The program that a hunt tries as its `number`th: three of [`Profile::Grid`], then one of
+/// [`Profile::Latency`].
 #[must_use]
 pub fn nth_program(seed: u64, number: u64) -> (Profile, Program) {
     let profile = if number % 4 == 3 { Profile::Latency } else { Profile::Grid };
     (profile, generate(profile, seed.wrapping_add(number)))
 }
 
-/// Tests the backend with this bug by the check that the catalogue names. For [`FoundBy::Programs`], that is `hunts` hunts with
-/// at most `programs` programs each. The bug counts as caught if most hunts find it.
+/// Tests the backend with this bug by the check that the catalogue names. For
+/// [`FoundBy::Programs`], that is `hunts` hunts with at most `programs` programs each. The bug
+/// counts as caught if most hunts find it.
 #[must_use]
 pub fn put_to_the_test(bug: Bug, programs: u64, hunts: u64) -> Trial {
     match bug.found_by() {
@@ -48,8 +51,8 @@ fn by_programs(bug: Bug, programs: u64, hunts: u64) -> Trial {
     Trial { bug, caught_by, median }
 }
 
-/// The median of `hunts` hunts, each from its own seed: how many tries it took, and the check that caught the bug. `None` if most
-/// hunts found nothing.
+/// The median of `hunts` hunts, each from its own seed: how many tries it took, and the check that
+/// caught the bug. `None` if most hunts found nothing.
 pub(super) fn median(
     hunts: u64,
     first_caught: impl Fn(u64) -> Option<(u64, String)>,

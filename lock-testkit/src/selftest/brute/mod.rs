@@ -1,8 +1,8 @@
 //! Every order and every instant: the definition of a correct history, executed.
 //!
-//! At each instant between two events, each open operation may take effect. This search tries everything. Its
-//! only shortcut is that it tries nothing twice. So it only serves for histories of a few operations within a few
-//! nanoseconds. The other checkers are compared with it.
+//! At each instant between two events, each open operation may take effect. This search tries
+//! everything. Its only shortcut is that it tries nothing twice. So it only serves for histories of
+//! a few operations within a few nanoseconds. The other checkers are compared with it.
 
 mod rules;
 

@@ -27,14 +27,17 @@ pub(in crate::selftest) struct Node {
     enqueued: Vec<bool>,
     /// For each operation, whether it took effect, or its outcome fitted a state.
     pub(in crate::selftest) done: Vec<bool>,
-    /// For each operation, whether it did what no answer shows: took effect, was granted, or gave up.
+    /// For each operation, whether it did what no answer shows: took effect, was granted, or gave
+    /// up.
     used: Vec<bool>,
-    /// For each operation, whether it is a waiting acquire that had a grant which its answer does not show.
+    /// For each operation, whether it is a waiting acquire that had a grant which its answer does
+    /// not show.
     ghosts: Vec<bool>,
-    /// Leases from *unseen* grants, which no answer shows, by key and name, with the operation that got them.
+    /// Leases from *unseen* grants, which no answer shows, by key and name, with the operation that
+    /// got them.
     by: BTreeMap<(Arc<str>, Arc<str>), usize>,
-    /// Those leases of `by` that were granted without the minimum hold that was asked for. That is possible only if no caller ever
-    /// receives them.
+    /// Those leases of `by` that were granted without the minimum hold that was asked for. That is
+    /// possible only if no caller ever receives them.
     lacks_hold: BTreeSet<(Arc<str>, Arc<str>)>,
 }
 
@@ -218,7 +221,8 @@ impl<'a> Rules<'a> {
         made
     }
 
-    /// Marks a timed-out acquire as done, if it can have been refused at this instant or something else explains the timeout.
+    /// Marks a timed-out acquire as done, if it can have been refused at this instant or something
+    /// else explains the timeout.
     fn evidence(&self, node: &Node, number: usize, queue: QueueView, made: &mut Vec<Node>) {
         let op = &self.history.operations()[number];
         if node.done[number] {
@@ -234,12 +238,14 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// Whether an acquire waits on a server. It may then lose grants before it returns, and extend the lease that it returns.
+    /// Whether an acquire waits on a server. It may then lose grants before it returns, and extend
+    /// the lease that it returns.
     pub(in crate::selftest) fn may_requeue(&self, number: usize) -> bool {
         self.history.operations()[number].call.waits() && !self.model.slack.is_exact()
     }
 
-    /// Makes the nodes in which a waiting acquire gets a grant before the one in its answer, or refreshes its lease before it returns.
+    /// Makes the nodes in which a waiting acquire gets a grant before the one in its answer, or
+    /// refreshes its lease before it returns.
     fn act_before_return(
         &self,
         node: &Node,
@@ -277,8 +283,8 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// The nodes after a grant that no answer shows. The lease may lack its minimum hold, which need not begin before somebody receives
-    /// the grant.
+    /// The nodes after a grant that no answer shows. The lease may lack its minimum hold, which
+    /// need not begin before somebody receives the grant.
     fn unseen_grant(
         &self,
         node: &Node,
@@ -302,7 +308,8 @@ impl<'a> Rules<'a> {
         nodes
     }
 
-    /// Makes the nodes after a grant or refresh that no answer shows, and those in which the caller gives up.
+    /// Makes the nodes after a grant or refresh that no answer shows, and those in which the caller
+    /// gives up.
     fn unseen(&self, node: &Node, number: usize, queue: QueueView, made: &mut Vec<Node>) {
         let op = &self.history.operations()[number];
         let Some(request) = op.call.request() else {
@@ -375,7 +382,8 @@ fn enqueued_before(op: &Operation, me: &Operation) -> bool {
     op.enqueued.is_some_and(|stamp| stamp.index < me.invoked.index)
 }
 
-/// The nodes after the return of a timed-out acquire: it holds nothing any more, and its id is dead.
+/// The nodes after the return of a timed-out acquire: it holds nothing any more, and its id is
+/// dead.
 fn after_timeout(node: &Node, number: usize, request: &LeaseRequest) -> Vec<Node> {
     let mut made = Vec::new();
     for mut next in node.at(node.now) {

@@ -1,8 +1,8 @@
 //! Compares the verdicts of the checkers on small random histories.
 //!
-//! [`random_history`] simulates a service that keeps the specification, with overlapping operations,
-//! lost answers and waiters. It then corrupts some of the histories. [`compare`] has a history judged by brute
-//! force, the lock checker and the general checker.
+//! [`random_history`] simulates a service that keeps the specification, with overlapping
+//! operations, lost answers and waiters. It then corrupts some of the histories. [`compare`] has a
+//! history judged by brute force, the lock checker and the general checker.
 
 mod busy;
 mod corrupt;
@@ -71,7 +71,8 @@ impl Compared {
     }
 }
 
-/// Has a case judged by each checker. `general`: whether also by the general one, which is the slowest.
+/// Has a case judged by each checker. `general`: whether also by the general one, which is the
+/// slowest.
 #[must_use]
 pub fn compare(case: &Case, general: bool) -> Compared {
     let lock = match lock::check(&case.history, &case.options).verdict {

@@ -35,8 +35,8 @@ struct Service<'r> {
     unsettled: Vec<OpId>,
 }
 
-/// A history of up to `most` operations. In rare cases it breaks the specification: a waiter times out
-/// although nothing was in its way. Checkers can be compared on that just as well.
+/// A history of up to `most` operations. In rare cases it breaks the specification: a waiter times
+/// out although nothing was in its way. Checkers can be compared on that just as well.
 pub(super) fn history(rng: &mut SmallRng, options: &Options, most: usize) -> History {
     let clients = rng.random_range(1..=4);
     let count = rng.random_range(2..=most.max(2));
@@ -183,7 +183,8 @@ impl Service<'_> {
         }
     }
 
-    /// Grants a lease to a waiter on a server that does not receive it yet, or refreshes the lease that it has.
+    /// Grants a lease to a waiter on a server that does not receive it yet, or refreshes the lease
+    /// that it has.
     fn act_before_return(&mut self, running: &Running) {
         let now = i64::try_from(self.now).unwrap_or(0);
         let Some(request) = running.call.request() else { return };
@@ -286,7 +287,8 @@ impl Service<'_> {
         }
     }
 
-    /// Removes the minimum hold of a lease. It need not have begun, because nobody received the grant.
+    /// Removes the minimum hold of a lease. It need not have begun, because nobody received the
+    /// grant.
     fn waive_hold(&mut self, request: &LeaseRequest) {
         for key in &request.keys {
             let name = (Arc::clone(key), Arc::clone(&request.lease));

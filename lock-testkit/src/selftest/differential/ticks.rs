@@ -1,8 +1,8 @@
 //! Lock histories as operations of a [`Model`], so that the general checker can judge them.
 //!
-//! The state has the current instant, and each operation is tried at each instant of its window. That works
-//! only for histories of a few nanoseconds. Invocations and returns are operations too, each at one instant,
-//! because who waits depends on them.
+//! The state has the current instant, and each operation is tried at each instant of its window.
+//! That works only for histories of a few nanoseconds. Invocations and returns are operations too,
+//! each at one instant, because who waits depends on them.
 
 use std::collections::BTreeSet;
 
@@ -118,7 +118,8 @@ impl Model for Ticks<'_> {
         next: &mut Vec<Node>,
     ) {
         let (first, last) = (time(window.from_ns), time(window.to_ns.min(self.last_ns)));
-        // Waiters may lose a grant and queue again at any instant up to that of the step. The model has no operation for that.
+        // Waiters may lose a grant and queue again at any instant up to that of the step. The model
+        // has no operation for that.
         let waiters = (0..self.rules.history.len())
             .filter(|op| state.open[*op] && self.rules.may_requeue(*op));
         let waiters: Vec<usize> = waiters.collect();

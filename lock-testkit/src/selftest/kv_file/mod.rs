@@ -1,5 +1,5 @@
-//! Key-value histories in the text form in which other checkers publish theirs: one event per line, such as
-//! `{:process 3, :type :invoke, :f :append, :key "5", :value "x"}`.
+//! Key-value histories in the text form in which other checkers publish theirs: one event per line,
+//! such as `{:process 3, :type :invoke, :f :append, :key "5", :value "x"}`.
 
 mod line;
 
@@ -23,8 +23,9 @@ pub struct KvFileError {
 }
 
 /// Reads a history. The fields of an event come in any order; blank lines, spaces and commas do not
-/// matter. `:f` is `:get`, `:put` or `:append`; `:type` is `:invoke` or `:ok`; the value of a read is in
-/// its `:ok`, that of the others in their `:invoke`. An operation without `:ok` has an unknown outcome.
+/// matter. `:f` is `:get`, `:put` or `:append`; `:type` is `:invoke` or `:ok`; the value of a read
+/// is in its `:ok`, that of the others in their `:invoke`. An operation without `:ok` has an
+/// unknown outcome.
 ///
 /// ```
 /// use leasehold_testkit::check::{Limits, linear::{Verdict, check, read_kv}};

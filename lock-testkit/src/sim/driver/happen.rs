@@ -61,8 +61,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Whether a message that this client sent in this epoch can reach the server now. Every restart of the server begins a new
-    /// epoch.
+    /// Whether a message that this client sent in this epoch can reach the server now. Every
+    /// restart of the server begins a new epoch.
     fn reaches_server(&self, client: u32, epoch: u32) -> bool {
         let mut state = self.world.state();
         let up = state.host.downs == 0 && state.host.epoch == epoch;

@@ -1,4 +1,5 @@
-//! The main loop: runs tasks as long as one is ready, then handles the next event, then moves time forward.
+//! The main loop: runs tasks as long as one is ready, then handles the next event, then moves time
+//! forward.
 
 mod happen;
 mod machines;
@@ -40,13 +41,15 @@ pub(super) struct Driver<'a> {
     pub(super) machines: BTreeMap<u32, Arc<Machine>>,
     /// When a task was last polled.
     pub(super) last_poll: Timestamp,
-    /// The requests that the server is working on, by client and call. A request that arrived twice is handled twice.
+    /// The requests that the server is working on, by client and call. A request that arrived twice
+    /// is handled twice.
     pub(super) handlers: BTreeSet<(u32, u64, TaskId)>,
     /// How many polls and events there were since time last moved forward.
     pub(super) busy: u32,
 }
 
-/// With more polls and events per client than this while no time passes, a client is in an endless loop.
+/// With more polls and events per client than this while no time passes, a client is in an endless
+/// loop.
 const BUSY: u32 = 20_000;
 
 /// Why the main loop stopped.
@@ -129,8 +132,8 @@ impl Driver<'_> {
         }
         for (key, token) in leases {
             let Some(note) = state.grants.get(&(key.clone(), token)).copied() else { continue };
-            // A client does not release a lease that it was refused. But if its request was duplicated, the server may still
-            // grant the copy, for one ttl.
+            // A client does not release a lease that it was refused. But if its request was
+            // duplicated, the server may still grant the copy, for one ttl.
             let explained = note.copy || state.lost_releases.contains(&note.id);
             if state.lives(note.client, note.life) && !explained {
                 let (key, token) = (key.to_string(), token.get());
@@ -139,7 +142,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Waits for the requests that have not reached a store yet, because they change its final data.
+    /// Waits for the requests that have not reached a store yet, because they change its final
+    /// data.
     fn deliver(&mut self) {
         let last = self.world.state().events.last_errand();
         if let Some(last) = last {
@@ -147,7 +151,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Runs until the true instant `end`. With `bodies`, it stops earlier if the code of every client has ended.
+    /// Runs until the true instant `end`. With `bodies`, it stops earlier if the code of every
+    /// client has ended.
     fn drive_until(&mut self, end: Timestamp, bodies: bool) -> Stop {
         let clients = u32::try_from(self.world.state().links.len()).unwrap_or(u32::MAX);
         loop {
@@ -198,7 +203,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Called when no task is ready. Handles the next event or moves time forward, or returns why it can do neither.
+    /// Called when no task is ready. Handles the next event or moves time forward, or returns why
+    /// it can do neither.
     fn move_on(&mut self, end: Timestamp) -> Option<Stop> {
         let now = self.world.now();
         let event = self.world.state().events.due(now);

@@ -19,8 +19,8 @@ pub(crate) const EVERY_ACCESS: &str = "every-access";
 
 /// What goes wrong in a run: an ordered list of faults, each of which happens once.
 ///
-/// A plan is data. [`plans`] makes it at random, proptest shrinks it, or you write it by hand: one fault on each line or between
-/// semicolons, with comments after `#`:
+/// A plan is data. [`plans`] makes it at random, proptest shrinks it, or you write it by hand: one
+/// fault on each line or between semicolons, with comments after `#`:
 ///
 /// ```
 /// use leasehold_testkit::sim::FaultPlan;
@@ -71,57 +71,64 @@ pub struct Fault {
 /// What goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// `pause WHO for SPAN`: the tasks of `WHO` do not run, its timers fire late, and messages to it wait.
+    /// `pause WHO for SPAN`: the tasks of `WHO` do not run, its timers fire late, and messages to
+    /// it wait.
     Pause {
         /// Who is paused.
         who: Who,
         /// For how long.
         span: Span,
     },
-    /// `crash WHO [for SPAN]`: the tasks of `WHO` are dropped, and nothing that they send while being dropped leaves the machine.
-    /// After `SPAN` the client's code starts again. Without `SPAN` the client stays down.
+    /// `crash WHO [for SPAN]`: the tasks of `WHO` are dropped, and nothing that they send while
+    /// being dropped leaves the machine. After `SPAN` the client's code starts again. Without
+    /// `SPAN` the client stays down.
     Crash {
         /// Which client. For the server, use [`Restart`](Self::Restart).
         who: Who,
         /// How long it is down; `None` for ever.
         down: Option<Span>,
     },
-    /// `partition WHO for SPAN`: no messages pass between `WHO` and the server. When the partition ends, the calls that lost a
-    /// message in it fail, as on a broken connection.
+    /// `partition WHO for SPAN`: no messages pass between `WHO` and the server. When the partition
+    /// ends, the calls that lost a message in it fail, as on a broken connection.
     Partition {
         /// Who is cut off. [`Who::Server`] cuts off every client.
         who: Who,
         /// For how long.
         span: Span,
     },
-    /// `lose | delay … by SPAN | reorder … by SPAN | duplicate … by SPAN`: changes one message of the request that
-    /// [`Trigger::Message`] names. With [`Trigger::Point`], it changes a message between a client and a
-    /// [store](crate::harness::SimStore), which can only be delayed or, in a `try_access`, lost.
+    /// `lose | delay … by SPAN | reorder … by SPAN | duplicate … by SPAN`: changes one message of
+    /// the request that [`Trigger::Message`] names. With [`Trigger::Point`], it changes a message
+    /// between a client and a [store](crate::harness::SimStore), which can only be delayed or, in a
+    /// `try_access`, lost.
     ///
-    /// The point `ask` is a user's request to the service of a [harness](crate::harness). Losing its reply drops the request
-    /// (`cancel ask`). Reordering its reply lets the client's next request begin before the answer (`overlap ask … after SPAN`).
+    /// The point `ask` is a user's request to the service of a [harness](crate::harness). Losing
+    /// its reply drops the request (`cancel ask`). Reordering its reply lets the client's next
+    /// request begin before the answer (`overlap ask … after SPAN`).
     Message {
         /// The request or its reply.
         leg: Leg,
         /// What happens to the message.
         change: Change,
     },
-    /// `restart server with data | without data [for SPAN]`: every connection breaks, and every waiter's call fails.
+    /// `restart server with data | without data [for SPAN]`: every connection breaks, and every
+    /// waiter's call fails.
     Restart {
         /// Whether the server still has its leases afterwards.
         data: bool,
         /// How long the server is down.
         down: Span,
     },
-    /// `failover server losing N operations [for SPAN]`: a replica that lacks the last writes takes over.
+    /// `failover server losing N operations [for SPAN]`: a replica that lacks the last writes takes
+    /// over.
     Failover {
-        /// How many of the last writes are lost. Every operation that may have changed something counts.
+        /// How many of the last writes are lost. Every operation that may have changed something
+        /// counts.
         lost: u32,
         /// How long no server answers.
         down: Span,
     },
-    /// `step clock of WHO by [+|-]SPAN`: sets the wall clock of `WHO`. The server computes the ends of leases from this clock.
-    /// Clients must not.
+    /// `step clock of WHO by [+|-]SPAN`: sets the wall clock of `WHO`. The server computes the ends
+    /// of leases from this clock. Clients must not.
     Step {
         /// Whose clock.
         who: Who,
@@ -156,7 +163,8 @@ impl Action {
 /// Whom a fault strikes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Who {
-    /// `holder`: the client that the trigger is about. With [`Trigger::At`], the client that was granted a lease last.
+    /// `holder`: the client that the trigger is about. With [`Trigger::At`], the client that was
+    /// granted a lease last.
     Holder,
     /// `client N`, from 1.
     Client(u32),
@@ -193,7 +201,8 @@ pub enum Change {
 pub enum Trigger {
     /// `at SPAN`: this long after the start.
     At(Span),
-    /// `after grant [N] [to client C]`: a client has just received the Nth grant, and has not acted on it yet.
+    /// `after grant [N] [to client C]`: a client has just received the Nth grant, and has not acted
+    /// on it yet.
     Grant {
         /// Which grant, from 1.
         nth: u32,
@@ -209,7 +218,8 @@ pub enum Trigger {
         /// Only requests of this client count.
         client: Option<u32>,
     },
-    /// `before NAME [N] [of client C]`: a client has reached the named [point](super::Node::point), and not gone on yet.
+    /// `before NAME [N] [of client C]`: a client has reached the named [point](super::Node::point),
+    /// and not gone on yet.
     Point {
         /// The name.
         name: String,

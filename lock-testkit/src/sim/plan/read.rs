@@ -131,7 +131,8 @@ fn of_user(words: &mut Words<'_>, verb: &str) -> Result<Fault, ParsePlanError> {
     Ok(Fault { action: Action::Message { leg: Leg::Reply, change }, when })
 }
 
-/// Reads which request is meant: one to the lock server or, for `lose` and `delay`, also one to a store.
+/// Reads which request is meant: one to the lock server or, for `lose` and `delay`, also one to a
+/// store.
 fn request(words: &mut Words<'_>, change: &str) -> Result<Trigger, ParsePlanError> {
     if matches!(change, "lose" | "delay")
         && let Some(name) = words.access()
@@ -142,8 +143,8 @@ fn request(words: &mut Words<'_>, change: &str) -> Result<Trigger, ParsePlanErro
     Ok(Trigger::Message { operation, nth: words.nth()?, client: words.client("of")? })
 }
 
-/// Reads when the fault happens: at the start, if there are no more words. A fault of `holder` can't happen at the start, because
-/// nobody holds a lease yet.
+/// Reads when the fault happens: at the start, if there are no more words. A fault of `holder`
+/// can't happen at the start, because nobody holds a lease yet.
 fn trigger(words: &mut Words<'_>, holder: bool) -> Result<Trigger, ParsePlanError> {
     const WHEN: &str = "`at`, `after`, `before` or the end";
     let word = match words.peek() {

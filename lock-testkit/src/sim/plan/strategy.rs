@@ -9,17 +9,18 @@ use super::{Action, Change, Fault, FaultPlan, Leg, Operation, Span, Trigger, Who
 /// Which faults [`plans`] makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kinds {
-    /// Faults under which every guarantee must hold: those of the network, pauses, crashes of clients, restarts with the data,
-    /// pauses of the server, set wall clocks of clients, and clocks of clients whose rates are off by less than the default drift
-    /// allowance.
+    /// Faults under which every guarantee must hold: those of the network, pauses, crashes of
+    /// clients, restarts with the data, pauses of the server, set wall clocks of clients, and
+    /// clocks of clients whose rates are off by less than the default drift allowance.
     Survivable,
-    /// Also faults that can take a lease from its holder: loss of the server's data, failover, and a server whose clock is set.
-    /// Only fencing protects a resource then.
+    /// Also faults that can take a lease from its holder: loss of the server's data, failover, and
+    /// a server whose clock is set. Only fencing protects a resource then.
     All,
 }
 
-/// Plans of up to `most` faults for `clients` clients. More faults are triggered by an event, such as a grant, than by time.
-/// `points` are the names of the [points](super::super::Node::point) that the clients have.
+/// Plans of up to `most` faults for `clients` clients. More faults are triggered by an event, such
+/// as a grant, than by time. `points` are the names of the [points](super::super::Node::point) that
+/// the clients have.
 ///
 /// They shrink to fewer, simpler and shorter faults.
 pub fn plans(

@@ -27,7 +27,8 @@ impl Word<'_> {
     }
 }
 
-/// The words of one fault. A number and its unit are two words, with or without a blank between them. A sign is a word of its own.
+/// The words of one fault. A number and its unit are two words, with or without a blank between
+/// them. A sign is a word of its own.
 pub(super) struct Words<'a> {
     words: Vec<Word<'a>>,
     place: usize,
@@ -156,8 +157,8 @@ impl<'a> Words<'a> {
         found.map(|(operation, _)| *operation).ok_or_else(|| word.not(expected))
     }
 
-    /// Takes the next word if it can name an access to a store. The words for operations of locks, such as `acquire`, are no such
-    /// names.
+    /// Takes the next word if it can name an access to a store. The words for operations of locks,
+    /// such as `acquire`, are no such names.
     pub(super) fn access(&mut self) -> Option<String> {
         let word = self.peek().filter(|word| is_point(word.text))?;
         self.place += 1;
@@ -218,7 +219,8 @@ fn decimal(text: &str, size: u64) -> Option<u64> {
     if part % scale == 0 { whole.checked_add(part / scale) } else { None }
 }
 
-/// Whether a plan can name this point. The words for operations of locks can't be names, because they would be read as operations.
+/// Whether a plan can name this point. The words for operations of locks can't be names, because
+/// they would be read as operations.
 pub(crate) fn is_point(text: &str) -> bool {
     is_name(text) && Operation::WORDS.iter().all(|(_, word)| *word != text)
 }

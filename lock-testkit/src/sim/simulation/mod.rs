@@ -35,7 +35,8 @@ use crate::{
     record::{Recorder, Recording},
 };
 
-/// A simulation: clients with clocks of their own, a network, a server, and what goes wrong, all decided by one seed.
+/// A simulation: clients with clocks of their own, a network, a server, and what goes wrong, all
+/// decided by one seed.
 ///
 /// ```
 /// use leasehold_testkit::sim::Sim;
@@ -68,8 +69,8 @@ pub struct Sim {
 }
 
 impl Sim {
-    /// Two clients, a memory backend, a network that takes up to 5 ms, clocks that run up to 0.5 % fast or slow, a ttl of a
-    /// second, and no faults.
+    /// Two clients, a memory backend, a network that takes up to 5 ms, clocks that run up to 0.5 %
+    /// fast or slow, a ttl of a second, and no faults.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -120,7 +121,8 @@ impl Sim {
         self.plan(plan).choices(choices)
     }
 
-    /// Makes this the run that a [hunt](super::hunt_plans) asks for: with its seed, plan and choices.
+    /// Makes this the run that a [hunt](super::hunt_plans) asks for: with its seed, plan and
+    /// choices.
     #[must_use]
     pub fn attempt(mut self, attempt: &Attempt) -> Self {
         self.seed = attempt.seed;
@@ -128,11 +130,11 @@ impl Sim {
         self.plan(attempt.plan.clone())
     }
 
-    /// The length of a `ttl` in fault plans. It is also the default and the longest ttl of [`Node::locker`], whose operations
-    /// time out after a fifth of it. A second unless set.
+    /// The length of a `ttl` in fault plans. It is also the default and the longest ttl of
+    /// [`Node::locker`], whose operations time out after a fifth of it. A second unless set.
     ///
-    /// Set it to the ttl of your service's leases. [`Node::locker`] refuses a longer ttl. A locker with settings of your own
-    /// accepts it, but then the lease outlasts every pause.
+    /// Set it to the ttl of your service's leases. [`Node::locker`] refuses a longer ttl. A locker
+    /// with settings of your own accepts it, but then the lease outlasts every pause.
     #[must_use]
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.settings.ttl = ttl;
@@ -143,7 +145,8 @@ impl Sim {
         self.settings.ttl
     }
 
-    /// Whether to look for deadlocks. Under faults, a cycle of waits may be of leases that are lost.
+    /// Whether to look for deadlocks. Under faults, a cycle of waits may be of leases that are
+    /// lost.
     pub(crate) fn deadlocks(mut self, look: bool) -> Self {
         self.deadlocks = look && self.settings.storm == Storm::default();
         self
@@ -156,30 +159,33 @@ impl Sim {
         self
     }
 
-    /// How fast or slow the clocks of clients may run, in parts per million; at most 500000. The default drift allowance of a
-    /// locker covers 10000.
+    /// How fast or slow the clocks of clients may run, in parts per million; at most 500000. The
+    /// default drift allowance of a locker covers 10000.
     #[must_use]
     pub fn drift_ppm(mut self, ppm: u32) -> Self {
         self.drift_ppm = ppm.min(500_000);
         self
     }
 
-    /// For how long the server grants nothing after it lost data; default: twice the ttl. Zero switches it off.
+    /// For how long the server grants nothing after it lost data; default: twice the ttl. Zero
+    /// switches it off.
     #[must_use]
     pub const fn quarantine(mut self, quarantine: Duration) -> Self {
         self.settings.quarantine = Some(quarantine);
         self
     }
 
-    /// How long faults may happen, and how long the clients have afterwards to finish; default: 30 and 60 ttls.
+    /// How long faults may happen, and how long the clients have afterwards to finish; default: 30
+    /// and 60 ttls.
     #[must_use]
     pub const fn phases(mut self, stormy: Duration, calm: Duration) -> Self {
         self.settings.phases = Some((stormy, calm));
         self
     }
 
-    /// Uses another backend as the lock server. `start` is called whenever the server starts without data. The backend must do
-    /// all its work within the calls to it, and take its time from the runtime that `start` gets.
+    /// Uses another backend as the lock server. `start` is called whenever the server starts
+    /// without data. The backend must do all its work within the calls to it, and take its time
+    /// from the runtime that `start` gets.
     #[must_use]
     pub fn backend<B: LockBackend>(
         mut self,
@@ -189,7 +195,8 @@ impl Sim {
         self
     }
 
-    /// As [`backend`](Self::backend), for a backend that can be copied with its leases, as a failover needs. The copy has no waiters.
+    /// As [`backend`](Self::backend), for a backend that can be copied with its leases, as a
+    /// failover needs. The copy has no waiters.
     #[must_use]
     pub fn backend_with_copies<B: LockBackend>(
         mut self,
@@ -202,7 +209,8 @@ impl Sim {
         self
     }
 
-    /// Runs the code of every client, and judges what happened. A client that restarts after a crash begins its code again.
+    /// Runs the code of every client, and judges what happened. A client that restarts after a
+    /// crash begins its code again.
     ///
     /// A run is synchronous, and never waits for real time to pass. Each client has a tokio runtime
     /// of its own, whose tasks and timers follow the client's clock, pauses and crashes.

@@ -9,7 +9,8 @@ use crate::suite::trial::Trial;
 /// The cases drop their futures after 0, 1, 2, … polls, but always after fewer than this.
 const POLLS: usize = 8;
 
-/// Polls `future` at most `polls` times, with a short pause after each, and drops it. Returns whether it had ended.
+/// Polls `future` at most `polls` times, with a short pause after each, and drops it. Returns
+/// whether it had ended.
 async fn poll_and_drop<F: Future + Send>(trial: &Trial, future: F, polls: usize) -> bool {
     let mut future = pin!(future);
     for _ in 0..polls {
@@ -42,7 +43,8 @@ pub(crate) async fn g5_a_dropped_acquire_that_is_given_up_leaves_nothing(trial: 
     }
 }
 
-/// A dropped waiter, even if nobody gives up its id, neither takes the key later nor keeps another waiter from it.
+/// A dropped waiter, even if nobody gives up its id, neither takes the key later nor keeps another
+/// waiter from it.
 pub(crate) async fn g5_a_dropped_wait_leaves_by_itself(trial: &Trial) {
     for polls in 0..POLLS {
         let holder = trial.hold(&trial.key(&polls.to_string())).await;
@@ -59,7 +61,8 @@ pub(crate) async fn g5_a_dropped_wait_leaves_by_itself(trial: &Trial) {
     }
 }
 
-/// If the key is granted to a waiter that is never polled again, giving up the waiter's id frees the key.
+/// If the key is granted to a waiter that is never polled again, giving up the waiter's id frees
+/// the key.
 pub(crate) async fn g5_a_grant_to_a_waiter_that_is_gone_is_given_back(trial: &Trial) {
     for polls in 1..POLLS {
         let holder = trial.hold(&trial.key(&polls.to_string())).await;

@@ -1,4 +1,5 @@
-//! A lease is reduced to a read lock or to fewer permits. Meanwhile, nobody else can take what it keeps.
+//! A lease is reduced to a read lock or to fewer permits. Meanwhile, nobody else can take what it
+//! keeps.
 
 use leasehold::{Downgrade, Effect, ErrorKind, Mode, Result};
 
@@ -14,7 +15,8 @@ pub(crate) async fn g2_a_downgraded_lease_keeps_its_token_and_age(trial: &Trial)
     assert!(state.leases[0].age >= trial.short().get() * 19 / 20, "counted from the downgrade");
 }
 
-/// Gives permits back until the lease has `permits` of them. `None` if the backend does not support that, and so changed nothing.
+/// Gives permits back until the lease has `permits` of them. `None` if the backend does not support
+/// that, and so changed nothing.
 async fn kept(trial: &Trial, lease: &Lease, permits: u32) -> Option<Result<Downgrade>> {
     let before = trial.inspect(&lease.key).await.leases.len();
     let kept = trial.downgrader().keep_permits(&lease.key, lease.id, permits).await;

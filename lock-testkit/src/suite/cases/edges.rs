@@ -1,5 +1,6 @@
-//! Extremes that a backend may get wrong though it passes the other cases: the longest lease, key and wait, many leases and waiters at a
-//! time, permits released twice, a waiter that left, and holders that look alike.
+//! Extremes that a backend may get wrong though it passes the other cases: the longest lease, key
+//! and wait, many leases and waiters at a time, permits released twice, a waiter that left, and
+//! holders that look alike.
 
 use std::time::Duration;
 
@@ -68,8 +69,8 @@ pub(crate) async fn g7_a_waiter_behind_one_that_timed_out_is_granted(trial: &Tri
     trial.soon_granted(staying, &stays).await;
 }
 
-/// A database column of 255 bytes would cut the keys off, and make them one. They are shorter than a key may be, because a backend may
-/// put a prefix in front of them.
+/// A database column of 255 bytes would cut the keys off, and make them one. They are shorter than
+/// a key may be, because a backend may put a prefix in front of them.
 pub(crate) async fn g1_long_keys_differ_in_their_last_byte(trial: &Trial) {
     let filler = "x".repeat(LONG_KEY - trial.key_text("a").len());
     let [one, other] = ["a", "b"].map(|last| trial.key(&format!("{filler}{last}")));
@@ -78,7 +79,8 @@ pub(crate) async fn g1_long_keys_differ_in_their_last_byte(trial: &Trial) {
     trial.is_taken(&one).await;
 }
 
-/// A wait without an end has the greatest deadline there is. A backend that adds something to it would overflow.
+/// A wait without an end has the greatest deadline there is. A backend that adds something to it
+/// would overflow.
 pub(crate) async fn g7_a_wait_without_an_end_is_granted(trial: &Trial) {
     let holder = trial.hold(&trial.key("a")).await;
     let request = trial.request(&holder.key, trial.long());
@@ -113,7 +115,8 @@ pub(crate) async fn g3_a_large_batch_extends_every_lease(trial: &Trial) {
     assert_eq!(outcomes, [Some(Extension::Extended); MANY]);
 }
 
-/// Only the id tells holders apart. Two tasks of a process, or two processes in containers, can have everything else in common.
+/// Only the id tells holders apart. Two tasks of a process, or two processes in containers, can
+/// have everything else in common.
 pub(crate) async fn g1_a_holder_excludes_others_that_look_like_it(trial: &Trial) {
     for (number, [one, other]) in
         alike().unwrap_or_else(|error| panic!("{error}")).into_iter().enumerate()

@@ -1,4 +1,5 @@
-//! Batches, which not every backend has, and whether a backend has exactly the capabilities that it declares.
+//! Batches, which not every backend has, and whether a backend has exactly the capabilities that it
+//! declares.
 
 use leasehold::{Capability, ErrorKind, ExtendRequest, Extension, LockBackend, Release, Timestamp};
 
@@ -58,7 +59,8 @@ pub(crate) async fn g8_an_empty_batch_has_no_answers(trial: &Trial) {
     assert_eq!(extend_many(trial, &[]).await, []);
 }
 
-/// A backend refuses what it can't do with [`ErrorKind::Unsupported`], before anything happened. It never does half of a request.
+/// A backend refuses what it can't do with [`ErrorKind::Unsupported`], before anything happened. It
+/// never does half of a request.
 pub(crate) async fn g8_what_is_not_declared_is_refused_as_unsupported(trial: &Trial) {
     let key = trial.key("a");
     let lacks = |capability| !trial.has(capability);

@@ -100,14 +100,16 @@ pub(crate) async fn g8_inspecting_changes_nothing(trial: &Trial) {
     assert_eq!(trial.release(&lease).await, Release::Released);
 }
 
-/// A client may believe that it holds the lease until `since + ttl`, which is never later than the end that the backend shows.
+/// A client may believe that it holds the lease until `since + ttl`, which is never later than the
+/// end that the backend shows.
 pub(crate) async fn g3_validity_is_never_longer_than_the_lease(trial: &Trial) {
     let lease = trial.hold(&trial.key("a")).await;
     assert!(lease.grant.since <= trial.now(), "a grant from the future: {:?}", lease.grant);
     trial.is_believed_no_longer_than_it_lasts(&lease).await;
 }
 
-/// `summary`, which costs the same however many hold the key, agrees with `inspect`, which reads all leases.
+/// `summary`, which costs the same however many hold the key, agrees with `inspect`, which reads
+/// all leases.
 pub(crate) async fn g8_a_summary_agrees_with_a_look_at_everything(trial: &Trial) {
     let key = trial.key("a");
     trial.summary_agrees(&key).await;

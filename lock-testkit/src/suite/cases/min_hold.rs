@@ -23,7 +23,8 @@ pub(crate) async fn g7_a_waiter_is_granted_when_a_minimum_hold_ends(trial: &Tria
     assert!(next.grant.token > lease.grant.token);
 }
 
-/// A release brings the end of the lease forward to that of its minimum hold. A waiter that sleeps until the old end must learn this.
+/// A release brings the end of the lease forward to that of its minimum hold. A waiter that sleeps
+/// until the old end must learn this.
 pub(crate) async fn g7_a_release_that_moves_the_end_wakes_a_waiter_in_time(trial: &Trial) {
     let short = trial.short().get();
     let lease = trial.grant(&holding(trial.request(&trial.key("a"), trial.long()), short)).await;

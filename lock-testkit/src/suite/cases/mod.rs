@@ -1,4 +1,5 @@
-//! The cases: each tests one promise of the contract. Its name begins with the guarantee that the promise belongs to.
+//! The cases: each tests one promise of the contract. Its name begins with the guarantee that the
+//! promise belongs to.
 
 pub(crate) mod cancellation;
 pub(crate) mod downgrade;

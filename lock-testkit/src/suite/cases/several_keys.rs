@@ -8,8 +8,8 @@ fn keys(trial: &Trial) -> [LockKey; 3] {
     ["a", "b", "c"].map(|name| trial.key(name))
 }
 
-/// The requests form a circle, in which each has a key in common with the next. Whichever are granted, no key has two owners, and a
-/// refused request has no key.
+/// The requests form a circle, in which each has a key in common with the next. Whichever are
+/// granted, no key has two owners, and a refused request has no key.
 pub(crate) async fn g1_racing_requests_for_overlapping_keys_never_share_one(trial: &Trial) {
     let circle: Vec<_> = (0..6).map(|number| trial.key(&number.to_string())).collect();
     let pairs = (0..6).map(|at| [circle[at].clone(), circle[(at + 1) % 6].clone()]);

@@ -4,7 +4,8 @@ use leasehold::{FencingToken, Raise, Release};
 
 use crate::suite::trial::{Lease, Trial};
 
-/// The next token is greater than the last one. If the backend can be a node of a quorum, it is also greater than a raised one.
+/// The next token is greater than the last one. If the backend can be a node of a quorum, it is
+/// also greater than a raised one.
 pub(crate) async fn g2_tokens_grow_over_raised_ones(trial: &Trial) {
     let lease = trial.hold(&trial.key("a")).await;
     let mut token = lease.grant.token;

@@ -72,7 +72,8 @@ pub(crate) async fn g8_a_wait_ends_at_its_deadline(trial: &Trial) {
     assert!(trial.now() >= deadline, "timed out too soon");
 }
 
-/// A waiter whose task is slow receives its grant late. The time for which it may believe in the lease still counts from the grant.
+/// A waiter whose task is slow receives its grant late. The time for which it may believe in the
+/// lease still counts from the grant.
 pub(crate) async fn g3_a_waiter_that_hears_late_believes_no_longer(trial: &Trial) {
     let holder = trial.hold(&trial.key("a")).await;
     let request = trial.request(&holder.key, trial.long());
@@ -99,7 +100,8 @@ pub(crate) async fn g5_a_timed_out_wait_leaves_nothing(trial: &Trial) {
     assert_eq!(trial.give_up(&holder.key, request.id()).await, Release::NotHeld);
 }
 
-/// A wait that timed out gave up its id, with or without a queue. A late duplicate of one of its tries must not take the key.
+/// A wait that timed out gave up its id, with or without a queue. A late duplicate of one of its
+/// tries must not take the key.
 pub(crate) async fn g5_an_id_whose_wait_timed_out_is_not_granted_later(trial: &Trial) {
     let holder = trial.hold(&trial.key("a")).await;
     let request = trial.request(&holder.key, trial.long());
@@ -122,8 +124,8 @@ pub(crate) async fn g8_a_wait_refuses_what_a_try_refuses(trial: &Trial) {
     assert_eq!(trial.inspect(&key).await.waiters, []);
 }
 
-/// A wake-up can get lost if the release falls between the waiter's look at the key and its sleep. So this makes many
-/// handoffs, and none may hang.
+/// A wake-up can get lost if the release falls between the waiter's look at the key and its sleep.
+/// So this makes many handoffs, and none may hang.
 pub(crate) async fn g7_no_handoff_is_lost(trial: &Trial) {
     let key = trial.key("a");
     let mut holder = trial.hold(&key).await;

@@ -1,4 +1,5 @@
-//! What a case works with: a backend, its clock, and the operations and checks that cases are made of.
+//! What a case works with: a backend, its clock, and the operations and checks that cases are made
+//! of.
 
 mod clients;
 mod operations;
@@ -76,7 +77,8 @@ impl Trial {
             time: running.time,
             timeout,
             longest,
-            // Random even if the backend is seeded, because a shared server may hold the keys of other runs.
+            // Random even if the backend is seeded, because a shared server may hold the keys of
+            // other runs.
             namespace: LeaseId::random(&OsEntropy),
             holders: AtomicU32::new(0),
             polls: Arc::default(),
@@ -136,8 +138,8 @@ impl Trial {
         ttl(short.min(self.long().get() / 13))
     }
 
-    /// Ever longer ttls, for a case that must act before a short lease ends. If the case acted too late, it proved
-    /// nothing, and tries the next ttl.
+    /// Ever longer ttls, for a case that must act before a short lease ends. If the case acted too
+    /// late, it proved nothing, and tries the next ttl.
     pub(crate) fn scales(&self) -> impl Iterator<Item = Ttl> + Send {
         let (first, most) = (self.short().get(), self.long().get() / 3);
         let scales = (0..8).map(move |doubled| ttl(most.min(first * (1 << doubled))));
@@ -209,7 +211,8 @@ impl Trial {
         self.backend.capabilities().expiry_resolution()
     }
 
-    /// Lets exactly `length` pass, if time is virtual. In real time, does nothing and returns `false`.
+    /// Lets exactly `length` pass, if time is virtual. In real time, does nothing and returns
+    /// `false`.
     pub(crate) async fn pass_exactly(&self, length: Duration) -> bool {
         match &self.time {
             TestTime::Virtual(clock) => clock.advance(length).await,
@@ -218,8 +221,8 @@ impl Trial {
         true
     }
 
-    /// As [`pass_exactly`](Self::pass_exactly), but in one jump. Use it for long times, in which tasks that wake at intervals would
-    /// wake too often.
+    /// As [`pass_exactly`](Self::pass_exactly), but in one jump. Use it for long times, in which
+    /// tasks that wake at intervals would wake too often.
     pub(crate) async fn leap(&self, length: Duration) -> bool {
         let TestTime::Virtual(clock) = &self.time else { return false };
         clock.settle().await;
@@ -235,8 +238,8 @@ impl Trial {
         }
     }
 
-    /// How much later than `length` from now something that lasts `length` may end. In real time the backend's clock may be the slower
-    /// one. Waiting a little longer is always safe.
+    /// How much later than `length` from now something that lasts `length` may end. In real time
+    /// the backend's clock may be the slower one. Waiting a little longer is always safe.
     fn slack(&self, length: Duration) -> Duration {
         self.resolution() + length / 20 + Duration::from_millis(2)
     }
@@ -277,7 +280,8 @@ impl Trial {
         }
     }
 
-    /// As [`settle`](Self::settle), but in real time waits long enough for the answer of a server near by.
+    /// As [`settle`](Self::settle), but in real time waits long enough for the answer of a server
+    /// near by.
     pub(crate) async fn breathe(&self) {
         match &self.time {
             TestTime::Virtual(_) => self.settle().await,

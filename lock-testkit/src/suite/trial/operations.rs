@@ -48,7 +48,8 @@ impl Trial {
         self.held(&self.request(key, self.long())).await
     }
 
-    /// Checks that the key is free: `inspect` shows no lease, and another client can take the key. Releases it again.
+    /// Checks that the key is free: `inspect` shows no lease, and another client can take the key.
+    /// Releases it again.
     pub(crate) async fn is_free(&self, key: &LockKey) -> Lease {
         assert_eq!(self.inspect(key).await.leases, [], "a lease stayed on {key}");
         let lease = self.hold(key).await;
@@ -56,8 +57,8 @@ impl Trial {
         lease
     }
 
-    /// Checks that `since + ttl`, until when a client may believe that it holds the lease, is no later than the end that the backend
-    /// shows.
+    /// Checks that `since + ttl`, until when a client may believe that it holds the lease, is no
+    /// later than the end that the backend shows.
     pub(crate) async fn is_believed_no_longer_than_it_lasts(&self, lease: &Lease) {
         let shown = self.inspect(&lease.key).await.leases.remove(0);
         let end = self.now() + shown.remaining + shown.remaining / 100 + self.resolution();

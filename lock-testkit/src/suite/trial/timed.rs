@@ -1,8 +1,9 @@
-//! Runs vectors against a backend whose time the suite does not control. A step can't come at exactly its instant, but it comes after
-//! every end that it follows in the vector, and before every later one.
+//! Runs vectors against a backend whose time the suite does not control. A step can't come at
+//! exactly its instant, but it comes after every end that it follows in the vector, and before
+//! every later one.
 //!
-//! A step waits until everything that ends by its instant is over, and must be answered before the next end. If it isn't, the run was
-//! [late](Timed::is_late) and proves nothing.
+//! A step waits until everything that ends by its instant is over, and must be answered before the
+//! next end. If it isn't, the run was [late](Timed::is_late) and proves nothing.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +19,8 @@ pub(crate) struct Timed<'a> {
     /// Every request that waits or waited.
     asked: Vec<AcquireRequest>,
     ends: Vec<End>,
-    /// Whether steps keep a distance in time: an extension must move the end by more than the clocks may differ.
+    /// Whether steps keep a distance in time: an extension must move the end by more than the
+    /// clocks may differ.
     paced: bool,
     /// The last step: its instant in the vector, and when it was made.
     last: (Duration, Timestamp),
@@ -29,7 +31,8 @@ pub(crate) struct Timed<'a> {
     late: bool,
 }
 
-/// The end of a lease, a minimum hold or a wait: at `at` in the vector, and between `earliest` and `latest` in the backend's time.
+/// The end of a lease, a minimum hold or a wait: at `at` in the vector, and between `earliest` and
+/// `latest` in the backend's time.
 struct End {
     at: Duration,
     earliest: Timestamp,
@@ -58,8 +61,8 @@ impl<'a> Timed<'a> {
         self.late
     }
 
-    /// Waits until all that ends by `at` is over. If steps are [paced](Self::paced), it waits as long as the vector does, but at most
-    /// half the time that is left until the next end.
+    /// Waits until all that ends by `at` is over. If steps are [paced](Self::paced), it waits as
+    /// long as the vector does, but at most half the time that is left until the next end.
     async fn reach(&mut self, at: Duration) {
         let (before, since) = self.last;
         let (over, ahead): (Vec<_>, Vec<_>) = self.ends.iter().partition(|end| end.at <= at);
@@ -74,8 +77,8 @@ impl<'a> Timed<'a> {
         self.opened = on_the_way.unwrap_or(now);
     }
 
-    /// Notes the end of something that lasts `length`. It began at `at` in the vector, and between `earliest` and now in the backend's
-    /// time.
+    /// Notes the end of something that lasts `length`. It began at `at` in the vector, and between
+    /// `earliest` and now in the backend's time.
     fn begins(&mut self, at: Duration, length: Duration, earliest: Timestamp) {
         let (earliest, latest) = (earliest + length, self.trial.now() + length);
         self.ends.push(End { at: at.saturating_add(length), earliest, latest, length });

@@ -57,7 +57,8 @@ impl Trial {
         self.until(key, &what, |state| state.waiters.len() == waiters).await
     }
 
-    /// Waits until `accept` accepts the state of the key. Panics if that takes longer than the backend may take.
+    /// Waits until `accept` accepts the state of the key. Panics if that takes longer than the
+    /// backend may take.
     pub(crate) async fn until(
         &self,
         key: &LockKey,
@@ -93,7 +94,8 @@ impl Trial {
         }
     }
 
-    /// Waits for a grant within this task. Only for the clients of [`finish`](Self::finish), which lets time pass for them.
+    /// Waits for a grant within this task. Only for the clients of [`finish`](Self::finish), which
+    /// lets time pass for them.
     pub(crate) async fn acquire(&self, request: &AcquireRequest) -> Lease {
         match expect_ok(self.backend.acquire(request, self.far()).await) {
             Acquire::Granted(grant) => self.lease(request, grant),
@@ -123,7 +125,8 @@ impl Trial {
         F: Future + Send,
         F::Output: Send,
     {
-        // This polls only the clients that were woken. Polling the others would keep the clock from settling.
+        // This polls only the clients that were woken. Polling the others would keep the clock from
+        // settling.
         let clients: FuturesUnordered<_> = clients.into_iter().collect();
         let mut ended = pin!(clients.collect::<Vec<_>>());
         let end = self.now() + timeout;
@@ -139,7 +142,8 @@ impl Trial {
         panic!("the clients hang: no end after {timeout:?}");
     }
 
-    /// Waits until the request is granted. For several keys that may take longer: they have no common queue, so the backend may poll.
+    /// Waits until the request is granted. For several keys that may take longer: they have no
+    /// common queue, so the backend may poll.
     pub(crate) async fn soon_granted(&self, waiting: Waiting, request: &AcquireRequest) -> Lease {
         let polls = request.keys().len() > 1;
         let timeout = if polls { self.timeout.max(POLLING) } else { self.timeout };

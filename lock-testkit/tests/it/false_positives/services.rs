@@ -7,7 +7,8 @@ use leasehold_testkit::sim::{Kinds, Node, Sim, generate_plan};
 
 use crate::{searches::seeds, simulation::bodies::plan};
 
-/// What is wrong with the first run of this service that something is wrong with, under plans of every kind.
+/// What is wrong with the first run of this service that something is wrong with, under plans of
+/// every kind.
 fn first_alarm<F>(service: fn(Node) -> F) -> Option<String>
 where
     F: Future<Output = ()> + Send + 'static,
@@ -66,7 +67,8 @@ fn a_candidate_whose_request_or_reply_is_lost_leads_in_the_end() {
     }
 }
 
-/// The server's clock is set while somebody waits: the wait is over on the server before any time has passed.
+/// The server's clock is set while somebody waits: the wait is over on the server before any time
+/// has passed.
 #[test]
 fn a_short_wait_may_end_at_once_when_the_clock_is_set() {
     let set = plan("step clock of server by +20ms at inspect 2");
@@ -95,7 +97,8 @@ fn a_short_wait_may_end_at_once_when_the_clock_is_set() {
     assert_eq!((run.findings, run.missed), (vec![], vec![]), "{}", run.trace);
 }
 
-/// The request of the crashed client arrives late, and takes the lease for which the next one waits.
+/// The request of the crashed client arrives late, and takes the lease for which the next one
+/// waits.
 #[test]
 fn a_client_that_is_back_before_its_old_request_arrives_leads_in_the_end() {
     let late = "delay request of acquire 1 by 500ms; crash client 1 for 0.1 ttl at 0.01 ttl";

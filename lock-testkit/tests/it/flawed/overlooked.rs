@@ -1,5 +1,5 @@
-//! Flaws in places that are easily overlooked: the longest lease, the second release, who stands behind another, and holders that look
-//! alike.
+//! Flaws in places that are easily overlooked: the longest lease, the second release, who stands
+//! behind another, and holders that look alike.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

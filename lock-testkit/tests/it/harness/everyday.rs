@@ -1,4 +1,5 @@
-//! Mistakes that need no fault of the lock: timeouts, requests at once, dropped requests, deadlocks.
+//! Mistakes that need no fault of the lock: timeouts, requests at once, dropped requests,
+//! deadlocks.
 #![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};

@@ -125,7 +125,8 @@ fn a_user_may_think_before_the_next_question() {
     assert_eq!(next.from.at_ns - first.to.unwrap().at_ns, 2_000_000_000);
 }
 
-/// Writes once over a connection that can break, and says whether it heard of it. So many writes must be there in the end.
+/// Writes once over a connection that can break, and says whether it heard of it. So many writes
+/// must be there in the end.
 struct Unsure(u32);
 
 impl Subject for Unsure {

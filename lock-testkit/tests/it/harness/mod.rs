@@ -1,4 +1,5 @@
-//! The harness for services that use locks: it finds what is broken, passes what is right, and says why.
+//! The harness for services that use locks: it finds what is broken, passes what is right, and says
+//! why.
 
 mod command;
 mod everyday;

@@ -242,7 +242,8 @@ fn a_fenced_store_behind_points_is_one_and_stops_at_them() {
 fn a_server_whose_clock_is_set_a_ttl_ahead_at_a_grant_raises_no_alarm() {
     let half = "step clock of server by +0.75 ttl before read 1";
     for plan in ["step clock of server by +1 ttl before read 1", &format!("{half}; {half}")] {
-        // No message takes any time, so that the lease is granted, ended and released in one instant.
+        // No message takes any time, so that the lease is granted, ended and released in one
+        // instant.
         let (plan, choices) = (plan.parse().unwrap(), Some(Choices::default()));
         let case = Case { seed: 0, plan, choices, programs: vec![vec![Sell]] };
         let tried = Harness::new(Inventory { fenced: true }).run(&case);

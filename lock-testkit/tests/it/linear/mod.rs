@@ -1,5 +1,5 @@
-//! The general checker: worked models, unknown outcomes, the purity trap, limits, and brute force over
-//! orders.
+//! The general checker: worked models, unknown outcomes, the purity trap, limits, and brute force
+//! over orders.
 
 mod brute;
 mod commute;
@@ -157,7 +157,8 @@ impl Model for Plain {
     }
 }
 
-/// One key on which everything is possible and nothing explains the last answer, and one that is plainly wrong.
+/// One key on which everything is possible and nothing explains the last answer, and one that is
+/// plainly wrong.
 fn hard_and_easy() -> Vec<Recorded<KvOp, KvRet>> {
     let mut history: Vec<_> = (0..18)
         .map(|index| {
@@ -196,7 +197,8 @@ fn an_answer_that_is_out_of_reach_is_seen_before_every_order_was_tried() {
     assert!(explored < 100, "{explored}");
 }
 
-/// Up to four appends and puts of short texts that begin like one another, and gets, some of them wrong.
+/// Up to four appends and puts of short texts that begin like one another, and gets, some of them
+/// wrong.
 fn random_texts(rng: &mut SmallRng) -> Vec<Recorded<KvOp, KvRet>> {
     let mut events: Vec<usize> = (0..14).collect();
     let mut history = Vec::new();

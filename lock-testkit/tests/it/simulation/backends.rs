@@ -1,4 +1,5 @@
-//! The bugs of the catalogue that only show when something goes wrong are found by fault plans, and by nothing else.
+//! The bugs of the catalogue that only show when something goes wrong are found by fault plans, and
+//! by nothing else.
 
 use std::{
     sync::{Arc, Mutex},
@@ -114,7 +115,8 @@ async fn alone(node: Node, inside: Inside) {
     }
 }
 
-/// Whether it can be told who holds a lease: not of the dead, and not by a server whose clock is wrong.
+/// Whether it can be told who holds a lease: not of the dead, and not by a server whose clock is
+/// wrong.
 fn can_be_told(fault: &Fault) -> bool {
     !matches!(fault.action, Action::Crash { .. } | Action::Step { who: Who::Server, .. })
 }

@@ -37,7 +37,8 @@ pub(crate) fn transcript(run: &Run) -> String {
     format!("{}{histories}{:?}{:?}{}", run.trace, run.faults, run.findings, run.replay)
 }
 
-/// Does a bit of everything that a locker can: keeps alive, outlives its lease, tries, drops what it holds and what it asks for.
+/// Does a bit of everything that a locker can: keeps alive, outlives its lease, tries, drops what
+/// it holds and what it asks for.
 pub(crate) async fn everything(node: Node) {
     let locker = node.locker();
     let runtime = node.runtime();

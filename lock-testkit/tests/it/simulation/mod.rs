@@ -1,4 +1,5 @@
-//! The simulator: the same run every time, faults that do what they say, no alarm on what is correct.
+//! The simulator: the same run every time, faults that do what they say, no alarm on what is
+//! correct.
 
 mod backends;
 mod beliefs;

@@ -1,4 +1,5 @@
-//! A second process, which ends the command if `leasehold` is killed. Nobody else could then end what the command has started.
+//! A second process, which ends the command if `leasehold` is killed. Nobody else could then end
+//! what the command has started.
 
 use std::{
     env,
@@ -52,7 +53,8 @@ impl Guardian {
             guardian.arg(format!("--started={}", first.started));
         }
         let set = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
-        // The guardian is in its own group. Otherwise a signal to the group of this process would end it too.
+        // The guardian is in its own group. Otherwise a signal to the group of this process would
+        // end it too.
         guardian.envs(set).stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0);
         let process = guardian.spawn()?;
         Ok(Self { pid: Pid::from_child(&process), process: Some(process) })
@@ -70,7 +72,8 @@ impl Guardian {
 
 impl Drop for Guardian {
     fn drop(&mut self) {
-        // It is waited for, or a `leasehold` around this one would take it for a part of its command.
+        // It is waited for, or a `leasehold` around this one would take it for a part of its
+        // command.
         if let Some(process) = &mut self.process {
             let _it_is_gone = process.kill().and_then(|()| process.wait());
         }

@@ -41,11 +41,12 @@ pub(in crate::run) struct Job {
 }
 
 impl Job {
-    /// Starts the command. With a terminal, it stays in the process group of this process: in its own group, it would be stopped when it
-    /// reads from the terminal.
+    /// Starts the command. With a terminal, it stays in the process group of this process: in its
+    /// own group, it would be stopped when it reads from the terminal.
     ///
-    /// If this process is killed, the whole command gets TERM, and KILL later. On Linux the first process also gets TERM when the thread
-    /// that has started it ends. So call this on the main thread.
+    /// If this process is killed, the whole command gets TERM, and KILL later. On Linux the first
+    /// process also gets TERM when the thread that has started it ends. So call this on the main
+    /// thread.
     pub(in crate::run) fn start(
         command: Command,
         signals: &Signals,

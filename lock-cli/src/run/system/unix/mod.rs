@@ -1,4 +1,5 @@
-//! The command's processes, signals that are passed on, and a guardian in case this process is killed.
+//! The command's processes, signals that are passed on, and a guardian in case this process is
+//! killed.
 
 mod guardian;
 mod job;

@@ -12,7 +12,8 @@ use crate::status::{self, Failure};
 const ENDING: [Signal; 4] = [Signal::TERM, Signal::HUP, Signal::INT, Signal::QUIT];
 /// The signals whose meaning is up to the command.
 const OF_USERS: [Signal; 2] = [Signal::USR1, Signal::USR2];
-/// The signals that are also passed on if there is no terminal. `TSTP` pauses the command, while its lease is renewed.
+/// The signals that are also passed on if there is no terminal. `TSTP` pauses the command, while
+/// its lease is renewed.
 const WITHOUT_TERMINAL: [Signal; 2] = [Signal::TSTP, Signal::CONT];
 /// The signals that the keys of a terminal send, to the command too.
 const OF_KEYS: [Signal; 2] = [Signal::INT, Signal::QUIT];
@@ -55,8 +56,8 @@ pub(in crate::run) struct Signals {
 }
 
 impl Signals {
-    /// From now on, none of these signals ends this process by itself. Those that it was started to ignore stay ignored, so that `nohup`
-    /// works.
+    /// From now on, none of these signals ends this process by itself. Those that it was started to
+    /// ignore stay ignored, so that `nohup` works.
     pub(in crate::run) fn listen() -> Result<Self, Failure> {
         let terminal = fs::File::open("/dev/tty").is_ok();
         let mut all = [&ENDING[..], &OF_USERS].concat();

@@ -1,4 +1,5 @@
-//! The process whose state a drill varies. It takes one lease of the default ttl and one of an hour.
+//! The process whose state a drill varies. It takes one lease of the default ttl and one of an
+//! hour.
 
 use std::{mem, time::Duration};
 

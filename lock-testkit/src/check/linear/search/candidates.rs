@@ -11,10 +11,10 @@ const EVENTS_AHEAD: usize = 256;
 impl<M: Model> Search<'_, M> {
     /// Puts the operations to try next onto the stack, the one invoked first on top.
     ///
-    /// An operation is *bound* if it is the one that closes first, or does not commute with a bound one. Every explanation
-    /// of the rest has the one that closes first before all those invoked after that. So the first bound
-    /// operation of an explanation commutes with all operations before it, and may as well come next. Only bound operations need to
-    /// be tried.
+    /// An operation is *bound* if it is the one that closes first, or does not commute with a bound
+    /// one. Every explanation of the rest has the one that closes first before all those invoked
+    /// after that. So the first bound operation of an explanation commutes with all operations
+    /// before it, and may as well come next. Only bound operations need to be tried.
     pub(super) fn gather(&mut self, first_closed: Option<usize>) {
         let start = self.candidates.len();
         let mut event = self.order.first();
@@ -37,8 +37,8 @@ impl<M: Model> Search<'_, M> {
         candidates[start..].reverse();
     }
 
-    /// One of the next pure operations whose answer can't be reached any more, if there is one. It shows that the order
-    /// so far is wrong, long before the search gets to that operation.
+    /// One of the next pure operations whose answer can't be reached any more, if there is one. It
+    /// shows that the order so far is wrong, long before the search gets to that operation.
     pub(super) fn out_of_reach(&mut self, state: &M::State) -> Option<usize> {
         let mut ahead = AHEAD;
         let mut event = self.order.first();
@@ -63,7 +63,8 @@ impl<M: Model> Search<'_, M> {
         found
     }
 
-    /// Keeps only those candidates from `start` on that are bound, see [`gather`](Self::gather). `first` closes first.
+    /// Keeps only those candidates from `start` on that are bound, see [`gather`](Self::gather).
+    /// `first` closes first.
     fn keep_bound(&mut self, start: usize, first: usize) {
         let place = self.candidates[start..].iter().position(|op| *op == first).unwrap_or(0);
         self.candidates.swap(start, start + place);

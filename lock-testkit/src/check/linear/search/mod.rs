@@ -11,7 +11,8 @@ use super::{Recorded, Refuted};
 use crate::check::hash::{FixedHasher, FixedState};
 use crate::model::{Model, Window};
 
-/// How many more configurations may be visited to find where the longest explanation ends, once there is a verdict.
+/// How many more configurations may be visited to find where the longest explanation ends, once
+/// there is a verdict.
 const NEARER: u64 = 10_000;
 
 /// How far a turn got.
@@ -26,17 +27,20 @@ pub(super) enum Progress {
 #[derive(Debug)]
 struct Frame<S> {
     state: S,
-    /// How many operations were done on entering (on leaving, the trail is cut back to this length).
+    /// How many operations were done on entering (on leaving, the trail is cut back to this
+    /// length).
     trail: usize,
-    /// The next operation can't take effect before this instant: the latest invocation of those done.
+    /// The next operation can't take effect before this instant: the latest invocation of those
+    /// done.
     from_ns: u64,
     /// Where its candidates begin in the common stack of candidates.
     candidates: usize,
     /// States after the current candidate that were not tried yet.
     alternatives: Vec<S>,
     candidate: usize,
-    /// The operation that closes first among those to explain: nothing invoked after that may come before it. If there are
-    /// no candidates because a later answer can't be reached: the operation with that answer.
+    /// The operation that closes first among those to explain: nothing invoked after that may come
+    /// before it. If there are no candidates because a later answer can't be reached: the operation
+    /// with that answer.
     first_closed: Option<usize>,
 }
 
@@ -121,8 +125,8 @@ impl<'a, M: Model> Search<'a, M> {
 
     /// Why the part is not linearizable. Call this once the search has refuted it.
     ///
-    /// The search may have ended early, because a later answer was out of reach. A second search then goes up to that
-    /// answer, so that the explanation ends there.
+    /// The search may have ended early, because a later answer was out of reach. A second search
+    /// then goes up to that answer, so that the explanation ends there.
     pub(super) fn refuted(self, part: String) -> Refuted {
         let mut nearer = Self::new(self.model, self.history, self.ops.clone());
         nearer.unforeseen = self.stuck.as_ref().map(|(op, _)| *op);
@@ -228,8 +232,8 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Takes pure operations as long as one fits. Returns the first instant at which the next operation can take
-    /// effect, and the operation that closes first.
+    /// Takes pure operations as long as one fits. Returns the first instant at which the next
+    /// operation can take effect, and the operation that closes first.
     fn take_pure(&mut self, state: &M::State, mut from_ns: u64) -> (u64, Option<usize>) {
         let mut next = Vec::new();
         loop {

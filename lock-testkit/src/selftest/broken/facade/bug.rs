@@ -2,7 +2,8 @@
 
 macro_rules! facade_bugs {
     ($($bug:ident $name:literal $guarantee:literal, $what:literal;)*) => {
-        /// One small change to a correct holder of leases. A façade, or your own client, can have this bug even on a correct backend.
+        /// One small change to a correct holder of leases. A façade, or your own client, can have
+        /// this bug even on a correct backend.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
         pub enum FacadeBug {

@@ -46,7 +46,8 @@ impl Holder {
         self.bug == Some(bug)
     }
 
-    /// For how long a lease is valid after the request was sent. The margin for clock drift is that of a locker by default.
+    /// For how long a lease is valid after the request was sent. The margin for clock drift is that
+    /// of a locker by default.
     pub(super) fn validity(&self) -> Duration {
         if self.has(FacadeBug::NoDriftMargin) {
             return self.ttl.get();
@@ -57,7 +58,8 @@ impl Holder {
     /// Tries once; `None` if the key is held. With `renews`, the lease is kept alive.
     ///
     /// # Errors
-    /// Those of the backend. If the effect of an acquire is unknown, or the future is dropped, the lease is released in the background.
+    /// Those of the backend. If the effect of an acquire is unknown, or the future is dropped, the
+    /// lease is released in the background.
     pub async fn try_acquire(&self, key: &LockKey, renews: bool) -> Result<Option<Held>> {
         let mut asking = self.ask(key);
         let sent = self.runtime.now();
@@ -119,7 +121,8 @@ impl Holder {
     }
 }
 
-/// An acquire that may have reached the server. If it is dropped before the call has ended, the lease is released.
+/// An acquire that may have reached the server. If it is dropped before the call has ended, the
+/// lease is released.
 struct Asking {
     holder: Holder,
     request: AcquireRequest,

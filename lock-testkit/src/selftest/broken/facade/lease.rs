@@ -73,8 +73,8 @@ impl Held {
         self.lease.believed_until().is_some()
     }
 
-    /// Returns a function that says until when the holder believes in the lease. It can be called at any time, also after the
-    /// guard is gone.
+    /// Returns a function that says until when the holder believes in the lease. It can be called
+    /// at any time, also after the guard is gone.
     pub fn belief(&self) -> impl Fn() -> Option<Timestamp> + Send + 'static {
         let lease = Arc::clone(&self.lease);
         move || lease.believed_until()
@@ -147,13 +147,15 @@ impl Lease {
         (!belief.over && now < until).then_some(until)
     }
 
-    /// Whether a bug keeps the lease valid after its end, until a timer or a refused renewal ends it.
+    /// Whether a bug keeps the lease valid after its end, until a timer or a refused renewal ends
+    /// it.
     fn outlasts_its_end(&self) -> bool {
         let by_renewal = self.holder.has(FacadeBug::LossToldByRenewalOnly) && self.renews;
         by_renewal || self.holder.has(FacadeBug::ValidityByTimer)
     }
 
-    /// When the timer of the keeper fires next: at the end of the lease. `None` if the lease is over.
+    /// When the timer of the keeper fires next: at the end of the lease. `None` if the lease is
+    /// over.
     pub(super) fn deadline(&self) -> Option<Timestamp> {
         if self.holder.has(FacadeBug::ValidityByTimer) {
             let belief = *self.belief();
@@ -168,7 +170,8 @@ impl Lease {
     }
 }
 
-/// The end that a lease without an end reports: a little later than now, so that the simulator soon checks the lease again.
+/// The end that a lease without an end reports: a little later than now, so that the simulator soon
+/// checks the lease again.
 fn next_tick(now: Timestamp) -> Timestamp {
     const TICK: Duration = Duration::from_millis(20);
     let tick = u64::try_from(TICK.as_nanos()).unwrap_or(1);

@@ -9,7 +9,8 @@ use leasehold::FencingToken;
 pub(super) struct Store(Mutex<Option<FencingToken>>);
 
 impl Store {
-    /// Writes, and returns whether a write with an older token went through. With `fenced` none does, because it is refused.
+    /// Writes, and returns whether a write with an older token went through. With `fenced` none
+    /// does, because it is refused.
     pub(super) fn write(&self, token: FencingToken, fenced: bool) -> bool {
         let mut newest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let stale = newest.is_some_and(|newest| token < newest);

@@ -14,7 +14,8 @@ use crate::{
     sim::{Attempt, Kinds, PlanHunt, PlanSearchResult, Run, Sim, hunt_plans},
 };
 
-/// The plans that are tried: up to four faults for three clients, of the kinds under which every guarantee must hold.
+/// The plans that are tried: up to four faults for three clients, of the kinds under which every
+/// guarantee must hold.
 pub const FACADE_PLANS: PlanHunt = PlanHunt {
     kinds: Kinds::Survivable,
     clients: 3,
@@ -59,11 +60,13 @@ pub fn hunt_facade_bug(bug: FacadeBug, hunt: &PlanHunt) -> PlanSearchResult {
 pub struct FacadeTrial {
     /// The bug.
     pub bug: FacadeBug,
-    /// How many plans were needed, in the median of the hunts, and the check that caught the bug. `None` if most hunts found nothing.
+    /// How many plans were needed, in the median of the hunts, and the check that caught the bug.
+    /// `None` if most hunts found nothing.
     pub caught: Option<(u64, String)>,
 }
 
-/// Hunts a bug `hunts` times, with at most `plans` plans each. The bug counts as caught if most hunts find it.
+/// Hunts a bug `hunts` times, with at most `plans` plans each. The bug counts as caught if most
+/// hunts find it.
 #[must_use]
 pub fn put_facade_to_the_test(bug: FacadeBug, plans: u64, hunts: u64) -> FacadeTrial {
     FacadeTrial { bug, caught: median(hunts, |seed| first_caught(bug, seed, plans)) }

@@ -163,7 +163,8 @@ impl Machine {
         }
     }
 
-    /// Ends leases too early, as a client would whose clock is ahead. Every second client has such a clock.
+    /// Ends leases too early, as a client would whose clock is ahead. Every second client has such
+    /// a clock.
     fn expire_ahead(&mut self, now: Timestamp, request: &AcquireRequest) {
         const AHEAD: std::time::Duration = std::time::Duration::from_millis(6);
         if request.id().expose_bytes()[11] % 2 == 1 {
@@ -171,7 +172,8 @@ impl Machine {
         }
     }
 
-    /// Whether the request could be granted now. A broken backend asks this first, and takes the key in a second step.
+    /// Whether the request could be granted now. A broken backend asks this first, and takes the
+    /// key in a second step.
     pub(in crate::selftest::broken) fn is_free(
         &mut self,
         now: Timestamp,

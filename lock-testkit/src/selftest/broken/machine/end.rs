@@ -104,7 +104,8 @@ impl Key {
         self.held_by(id)
     }
 
-    /// Makes a write lock a read lock. A read lock stays one, and any other lease with permits is refused.
+    /// Makes a write lock a read lock. A read lock stays one, and any other lease with permits is
+    /// refused.
     fn downgrade(&mut self, now: Timestamp, id: LeaseId) -> Result<Downgrade> {
         let Some(place) = self.held_by(id) else { return Ok(Downgrade::Lost) };
         let (idle, anew) =

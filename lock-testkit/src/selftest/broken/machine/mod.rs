@@ -1,7 +1,7 @@
 //! A small, correct lock server. Each bug is one deviation from it.
 //!
-//! It only serves the catalogue of bugs: it never forgets ids, has no limits of size, and uses one lock for everything. Without a
-//! bug it keeps the whole specification, and is tested for that.
+//! It only serves the catalogue of bugs: it never forgets ids, has no limits of size, and uses one
+//! lock for everything. Without a bug it keeps the whole specification, and is tested for that.
 
 mod ask;
 mod end;

@@ -18,8 +18,8 @@ pub(in crate::selftest::broken) enum Turn {
 }
 
 impl Machine {
-    /// Asks for the keys, and joins the queue if they can't be granted. A request for several keys joins no queue. It tries again
-    /// at every change.
+    /// Asks for the keys, and joins the queue if they can't be granted. A request for several keys
+    /// joins no queue. It tries again at every change.
     pub(in crate::selftest::broken) fn enqueue(
         &mut self,
         now: Timestamp,
@@ -91,8 +91,8 @@ impl Machine {
         Ok(Turn::Over(Acquire::TimedOut(Held::because(ContentionReason::Lease))))
     }
 
-    /// Ends a wait with this grant. The other calls that wait under the same id get it too, and keep it even if the lease ends
-    /// before they look.
+    /// Ends a wait with this grant. The other calls that wait under the same id get it too, and
+    /// keep it even if the lease ends before they look.
     fn granted(&mut self, request: &AcquireRequest, grant: Grant) -> Turn {
         let others = self.calls_of(request.id());
         others.filter(|slot| slot.is_none()).for_each(|slot| *slot = Some(grant));
@@ -104,8 +104,8 @@ impl Machine {
         self.waiting.range_mut((id, 0)..=(id, u64::MAX)).map(|(_, slot)| slot)
     }
 
-    /// Ends a waiting call that was dropped. Its lease and its place in the queue stay if another call waits under the same id,
-    /// or if a caller has received the grant.
+    /// Ends a waiting call that was dropped. Its lease and its place in the queue stay if another
+    /// call waits under the same id, or if a caller has received the grant.
     pub(in crate::selftest::broken) fn abandon(
         &mut self,
         now: Timestamp,
