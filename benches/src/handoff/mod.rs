@@ -73,6 +73,8 @@ impl Run {
     async fn measure(&self, report: &mut Report) -> Outcome<()> {
         let server = RedisServer::start();
         let url = server.tcp_url();
+        // A new server's quarantine would keep the workers from starting in time.
+        drop(leasehold_redis::RedisBackend::connect(url.as_str()).await?);
         let lone = measure::ping_p50(&url, 2_000).await?;
         let start = measure::now_ns() + 700_000_000 + self.waiters as u64 * 1_000_000;
         let steady = start + EDGE_NS..start + SECONDS * 1_000_000_000 - EDGE_NS;
