@@ -10,9 +10,9 @@ use crate::{config::RedisConfig, ops::Core, queue::Queue, startup::Startup};
 
 /// Locks on Redis or Valkey: on one primary, or spread over the primaries of a Cluster.
 ///
-/// Every operation is one script and one round trip. The scripts use the server's clock. The script
-/// that releases a key grants it to the next waiter. Cloning is cheap; clones share their
-/// connections.
+/// Every operation is one script, and as a rule one round trip. The scripts use the server's clock.
+/// The script that releases a key grants it to the next waiter. Cloning is cheap; clones share
+/// their connections. Dropping the last one tells the servers that this process is gone.
 ///
 /// Connections, renewals and releases are on
 /// [a thread of Leasehold's own](leasehold::Runtime::background). So work that blocks keeps its
