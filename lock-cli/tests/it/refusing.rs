@@ -39,7 +39,7 @@ fn bad_usage_is_64_and_names_what_is_wrong() {
         (&["run", "--url", "redis://127.0.0.1:1?db=3", "k", "true"], "`/3`"),
         (&["run", "--ttl", "10M", "k", "true"], "minutes"),
         (&["run", "--ttl", "4", "-k", "2", "k", "true"], "1s"),
-        (&["run", "--ttl", "31d", "k", "true"], "30"),
+        (&["run", "--ttl", "31d", "k", "true"], "2592000s at most"),
         (&["run", "--limit", "0", "k", "true"], "limit"),
     ] {
         let ended = place.run(args);

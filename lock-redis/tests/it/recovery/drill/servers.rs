@@ -132,7 +132,10 @@ impl Servers {
                 server.kill();
                 server.start_again();
             }
-            (Self::Cluster(cluster), Event::Planned) => cluster.take_over(SHARDS, 0),
+            (Self::Cluster(cluster), Event::Planned) => {
+                cluster.nodes[SHARDS].server.command(&["CLUSTER", "FAILOVER"]);
+                cluster.until_replaced(SHARDS, 0);
+            }
             (Self::Cluster(cluster), _) => {
                 cluster.kill(0);
                 cluster.until_replaced(SHARDS, 0);
