@@ -320,7 +320,14 @@ impl Scripts {
             roll_call: script(AllowOom, &[clock, SERVER, part::LIFETIME, part::ROLL]),
             restate_leases: on_records(AllowOom, &[], part::RESTATE),
         };
-        if settings.plain { scripts.on_plain_keys([names, clock], script) } else { scripts }
+        let scripts =
+            if settings.plain { scripts.on_plain_keys([names, clock], script) } else { scripts };
+        // These are the longest, and the first lock would make them within its deadline. A quorum
+        // would do so for one server after the other.
+        for op in [Op::Acquire, Op::Group] {
+            LazyLock::force(&scripts.get(op).0);
+        }
+        scripts
     }
 
     pub(crate) const fn get(&self, op: Op) -> &Script {

@@ -43,8 +43,8 @@ async fn a_dead_server_and_one_that_stands_still_hold_nobody_up() {
 
     let mut took = Vec::new();
     for turn in 0..300 {
-        // Each node has 100 ms to answer.
-        let request = AcquireRequest::new(key(&format!("k:{}", turn % 7)), id(), ttl(1_000));
+        // Each node has 500 ms to answer. So a lock that waits for the silent one fails the test.
+        let request = AcquireRequest::new(key(&format!("k:{}", turn % 7)), id(), ttl(5_000));
         let began = quorum.runtime().now();
         granted(&quorum, &request).await;
         took.push(quorum.runtime().now().since(began));
