@@ -57,6 +57,7 @@ async fn all_connections_share_one_search_while_the_primary_is_dead() {
     let locker = Locker::new(RedisBackend::connect(sentinels.url()).await.unwrap());
     replica.kill();
     primary.kill();
+    sentinels.judge_quickly();
     let (clock, before) = (runtime(), sentinels.connections());
     let began = clock.now();
     let waits =

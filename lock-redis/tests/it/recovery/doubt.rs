@@ -77,6 +77,7 @@ async fn outlives_its_replica(
 #[tokio::test(flavor = "multi_thread")]
 async fn sentinels_vouch_for_a_primary_whose_replica_hangs() {
     let (primary, replica, sentinels) = sentinels::watched();
+    sentinels.judge_quickly();
     outlives_its_replica(sentinels.url(), "k", &primary, &replica).await;
 }
 

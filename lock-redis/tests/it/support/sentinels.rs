@@ -50,7 +50,17 @@ impl Sentinels {
 
     /// Has a replica take over, though the primary is well.
     pub fn fail_over(&self) {
-        self.0[0].client().call(&["SENTINEL", "FAILOVER", NAME]).unwrap();
+        let answer = self.0[0].client().call(&["SENTINEL", "FAILOVER", NAME]).unwrap();
+        assert_eq!(answer.text(), "OK");
+    }
+
+    /// From now on a server that is silent for half a second is down. Until then it takes the
+    /// default of 30 s, so that a busy machine causes no failover.
+    pub fn judge_quickly(&self) {
+        for sentinel in &self.0 {
+            let setting = ["SENTINEL", "SET", NAME, "down-after-milliseconds", "500"];
+            assert_eq!(sentinel.client().call(&setting).unwrap().text(), "OK");
+        }
     }
 
     /// How many connections the first one has accepted so far.
@@ -80,7 +90,7 @@ impl Sentinel {
         let (port, file) = (free_port(), dir.join("conf"));
         let settings = format!(
             "port {port}\nbind 127.0.0.1\nunixsocket {}\nsentinel monitor {NAME} 127.0.0.1 {primary} 2\n\
-             sentinel down-after-milliseconds {NAME} 500\nsentinel failover-timeout {NAME} 5000\n",
+             sentinel failover-timeout {NAME} 5000\n",
             dir.join("s").display()
         );
         fs::write(&file, settings).unwrap();

@@ -67,10 +67,14 @@ impl Storm {
         self.seen.grants.load(SeqCst)
     }
 
-    /// Waits for so many more grants.
+    /// Waits for so many more grants. Each hundred has a time limit, since the rate depends on the
+    /// machine.
     pub async fn goes_on(&self, more: usize) {
         let enough = self.grants() + more;
-        eventually("it goes on", async || self.grants() >= enough).await;
+        while self.grants() < enough {
+            let next = enough.min(self.grants() + 100);
+            eventually("it goes on", async || self.grants() >= next).await;
+        }
     }
 
     /// The longest wait.

@@ -102,7 +102,9 @@ impl Servers {
     }
 
     fn until_promoted(&self) {
-        until("it is promoted", || self.next().info("replication", "role").unwrap() == "master");
+        // With the promotion, a Sentinel closes all connections of the server, this one too.
+        let role = || Some(self.next().client().call(&["ROLE"]).ok()?.list().remove(0).text());
+        until("it is promoted", || role().is_some_and(|role| role == "master"));
     }
 
     /// The next server has all writes so far. If the event allows that, it gets no later ones.
@@ -143,6 +145,7 @@ impl Servers {
             (Self::Sentinels([old, next], sentinels), _) => {
                 if event == Event::Crash {
                     old.kill();
+                    sentinels.judge_quickly();
                 }
                 let port = next.command(&["CONFIG", "GET", "port"]).list().remove(1).text();
                 until("all Sentinels name it", || sentinels.all_name(&port));
