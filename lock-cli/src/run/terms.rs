@@ -105,10 +105,13 @@ fn config(lease: &Lease, program: &Program) -> Result<(Config, Duration), Failur
 
     let ttl = lease.ttl.unwrap_or_else(|| set.ttl().get());
     if ttl > set.max_ttl().get() {
+        let variables = ["LEASEHOLD_MAX_TTL", "LEASEHOLD_REDIS_MAX_TTL"];
+        let why = variables.into_iter().find(|name| env::var(name).is_ok_and(|it| !it.is_empty()));
         let line = format!(
-            "--ttl can be {} at most, as LEASEHOLD_MAX_TTL or LEASEHOLD_REDIS_MAX_TTL says. \
-             The command may take longer: its lease is renewed",
-            set.max_ttl()
+            "--ttl can be {} at most{}, not {ttl:?}. The command may take longer: its lease is \
+             renewed",
+            set.max_ttl(),
+            why.map(|name| format!(" ({name})")).unwrap_or_default()
         );
         return Err(Failure::new(USAGE, line));
     }
