@@ -11,6 +11,16 @@ use crate::recovery::Upkeep;
 /// How often each looks at the leases, at most. A change reaches the note within this time.
 const TICK: Duration = Duration::from_millis(200);
 
+impl Node {
+    /// Writes the note of this process now. If that fails, [`keep_note`] tries again in a moment.
+    pub(crate) async fn update_note(&self) {
+        let updating = async { self.roll_call().update_note(&*self.first_link().await?).await };
+        if let Err(error) = updating.await {
+            tracing::debug!(%error, "the note was not updated");
+        }
+    }
+}
+
 /// Ends when nothing else uses the node.
 pub(super) async fn keep_note(weak: Weak<Node>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
@@ -20,10 +30,7 @@ pub(super) async fn keep_note(weak: Weak<Node>) -> Option<()> {
         let mut change = node.roll_call().next_change();
         let upkeep = node.roll_call().upkeep(&mut changed);
         if upkeep == Upkeep::Update {
-            let updating = async { node.roll_call().update_note(&*node.first_link().await?).await };
-            if let Err(error) = updating.await {
-                tracing::debug!(%error, "the note was not updated");
-            }
+            node.update_note().await;
         }
         drop(node);
         if upkeep == Upkeep::Nothing {

@@ -286,14 +286,10 @@ impl Core {
         })
     }
 
-    /// Writes the note of this process at the server of a record now. Otherwise, and if this fails,
-    /// that follows in a moment.
+    /// Writes the note of this process at the server of a record.
     pub(crate) async fn update_note(&self, record: &str) {
-        if let Some(node) = self.nodes.of(record)
-            && let Ok(link) = node.first_link().await
-            && let Err(error) = node.roll_call().update_note(&link).await
-        {
-            tracing::debug!(%error, "the note was not updated");
+        if let Some(node) = self.nodes.of(record) {
+            node.update_note().await;
         }
     }
 
