@@ -1,6 +1,8 @@
 //! Sends an operation until it is answered. If its connection ends first, it is sent again on the
 //! next one.
 
+use std::{future::poll_fn, pin::pin};
+
 use leasehold::{Effect, Error, ErrorKind, Result, Timestamp, timeout_at};
 
 use super::{link::Link, server::Node};
@@ -54,26 +56,30 @@ impl Node {
         };
         let (mut repeated, mut written) = (false, now);
         loop {
-            let (turn, link) = if let Some(ready) = lane.try_turn_and_link(is_waiter) {
-                ready
-            } else {
-                // This is rarely needed. In a box, it does not make the future of every operation
-                // larger.
-                let ready = Box::pin(async {
-                    // Waits for a turn for at least one `response_timeout`, even if `until` leaves
-                    // no time to connect: a server that answers soon frees a turn.
-                    let turn = lane.turn(is_waiter, until.max(now + timeout)).await?;
-                    Ok((turn, lane.link(is_waiter, until).await?))
-                });
-                let ready = ready.await.map_err(|error| unsure(error, repeated))?;
-                written = runtime.now();
-                ready
-            };
+            let (turn, link, mut first) =
+                if let Some((turn, link)) = lane.try_turn_and_link(is_waiter) {
+                    (turn, link, None)
+                } else {
+                    // Waits for a turn for at least one `response_timeout`, even if `until` leaves no
+                    // time to connect: a server that answers soon frees a turn. This is rarely needed.
+                    // In a box, it does not make the future of every operation larger.
+                    let ready =
+                        Box::pin(lane.turn_and_link(is_waiter, until.max(now + timeout), until));
+                    let ready = ready.await.map_err(|error| unsure(error, repeated))?;
+                    written = runtime.now();
+                    ready
+                };
+            let mut sending = pin!(send(link));
+            let sending = poll_fn(|context| {
+                // The first poll hands the operation to the connection. Then the next may follow.
+                let _first = first.take();
+                sending.as_mut().poll(context)
+            });
             let answer = if repeated {
-                let answer = Box::pin(timeout_at(runtime.clock(), until, send(link))).await;
+                let answer = Box::pin(timeout_at(runtime.clock(), until, sending)).await;
                 answer.unwrap_or_else(|| Err(silent()))
             } else {
-                send(link).await
+                sending.await
             };
             lane.turns(is_waiter).end(turn, || runtime.now().since(written), timeout);
             match answer {

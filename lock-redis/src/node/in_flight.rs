@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
 
 const FEWEST: usize = 16;
 const MOST: usize = 512;
@@ -15,7 +15,10 @@ const MOST: usize = 512;
 /// come in good time even if the server, the network or this process is slow.
 #[derive(Debug)]
 pub(super) struct InFlightLimit {
-    pub(super) free: Semaphore,
+    free: Semaphore,
+    /// Locked by the first of the operations that wait. The semaphore alone gives turns in order,
+    /// but their tasks may then run in any order: a question could overtake a release.
+    line: Mutex<()>,
     count: AtomicUsize,
     answered: AtomicUsize,
 }
@@ -23,11 +26,27 @@ pub(super) struct InFlightLimit {
 impl Default for InFlightLimit {
     fn default() -> Self {
         let count = FEWEST * 4;
-        Self { free: Semaphore::new(count), count: count.into(), answered: 0.into() }
+        let (free, line) = (Semaphore::new(count), Mutex::default());
+        Self { free, line, count: count.into(), answered: 0.into() }
     }
 }
 
+/// Later operations wait until this is dropped.
+pub(super) type FirstInLine<'a> = MutexGuard<'a, ()>;
+
 impl InFlightLimit {
+    /// A turn, if one is free and no operation waits.
+    pub(super) fn try_turn(&self) -> Option<SemaphorePermit<'_>> {
+        let _first = self.line.try_lock().ok()?;
+        self.free.try_acquire().ok()
+    }
+
+    /// Waits for a turn, behind the operations that came earlier.
+    pub(super) async fn turn(&self) -> Option<(SemaphorePermit<'_>, FirstInLine<'_>)> {
+        let first = self.line.lock().await;
+        Some((self.free.acquire().await.ok()?, first))
+    }
+
     /// How many turns have ended in good time while other operations waited for one.
     pub(super) fn answered(&self) -> usize {
         self.answered.load(Relaxed)
@@ -41,7 +60,7 @@ impl InFlightLimit {
         took: impl FnOnce() -> Duration,
         time: Duration,
     ) {
-        if self.free.available_permits() > 0 {
+        if self.free.available_permits() > 0 && self.line.try_lock().is_ok() {
             // No operation waits for a turn.
             return;
         }

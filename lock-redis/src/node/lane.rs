@@ -12,7 +12,7 @@ use tokio::sync::{SemaphorePermit, watch};
 use super::{
     backoff::{LONGEST_PAUSE, ReconnectBackoff},
     connector::Connector,
-    in_flight::InFlightLimit,
+    in_flight::{FirstInLine, InFlightLimit},
     link::Link,
     outage::OutageLog,
 };
@@ -100,19 +100,36 @@ impl Lane {
 
     /// A turn and the connection, if neither has to be waited for.
     pub(super) fn try_turn_and_link(&self, is_waiter: bool) -> Option<(SemaphorePermit<'_>, Link)> {
-        Some((self.turns(is_waiter).free.try_acquire().ok()?, self.current().ok()?))
+        Some((self.turns(is_waiter).try_turn()?, self.current().ok()?))
+    }
+
+    /// Waits for a turn until `turn_until`, and then for the connection until `until`. Later
+    /// operations stay behind the caller while it keeps the third value. They don't wait for
+    /// another's reconnect, since each has its own time for that.
+    pub(super) async fn turn_and_link(
+        &self,
+        is_waiter: bool,
+        turn_until: Timestamp,
+        until: Timestamp,
+    ) -> Result<(SemaphorePermit<'_>, Link, Option<FirstInLine<'_>>)> {
+        let (turn, first) = self.turn(is_waiter, turn_until).await?;
+        if let Ok(link) = self.current() {
+            return Ok((turn, link, Some(first)));
+        }
+        drop(first);
+        Ok((turn, self.link(is_waiter, until).await?, None))
     }
 
     /// Waits for a turn to send an operation, until `until`. Any but a waiter's goes on waiting for
     /// as long as those ahead of it are answered in good time: it is in a crowd then, not in an
     /// outage.
-    pub(super) async fn turn(
+    async fn turn(
         &self,
         is_waiter: bool,
         mut until: Timestamp,
-    ) -> Result<SemaphorePermit<'_>> {
+    ) -> Result<(SemaphorePermit<'_>, FirstInLine<'_>)> {
         let (turns, runtime) = (self.turns(is_waiter), self.connector.runtime());
-        let mut waiting = std::pin::pin!(turns.free.acquire());
+        let mut waiting = std::pin::pin!(turns.turn());
         let turn = loop {
             let answered = turns.answered();
             let turn = timeout_at(runtime.clock(), until, waiting.as_mut()).await;
@@ -121,7 +138,7 @@ impl Lane {
             }
             until = runtime.now() + self.connector.response_timeout();
         };
-        turn.and_then(Result::ok).ok_or_else(|| {
+        turn.flatten().ok_or_else(|| {
             let message =
                 "too many commands were waiting for the connection: this one was not sent in time";
             self.current()

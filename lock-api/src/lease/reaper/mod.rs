@@ -10,6 +10,7 @@ use futures::{
     future::{BoxFuture, Either, join_all, select},
     stream::FuturesUnordered,
 };
+use tokio::task::unconstrained;
 
 pub(crate) use self::{count::PendingRelease, releases::Job};
 
@@ -190,7 +191,8 @@ async fn reap<B: LockBackend + ?Sized>(runtime: &Runtime, sending: Sending<'_, B
     let Some(Job { backend, keys, id, timeout, until, tried, .. }) = sending.job.as_ref() else {
         return;
     };
-    let releasing = release_all(&**backend, runtime, keys, *id, *timeout);
+    // The first poll must send it, also if the task has used up the budget that tokio gives it.
+    let releasing = unconstrained(release_all(&**backend, runtime, keys, *id, *timeout));
     // A backend that panics costs one release, not those of everybody after it.
     let mut released = AssertUnwindSafe(releasing).catch_unwind().await.ok();
     if !tried {

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use leasehold::{LockBackend as _, Locker, TryAcquire};
+use leasehold_redis::RedisConfig;
 
-use crate::support::{RedisServer, builder, exclusive};
+use crate::support::{RedisServer, builder, exclusive, runtime};
 
 const CROWD: usize = 8_000;
 
@@ -43,19 +44,19 @@ async fn a_new_server_gets_each_script_once_for_a_connection() {
     assert_eq!(server.info("errorstats", "errorstat_NOSCRIPT"), None);
 }
 
-/// A question does not overtake the release of a dropped guard, however many operations wait to be
-/// sent.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_somebody_dropped_is_free_to_him_in_a_crowd() {
+/// No operation overtakes the release of a dropped guard, although both wait for their turn.
+async fn what_was_dropped_is_free(configure: impl Fn(RedisConfig) -> RedisConfig) {
     let server = RedisServer::start();
-    let locker = Locker::new(builder(&server).lanes(1).connect().await.unwrap());
-    let tasks: Vec<_> = (0..64)
+    let locker = Locker::new(configure(builder(&server)).connect().await.unwrap());
+    let tasks: Vec<_> = (0..600)
         .map(|number| {
             let locker = locker.clone();
             tokio::spawn(async move {
                 let key = format!("{number}");
-                for _ in 0..30 {
+                for _ in 0..5 {
                     drop(locker.acquire(&key).await.unwrap());
+                    let again = locker.try_acquire(&key).await.unwrap();
+                    drop(again.expect("tried before it was released"));
                     assert!(!locker.is_locked(&key).await.unwrap(), "asked before it was released");
                 }
             })
@@ -64,4 +65,14 @@ async fn what_somebody_dropped_is_free_to_him_in_a_crowd() {
     for task in tasks {
         task.await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_task_dropped_is_free_to_it_in_a_crowd() {
+    what_was_dropped_is_free(|config| config).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_task_dropped_is_free_to_it_in_a_crowd_on_the_callers_executor() {
+    what_was_dropped_is_free(|config| config.runtime(runtime())).await;
 }
