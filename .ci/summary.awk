@@ -17,6 +17,7 @@
     sub(/^.* \.\.\. /, "", verdict)
     if (verdict !~ /^ignored/) {
         ran[name] = 1
+        if (verdict ~ /^FAILED/) failures = failures "  " substr(name, 6) "\n"
     } else if (name ~ /( |::)g[0-9]+_[^:]*$/) {
         not_applicable++
     } else {
@@ -37,5 +38,6 @@ END {
     }
     if (skipped) print "skipped:"
     for (reason in reasons) printf "  %d %s\n", reasons[reason], reason
+    if (failures) printf "failed:\n%s", failures
     printf "tests: %d passed, %d failed, %d skipped\n", passed, failed, skipped
 }
