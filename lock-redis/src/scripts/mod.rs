@@ -72,12 +72,14 @@ mod part {
     pub(super) const PROBE: &str = include_str!("probe.lua");
     pub(super) const FENCED: &str = include_str!("fenced.lua");
     pub(super) const REVOKE: &str = include_str!("revoke.lua");
-    pub(super) const DOWNGRADE: &str = include_str!("downgrade.lua");
+    pub(super) const DOWNGRADE: &str =
+        concat!(include_str!("narrow.lua"), include_str!("downgrade.lua"));
     pub(super) const RESUME: &str = include_str!("resume.lua");
     pub(super) const RAISE: &str = include_str!("raise.lua");
     pub(super) const TRIAL: &str = include_str!("trial.lua");
     pub(super) const ROLL: &str = concat!(include_str!("notes.lua"), include_str!("roll.lua"));
-    pub(super) const RESTATE: &str = include_str!("restate.lua");
+    pub(super) const RESTATE: &str =
+        concat!(include_str!("narrow.lua"), include_str!("restate.lua"));
     pub(super) const GROUP: &str = include_str!("group.lua");
 }
 

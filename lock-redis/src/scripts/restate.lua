@@ -12,8 +12,14 @@ local function stands_beside(r, want, token)
   return fits(r, want) or (same_limit and (r.mark ~= mark or r.last <= token))
 end
 
--- A lease that the server knows gets the later of both ends. One that it has forgotten comes back,
--- unless a newer one was granted since.
+-- Whether the server has lost a downgrade of a lease that it knows.
+local function is_narrower(want, known)
+  if known.permits then return want.permits and want.permits < known.permits end
+  return want.permits == 1 and want.limit == 0
+end
+
+-- A lease that the server knows gets the later of both ends, and the narrower of both modes. One
+-- that it has forgotten comes back, unless a newer one was granted since.
 local function hold(r, want, token)
   local known = find(r, want.id)
   if known then
@@ -22,6 +28,7 @@ local function hold(r, want, token)
     move_end(r, want.id, known, ends, want.hold == 'r' and 'r' or known.hold)
     -- Another server of a quorum may have granted the greater one.
     if not known.permits then r.last = math.max(r.last, token) end
+    if is_narrower(want, known) then narrow(r, want.id, find(r, want.id), want.permits) end
     r.dirty = true
     return 1
   end

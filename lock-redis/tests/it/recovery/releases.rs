@@ -1,6 +1,6 @@
 //! Releases that a server has lost, or that cross a restart.
 
-use leasehold::{Extension, Locker, Release};
+use leasehold::{Downgrade, DowngradeBackend as _, Extension, Locker, Release};
 use leasehold_redis::PlainRedis;
 
 use super::*;
@@ -110,4 +110,31 @@ fn a_restated_permit_evicts_no_other_permit() {
         let extended = process.run(process.backend.extend(permit.key(), permit.id(), ttl(60_000)));
         assert_eq!(extended.unwrap(), Extension::Extended);
     }
+}
+
+/// The snapshot has the leases as they were granted. The reader that came in is back last.
+#[test]
+fn a_downgrade_that_the_server_has_lost_is_restated() {
+    let mut server = RedisServer::start();
+    let [a, b] = [Process::start(config(&server)), Process::start(config(&server))];
+    let (writer, three) = (lease("rw", 60), shared("permits", 3, 4));
+    for request in [&writer, &three] {
+        a.run(granted(&*a.backend, request));
+    }
+    server.command(&["SAVE"]);
+    let downgrades = [
+        a.backend.downgrade(writer.key(), writer.id()),
+        a.backend.keep_permits(three.key(), three.id(), 1),
+    ];
+    assert_eq!(downgrades.map(|it| a.run(it).unwrap()), [Downgrade::Downgraded; 2]);
+    b.run(granted(&*b.backend, &shared("rw", 1, 0)));
+    crash(&mut server);
+    for process in [&a, &b] {
+        process.run(eventually("it is back", async || process.backend.health().await.is_ok()));
+    }
+    b.run(opens(&b.backend));
+    let extended = a.run(a.backend.extend(writer.key(), writer.id(), ttl(60_000)));
+    assert_eq!(extended.unwrap(), Extension::Extended);
+    assert_eq!(b.run(b.backend.inspect(writer.key())).unwrap().leases.len(), 2);
+    b.run(granted(&*b.backend, &shared("permits", 3, 4)));
 }
