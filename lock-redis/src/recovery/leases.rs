@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use foldhash::fast::RandomState;
 use leasehold::{AcquireRequest, FencingToken, Grant, LeaseId, Timestamp, Ttl};
 use tokio::sync::watch;
 
@@ -34,7 +35,7 @@ pub(super) struct Leases {
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    pub(super) held: HashMap<LeaseId, Held>,
+    pub(super) held: HashMap<LeaseId, Held, RandomState>,
     releases: Releases,
     /// The servers whose note names a lease that is no longer held there.
     pub(super) outdated: BTreeSet<usize>,

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use foldhash::fast::RandomState;
 use leasehold::{LeaseId, Timestamp};
 
 use super::held::Held;
@@ -12,7 +13,7 @@ const MOST: usize = 4096;
 #[derive(Debug, Default)]
 pub(super) struct Releases {
     /// Those that have no answer yet, or whose minimum hold goes on.
-    pub(super) open: HashMap<LeaseId, Open>,
+    pub(super) open: HashMap<LeaseId, Open, RandomState>,
     /// The answered ones, the latest last.
     done: Vec<Held>,
 }
@@ -73,7 +74,8 @@ impl Releases {
     /// The answered releases that still matter: those of leases that would not have ended yet. An
     /// exclusive one stands for all earlier ones of its key.
     pub(super) fn compact(&mut self, now: Timestamp) -> &[Held] {
-        let mut covered = HashSet::with_capacity(self.done.len());
+        let mut covered =
+            HashSet::with_capacity_and_hasher(self.done.len(), RandomState::default());
         let (mut kept, mut count) = (vec![false; self.done.len()], 0);
         for (lease, keep) in self.done.iter().zip(&mut kept).rev() {
             if count == MOST {
