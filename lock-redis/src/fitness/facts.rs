@@ -28,7 +28,7 @@ pub(crate) struct Facts {
     pub(crate) scripts_need_replicas: bool,
     /// How long such a replica may be silent; needs `CONFIG GET`.
     pub(crate) max_lag: Option<Duration>,
-    /// Whether Sentinels watch it.
+    /// Whether Sentinels watch it, and clients let them vouch for it before they rely on a grant.
     pub(crate) watched: bool,
     /// For how long it must be silent before its Sentinels or its Cluster replace it.
     pub(crate) failover_timeout: Option<Duration>,

@@ -148,7 +148,7 @@ fn replicas(facts: &Facts) -> Option<Finding> {
         true => ", and a server that lets scripts write without them",
         false => " and no `min-replicas-to-write`",
     };
-    let (severity, goes_on) = if facts.watched && facts.quarantine.is_some() {
+    let (severity, goes_on) = if facts.watched {
         (Severity::Note, "accepting fenced writes, and the locks of older versions")
     } else {
         (Severity::Warn, "granting what the promoted replica grants too")

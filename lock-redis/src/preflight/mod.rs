@@ -63,7 +63,8 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     let mut facts = gather::facts(&link, runtime).await?;
     facts.quarantine = link.roll_call().grace();
     (facts.stores, facts.stored_mark) = (connector.stores(), link.dialect().stored_mark);
-    facts.watched = connector.resolver().setup() == Setup::Sentinels;
+    facts.watched =
+        connector.resolver().setup() == Setup::Sentinels && link.roll_call().takes_notes();
     facts.failover_timeout = facts.failover_timeout.or(connector.resolver().failover_timeout());
     let mut findings = fitness::by_info(&facts);
     findings.extend(fitness::by_settings(&facts));
