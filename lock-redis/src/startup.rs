@@ -92,7 +92,7 @@ impl Startup {
 
     /// Tells `listener` of revocations, from the moment at which the backend is connected.
     pub(crate) fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
-        self.process.revocations.add(listener);
+        self.process.watch(listener);
         self.wants_revocations.swap(true, Ordering::AcqRel);
         if let Some(queue) = self.queue() {
             queue.listen_for_revocations();

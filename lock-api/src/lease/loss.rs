@@ -17,7 +17,7 @@ pub enum Loss {
     Expired,
     /// The backend said that the lease is over.
     Refused,
-    /// An administrator revoked it.
+    /// An administrator revoked it. Or the server lost it with its data, and granted the key again.
     Revoked,
     /// The locker was shut down, and its guard was still alive near the end of the shutdown's
     /// timeout.

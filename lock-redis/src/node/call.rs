@@ -60,9 +60,9 @@ impl Node {
                 if let Some((turn, link)) = lane.try_turn_and_link(is_waiter) {
                     (turn, link, None)
                 } else {
-                    // Waits for a turn for at least one `response_timeout`, even if `until` leaves no
-                    // time to connect: a server that answers soon frees a turn. This is rarely needed.
-                    // In a box, it does not make the future of every operation larger.
+                    // Waits for a turn for at least one `response_timeout`, even if `until` leaves
+                    // no time to connect: a server that answers soon frees a turn. In a box, this
+                    // rare case does not make the future of every operation larger.
                     let ready =
                         Box::pin(lane.turn_and_link(is_waiter, until.max(now + timeout), until));
                     let ready = ready.await.map_err(|error| unsure(error, repeated))?;

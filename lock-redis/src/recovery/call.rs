@@ -33,7 +33,7 @@ impl RollCall {
     ) -> Result<()> {
         let (sent, keyspace) = (self.runtime.now(), self.keyspace());
         let [lasts, beside_an_old_primary] = self.listing(sent, call);
-        let (note, covers) = self.next_note(memory, sent, call);
+        let (note, covers) = self.next_note(memory, sent, call, beside_an_old_primary);
         let [setup, setup_with_replicas] = self.setups();
         let asks = call == Call::Heartbeat && memory.asks_for_others(sent, self.runtime.entropy());
         // The list had a name in another slot until now. What this process knows of it is sent
@@ -92,7 +92,7 @@ impl RollCall {
         memory.list = keyspace.life();
         epoch.note_answer(last);
         self.grants.send_replace(grants);
-        log::report_answer(connection.address(), &keyspace, epoch, grants, now);
+        log::report_answer(connection.address(), epoch, grants, now);
         Ok(())
     }
 
@@ -113,14 +113,26 @@ impl RollCall {
         [lasts, longer(leases.longest_ever(), self.margin).max(lasts)]
     }
 
-    /// The text of the next note, and the leases that it covers.
-    fn next_note(&self, memory: &mut Memory, now: Timestamp, call: Call) -> (String, Vec<Covered>) {
+    /// The text of the next note, and the leases that it covers. With replicas, this process is
+    /// `listed` for so long.
+    fn next_note(
+        &self,
+        memory: &mut Memory,
+        now: Timestamp,
+        call: Call,
+        listed: Duration,
+    ) -> (String, Vec<Covered>) {
         if !self.takes_notes {
             return Default::default();
         }
         let all = matches!(call, Call::Grant(_));
-        let Draft { lines, rest, covers } =
+        let Draft { lines, mut rest, covers } =
             self.process.leases.draft(self.number, now, self.margin, all);
+        // A holder that is not notified goes on with a lease that no note names. So the next
+        // primary must wait for all that this process may hold.
+        if self.has_replicas() && !self.process.notifies_holders() {
+            rest = rest.max(listed);
+        }
         memory.notes += 1;
         (note::write(memory.notes, rest, self.stores, &lines), covers)
     }

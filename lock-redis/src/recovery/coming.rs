@@ -43,7 +43,7 @@ impl RollCall {
         if epoch.is_settled() {
             return Ok(());
         }
-        match self.report(connection, &epoch, &mut memory, Call::Heartbeat).await {
+        match self.call_or_restate(connection, &mut memory, Call::Heartbeat).await {
             Err(error) if error.effect() == Effect::None && error.code().is_some() => Ok(()),
             reported => reported,
         }

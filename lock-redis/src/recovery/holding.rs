@@ -184,6 +184,7 @@ impl RollCall {
         if self.grace.is_none() {
             return Ok(());
         }
+        self.process.votes.store(true, Ordering::Relaxed);
         self.process.leases.raised(id, token, self.runtime.now());
         if epoch.is_over() { Err(epoch_over()) } else { Ok(()) }
     }

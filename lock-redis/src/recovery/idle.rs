@@ -49,9 +49,9 @@ impl RollCall {
             let listed = redis::from_redis_value_ref::<Vec<(String, u64)>>(&answer);
             others = Some(listed.map_err(|_other| unexpected_reply(&answer))?);
         }
-        let all_gone =
-            others.as_ref().is_some_and(Vec::is_empty) && memory.others(sent).next().is_some();
-        if all_gone || sent.since(memory.epoch_checked) >= CHECK_EPOCH {
+        // A process that is gone before its time has signed off, or the server was flushed.
+        let one_is_gone = others.as_ref().is_some_and(|listed| memory.knows_more(listed, sent));
+        if one_is_gone || sent.since(memory.epoch_checked) >= CHECK_EPOCH {
             let life = connection.command(redis::cmd("GET").arg(keyspace.life())).await?;
             if !memory.is_epoch(reply::text(&life).unwrap_or_default()) {
                 return Ok(false);

@@ -8,7 +8,7 @@ use redis::ConnectionAddr;
 use crate::{
     connection::{Epoch, Grants},
     key::Keyspace,
-    scripts::GRACE,
+    scripts::{DOUBT, GRACE},
 };
 
 /// Processes that come back after a restart usually do so within this time.
@@ -17,7 +17,6 @@ pub(super) const COME_BACK: Duration = Duration::from_secs(5);
 /// Reports an answer to a roll call. Each message is logged once in an epoch.
 pub(super) fn report_answer(
     server: &ConnectionAddr,
-    keyspace: &Keyspace,
     epoch: &Epoch,
     grants: Grants,
     now: Timestamp,
@@ -39,12 +38,23 @@ pub(super) fn report_answer(
     } else {
         observe::backend::quarantine_left(left);
     }
-    let lasts = now.since(epoch.met()) > COME_BACK && left > GRACE;
-    if grants == Grants::Awaits && lasts && epoch.say_awaits() {
-        let last = epoch.last_answer();
+}
+
+/// Warns once in an epoch of a quarantine that needs an operator. One that ends by the notes of the
+/// absent does not, and ending it early would drop their leases.
+pub(super) fn report_awaited(
+    server: &ConnectionAddr,
+    keyspace: &Keyspace,
+    epoch: &Epoch,
+    margin: Duration,
+) {
+    let last = epoch.last_answer();
+    let age = Duration::from_micros(last.at.saturating_sub(last.since));
+    let left = Duration::from_micros(last.closed.saturating_sub(last.at));
+    if last.grants() == Grants::Awaits && is_unusual(age, left, margin) && epoch.say_awaits() {
         let names: Vec<_> = last.names.iter().map(ToString::to_string).collect();
         tracing::warn!(
-            server,
+            server = server.to_string(),
             awaited = last.awaited,
             names = names.join(", "),
             ?left,
@@ -52,5 +62,27 @@ pub(super) fn report_answer(
             if keyspace.is_on_node() { " -c" } else { "" },
             keyspace.life()
         );
+    }
+}
+
+/// Whether a quarantine that has lasted for `age` outlasts every one that ends by notes.
+fn is_unusual(age: Duration, left: Duration, margin: Duration) -> bool {
+    age > COME_BACK && left > GRACE && age + left > margin + DOUBT + GRACE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_usual_quarantines_need_no_operator() {
+        let unusual = |age, left| {
+            let [age, left, margin] = [age, left, 12].map(Duration::from_secs);
+            is_unusual(age, left, margin)
+        };
+        assert!(!unusual(6, 2), "Sentinels");
+        assert!(!unusual(6, 10), "replicas behind one address");
+        assert!(!unusual(2, 3_600), "the process may still come back");
+        assert!(unusual(6, 29));
     }
 }

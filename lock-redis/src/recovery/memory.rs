@@ -87,6 +87,12 @@ impl Memory {
         })
     }
 
+    /// Whether a process that may still hold leases is missing from this list.
+    pub(super) fn knows_more(&self, listed: &[(String, u64)], now: Timestamp) -> bool {
+        let mut live = self.others.iter().filter(|(_, until, _)| *until > now);
+        live.any(|(name, ..)| listed.iter().all(|(other, _)| other != name))
+    }
+
     /// Records an answer. The call was sent at `sent`. `asked`: the whole list was asked for.
     pub(super) fn answered(&mut self, mark: &str, listed: Listed, sent: Timestamp, asked: bool) {
         self.latest = (listed.now, sent);

@@ -1,7 +1,7 @@
 //! The text of a note, in which a process says what it holds.
 //!
 //! The first line is `n1 <written> <setup> <number> <rest> <kind>`. The server writes its first
-//! three words. `rest` is for how long leases may last that the note has no room for, and `kind`
+//! three words. `rest` is for how long leases may last that the note does not name, and `kind`
 //! is `plain` or `records`. Each lease has two more lines: `<token> <left> <age> <mode> <claim>`,
 //! and the name of its key. Times are µs, and count from `written`.
 

@@ -3,10 +3,13 @@
 
 use std::{
     collections::{BTreeSet, HashSet},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
-use leasehold::{LeaseId, LockKey, RevocationListeners, Runtime, Ttl};
+use leasehold::{LeaseId, LockKey, RevocationListener, RevocationListeners, Runtime, Ttl};
 
 use super::leases::{Leases, Waiting};
 use crate::config::RedisConfig;
@@ -20,6 +23,10 @@ pub(crate) struct Process {
     pub(super) leases: Leases,
     /// The listeners that are notified of lost leases.
     pub(crate) revocations: RevocationListeners,
+    /// Whether it has ever had such a listener.
+    is_watched: AtomicBool,
+    /// Whether it has voted in a quorum, which passes on no notifications.
+    pub(super) votes: AtomicBool,
     announced: Announced,
     keeps_list: bool,
     runtime: Runtime,
@@ -30,10 +37,23 @@ impl Process {
         Self {
             leases: Leases::default(),
             revocations: RevocationListeners::default(),
+            is_watched: AtomicBool::new(false),
+            votes: AtomicBool::new(false),
             announced: Announced::default(),
             keeps_list: config.quarantine().is_some(),
             runtime: config.runtime.clone(),
         }
+    }
+
+    /// Notifies `listener` of lost leases from now on.
+    pub(crate) fn watch(&self, listener: Weak<dyn RevocationListener>) {
+        self.revocations.add(listener);
+        self.is_watched.store(true, Relaxed);
+    }
+
+    /// Whether a holder learns of it when its lease is given up as unconfirmed.
+    pub(super) fn notifies_holders(&self) -> bool {
+        self.is_watched.load(Relaxed) && !self.votes.load(Relaxed)
     }
 
     /// Registers a waiter for a lease with this ttl.

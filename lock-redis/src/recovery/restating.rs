@@ -66,6 +66,10 @@ impl RollCall {
                 Ok(Extension::Extended) => {}
                 // Another lease has taken its place, or it could not be restored.
                 Ok(Extension::Lost) | Err(_) => {
+                    tracing::warn!(
+                        record = lease.claim.key,
+                        "a lease can't be restated: its key was granted again, or revoked"
+                    );
                     leases.lost(lease.id);
                     self.process.revocations.notify_revoked(lease.id);
                 }

@@ -13,6 +13,7 @@ use leasehold::{Effect, Error, Holder, Result, Runtime, Timestamp, timeout_at};
 use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 
 use super::{
+    log,
     memory::Memory,
     process::Process,
     trust::{Majority, Setup, Trust},
@@ -175,7 +176,6 @@ impl RollCall {
         // If the list can't be read, the roll call says why.
         if !self.read_list(connection, &mut memory).await.unwrap_or(false) {
             self.call_or_restate(connection, &mut memory, Call::Heartbeat).await?;
-            self.restate_for_absent(connection, &mut memory).await?;
         }
         drop(memory);
         self.restate_releases(connection).await
@@ -193,7 +193,9 @@ impl RollCall {
         !self.unlisted.load(Ordering::SeqCst)
     }
 
-    /// Makes one call. If the server must still learn of leases, these are restated first.
+    /// Makes a call. If the server must still learn of leases, these are restated first. Those of
+    /// absent processes follow as soon as it asks for them: this process may not live until its
+    /// next heartbeat.
     pub(super) async fn call_or_restate(
         &self,
         connection: &Connection,
@@ -206,10 +208,13 @@ impl RollCall {
         }
         // A lease that has moved here with its slot is unknown to the server until it is restated.
         if epoch.is_settled() && !self.process.leases.has_news(self.number) {
-            self.call(connection, &epoch, memory, call).await
+            self.call(connection, &epoch, memory, call).await?;
         } else {
-            self.report(connection, &epoch, memory, call).await
+            self.report(connection, &epoch, memory, call).await?;
         }
+        self.restate_for_absent(connection, memory).await?;
+        log::report_awaited(connection.address(), &self.keyspace(), &epoch, self.margin);
+        Ok(())
     }
 
     /// Makes sure that the server knows all leases of this process. Otherwise returns why it can't.

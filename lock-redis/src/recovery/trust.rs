@@ -53,8 +53,10 @@ pub(super) struct Trust {
     pub(super) mark: String,
     pub(super) primary: ConnectionAddr,
     setup: Setup,
-    /// Whether it has had a replica. Until then nobody can take over, and it is trusted fully.
+    /// Whether a replica may take over. Otherwise it is trusted fully.
     pub(super) has_replicas: bool,
+    /// When a replica was last connected. A backup with `redis-cli --rdb` looks like one.
+    replica_seen: Timestamp,
     replicas: Replicas<Vec<Covered>>,
     /// When it was last known to be the primary, by all its replicas or by a majority.
     vouched: Option<Timestamp>,
@@ -70,6 +72,7 @@ impl Trust {
             primary: primary.clone(),
             setup,
             has_replicas: false,
+            replica_seen: sent,
             replicas: Replicas::default(),
             vouched: None,
             contact: sent,
@@ -111,7 +114,12 @@ impl Trust {
             self.vouch(sent.before(lag));
         }
         let counts = self.accepted(sent, now);
-        self.has_replicas |= seen.connected > 0;
+        if seen.connected > 0 {
+            (self.has_replicas, self.replica_seen) = (true, now);
+        } else if self.setup == Setup::Address && now.since(self.replica_seen) > margin {
+            // Sentinels and a Cluster can still say whether that replica has taken over.
+            self.has_replicas = false;
+        }
         // Without a replica left to confirm it, a note is as good as the primary that has it.
         let confirmed = self.has_replicas.then(|| self.replicas.confirm(seen, covers));
         confirmed.flatten().filter(|_| expected > 0 || counts)

@@ -85,7 +85,7 @@ impl RollCall {
     pub(crate) fn give_up_unconfirmed(&self) -> Option<Timestamp> {
         let trusted = self.trust().as_ref()?.until()?;
         let (doubted, next) = self.process.leases.doubt(self.number, self.runtime.now(), trusted);
-        if !doubted.is_empty() {
+        if !doubted.is_empty() && self.process.notifies_holders() {
             tracing::warn!(
                 leases = doubted.len(),
                 "the primary has been out of reach for {DOUBT:?}: giving up the leases that its \

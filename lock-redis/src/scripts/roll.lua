@@ -71,14 +71,25 @@ if not known or (knows == 'back' and closed == '0') then
   since, closed = now, now
 end
 
-if closed ~= '0' then
-  for i = 15, #ARGV, 3 do
-    local other, ends, note = ARGV[i], at + ARGV[i + 1], read_note(ARGV[i + 2])
-    if not redis.call('ZSCORE', here, other) and (not note or store_note(other, note, ends))
-      and ends > tonumber(redis.call('ZSCORE', awaited, other) or 0) then
-      redis.call('ZADD', awaited, string.format('%d', ends), other)
+local replicas = not string.find(replication, 'connected_slaves:0', 1, true)
+local own = read_note('n1 ' .. now .. ' ' .. ARGV[replicas and 13 or 12] .. ' ' .. ARGV[11])
+local absent = {}
+
+-- Whom the client remembers, and this epoch does not know.
+for i = 15, (closed ~= '0' or knows == 'new') and #ARGV or 0, 3 do
+  local other, ends, note = ARGV[i], at + ARGV[i + 1], read_note(ARGV[i + 2])
+  if not redis.call('ZSCORE', here, other) and (not note or store_note(other, note, ends)) then
+    if closed ~= '0' then
+      redis.call('ZADD', awaited, 'GT', string.format('%d', ends), other)
+    elseif own and note and note.kind == own.kind then
+      -- Too late to await it. Its leases still come back on the keys that nobody has taken since.
+      redis.call('ZADD', here, string.format('%d', ends), other)
+      absent[#absent + 1], absent[#absent + 2] = other, note.text
     end
   end
+end
+
+if closed ~= '0' then
   -- An absent process stays listed, so that the next epoch finds its note again.
   for number, other in string.gmatch(ARGV[14], '(%d+) ([^\n]+)') do
     local ends, note = redis.call('ZSCORE', awaited, other), stored_note(other)
@@ -96,12 +107,10 @@ end
 
 -- Late copies of a call neither take off nor shorten what was listed since.
 local listed = redis.call('ZSCORE', here, name)
-local replicas = not string.find(replication, 'connected_slaves:0', 1, true)
 local alone = closed == '0' and not replicas
 local lasts = tonumber(alone and ARGV[5] or ARGV[6])
 local ends = lasts > 0 and at + lasts or 0
 if listed and listed ~= ARGV[4] then ends = math.max(ends, tonumber(listed)) end
-local own = read_note('n1 ' .. now .. ' ' .. ARGV[replicas and 13 or 12] .. ' ' .. ARGV[11])
 if own then store_note(name, own, math.max(ends, tonumber(ARGV[4]) or 0)) end
 ends = string.format('%d', ends)
 redis.call('ZREM', awaited, name)
@@ -122,7 +131,7 @@ tidy_notes()
 local room = 512 * 1024
 
 -- Who has a note is awaited only until it can no longer rely on a lease that its note lacks.
-local extends, absent = own and #missing < 198 and since + {{grace}}, {}
+local extends = own and #missing < 198 and since + {{grace}}
 for i = 1, own and closed ~= '0' and #missing or 0, 2 do
   local note = note_for(missing[i], missing[i + 1])
   local served = note and served_until(note, tonumber(since))

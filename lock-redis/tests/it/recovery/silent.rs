@@ -54,6 +54,39 @@ fn an_idle_process_restates_for_the_absent_over_two_restarts() {
     }
 }
 
+/// A new process has opened the server by then.
+#[test]
+fn a_process_that_comes_back_late_still_restates_for_the_absent() {
+    for flush in [true, false] {
+        let mut server = RedisServer::start();
+        let _silent = holder(&server, &lease("k", 3_600));
+        let late = Process::start(config(&server));
+        if flush {
+            server.command(&["FLUSHALL"]);
+        } else {
+            server.restart_empty();
+        }
+        let next = Process::start(config(&server));
+        next.run(granted(&*next.backend, &lease("other", 60)));
+        late.live(SECOND * 5);
+        next.run(is_held(&next.backend, "k"));
+    }
+}
+
+/// It has no heartbeat before it asks.
+#[test]
+fn a_new_process_restates_what_is_overdue_while_it_connects() {
+    let mut server = RedisServer::start();
+    let _silent = holder(&server, &lease("k", 3_600));
+    server.restart_with_data();
+    let first = Process::start(config(&server));
+    futures::executor::block_on(leasehold::Runtime::background().sleep(SECOND * 10));
+    drop(first);
+    let next = Process::start(config(&server));
+    next.run(granted(&*next.backend, &lease("free", 1)));
+    next.run(is_held(&next.backend, "k"));
+}
+
 #[test]
 fn a_revoked_lease_is_not_restated_from_its_note() {
     let mut server = RedisServer::start();
