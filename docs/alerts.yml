@@ -23,7 +23,7 @@ groups:
           description: The service's log has a line `locks are refused`, which says what to change.
 
       - alert: LeaseholdLeaseLost
-        expr: sum by (job, cause) (increase(leasehold_lost_total{cause=~"expired|refused"}[5m])) > 0
+        expr: sum by (job, cause) (increase(leasehold_lost_total{cause=~"expired|refused|unconfirmed"}[5m])) > 0
         labels:
           severity: warning
         annotations:
