@@ -8,34 +8,42 @@ use crate::{
     args::{Elect, Inspect, List, Revoke},
     server::{LAST_WORDS, OutageTimeout, Server},
     show,
-    status::{Failure, say},
+    status::{Failure, UNAVAILABLE, say},
 };
 
 /// Connects, asks the server a question, and signs this process off, whatever the answer is.
-async fn ask<T>(
+///
+/// The question returns the exit status, 1 for a key that nobody holds. In a quarantine that can't
+/// be known yet.
+async fn ask(
     server: &Server,
-    question: impl AsyncFnOnce(&Locker) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let locker = server.config()?.connect().await?.locker(Config::default());
-    let answer = question(&locker).await;
+    question: impl AsyncFnOnce(&Locker) -> Result<u8, Failure>,
+) -> Result<u8, Failure> {
+    let backend = server.config()?.connect().await?;
+    let is_in_doubt = backend.warn_of_quarantine().await;
+    let locker = backend.locker(Config::default());
+    let status = question(&locker).await;
     let _holds_nothing = locker.shutdown(LAST_WORDS).await;
-    answer
+    status.map(|status| if status == 1 && is_in_doubt { UNAVAILABLE } else { status })
 }
 
 /// Prints who holds a key, and who waits for it.
 pub(crate) async fn inspect(args: &Inspect, server: &Server) -> Result<u8, Failure> {
     let key = leasehold::LockKey::new(&args.key)?;
-    let state = ask(server, async |locker| Ok(locker.inspect(&key).await?)).await?;
-    if args.quiet {
-        return Ok(u8::from(!state.is_locked()));
-    }
-    if args.json {
-        show::json(&show::Key::new(&key, &state))?;
-    } else if state.is_in_use() {
-        show::line(show::ROWS)?;
-        show::rows(&state).try_for_each(|row| show::line(&row))?;
-    }
-    Ok(0)
+    let holders = async |locker: &Locker| {
+        let state = locker.inspect(&key).await?;
+        if args.quiet {
+            return Ok(u8::from(!state.is_locked()));
+        }
+        if args.json {
+            show::json(&show::Key::new(&key, &state))?;
+        } else if state.is_in_use() {
+            show::line(show::ROWS)?;
+            show::rows(&state).try_for_each(|row| show::line(&row))?;
+        }
+        Ok(0)
+    };
+    ask(server, holders).await
 }
 
 /// Prints who leads, and each change, until somebody ends this program.
@@ -94,7 +102,10 @@ pub(crate) async fn list(args: &List, server: &Server) -> Result<u8, Failure> {
 
 /// Takes a key away from whoever holds it.
 pub(crate) async fn revoke(args: &Revoke, server: &Server) -> Result<u8, Failure> {
-    let revoked = ask(server, async |locker| Ok(locker.revoke(&args.key).await?)).await?;
-    show::line(&revoked.leases.to_string())?;
-    Ok(u8::from(revoked.leases == 0))
+    let revoking = async |locker: &Locker| {
+        let revoked = locker.revoke(&args.key).await?;
+        show::line(&revoked.leases.to_string())?;
+        Ok(u8::from(revoked.leases == 0))
+    };
+    ask(server, revoking).await
 }

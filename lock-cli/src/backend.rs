@@ -6,6 +6,8 @@ use leasehold::{Config, Error, LockBackend, Locker};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_redis::{RedisBackend, RedisConfig};
 
+use crate::status::say;
+
 /// The settings of a connection.
 #[derive(Clone, Debug)]
 pub(crate) enum Settings {
@@ -43,5 +45,19 @@ impl Backend {
             Self::Redis(backend) => backend.health().await?.quarantine,
             Self::Postgres(backend) => backend.health().await?.quarantine,
         })
+    }
+
+    /// Tells an operator if the server is in quarantine, and returns whether it is. A server that
+    /// is unfit for new locks may still answer questions, so that is no error here.
+    pub(crate) async fn warn_of_quarantine(&self) -> bool {
+        let left = self.quarantine().await.unwrap_or_default();
+        if !left.is_zero() {
+            say(format_args!(
+                "the server is in quarantine after a start or a failover, for up to {} s more: it \
+                 grants no new locks, and may not show all leases yet",
+                left.as_secs() + 1
+            ));
+        }
+        !left.is_zero()
     }
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::{
     args::Check,
-    backend::Settings,
+    backend::{Backend, Settings},
     server::{LAST_WORDS, Server},
     show,
     status::Failure,
@@ -44,6 +44,7 @@ pub(crate) async fn check(args: &Check, server: &Server) -> Result<u8, Failure> 
             // shown.
             let backend = config.unsafe_settings(UnsafeSettings::Ignore).connect().await?;
             let found = backend.preflight().await;
+            Backend::Redis(backend.clone()).warn_of_quarantine().await;
             let _holds_nothing = Locker::new(backend).shutdown(LAST_WORDS).await;
             for it in found?.findings() {
                 print(it, &it.check, &it.severity, [&it.reason, &it.remedy])?;

@@ -90,8 +90,7 @@ impl Server {
             // though the flag is wrong.
             checked(RedisConfig::new(url).validate(), Failure::from)?;
         }
-        // One key needs one connection, and many hosts may wait.
-        let config = RedisConfig::new("").lanes(1).env(REDIS);
+        let config = RedisConfig::new("").env(REDIS);
         let config = config.map_err(|error| Failure::setting(&error))?;
         let pem = |file: &Option<PathBuf>| file.as_deref().map(path_or_content).transpose();
         let (root, certificate, key) =

@@ -103,7 +103,7 @@ pub(crate) struct Revoke {
 /// Checks whether the server is fit for locks.
 ///
 /// Prints what was found, the worst first, each with a remedy. The exit status is 1 if the server
-/// is not fit. Nothing is changed.
+/// is not fit. No setting and no lock is changed.
 #[derive(Debug, Args)]
 pub(crate) struct Check {
     /// Exit with 1 for warnings too

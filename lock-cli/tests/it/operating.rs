@@ -123,3 +123,33 @@ fn completions_and_man_pages_name_the_commands() {
     assert!(place.run(&["man", "run"]).out.contains("leasehold\\-run"));
     assert_eq!(place.run(&["man", "nothing"]).status, 64);
 }
+
+/// No process lives until its first heartbeat.
+#[test]
+fn short_jobs_end_the_quarantine_for_a_dead_holder_and_operators_see_it() {
+    let mut place = Place::new();
+    let start = |place: &Place, args: &[&str]| {
+        place.start_with(args, |command| {
+            command.env_remove("LEASEHOLD_REDIS_QUARANTINE");
+        })
+    };
+    let holder = start(&place, &["run", "--ttl", "1h", "dead", "-c", "echo > held; sleep 60"]);
+    place.line("held");
+    place.server.command(&["SAVE"]);
+    place.server.kill();
+    drop(holder);
+    place.server.start_again();
+
+    let run = |args: &[&str]| start(&place, args).ended();
+    for (args, status) in
+        [(&["revoke", "free"][..], 69), (&["inspect", "-q", "free"], 69), (&["check"], 0)]
+    {
+        let ended = run(args);
+        assert_eq!(ended.status, status, "{args:?}: {}", ended.err);
+        assert!(ended.err.contains("quarantine"), "{args:?}: {}", ended.err);
+    }
+    until("other keys are granted", || run(&["run", "-n", "free", "true"]).status == 0);
+    assert_eq!(run(&["run", "-n", "dead", "true"]).status, 75);
+    let revoked = run(&["revoke", "free"]);
+    assert_eq!((revoked.status, &*revoked.err), (1, ""));
+}
