@@ -1,5 +1,6 @@
 //! Uncontended: one acquire and one release, on keys that nobody else wants.
 
+mod cpu;
 mod crowd;
 mod headline;
 mod latency;
@@ -43,6 +44,7 @@ pub(crate) async fn bench(report: &mut Report, effort: Effort) -> Outcome<()> {
     others(report, &url, &peers::ALL[..1], 16, effort).await?;
     others(report, &url, peers::ALL, 64, effort).await?;
     others(report, &url, &peers::ALL[..1], 256, effort).await?;
+    cpu::bench(report, &url, effort).await?;
     // Last, since the records of fresh keys expire during whatever follows.
     rates(report, &url, effort).await
 }

@@ -73,8 +73,13 @@ pub(super) async fn interleaved(
     Ok(rates)
 }
 
-/// With other keys for each task.
-async fn rate(subject: &Arc<dyn Pairs>, tasks: usize, keys: Keys, round: Duration) -> Outcome<f64> {
+/// Pairs a second in one round, with other keys for each task.
+pub(super) async fn rate(
+    subject: &Arc<dyn Pairs>,
+    tasks: usize,
+    keys: Keys,
+    round: Duration,
+) -> Outcome<f64> {
     let start = measure::now_ns();
     let end = start + u64::try_from(round.as_nanos())?;
     let running: Vec<_> = (0..tasks)
