@@ -120,6 +120,8 @@ impl<'a> Watched<'a> {
                 }
                 return Ok(status);
             }
+            #[cfg(unix)]
+            self.job.follow_terminal(|| self.guard.is_valid());
             self.next_event().await;
         }
     }

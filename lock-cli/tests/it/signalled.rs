@@ -105,3 +105,31 @@ fn if_leasehold_is_killed_all_of_the_command_ends_before_the_next_runs() {
     assert!(took < Duration::from_secs(4), "{took:?}");
     drop(next);
 }
+
+/// `setsid` takes the worker out of the group that the terminal stops.
+#[test]
+#[cfg(target_os = "linux")]
+fn ctrl_z_stops_the_whole_command_which_goes_on_only_under_its_lease() {
+    for (ttl, status) in [("60s", "0"), ("3s", "79")] {
+        let place = Place::new();
+        let work = "echo $$ > worker; until [ -e enough ]; do sleep 0.05; done";
+        std::fs::write(place.file("work"), work).unwrap();
+        let script = format!(
+            "set -m; $L run --ttl {ttl} k -c 'setsid sh work & wait'; echo > stopped; read; fg; echo $? > status"
+        );
+        let mut shell = place.script(true, &script);
+        let state = format!("/proc/{}/status", place.line("worker"));
+        shell.types("\x1a");
+        place.line("stopped");
+        until("the worker stops", || {
+            std::fs::read_to_string(&state).unwrap().contains("T (stopped)")
+        });
+        if status == "79" {
+            until("the lease is over", || place.in_use("k") == (0, 0));
+        } else {
+            std::fs::write(place.file("enough"), "").unwrap();
+        }
+        shell.types("\n");
+        assert_eq!(place.line("status"), status, "{}", shell.out());
+    }
+}

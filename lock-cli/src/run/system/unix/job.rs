@@ -4,9 +4,11 @@
 //! Elsewhere it is a process group, or with a terminal only its first process.
 
 use std::{
+    future::poll_fn,
     io,
     os::unix::process::{CommandExt as _, ExitStatusExt as _},
     process::ExitStatus,
+    task::Poll,
     time::Duration,
 };
 
@@ -37,7 +39,12 @@ pub(in crate::run) struct Job {
     strangers: Vec<Pid>,
     /// If it can't be started, there is still the signal that Linux sends to the first process.
     guardian: Option<Guardian>,
-    child_ended: unix::Signal,
+    child_changed: unix::Signal,
+    stops_by_terminal: Vec<unix::Signal>,
+    /// Whether the terminal has tried to stop this process.
+    is_asked_to_stop: bool,
+    /// Whether the first process is stopped.
+    is_stopped: bool,
 }
 
 impl Job {
@@ -53,7 +60,8 @@ impl Job {
         kill_after: Duration,
     ) -> io::Result<Self> {
         // Before the start: if this signal were ignored, the command's status would be lost.
-        let child_ended = unix::signal(SignalKind::child())?;
+        let child_changed = unix::signal(SignalKind::child())?;
+        let stops_by_terminal = signals.stops_by_terminal()?;
         #[cfg(target_os = "linux")]
         let _orphans_are_missed_without = rustix::process::set_child_subreaper(Some(getpid()));
         let before = processes::with_descendants(|process| process.parent == Some(getpid()));
@@ -69,7 +77,17 @@ impl Job {
         let first = Pid::from_raw(command.spawn()?.id().cast_signed());
         let first = first.ok_or_else(|| io::Error::other("the command has no process"))?;
         let guardian = Guardian::of(command.command(), first, grouped, kill_after).ok();
-        Ok(Self { first, status: None, grouped, strangers, guardian, child_ended })
+        Ok(Self {
+            first,
+            status: None,
+            grouped,
+            strangers,
+            guardian,
+            child_changed,
+            stops_by_terminal,
+            is_asked_to_stop: false,
+            is_stopped: false,
+        })
     }
 
     /// How its first process has ended, if it has.
@@ -78,14 +96,46 @@ impl Job {
         Ok(self.status)
     }
 
-    /// Ready when a process of the command may have ended. Cancel safe.
+    /// Ready when a process of the command may have ended or stopped. Cancel safe.
     pub(in crate::run) async fn changed(&mut self) {
-        self.child_ended.recv().await;
+        poll_fn(|context| {
+            if self.stops_by_terminal.iter_mut().any(|stops| stops.poll_recv(context).is_ready()) {
+                self.is_asked_to_stop = true;
+                return Poll::Ready(());
+            }
+            self.child_changed.poll_recv(context).map(drop)
+        })
+        .await;
+    }
+
+    /// If the terminal has stopped the first process, this process stops too, so that its shell
+    /// gets the terminal back. Nobody renews the lease then. So the whole command is stopped
+    /// before, and afterwards it goes on only if it `may_go_on`.
+    pub(in crate::run) fn follow_terminal(&mut self, may_go_on: impl FnOnce() -> bool) {
+        if !(self.is_asked_to_stop && self.is_stopped) {
+            return;
+        }
+        (self.is_asked_to_stop, self.is_stopped) = (false, false);
+        // Twice, since a process that is being started escapes the first list.
+        for _ in 0..2 {
+            self.signal(Signal::STOP, self.processes().as_deref());
+        }
+        let _always_allowed = kill_process(getpid(), Signal::STOP);
+        if may_go_on() {
+            self.signal(Signal::CONT, self.processes().as_deref());
+        }
     }
 
     /// Takes note of every child that has ended, so that none stays as a zombie.
     fn reap(&mut self) {
-        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+        let changes = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
+        while let Ok(Some((pid, status))) = wait(changes) {
+            if status.stopped() || status.continued() {
+                if pid == self.first {
+                    self.is_stopped = status.stopped();
+                }
+                continue;
+            }
             if pid == self.first {
                 self.status.get_or_insert(ExitStatus::from_raw(status.as_raw()));
             }

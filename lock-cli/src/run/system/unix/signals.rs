@@ -15,6 +15,9 @@ const OF_USERS: [Signal; 2] = [Signal::USR1, Signal::USR2];
 /// The signals that are also passed on if there is no terminal. `TSTP` pauses the command, while
 /// its lease is renewed.
 const WITHOUT_TERMINAL: [Signal; 2] = [Signal::TSTP, Signal::CONT];
+/// The signals with which a terminal stops all processes of a group: at Ctrl-Z, and when one reads
+/// in the background.
+const STOPPING: [Signal; 2] = [Signal::TSTP, Signal::TTIN];
 /// The signals that the keys of a terminal send, to the command too.
 const OF_KEYS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
@@ -64,9 +67,7 @@ impl Signals {
         if !terminal {
             all.extend(WITHOUT_TERMINAL);
         }
-        let ignored = ignored();
-        all.retain(|signal| ignored & (1 << (signal.as_raw() - 1)) == 0);
-        let all = all.into_iter().map(Signal::as_raw);
+        let all = not_ignored(&all);
         let signals = || {
             // In this order, so that a signal has arrived when it wakes the task.
             let arrived = SignalsInfo::new(all.clone())?;
@@ -80,6 +81,12 @@ impl Signals {
     /// Whether there is a terminal, whose keys send signals to the command too.
     pub(super) const fn has_terminal(&self) -> bool {
         self.terminal
+    }
+
+    /// From now on the terminal does not stop this process, and these streams say when it tries to.
+    pub(super) fn stops_by_terminal(&self) -> io::Result<Vec<Stream>> {
+        let all = not_ignored(if self.terminal { &STOPPING } else { &[] });
+        all.map(|it| signal(SignalKind::from_raw(it))).collect()
     }
 
     /// The next signal that ends a wait in which no command runs. Cancel safe.
@@ -114,9 +121,14 @@ impl Signals {
     }
 }
 
-/// The signals that this process was started to ignore, a bit for each. Known only on Linux.
-fn ignored() -> u64 {
+/// The numbers of these signals, without those that this process was started to ignore. That is
+/// known only on Linux.
+fn not_ignored(signals: &[Signal]) -> impl Iterator<Item = i32> + Clone {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    signals
+        .iter()
+        .map(|signal| signal.as_raw())
+        .filter(move |number| mask & (1 << (number - 1)) == 0)
 }
