@@ -12,7 +12,7 @@ use leasehold_redis::RedisConfig;
 
 use crate::{
     backend::{Backend, Settings},
-    status::{Failure, UNFIT, USAGE},
+    status::{Failure, UNFIT, USAGE, say},
 };
 
 /// The prefixes of the environment variables for the connection.
@@ -89,6 +89,13 @@ impl Server {
             // This check leaves the environment out. Otherwise its error would name a variable,
             // though the flag is wrong.
             checked(RedisConfig::new(url).validate(), Failure::from)?;
+        }
+        let scheme = setting::trim(url).split([':', '+']).next().unwrap_or_default().to_lowercase();
+        if matches!(&*scheme, "redis" | "valkey") && (self.cacert.is_some() || self.cert.is_some())
+        {
+            say(
+                "--cacert and --cert are not used, and nothing is encrypted: TLS needs a url with rediss://",
+            );
         }
         let config = RedisConfig::new("").env(REDIS);
         let config = config.map_err(|error| Failure::setting(&error))?;
@@ -171,11 +178,18 @@ fn read(file: &Path) -> Result<String, Failure> {
 /// Whether a url has a password, as `redis://user:password@host` or
 /// `redis+unix:///socket?pass=password`.
 fn has_password(url: &str) -> bool {
-    let (place, query) = url.split_once('?').unwrap_or((url, ""));
-    let place = place.split_once("://").map_or(place, |(_, place)| place);
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    // A password can have a `?`, so the options begin with the first name before a `=`.
+    let options = rest
+        .find('?')
+        .filter(|at| rest[*at..].split('@').next().is_some_and(|it| it.contains('=')));
+    let place = &rest[..options.unwrap_or(rest.len())];
     let user = place.rsplit_once('@').map_or("", |(user, _)| user);
     user.contains(':')
-        || query.split('&').any(|part| part.starts_with("pass=") || part.starts_with("password="))
+        || rest
+            .split(['?', '&'])
+            .skip(1)
+            .any(|part| part.starts_with("pass=") || part.starts_with("password="))
 }
 
 /// How long a server may be away. Calls `told` at the start of each outage.

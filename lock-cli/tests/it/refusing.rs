@@ -35,6 +35,8 @@ fn bad_usage_is_64_and_names_what_is_wrong() {
         (&["run", "-w", "soon", "k", "true"], "soon"),
         (&["run", "-u", "k", "true"], "--unlock"),
         (&["run", "--url", "redis://:secret@127.0.0.1:1", "k", "true"], "LEASEHOLD_REDIS_URL"),
+        (&["run", "--url", "postgres://u:a?secret@127.0.0.1:1", "k", "true"], "has a password"),
+        (&["run", "--url", "redis+unix:///none\nredis://secret", "k", "true"], "url"),
         (&["run", "--url", "nonsense", "k", "true"], "redis://"),
         (&["run", "--url", "redis://127.0.0.1:1?db=3", "k", "true"], "`/3`"),
         (&["run", "--ttl", "10M", "k", "true"], "minutes"),

@@ -23,8 +23,16 @@ impl Url {
         if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
             return Err(refuse("a url such as `postgres://USER:PASSWORD@HOST:5432/DATABASE`"));
         }
-        if url.matches('@').count() > 1 {
-            return Err(refuse("a url with at most one `@`: write `%40` for the others"));
+        if url.contains(char::is_control) {
+            return Err(refuse("one line, without control characters"));
+        }
+        // The driver takes all before the first `@` for the login, also options.
+        let login = url.split_once('@').map_or("", |(login, _)| login);
+        let has_options = login.split_once('?').is_some_and(|(_, behind)| behind.contains('='));
+        if url.matches('@').count() > 1 || has_options {
+            return Err(refuse(
+                "a url with no `@` but the one before the host: write `%40` for the others",
+            ));
         }
         // The driver knows neither `sslrootcert` nor all values of `sslmode`.
         let host = url.find('@').unwrap_or(0);
@@ -55,6 +63,17 @@ impl Url {
                 return Err(Error::invalid("sslmode", other.escape_debug(), modes));
             }
         });
+        // The driver would add these to the first host, where libpq replaces it.
+        let server = place.rsplit_once('@').or(place.split_once("://")).map_or("", |(_, it)| it);
+        let names_more = |it: &&str| it.starts_with("host=") || it.starts_with("port=");
+        if !server.is_empty() && !server.starts_with('/') && others.iter().any(names_more) {
+            return Err(refuse(
+                "a url with host and port either before the `/` or as options, not both",
+            ));
+        }
+        if config.get_dbname().is_some_and(|name| name.contains("password=")) {
+            return Err(refuse("a url with a `?` before its first option"));
+        }
         if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
             return Err(refuse("a url with a host, or with `?host=FOLDER` for a socket"));
         }

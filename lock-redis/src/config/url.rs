@@ -37,6 +37,10 @@ impl Endpoints {
     /// Reads a url. An error does not repeat the url, which may have a password.
     pub(crate) fn read(url: &str) -> Result<Self> {
         let given = setting::trim(url);
+        // The parser would join the lines, and a password in the second would be shown as a path.
+        if given.contains(['\n', '\r']) {
+            return Err(Error::invalid("url", "…", pasting_mistake(given).unwrap_or("one line")));
+        }
         let (scheme, rest) = given.split_at(given.find("://").unwrap_or(0));
         let url = scheme.to_ascii_lowercase() + rest;
         let read = match url.split_once("+sentinel://") {
