@@ -5,6 +5,27 @@ use std::{error::Error as _, fmt::Debug, io};
 use leasehold::{Effect, Error, ErrorKind};
 use tokio_postgres::error::{DbError, Severity};
 
+/// What PgBouncer says of a refusal that lasts until somebody changes a setting.
+const LASTING: [&str; 5] = [
+    "authentication failed",
+    "no such database",
+    "no such user",
+    "does not exist",
+    "unsupported startup parameter",
+];
+
+/// What to do about an error with these words.
+const REMEDIES: [(&str, &str); 3] = [
+    ("no encryption", "for TLS, add `sslmode=require` to the url"),
+    ("UnknownIssuer", "give the server's authority as the root certificate"),
+    ("CaUsedAsEndEntity", "the server needs a certificate with `basicConstraints=CA:FALSE`"),
+];
+
+fn with_remedy(message: &str) -> String {
+    let remedy = REMEDIES.iter().find(|(words, _)| message.contains(words));
+    remedy.map_or(message.to_owned(), |(_, remedy)| format!("{message} -> {remedy}"))
+}
+
 /// The error of a statement that was sent, or of an attempt to connect.
 pub(crate) fn failed(error: tokio_postgres::Error) -> Error {
     match error.as_db_error() {
@@ -22,7 +43,7 @@ fn refused(error: &DbError) -> Error {
         // The schema, or a part of it, was dropped.
         ("42883" | "42P01", _) | (_, "3F") => ErrorKind::Unsupported,
         // PgBouncer has one code for all that it refuses.
-        ("08P01", _) if error.message().contains("authentication failed") => ErrorKind::Denied,
+        ("08P01", _) if LASTING.iter().any(|it| error.message().contains(it)) => ErrorKind::Denied,
         // The connection, a read-only server, a conflict, resources, a lock, an operator, a disk.
         (_, "08" | "25" | "40" | "53" | "54" | "55" | "57" | "58") => ErrorKind::Unavailable,
         _ => ErrorKind::Internal,
@@ -32,7 +53,7 @@ fn refused(error: &DbError) -> Error {
     let rolled_back = error.parsed_severity() == Some(Severity::Error)
         && matches!(code.get(..2), Some("22" | "23" | "25" | "3F" | "40" | "42" | "55"));
     let effect = if rolled_back { Effect::None } else { Effect::Unknown };
-    Error::new(kind, effect, error.message().to_owned()).with_code(code)
+    Error::new(kind, effect, with_remedy(error.message())).with_code(code)
 }
 
 /// The connection failed, or the driver gave it up.
@@ -44,7 +65,7 @@ fn broken(error: &tokio_postgres::Error) -> Error {
         Some(None) => ErrorKind::Denied,
         Some(Some(_)) | None => ErrorKind::Unavailable,
     };
-    Error::new(kind, Effect::Unknown, message)
+    Error::new(kind, Effect::Unknown, with_remedy(&message))
 }
 
 pub(crate) fn unexpected(answer: &impl Debug) -> Error {

@@ -164,8 +164,17 @@ impl PostgresConfig {
     /// As [`validate`](Self::validate); or the server can't be reached, or refuses the login.
     pub async fn preflight(&self) -> Result<Vec<Finding>> {
         let settings = self.checked()?;
-        let check =
-            async move { settings.dialer.dial(|link| preflight::check(link, &settings)).await };
+        let check = async move {
+            let findings = settings.dialer.dial(|link| preflight::check(link, &settings)).await?;
+            if let Some(listener) = &settings.listener {
+                let reached = listener.dial(async |link| {
+                    link.close();
+                    Ok(())
+                });
+                reached.await.map_err(|error| error.with_context("listen_url"))?;
+            }
+            Ok(findings)
+        };
         self.runtime.run(check).await
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::{Effect, ErrorKind};
 use leasehold_postgres::PostgresConfig;
-use leasehold_test_servers::{PostgresServer, free_port};
+use leasehold_test_servers::{PostgresServer, free_port, postgres::Pooler};
 
 use crate::support::{Database, connect, patient};
 
@@ -19,6 +19,11 @@ fn a_bad_setting_is_refused_by_name_and_no_password_is_shown() {
         (url("redis://:secret@127.0.0.1"), "invalid url: must be a url such as"),
         (url("host=127.0.0.1 password=secret"), "invalid url: must be a url such as"),
         (url("postgres://user:sec@secret@127.0.0.1"), "write `%40`"),
+        (url("postgres://127.0.0.1/shop?password=sec@secret&sslmode=require"), "write `%40`"),
+        (url("postgres://127.0.0.1/shop\npassword=secret"), "one line"),
+        (url("postgres://127.0.0.1/shop&password=secret"), "a `?` before"),
+        (url("postgres://user:secret@127.0.0.1/shop?host=/run/postgresql"), "not both"),
+        (url("postgres://127.0.0.1:5432/shop?port=5433"), "not both"),
         (url("postgres://user:secret@127.0.0.1:99999"), "invalid value for option `port`"),
         (url("postgres://user:secret@127.0.0.1?pool=3"), "unknown option `pool`"),
         (url("postgres://user:secret@/shop"), "a url with a host"),
@@ -86,4 +91,13 @@ fn every_setting_is_read_from_its_variable() {
     );
     assert_eq!(set(&[("INSTALL", "perhaps")]).unwrap_err().argument(), Some("install"));
     set(&[("URL", url), ("ROOT_CERTIFICATE", "-----no pem")]).unwrap().validate().unwrap_err();
+}
+
+#[tokio::test]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
+async fn a_lasting_refusal_by_pgbouncer_is_no_outage() {
+    let server = PostgresServer::start();
+    let pooler = Pooler::in_front_of(&server);
+    let error = patient(pooler.url() + "_gone").connect().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
 }

@@ -45,8 +45,8 @@ async fn the_certificate_its_name_and_the_password_are_all_checked() {
         granted(&config.connect().await.unwrap(), &request(key, LONG)).await;
     }
     for (config, words) in [
-        (patient(&good), "no encryption"),
-        (patient(format!("{good}?sslmode=require")), "UnknownIssuer"),
+        (patient(&good), "no encryption -> for TLS, add `sslmode=require`"),
+        (patient(format!("{good}?sslmode=require")), "UnknownIssuer -> give"),
         (trusting(url("postgres:p%40ss", "127.0.0.1")), "not valid for name"),
         (trusting(url("postgres:wrong", "localhost")), "password authentication failed"),
         (trusting(url("postgres", "localhost")), "password missing"),
