@@ -1,10 +1,7 @@
 //! The first connection of a backend: made at once, or in the background until it succeeds.
 
 use std::{
-    sync::{
-        Arc, Mutex, OnceLock, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 
@@ -35,7 +32,6 @@ pub(crate) struct Startup {
     connected: OnceLock<Arc<Queue>>,
     /// Why the last attempt in the background failed. The sender is gone while no task makes any.
     failure: Mutex<watch::Receiver<Option<Error>>>,
-    wants_revocations: AtomicBool,
 }
 
 impl Startup {
@@ -47,7 +43,6 @@ impl Startup {
             config,
             connected: OnceLock::new(),
             failure: Mutex::new(watch::channel(None).1),
-            wants_revocations: AtomicBool::new(false),
         }))
     }
 
@@ -82,9 +77,7 @@ impl Startup {
             }
         }
         let queue = self.connected.get_or_init(|| Queue::new(core));
-        // Both this and `watch_revocations` write the flag, so that one of the two sees what the
-        // other did.
-        if self.wants_revocations.fetch_or(false, Ordering::AcqRel) {
+        if self.process.is_watched() {
             queue.listen_for_revocations();
         }
         Ok(Arc::clone(queue))
@@ -93,7 +86,6 @@ impl Startup {
     /// Tells `listener` of revocations, from the moment at which the backend is connected.
     pub(crate) fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
         self.process.watch(listener);
-        self.wants_revocations.swap(true, Ordering::AcqRel);
         if let Some(queue) = self.queue() {
             queue.listen_for_revocations();
         }

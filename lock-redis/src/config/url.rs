@@ -39,7 +39,11 @@ impl Endpoints {
         let given = setting::trim(url);
         // The parser would join the lines, and a password in the second would be shown as a path.
         if given.contains(['\n', '\r']) {
-            return Err(Error::invalid("url", "…", pasting_mistake(given).unwrap_or("one line")));
+            return Err(Error::invalid(
+                "url",
+                "…",
+                "a url on one line, with nothing on other lines",
+            ));
         }
         let (scheme, rest) = given.split_at(given.find("://").unwrap_or(0));
         let url = scheme.to_ascii_lowercase() + rest;
@@ -164,8 +168,6 @@ fn pasting_mistake(url: &str) -> Option<&'static str> {
     let scheme = url.split_once("://").map_or("", |(scheme, _)| scheme);
     if url.is_empty() {
         Some("a url such as redis://HOST:6379, and not empty")
-    } else if url.contains('\n') {
-        Some("a url on one line, with nothing on other lines")
     } else if scheme.contains(['=', ' ']) {
         Some("a url with nothing before its scheme, such as a name and `=`")
     } else if url.starts_with(QUOTES) || url.ends_with(QUOTES) {

@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeSet, HashSet},
     sync::{
         Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering},
     },
 };
 
@@ -23,7 +23,6 @@ pub(crate) struct Process {
     pub(super) leases: Leases,
     /// The listeners that are notified of lost leases.
     pub(crate) revocations: RevocationListeners,
-    /// Whether it has ever had such a listener.
     is_watched: AtomicBool,
     /// Whether it has voted in a quorum, which passes on no notifications.
     pub(super) votes: AtomicBool,
@@ -48,12 +47,18 @@ impl Process {
     /// Notifies `listener` of lost leases from now on.
     pub(crate) fn watch(&self, listener: Weak<dyn RevocationListener>) {
         self.revocations.add(listener);
-        self.is_watched.store(true, Relaxed);
+        self.is_watched.swap(true, Ordering::AcqRel);
+    }
+
+    /// Whether it has ever had a listener. This writes the flag, as [`watch`](Self::watch) does. So
+    /// of two callers at the same time, one sees what the other did before.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.is_watched.fetch_or(false, Ordering::AcqRel)
     }
 
     /// Whether a holder learns of it when its lease is given up as unconfirmed.
     pub(super) fn notifies_holders(&self) -> bool {
-        self.is_watched.load(Relaxed) && !self.votes.load(Relaxed)
+        self.is_watched() && !self.votes.load(Ordering::Relaxed)
     }
 
     /// Registers a waiter for a lease with this ttl.
