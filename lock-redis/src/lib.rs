@@ -2,7 +2,7 @@
 //!
 //! # Where to look
 //!
-//! | You want | ServerInfo at |
+//! | You want | Look at |
 //! |---|---|
 //! | to connect | [`RedisBackend::connect`]; with settings of your own, [`RedisBackend::builder`] |
 //! | to take locks | `leasehold::Locker`, over the backend |
@@ -67,6 +67,10 @@ mod pages {
     struct Testing;
     #[doc = include_str!("../../docs/migration.md")]
     struct Migration;
-    #[doc = include_str!("../../docs/recipes.md")]
-    struct Recipes;
+    #[doc = include_str!("../../docs/redis.md")]
+    struct Redis;
+    #[doc = include_str!("../../docs/monitoring.md")]
+    struct Monitoring;
+    #[doc = include_str!("../../docs/settings.md")]
+    struct Settings;
 }

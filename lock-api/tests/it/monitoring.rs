@@ -98,7 +98,7 @@ fn the_alerts_are_on_metrics_and_labels_that_exist() {
 /// `lost_total` with cause `expired`
 #[test]
 fn the_documentation_explains_no_sign_that_can_not_be_seen() {
-    let page = page("operations.md");
+    let page = page("monitoring.md");
     let (_, signs) = page.split_once("| Sign | It means |\n|---|---|\n").unwrap();
     let signs: Vec<_> = signs.lines().take_while(|line| line.starts_with('|')).collect();
     assert!(signs.len() > 5, "{signs:?}");
@@ -114,12 +114,12 @@ fn the_documentation_explains_no_sign_that_can_not_be_seen() {
 
 #[test]
 fn the_documentation_has_every_metric_with_kind_labels_and_meaning() {
-    let page = page("operations.md");
+    let page = page("monitoring.md");
     for metric in METRICS {
         let kind = format!("{:?}", metric.kind).to_lowercase();
         let labels: Vec<_> = metric.labels.iter().map(|(label, _)| format!("`{label}`")).collect();
         let line =
             format!("| `{}` | {kind} | {} | {} |", metric.name, labels.join(", "), metric.help);
-        assert!(page.lines().any(|it| it == line), "docs/operations.md lacks:\n{line}");
+        assert!(page.lines().any(|it| it == line), "docs/monitoring.md lacks:\n{line}");
     }
 }

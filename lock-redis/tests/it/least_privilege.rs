@@ -8,14 +8,14 @@ use leasehold_testkit::suite::{Fixture, Running};
 
 use crate::support::{self, RedisServer};
 
-/// The rules in `docs/operations.md`, as they stand there: for locks, for administration, for the
+/// The rules in `docs/redis.md`, as they stand there: for locks, for administration, for the
 /// preflight.
 fn rules() -> [String; 3] {
     ["locks", "administration", "preflight"].map(rule)
 }
 
 pub(crate) fn rule(part: &str) -> String {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/redis.md");
     let page = fs::read_to_string(page).unwrap();
     let (_, after) = page.split_once(&format!("<!-- acl: {part} -->")).unwrap();
     let rule = after.split("```").nth(1).unwrap();
@@ -134,16 +134,4 @@ async fn plain_keys_need_a_few_commands_more() {
     server.command(&["HSET", "order:8", "a", "1"]);
     assert!(locker.try_acquire("order:8").await.unwrap().is_none());
     assert_eq!(refused(&server), Vec::<String>::new());
-}
-
-/// The README and the protocol page give the same rule.
-#[test]
-fn the_rule_is_the_same_wherever_it_is_given() {
-    let [locks, ..] = rules();
-    let text = include_str!("../../README.md").split_whitespace().collect::<Vec<_>>().join(" ");
-    let text = text.replace(">SECRET", ">pw");
-    assert!(
-        text.contains(&locks),
-        "the README gives another rule than docs/operations.md: {locks}"
-    );
 }

@@ -124,10 +124,10 @@ async fn a_replica_does_not_list() {
     assert_eq!((error.kind(), error.code()), (ErrorKind::Unavailable, Some("READONLY")));
 }
 
-/// As `docs/operations.md` gives it to people who have nothing else.
+/// As `docs/monitoring.md` gives it to people who have nothing else.
 #[tokio::test]
 async fn redis_cli_alone_says_who_holds_a_key_now() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring.md");
     let page = fs::read_to_string(page).unwrap();
     let (_, after) = page.split_once("<!-- redis-cli: holders -->").unwrap();
     let script = after.split('"').nth(1).unwrap();

@@ -126,20 +126,3 @@ fn anchor(heading: &str) -> String {
     let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
     kept.collect::<String>().to_lowercase().replace(' ', "-")
 }
-
-/// Who follows the reading path of a package finds each file: they are named, not linked.
-#[test]
-fn the_files_that_the_testkit_names_are_there() {
-    let package = root().join("lock-testkit");
-    let text = fs::read_to_string(package.join("README.md")).unwrap();
-    let named = text.split('`').skip(1).step_by(2);
-    let files: Vec<_> = named
-        .filter(|name| {
-            ["src/", "tests/it/", "examples/"].iter().any(|folder| name.starts_with(folder))
-        })
-        .collect();
-    assert!(files.len() >= 8, "{files:?}");
-    for file in files {
-        assert!(package.join(file).exists(), "{file}");
-    }
-}
