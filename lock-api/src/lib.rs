@@ -36,9 +36,9 @@ pub use async_trait::async_trait;
 
 pub use backend::{
     AdminBackend, Backoff, BackoffDelays, BatchBackend, Capabilities, Capability, Cursor,
-    DowngradeBackend, ExtendRequest, HandoverBackend, KeyPage, ListRequest, ListedKey, LockBackend,
-    ResumeRequest, RevocationListener, RevocationListeners, ServerClock, VotingBackend,
-    poll_acquire, poll_acquire_with, poll_acquire_woken,
+    DowngradeBackend, ExtendRequest, HandoverBackend, KeyPage, Line, Lines, ListRequest, ListedKey,
+    LockBackend, ResumeRequest, RevocationListener, RevocationListeners, ServerClock, Standing,
+    VotingBackend, poll_acquire, poll_acquire_with, poll_acquire_woken,
 };
 pub use config::{Config, ConfigBuilder};
 pub use error::{Effect, Error, ErrorKind, Result};
