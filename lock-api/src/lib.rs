@@ -35,10 +35,10 @@ pub mod wrap;
 pub use async_trait::async_trait;
 
 pub use backend::{
-    AdminBackend, Backoff, BackoffDelays, BatchBackend, Capabilities, Capability, Cursor,
-    DowngradeBackend, ExtendRequest, HandoverBackend, KeyPage, Line, Lines, ListRequest, ListedKey,
-    LockBackend, ResumeRequest, RevocationListener, RevocationListeners, ServerClock, Standing,
-    VotingBackend, poll_acquire, poll_acquire_with, poll_acquire_woken,
+    AdminBackend, Backoff, BackoffDelays, BatchBackend, Capabilities, Capability, Connecting,
+    Cursor, DowngradeBackend, ExtendRequest, HandoverBackend, HealthReport, KeyPage, Line, Lines,
+    ListRequest, ListedKey, LockBackend, ResumeRequest, RevocationListener, RevocationListeners,
+    ServerClock, Standing, VotingBackend, poll_acquire, poll_acquire_with, poll_acquire_woken,
 };
 pub use config::{Config, ConfigBuilder};
 pub use error::{Effect, Error, ErrorKind, Result};

@@ -8,11 +8,11 @@ use std::{
 
 use async_trait::async_trait;
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Downgrade,
-    DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, HandoverBackend, KeyPage,
-    KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise, Release, Result,
-    Resume, ResumeRequest, RevocationListener, RevocationListeners, Revoked, Runtime, Timestamp,
-    TryAcquire, Ttl, VirtualClock, VotingBackend, poll_acquire,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
+    Downgrade, DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, HandoverBackend,
+    HealthReport, KeyPage, KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise,
+    Release, Result, Resume, ResumeRequest, RevocationListener, RevocationListeners, Revoked,
+    Runtime, Timestamp, TryAcquire, Ttl, VirtualClock, VotingBackend, poll_acquire,
 };
 
 use crate::{
@@ -238,6 +238,14 @@ impl LockBackend for MemoryBackend {
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
         Some(self)
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        Ok(HealthReport::new(Duration::ZERO, Duration::ZERO))
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        None
     }
 
     /// Does nothing: this backend keeps no list of possible holders.

@@ -8,11 +8,11 @@ use std::{
 
 use futures::future::join_all;
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Cursor,
-    Downgrade, DowngradeBackend, Effect, Error, ErrorKind, ExtendRequest, Extension,
-    HandoverBackend, KeyPage, KeyState, KeySummary, LeaseId, ListRequest, ListedKey, LockBackend,
-    LockKey, Release, Result, Resume, ResumeRequest, RevocationListener, Revoked, Runtime,
-    Timestamp, TryAcquire, Ttl, async_trait, poll_acquire, timeout_at,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
+    Cursor, Downgrade, DowngradeBackend, Effect, Error, ErrorKind, ExtendRequest, Extension,
+    HandoverBackend, HealthReport, KeyPage, KeyState, KeySummary, LeaseId, ListRequest, ListedKey,
+    LockBackend, LockKey, Release, Result, Resume, ResumeRequest, RevocationListener, Revoked,
+    Runtime, Timestamp, TryAcquire, Ttl, async_trait, poll_acquire, timeout_at,
 };
 
 use crate::{
@@ -140,6 +140,14 @@ impl LockBackend for PostgresBackend {
             Answer::Summary(summary) => Ok(summary.into()),
             other => Err(unexpected(&other)),
         }
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        self.health().await.map(|it| HealthReport::new(it.round_trip, it.quarantine))
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        self.pipeline.first_connection()
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -208,6 +208,14 @@ macro_rules! backend_by_call {
                 async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
                     self.call(Ask::Summary(key.clone())).await?.try_into()
                 }
+
+                async fn check_health(&self) -> Result<leasehold::HealthReport> {
+                    leasehold::HealthReport::of(self).await
+                }
+
+                fn first_connection(&self) -> Option<leasehold::Connecting<'_>> {
+                    self.inner_backend()?.first_connection()
+                }
             }
 
             #[async_trait]

@@ -9,8 +9,8 @@ use super::{
     VotingBackend,
 };
 use crate::{
-    Acquire, AcquireRequest, Extension, KeyState, KeySummary, LeaseId, LockKey, Release, Result,
-    Runtime, Timestamp, TryAcquire, Ttl,
+    Acquire, AcquireRequest, Connecting, Extension, HealthReport, KeyState, KeySummary, LeaseId,
+    LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
 };
 
 macro_rules! forward {
@@ -64,6 +64,14 @@ macro_rules! forward {
 
             fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
                 (**self).downgrader()
+            }
+
+            async fn check_health(&self) -> Result<HealthReport> {
+                (**self).check_health().await
+            }
+
+            fn first_connection(&self) -> Option<Connecting<'_>> {
+                (**self).first_connection()
             }
 
             async fn sign_off(&self) {

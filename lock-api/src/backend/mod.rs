@@ -8,6 +8,7 @@ mod capabilities;
 mod downgrade;
 mod forward;
 mod handover;
+mod health;
 mod line;
 mod listing;
 mod poll;
@@ -27,6 +28,7 @@ pub use downgrade::DowngradeBackend;
 pub(crate) use downgrade::downgrader_of;
 pub use handover::{HandoverBackend, ResumeRequest};
 pub(crate) use handover::{check_movable, handover_of, not_exclusive};
+pub use health::{Connecting, HealthReport};
 pub use line::{Line, Lines, Standing};
 pub use listing::{Cursor, KeyPage, ListRequest, ListedKey};
 pub(crate) use poll::{Tries, try_until, wait_by_trying};
@@ -174,6 +176,23 @@ pub trait LockBackend: Any + Debug + Send + Sync {
         Ok(KeySummary::from(&self.inspect(key).await?))
     }
 
+    /// Checks whether a lock can be taken now, for [`Locker::health`](crate::Locker::health). It
+    /// changes nothing. The default is [`HealthReport::of`].
+    ///
+    /// # Errors
+    /// The error that an acquire would fail with. A quarantine is no error.
+    async fn check_health(&self) -> Result<HealthReport> {
+        HealthReport::of(self).await
+    }
+
+    /// `Some` for as long as a backend that connects lazily has never been connected, and so has
+    /// sent no operation. The future is ready once the first attempt has ended, whatever came of
+    /// it, and that must take bounded time. A [`Locker`](crate::Locker) awaits it before it starts
+    /// the timeout of an operation. By default that of the [inner backend](Self::inner_backend).
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        self.inner_backend()?.first_connection()
+    }
+
     /// Leaves the backend: this process is about to end, and holds nothing any more. A backend that
     /// keeps a list of possible holders removes the process from it. Called by
     /// [`Locker::shutdown`](crate::Locker::shutdown). By default it does nothing.
@@ -192,7 +211,7 @@ pub trait LockBackend: Any + Debug + Send + Sync {
 
     /// The backend that this one wraps, if it is a wrapper around a single one. By default it is
     /// not. This is how [`QuorumBackend::nodes`](crate::wrap::QuorumBackend::nodes) reaches a
-    /// server behind wrappers, for a health check.
+    /// server behind wrappers.
     fn inner_backend(&self) -> Option<&dyn LockBackend> {
         None
     }

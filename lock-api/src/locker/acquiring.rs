@@ -257,7 +257,8 @@ impl<B: LockBackend + ?Sized> Drop for PendingAcquisition<'_, B> {
         let _pending = self.core.reaper.count_as_pending();
         self.core.keeper.forget(self.record.id());
         self.record.end(End::Released, self.core.runtime().now());
-        if self.needs_release {
+        // A backend that was never connected has sent nothing.
+        if self.needs_release && self.core.backend().first_connection().is_none() {
             self.core.release_orphaned(self.record);
         }
     }
@@ -275,6 +276,6 @@ async fn unless_closing<T>(
     }
 }
 
-fn closed(effect: Effect) -> Error {
+pub(super) fn closed(effect: Effect) -> Error {
     Error::new(ErrorKind::Closed, effect, "the locker was shut down")
 }

@@ -1,16 +1,49 @@
-//! Inspecting keys, and revoking their leases.
+//! Checking the backend, inspecting keys, and revoking their leases.
 
 use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 
-use super::{Locker, core::Core};
+use super::{Locker, acquiring::closed, core::Core};
 use crate::{
-    AdminBackend, Error, IntoLockKey, KeyPage, KeyState, KeySummary, ListRequest, ListedKey,
-    LockBackend, LockKey, Result, Revoked, observe,
+    AdminBackend, Effect, Error, HealthReport, IntoLockKey, KeyPage, KeyState, KeySummary,
+    ListRequest, ListedKey, LockBackend, LockKey, Result, Revoked, observe,
 };
 
 impl<B: LockBackend + ?Sized> Locker<B> {
+    /// Checks whether a lock can be taken now, in one round trip. A readiness probe can call it
+    /// every second. Don't use it as a liveness probe: restarting this process would not repair the
+    /// server.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() {
+    /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
+    /// let status = match locker.health().await {
+    ///     Ok(_) => (200, "ready".to_owned()),
+    ///     Err(error) => (503, error.to_string()),
+    /// };
+    /// # assert_eq!(status.0, 200);
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The error that an acquire would fail with: the server can't be reached, does not answer
+    /// within the `op_timeout`, or is not fit for locks; or [`Closed`](crate::ErrorKind::Closed)
+    /// once a shutdown has begun. During a quarantine it succeeds, and
+    /// [`HealthReport::quarantine`] is how long new locks still wait.
+    ///
+    /// # Cancellation safety
+    /// Changes nothing.
+    pub async fn health(&self) -> Result<HealthReport> {
+        let core = &self.core;
+        if core.closing.is_cancelled() {
+            return Err(closed(Effect::None).with_operation("health"));
+        }
+        let checking = core.backend().check_health();
+        let checked = core.within(core.config().op_timeout(), "health", checking).await;
+        checked.map_err(|error| error.with_effect(Effect::None))
+    }
+
     /// Reads who holds a key, and who waits for it. A lease of this locker whose guard was dropped
     /// before is no longer shown.
     ///

@@ -110,13 +110,16 @@ impl<B: LockBackend + ?Sized> Core<B> {
     }
 
     /// Runs one operation of the backend. No answer within `timeout` is an error with an unknown
-    /// effect.
+    /// effect. The backend's first attempt to connect does not count against it.
     pub(super) async fn within<T>(
         &self,
         timeout: Duration,
         operation: &'static str,
         future: impl Future<Output = Result<T>>,
     ) -> Result<T> {
+        if let Some(connecting) = self.backend.first_connection() {
+            connecting.await;
+        }
         match time::timeout(self.runtime.clock(), timeout, future).await {
             Some(result) => result.map_err(|error| error.with_operation(operation)),
             None => Err(Error::no_answer(operation, timeout)),

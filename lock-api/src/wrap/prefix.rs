@@ -5,10 +5,11 @@ use std::sync::Weak;
 use async_trait::async_trait;
 
 use crate::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Downgrade, DowngradeBackend,
-    Error, ExtendRequest, Extension, FencingToken, HandoverBackend, KeyPage, KeyState, KeySummary,
-    LeaseId, ListRequest, ListedKey, LockBackend, LockKey, Raise, Release, Result, Resume,
-    ResumeRequest, RevocationListener, Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Connecting, Downgrade,
+    DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, HandoverBackend, HealthReport,
+    KeyPage, KeyState, KeySummary, LeaseId, ListRequest, ListedKey, LockBackend, LockKey, Raise,
+    Release, Result, Resume, ResumeRequest, RevocationListener, Revoked, Runtime, Timestamp,
+    TryAcquire, Ttl, VotingBackend,
     backend::{downgrader_of, handover_of},
     value::check_text,
 };
@@ -115,6 +116,14 @@ impl<B: LockBackend> LockBackend for Prefix<B> {
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
         self.inner.downgrader().map(|_| self as &dyn DowngradeBackend)
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        self.inner.check_health().await
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        self.inner.first_connection()
     }
 
     async fn sign_off(&self) {

@@ -5,10 +5,11 @@ use std::{sync::Weak, time::Duration};
 use async_trait::async_trait;
 
 use crate::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Downgrade, DowngradeBackend,
-    Error, ExtendRequest, Extension, FencingToken, HandoverBackend, KeyPage, KeyState, KeySummary,
-    LeaseId, ListRequest, LockBackend, LockKey, Raise, Release, Result, Resume, ResumeRequest,
-    RevocationListener, Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Connecting, Downgrade,
+    DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, HandoverBackend, HealthReport,
+    KeyPage, KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise, Release,
+    Result, Resume, ResumeRequest, RevocationListener, Revoked, Runtime, Timestamp, TryAcquire,
+    Ttl, VotingBackend,
     backend::{downgrader_of, handover_of},
     time::timeout_at,
 };
@@ -102,6 +103,14 @@ impl<B: LockBackend> LockBackend for Timeout<B> {
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
         self.inner.downgrader().map(|_| self as &dyn DowngradeBackend)
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        self.bound("health", self.now(), self.inner.check_health()).await
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        self.inner.first_connection()
     }
 
     async fn sign_off(&self) {

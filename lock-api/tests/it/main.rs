@@ -15,6 +15,7 @@ mod fenced;
 mod finishing;
 mod handed_on;
 mod handover;
+mod health;
 mod holding;
 mod kinds;
 mod listing;

@@ -1,9 +1,12 @@
 //! Passes the operations of all tasks to the one task that has the connection.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{
+    Arc, Mutex, PoisonError,
+    atomic::{AtomicBool, Ordering},
+};
 
-use leasehold::{Error, LockKey, Result, Runtime};
-use tokio::sync::{mpsc, oneshot};
+use leasehold::{Connecting, Error, LockKey, Result, Runtime};
+use tokio::sync::{OnceCell, mpsc, oneshot};
 
 use super::{
     settings::Checked,
@@ -20,13 +23,15 @@ use crate::{
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
     jobs: Mutex<Option<mpsc::UnboundedSender<Job>>>,
+    first_attempt: OnceCell<()>,
 }
 
 impl Pipeline {
     /// Connects at the first operation.
     pub(crate) fn new(settings: Checked) -> Self {
         let inbox = Inbox::new(&settings.dialer.runtime, settings.listener.is_some());
-        Self { shared: Arc::new(Shared { settings, inbox }), jobs: Mutex::new(None) }
+        let shared = Arc::new(Shared { settings, inbox, was_connected: AtomicBool::new(false) });
+        Self { shared, jobs: Mutex::new(None), first_attempt: OnceCell::new() }
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {
@@ -50,6 +55,15 @@ impl Pipeline {
         let mut listening = self.inbox().listening.subscribe();
         let attempt = listening.wait_for(Option::is_some).await.map_err(|_| stopped())?;
         attempt.clone().unwrap_or(Ok(())).map_err(|error| error.with_context("listen_url"))
+    }
+
+    /// Until there has been a connection: waits for the end of the first attempt to make one.
+    pub(crate) fn first_connection(&self) -> Option<Connecting<'_>> {
+        if self.shared.was_connected.load(Ordering::SeqCst) {
+            return None;
+        }
+        let attempt = || async { drop(self.ask(&Op::named("health")).await) };
+        Some(Box::pin(async move { *self.first_attempt.get_or_init(attempt).await }))
     }
 
     /// Does an operation once. If the future is dropped before its turn, nothing is sent.

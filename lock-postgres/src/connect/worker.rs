@@ -1,7 +1,14 @@
 //! The task that has the connection: it sends what has arrived as one batch, and answers each
 //! caller.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{
+    future::pending,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use leasehold::{
     Error, Result, ServerClock, Timestamp,
@@ -27,6 +34,8 @@ const SWEEP_EVERY: Duration = Duration::from_secs(5);
 pub(super) struct Shared {
     pub(super) settings: Checked,
     pub(super) inbox: Inbox,
+    /// Set before the first operation is sent.
+    pub(super) was_connected: AtomicBool,
 }
 
 pub(super) struct Job {
@@ -56,10 +65,11 @@ impl Job {
 
 /// Runs until all jobs are done and no more can come.
 pub(super) async fn run(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>) {
-    let Shared { settings, inbox } = &*shared;
+    let Shared { settings, inbox, was_connected } = &*shared;
     let worker = Worker {
         settings,
         inbox,
+        was_connected,
         jobs,
         link: None,
         redial: Redial::new(&settings.dialer, Purpose::Commands),
@@ -82,6 +92,7 @@ pub(super) async fn run(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>)
 struct Worker<'a> {
     settings: &'a Checked,
     inbox: &'a Inbox,
+    was_connected: &'a AtomicBool,
     jobs: mpsc::UnboundedReceiver<Job>,
     link: Option<Link>,
     redial: Redial<'a>,
@@ -170,6 +181,7 @@ impl Worker<'_> {
         let install = settings.install && !again;
         let link = settings.dialer.dial(|link| preflight::admit(link, settings, install)).await;
         self.redial.attempted(link.as_ref().err());
+        self.was_connected.fetch_or(link.is_ok(), Ordering::SeqCst);
         if link.is_ok() && again {
             self.inbox.notify_may_have_missed();
         }

@@ -83,6 +83,18 @@ async fn a_frozen_server_fails_calls_in_time_and_is_used_again_when_it_goes_on()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_first_connection_that_takes_longer_than_a_call_may_does_not_fail_it() {
+    let server = PostgresServer::start();
+    let locker = Locker::new(patient(server.url()).connect_lazy().unwrap());
+    server.pause();
+    let trying = tokio::spawn(locker.try_acquire("k"));
+    locker.runtime().sleep(locker.config().op_timeout() * 3 / 2).await;
+    server.resume();
+    assert!(trying.await.unwrap().unwrap().is_some());
+    assert_eq!(locker.health().await.unwrap().quarantine, Duration::ZERO);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_answer_has_an_unknown_effect_and_the_call_can_be_repeated() {
     let database = Database::new();
     let (direct, relay) = (connect(database.url()).await, Relay::to(&database.name).await);

@@ -6,10 +6,10 @@ use std::sync::{
 };
 
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability,
-    DowngradeBackend, Effect, Error, ErrorKind, Extension, HandoverBackend, KeyState, KeySummary,
-    LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
-    VotingBackend, async_trait,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
+    DowngradeBackend, Effect, Error, ErrorKind, Extension, HandoverBackend, HealthReport, KeyState,
+    KeySummary, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire,
+    Ttl, VotingBackend, async_trait,
 };
 
 /// While `away`, every operation fails as if the server could not be reached.
@@ -74,6 +74,14 @@ impl LockBackend for Outage {
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
         None
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        self.reachable()?.check_health().await
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        self.inner.first_connection()
     }
 
     async fn sign_off(&self) {}

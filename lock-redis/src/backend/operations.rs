@@ -7,11 +7,11 @@ use std::{
 
 use async_trait::async_trait;
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Downgrade,
-    DowngradeBackend, Effect, Error, ErrorKind, ExtendRequest, Extension, FencingToken, Grant,
-    HandoverBackend, KeyPage, KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey,
-    Raise, Release, Result, Resume, ResumeRequest, RevocationListener, Revoked, Runtime, Timestamp,
-    TryAcquire, Ttl, VotingBackend, poll_acquire,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
+    Downgrade, DowngradeBackend, Effect, Error, ErrorKind, ExtendRequest, Extension, FencingToken,
+    Grant, HandoverBackend, HealthReport, KeyPage, KeyState, KeySummary, LeaseId, ListRequest,
+    LockBackend, LockKey, Raise, Release, Result, Resume, ResumeRequest, RevocationListener,
+    Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, poll_acquire,
 };
 
 use super::RedisBackend;
@@ -165,6 +165,16 @@ impl LockBackend for RedisBackend {
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
         Some(self)
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        self.health().await.map(|it| HealthReport::new(it.round_trip, it.quarantine))
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        // With a deadline that has passed, `queue` waits for the first attempt alone.
+        let attempt = async { drop(self.queue(Some(Timestamp::ORIGIN)).await) };
+        self.startup.queue().is_none().then(|| Box::pin(attempt) as Connecting<'_>)
     }
 
     /// Removes this process from each server's list of processes that may hold leases.

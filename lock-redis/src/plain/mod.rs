@@ -15,9 +15,10 @@ use async_trait::async_trait;
 use futures::{FutureExt as _, future::OptionFuture};
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, Backoff, BatchBackend, Capabilities, Capability,
-    DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, KeyPage, KeyState, KeySummary,
-    LeaseId, ListRequest, LockBackend, LockKey, Raise, Release, Result, RevocationListener,
-    Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, poll_acquire_woken,
+    Connecting, DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, HealthReport,
+    KeyPage, KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise, Release,
+    Result, RevocationListener, Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    poll_acquire_woken,
 };
 
 use crate::{backend::RedisBackend, config::RedisConfig, health::Health, ops::Core};
@@ -192,6 +193,14 @@ impl LockBackend for PlainRedis {
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
         None
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        self.redis.check_health().await
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        self.redis.first_connection()
     }
 
     async fn sign_off(&self) {

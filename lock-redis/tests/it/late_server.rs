@@ -19,6 +19,7 @@ async fn a_program_starts_without_its_server_and_locks_once_that_is_there() {
     assert_eq!((away.kind(), away.effect()), (ErrorKind::Unavailable, Effect::None), "{away}");
     assert!(away.to_string().contains("can't connect"), "{away}");
     assert_eq!(backend.health().await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(locker.health().await.unwrap_err().kind(), ErrorKind::Unavailable);
 
     let waiting = tokio::spawn(locker.lock("k").wait(WAIT));
     server.start_again();
@@ -58,5 +59,15 @@ async fn a_locker_that_never_connected_shuts_down_cleanly() {
     server.kill();
     let locker = Locker::new(RedisConfig::new(server.url()).connect_lazy().unwrap());
     locker.try_acquire("k").await.unwrap_err();
-    assert!(locker.shutdown(WAIT).await.is_clean());
+    let (waited, report) = tokio::join!(biased; locker.acquire("k"), locker.shutdown(WAIT));
+    assert_eq!(waited.unwrap_err().kind(), ErrorKind::Closed);
+    assert!(report.is_clean(), "{report:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_try_succeeds_on_a_server_that_has_just_started() {
+    let server = RedisServer::start();
+    let locker = Locker::new(RedisConfig::new(server.url()).connect_lazy().unwrap());
+    assert!(locker.try_acquire("k").await.unwrap().is_some());
+    assert_eq!(locker.health().await.unwrap().quarantine, Duration::ZERO);
 }

@@ -9,10 +9,10 @@ use std::{
 
 use async_trait::async_trait;
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, ContentionReason,
-    DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, Grant, HandoverBackend,
-    Held, KeyState, KeySummary, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp,
-    TryAcquire, Ttl, VotingBackend,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Connecting,
+    ContentionReason, DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, Grant,
+    HandoverBackend, HealthReport, Held, KeyState, KeySummary, LeaseId, LockBackend, LockKey,
+    Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
 };
 
 /// A backend that takes its answers from a list.
@@ -311,6 +311,14 @@ impl LockBackend for ScriptedBackend {
     }
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+        None
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        HealthReport::of(self).await
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
         None
     }
 

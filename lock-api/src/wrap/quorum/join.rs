@@ -16,10 +16,10 @@ use super::{
     tally::{Tally, unanswered},
 };
 use crate::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, DowngradeBackend, Effect,
-    Error, ErrorKind, Extension, FencingToken, HandoverBackend, KeyState, KeySummary, LeaseId,
-    LockBackend, LockKey, Raise, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
-    VotingBackend,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Connecting,
+    DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, HandoverBackend,
+    HealthReport, KeyState, KeySummary, LeaseId, LockBackend, LockKey, Raise, Release, Result,
+    Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
 };
 
 /// From one attempt to connect to the next.
@@ -221,6 +221,14 @@ impl LockBackend for Absent {
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
         self.come.get()?.downgrader()
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        self.reach()?.check_health().await
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        self.come.get()?.first_connection()
     }
 
     async fn sign_off(&self) {

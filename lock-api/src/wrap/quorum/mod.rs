@@ -4,6 +4,7 @@ mod asked;
 mod backlog;
 mod ballot;
 mod extend;
+mod health;
 mod in_turn;
 mod join;
 mod leases;
@@ -27,9 +28,10 @@ use self::{
     node::Node,
 };
 use crate::{
-    Acquire, AcquireRequest, AdminBackend, Backoff, BatchBackend, Capabilities, DowngradeBackend,
-    Effect, Error, Extension, Grant, HandoverBackend, KeyState, KeySummary, LeaseId, LockBackend,
-    LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    Acquire, AcquireRequest, AdminBackend, Backoff, BatchBackend, Capabilities, Connecting,
+    DowngradeBackend, Effect, Error, Extension, Grant, HandoverBackend, HealthReport, KeyState,
+    KeySummary, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire,
+    Ttl, VotingBackend,
 };
 
 const MOST_NODES: usize = 9;
@@ -262,6 +264,14 @@ impl LockBackend for QuorumBackend {
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
         None
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        self.0.health().await.map_err(|error| error.with_operation("health"))
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        self.0.first_connection()
     }
 
     async fn sign_off(&self) {

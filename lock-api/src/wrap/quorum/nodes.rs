@@ -15,7 +15,7 @@ impl QuorumBackend {
         self.0.needed
     }
 
-    /// The nodes in the order given, for what only their own type can do, such as a health check of
+    /// The nodes in the order given, for what only their own type can do, such as a preflight of
     /// the server.
     ///
     /// ```

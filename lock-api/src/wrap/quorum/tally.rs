@@ -88,7 +88,7 @@ impl Quorum {
     }
 
     /// Takes the next answers. False if there are none until the deadline.
-    async fn take<T: Send + 'static, Y: Send, N: Send>(
+    pub(super) async fn take<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
         asked: &mut Asked<T>,

@@ -58,6 +58,7 @@ fn every_public_type_is_send_and_sync() {
         FencingToken,
         FirstLost,
         Grant,
+        HealthReport,
         Guard,
         GuardSet,
         Handover,

@@ -14,9 +14,9 @@ use std::{
 use async_trait::async_trait;
 use futures::FutureExt as _;
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability,
-    DowngradeBackend, Extension, HandoverBackend, KeyState, KeySummary, LeaseId, LockBackend,
-    LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
+    DowngradeBackend, Extension, HandoverBackend, HealthReport, KeyState, KeySummary, LeaseId,
+    LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
 };
 
 pub use expectations::MockLockBackend as Expectations;
@@ -175,6 +175,14 @@ impl LockBackend for MockLockBackend {
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
         self.call(|mock| mock.downgrader())
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        HealthReport::of(self).await
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        None
     }
 
     async fn sign_off(&self) {}
