@@ -9,7 +9,7 @@ use std::{
 
 use leasehold::{Config, Effect, ErrorKind, Extension, KeyState, Locker, Loss, Release};
 
-use crate::support::{CLOCK_THAT_STEPS, RedisServer, builder, step};
+use crate::support::{CLOCK_THAT_STEPS, RedisServer, builder, defaults, step};
 
 async fn locker(server: &RedisServer) -> Locker {
     Locker::new(builder(server).connect().await.unwrap())
@@ -233,7 +233,7 @@ async fn a_forward_step_shortens_what_is_believed_until_it_is_extended() {
 #[tokio::test]
 async fn a_wait_for_a_server_that_died_ends_at_its_deadline_and_says_so() {
     let mut server = RedisServer::start();
-    let locker = Locker::new(builder(&server).connect().await.unwrap());
+    let locker = Locker::new(defaults(server.url()).connect().await.unwrap());
     let _holder = locker.acquire("k").await.unwrap();
     let waiter = locker.clone();
     let waiting = tokio::spawn(async move {

@@ -6,7 +6,8 @@ use std::{error::Error as _, time::Duration};
 use leasehold::{AdminBackend, Effect, Error, ErrorKind, Extension, LockBackend, Release};
 
 use crate::support::{
-    self, RedisServer, builder, exclusive, fixture, granted, key, long, server::until,
+    self, RedisServer, builder, defaults, exclusive, fixture, granted, granted_after_recovery, key,
+    long, server::until,
 };
 
 /// Everything an error can show.
@@ -24,7 +25,7 @@ fn all_text(error: &Error) -> String {
 async fn a_replica_is_unavailable_not_held() {
     let primary = RedisServer::start();
     let replica = RedisServer::replica_of(&primary);
-    let backend = builder(&replica).connect().await.unwrap();
+    let backend = defaults(replica.url()).connect().await.unwrap();
     let mine = exclusive("k");
     let errors = [
         backend.try_acquire(&mine).await.map(drop).unwrap_err(),
@@ -42,7 +43,7 @@ async fn a_replica_is_unavailable_not_held() {
     }
     // Once it is a primary, a new connection serves.
     replica.command(&["REPLICAOF", "NO", "ONE"]);
-    granted(&backend, &mine).await;
+    granted_after_recovery(&backend, &mine).await;
 }
 
 #[tokio::test]
@@ -75,7 +76,10 @@ async fn without_memory_nothing_is_granted_but_leases_live_on_and_end() {
 #[tokio::test]
 async fn a_server_that_still_loads_is_unavailable() {
     let mut server = RedisServer::start_with(&["--rdbcompression", "no"]);
-    let backend = builder(&server).connect().await.unwrap();
+    // It loads for longer than this waits.
+    let second = Duration::from_secs(1);
+    let config = defaults(server.url()).response_timeout(second).connection_timeout(second);
+    let backend = config.connect().await.unwrap();
     // While it loads, it looks at its clients every 2 MB.
     for number in 0..200 {
         server.command(&["SET", &format!("fill:{number}"), &"x".repeat(200_000)]);
@@ -99,7 +103,8 @@ async fn a_server_that_still_loads_is_unavailable() {
 
 #[tokio::test]
 async fn it_reconnects_after_the_server_restarts() {
-    let (mut server, backend) = fixture().await;
+    let mut server = RedisServer::start();
+    let backend = defaults(server.url()).connect().await.unwrap();
     granted(&backend, &exclusive("before")).await;
     server.restart_empty();
     let mut failures = 0;
@@ -109,12 +114,13 @@ async fn it_reconnects_after_the_server_restarts() {
     }
     // At most the command that found out.
     assert!(failures <= 1, "{failures}");
-    granted(&backend, &exclusive("more")).await;
+    granted_after_recovery(&backend, &exclusive("more")).await;
 }
 
 #[tokio::test]
 async fn while_the_server_is_gone_each_call_fails_at_once_and_says_why() {
-    let (mut server, backend) = fixture().await;
+    let mut server = RedisServer::start();
+    let backend = defaults(server.url()).connect().await.unwrap();
     server.kill();
     let clock = support::runtime();
     let before = clock.now();
@@ -128,7 +134,7 @@ async fn while_the_server_is_gone_each_call_fails_at_once_and_says_why() {
     // Less than a few times the limit for connecting.
     assert!(clock.now().since(before) < Duration::from_secs(15));
     server.start_again();
-    granted(&backend, &exclusive("k")).await;
+    granted_after_recovery(&backend, &exclusive("k")).await;
 }
 
 /// Does this while the server stands still. Time jumps to the end of each wait: no limit has to be
@@ -245,7 +251,11 @@ async fn a_minimum_hold_is_kept_by_who_heard_of_the_grant_alone() {
         }
         unanswered(&server, backend.try_acquire(&request)).await.unwrap_err();
         let released = backend.release(&key("k"), request.id()).await.unwrap();
-        assert_eq!(released, Release::Released, "it was granted, heard: {heard}");
+        assert_eq!(
+            released,
+            Release::Released,
+            "it was granted, granted_after_recovery, heard: {heard}"
+        );
         assert_eq!(backend.inspect(&key("k")).await.unwrap().is_locked(), heard);
         // Given up for good: also when the record has forgotten it, which remembers three ids by
         // itself.

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 use leasehold::{LockBackend, Locker, observe};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
-use crate::support::{self, RedisServer, builder, eventually, exclusive, fixture_here, granted};
+use crate::support::{self, RedisServer, builder, defaults, eventually, exclusive, granted};
 
 /// Everything that reaches the recorder on this thread.
 struct Seen {
@@ -69,7 +69,8 @@ async fn a_connection_made_again_counts_and_one_that_was_the_first_does_not() {
     let recorder = DebuggingRecorder::new();
     let _listening = metrics::set_default_local_recorder(&recorder);
     observe::describe();
-    let (mut server, backend) = fixture_here().await;
+    let mut server = RedisServer::start();
+    let backend = defaults(server.url()).runtime(support::runtime()).connect().await.unwrap();
     let locker = Locker::new(backend);
     drop(locker.acquire("k").await.unwrap());
     let name = |link, outcome| format!("leasehold_reconnects_total {link} {outcome}");

@@ -9,7 +9,8 @@ use std::{
 use leasehold::{ListRequest, Locker};
 
 use crate::support::{
-    RedisServer, builder, eventually, exclusive, granted, process::Process, server::until, shared,
+    RedisServer, builder, defaults, eventually, exclusive, granted, process::Process,
+    server::until, shared,
 };
 
 /// Commands that the server ran, by their names.
@@ -83,7 +84,7 @@ async fn a_listing_looks_at_many_free_keys_at_once() {
 #[tokio::test]
 async fn a_listing_that_meets_another_server_misses_nothing() {
     let mut server = RedisServer::start();
-    let backend = builder(&server).connect().await.unwrap();
+    let backend = defaults(server.url()).connect().await.unwrap();
     let locker = Locker::new(backend.clone());
     let mut held = BTreeSet::new();
     for number in 0..2_000 {

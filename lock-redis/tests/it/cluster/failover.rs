@@ -7,7 +7,8 @@ use leasehold::{Extension, LockBackend, Locker, Release};
 use leasehold_redis::RedisBackend;
 
 use crate::support::{
-    at, cluster::Cluster, eventually, exclusive, granted, long, server::until, storm::Storm, ttl,
+    cluster::Cluster, defaults, eventually, exclusive, granted, long, server::until, storm::Storm,
+    ttl,
 };
 
 /// Of two keys the first is on the server that another one is to take over from.
@@ -106,7 +107,7 @@ async fn a_shard_that_fails_twice_serves_those_who_wait() {
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_that_take_turns_let_nobody_in_twice() {
     let cluster = Cluster::start(2, true);
-    let storm = Storm::begin(at(cluster.url())).await;
+    let storm = Storm::begin(defaults(cluster.url())).await;
     for (replica, primary) in [(2, 0), (3, 1), (0, 2), (1, 3)] {
         storm.goes_on(100).await;
         tokio::task::block_in_place(|| cluster.take_over(replica, primary));
@@ -119,7 +120,7 @@ async fn servers_that_take_turns_let_nobody_in_twice() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_nobody_has_for_a_moment_is_released() {
     let cluster = Cluster::start(2, false);
-    let backend = at(cluster.url()).connect().await.unwrap();
+    let backend = defaults(cluster.url()).connect().await.unwrap();
     let request = exclusive("nobody's");
     granted(&backend, &request).await;
     let slot = cluster.slot("nobody's");

@@ -9,7 +9,7 @@ use leasehold_redis::{PlainRedis, RedisBackend};
 use crate::support::{
     at,
     cluster::Cluster,
-    eventually, exclusive, granted, held, key, long,
+    defaults, eventually, exclusive, granted, held, key, long,
     resp::Reply,
     runtime,
     server::until,
@@ -21,7 +21,7 @@ use crate::support::{
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_outlives_the_move_of_its_slot() {
     let cluster = Cluster::start(2, false);
-    let backend = at(cluster.url()).connect().await.unwrap();
+    let backend = defaults(cluster.url()).connect().await.unwrap();
     let request = exclusive("moved");
     let grant = granted(&backend, &request).await;
     let slot = cluster.slot("moved");
@@ -41,7 +41,7 @@ async fn a_lease_outlives_the_move_of_its_slot() {
 async fn a_plain_key_moves_with_its_lease() {
     let cluster = Cluster::start(2, false);
     for name in ["moved", "tag{moved}"] {
-        let backend = PlainRedis::connect(at(cluster.url())).await.unwrap();
+        let backend = PlainRedis::connect(defaults(cluster.url())).await.unwrap();
         let request = exclusive(name);
         granted(&backend, &request).await;
         let slot = cluster.slot(name);
@@ -88,7 +88,7 @@ async fn a_list_of_processes_that_moves_closes_no_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_is_half_way_is_left_alone_until_all_of_it_is_there() {
     let cluster = Cluster::start(2, false);
-    let backend = at(cluster.url()).connect().await.unwrap();
+    let backend = defaults(cluster.url()).connect().await.unwrap();
     let requests = [shared("permits", 1, 2), shared("permits", 1, 2)];
     for request in &requests {
         granted(&backend, request).await;
@@ -187,7 +187,7 @@ async fn waiter_follows_slot_migration() {
 #[tokio::test(flavor = "multi_thread")]
 async fn slots_that_move_disturb_nobody() {
     let cluster = Cluster::start(3, false);
-    let storm = Storm::begin(at(cluster.url())).await;
+    let storm = Storm::begin(defaults(cluster.url())).await;
     let slots: Vec<_> = (0..KEYS).map(|key| cluster.slot(&format!("room:{key}"))).collect();
     for turn in 0..12 * KEYS {
         let slot = slots[turn % KEYS];

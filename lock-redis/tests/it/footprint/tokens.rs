@@ -7,12 +7,12 @@ use leasehold_redis::{PlainRedis, RedisConfig};
 
 use super::{config, of_keys, pttl};
 use crate::support::{
-    RedisServer, at, cluster::Cluster, eventually, exclusive, granted, long, shared,
+    RedisServer, at, cluster::Cluster, defaults, eventually, exclusive, granted, long, shared,
 };
 
 /// For a process that comes after the server's clock has stepped back by half an hour.
-fn after_a_step_back(url: String) -> RedisConfig {
-    at(url).script_clock(
+fn after_a_step_back(config: RedisConfig) -> RedisConfig {
+    config.script_clock(
         "local t = redis.call('TIME')
 local now = string.format('%016d', (t[1] - 1800) * 1000000 + t[2])
 ",
@@ -40,7 +40,7 @@ async fn tokens_grow_over_a_step_back_of_the_clock() {
         let server = RedisServer::start();
         let last = take_and_release(&path(at(server.url())).connect().await.unwrap()).await;
         expire_records(&server);
-        let next = path(after_a_step_back(server.url())).connect().await.unwrap();
+        let next = path(after_a_step_back(at(server.url()))).connect().await.unwrap();
         // This leaves a record without a token.
         next.release(exclusive("k").key(), exclusive("k").id()).await.unwrap();
         assert!(take_and_release(&next).await > last);
@@ -54,18 +54,18 @@ async fn tokens_grow_on_plain_keys() {
     let server = RedisServer::start();
     let last = take_and_release(&PlainRedis::connect(at(server.url())).await.unwrap()).await;
     expire_records(&server);
-    let next = PlainRedis::connect(after_a_step_back(server.url())).await.unwrap();
+    let next = PlainRedis::connect(after_a_step_back(at(server.url()))).await.unwrap();
     assert!(take_and_release(&next).await > last);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_grow_over_the_move_of_a_slot_to_a_server_whose_clock_is_behind() {
     let cluster = Cluster::start(2, false);
-    let (slot, backend) = (cluster.slot("k"), at(cluster.url()).connect().await.unwrap());
+    let (slot, backend) = (cluster.slot("k"), defaults(cluster.url()).connect().await.unwrap());
     let (last, from) = (take_and_release(&backend).await, cluster.owner(slot));
     expire_records(&cluster.nodes[from].server);
     cluster.move_slot(slot, 1 - from);
-    let next = after_a_step_back(cluster.url()).connect().await.unwrap();
+    let next = after_a_step_back(defaults(cluster.url())).connect().await.unwrap();
     assert!(take_and_release(&next).await > last);
 }
 

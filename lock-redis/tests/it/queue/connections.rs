@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold::{AdminBackend, LockBackend};
+use leasehold::{AcquireRequest, AdminBackend, LockBackend};
 use leasehold_redis::RedisBackend;
 
 use super::{hold, listen};
-use crate::support::{RedisServer, Relay, process::Process, server::until};
+use crate::support::{RedisServer, Relay, builder, process::Process, server::until};
 
 /// Two servers, and an address that leads to the first of them, until it is said to lead to the
 /// other. Connections stay where they are.
@@ -35,7 +35,12 @@ impl Moving {
     fn process(&self) -> Process {
         let address = self.folder.path().join("primary");
         let config = RedisBackend::builder(format!("redis+unix://{}", address.display()));
-        Process::start(config.without_quarantine().ticket_ttl(Duration::from_millis(600)))
+        Process::start(config.ticket_ttl(Duration::from_millis(600)))
+    }
+
+    /// By a process without quarantine: others wait for those that are still at the old server.
+    fn held_at_the_new_server(&self) -> AcquireRequest {
+        hold(&Process::start(builder(&self.new)), "k")
     }
 }
 
@@ -48,8 +53,7 @@ fn commands_do_not_stay_on_another_server_than_grants() {
     moving.new.command(&["REPLICAOF", "NO", "ONE"]);
     moving.lead_to(&moving.new);
     moving.old.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    let late = moving.process();
-    let lease = hold(&late, "k");
+    let lease = moving.held_at_the_new_server();
     until("it sees what is held at the new server", || {
         waiter.live(Duration::from_millis(50));
         let state = waiter.run(waiter.backend.inspect(lease.key())).unwrap();
@@ -114,8 +118,7 @@ fn a_process_does_not_stay_with_a_primary_that_lost_its_replicas() {
     moving.old.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     moving.new.command(&["REPLICAOF", "NO", "ONE"]);
     moving.lead_to(&moving.new);
-    let late = moving.process();
-    let lease = hold(&late, "k");
+    let lease = moving.held_at_the_new_server();
     until("it sees what is held at the new server", || {
         waiter.live(Duration::from_millis(50));
         let state = waiter.run(waiter.backend.inspect(lease.key()));

@@ -6,7 +6,7 @@ use leasehold::{Acquire, AcquireRequest, Effect, ErrorKind, Extension, LockBacke
 
 use super::{SOON, hold, listen, patient, release, timed, two};
 use crate::support::{
-    self, RedisServer, builder, exclusive, key, process::Process, server::until, shared, ttl,
+    self, RedisServer, defaults, exclusive, key, process::Process, server::until, shared, ttl,
 };
 
 #[test]
@@ -114,7 +114,7 @@ fn a_wait_under_an_id_that_is_somebodys_touches_nothing() {
 
 #[test]
 fn waiters_outlive_a_restart_of_the_server() {
-    let (mut server, holder, waiter) = two(builder);
+    let (mut server, holder, waiter) = two(|server| defaults(server.url()));
     let first = hold(&holder, "k");
     let next = exclusive("k");
     let waiting = waiter.queue(&next, 0);

@@ -6,7 +6,8 @@ use leasehold::{Acquire, Effect, ErrorKind, LockBackend as _, Locker, Release};
 use leasehold_redis::RedisBackend;
 
 use crate::support::{
-    RedisServer, builder, eventually, exclusive, granted, process::Process, server::until,
+    RedisServer, builder, defaults, eventually, exclusive, granted, granted_after_recovery,
+    process::Process, server::until,
 };
 
 /// Does this to the server after a while, with everything else going on.
@@ -25,7 +26,7 @@ fn later(
 #[tokio::test]
 async fn who_waits_is_granted_as_soon_as_a_restarted_server_answers() {
     let mut server = RedisServer::start();
-    let locker = Locker::new(builder(&server).lanes(4).connect().await.unwrap());
+    let locker = Locker::new(defaults(server.url()).lanes(4).connect().await.unwrap());
     let timeout = Duration::from_secs(20);
     for began_before in [false, true] {
         if !began_before {
@@ -48,14 +49,16 @@ async fn who_waits_is_granted_as_soon_as_a_restarted_server_answers() {
 #[tokio::test]
 async fn a_restart_that_is_shorter_than_an_answer_may_take_goes_unseen() {
     let mut server = RedisServer::start();
-    let backend = builder(&server).connect().await.unwrap();
+    let backend = defaults(server.url()).connect().await.unwrap();
     let mine = exclusive("mine");
     granted(&backend, &mine).await;
     server.kill();
     let starting = later(server, RedisServer::start_again);
-    granted(&backend, &exclusive("k")).await;
-    // It had nothing stored.
-    assert_eq!(backend.release(mine.key(), mine.id()).await.unwrap(), Release::NotHeld);
+    let request = exclusive("k");
+    backend.try_acquire(&request).await.unwrap();
+    granted_after_recovery(&backend, &request).await;
+    // It had nothing stored, so this lease was restated.
+    assert_eq!(backend.release(mine.key(), mine.id()).await.unwrap(), Release::Released);
     drop(starting.join().unwrap());
 }
 
@@ -63,7 +66,7 @@ async fn a_restart_that_is_shorter_than_an_answer_may_take_goes_unseen() {
 async fn who_waits_outlasts_a_server_that_stands_still() {
     let server = RedisServer::start();
     let short = Duration::from_millis(300);
-    let config = builder(&server).response_timeout(short).connection_timeout(short);
+    let config = defaults(server.url()).response_timeout(short).connection_timeout(short);
     let locker = Locker::new(config.connect().await.unwrap());
     drop(locker.lock("warm").await.unwrap());
     server.pause();
@@ -77,7 +80,8 @@ async fn who_waits_outlasts_a_server_that_stands_still() {
 #[tokio::test]
 async fn a_wait_that_never_reaches_the_server_ends_at_its_deadline_and_says_why() {
     let mut server = RedisServer::start();
-    let backend = builder(&server).response_timeout(Duration::from_millis(100)).connect().await;
+    let backend =
+        defaults(server.url()).response_timeout(Duration::from_millis(100)).connect().await;
     let backend = backend.unwrap();
     server.kill();
     let clock = backend.runtime().clone();
@@ -127,8 +131,7 @@ async fn once_the_old_server_is_stopped_its_address_is_looked_up_again() {
     };
     lead_to(&old);
     let url = format!("redis+unix://{}", address.display());
-    let locker =
-        Locker::new(RedisBackend::builder(url).without_quarantine().connect().await.unwrap());
+    let locker = Locker::new(RedisBackend::builder(url).connect().await.unwrap());
     drop(locker.lock("before").await.unwrap());
     old.kill();
     lead_to(&new);
@@ -141,9 +144,9 @@ async fn with_nothing_held_a_shutdown_does_not_wait_for_a_server_that_is_away() 
     for frozen in [false, true] {
         let mut server = RedisServer::start();
         let url = server.url();
-        let backend = RedisBackend::builder(url).without_quarantine().connect().await.unwrap();
+        let backend = RedisBackend::builder(url).connect().await.unwrap();
         let locker = Locker::new(backend);
-        let other = Locker::new(builder(&server).connect().await.unwrap());
+        let other = Locker::new(defaults(server.url()).connect().await.unwrap());
         let _leading = other.acquire("leader").await.unwrap();
         let candidate = tokio::spawn(locker.lock("leader").wait_forever().acquire());
         eventually("it waits", async || !other.inspect("leader").await.unwrap().waiters.is_empty())

@@ -9,7 +9,7 @@ pub mod storm;
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
-    AcquireRequest, Grant, Holder, LeaseId, LockBackend, LockKey, Mode, TryAcquire, Ttl,
+    Acquire, AcquireRequest, Grant, Holder, LeaseId, LockBackend, LockKey, Mode, TryAcquire, Ttl,
     runtime::{OsEntropy, SystemClock, TokioSpawn},
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
@@ -38,7 +38,8 @@ pub fn defaults(url: String) -> RedisConfig {
         .connection_timeout(Duration::from_secs(5))
 }
 
-/// The same without quarantine, for tests that count commands or names, or restart their server.
+/// The same without quarantine, for tests that count commands or names. It has no recovery, so
+/// a test of a restart, a failover or the move of a slot takes [`defaults`].
 pub fn builder(server: &RedisServer) -> RedisConfig {
     at(server.url())
 }
@@ -93,6 +94,13 @@ pub async fn granted(backend: &dyn LockBackend, request: &AcquireRequest) -> Gra
         TryAcquire::Granted(grant) => grant,
         TryAcquire::Held(held) => panic!("not granted: {held}"),
     }
+}
+
+/// Waits until a restarted or promoted server grants new locks, and has granted this one.
+pub async fn granted_after_recovery(backend: &dyn LockBackend, request: &AcquireRequest) {
+    let deadline = backend.runtime().now() + Duration::from_secs(20);
+    let outcome = backend.acquire(request, deadline).await.unwrap();
+    assert!(matches!(outcome, Acquire::Granted(_)), "{outcome:?}");
 }
 
 pub async fn held(backend: &dyn LockBackend, request: &AcquireRequest) -> leasehold::Held {
