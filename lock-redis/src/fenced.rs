@@ -54,6 +54,7 @@ impl FencedRedis {
         let config = server.into().for_fenced_values();
         config.validate()?;
         let keyspace = Keyspace::new(&config.prefix)?;
+        config.runtime.ready()?;
         let (runtime, process) = (config.runtime.clone(), Arc::new(Process::new(&config)));
         let nodes = runtime.run(async move { Nodes::connect(&config, &process).await }).await?;
         Ok(Self { nodes, keyspace, runtime })
@@ -67,6 +68,7 @@ impl FencedRedis {
         operation: &'static str,
         value: &[u8],
     ) -> Result<FencedAccess<Option<Vec<u8>>>> {
+        self.runtime.ready()?;
         let record = format!("{}:fenced", self.keyspace.record(checked_name(name)?));
         let name = shown(name)?;
         let (token, owner) = (fence.token.to_string(), fence.owner.expose_hex());

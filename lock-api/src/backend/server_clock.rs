@@ -72,13 +72,13 @@ impl ServerClock {
         observe::backend::clock_stepped(matches!(step, Step::Forward(_)));
         match step {
             Step::Forward(by) => {
-                tracing::warn!(
+                observe::warn!(
                     ?by,
                     "the server's clock stepped forward: leases end that much early"
                 );
                 holders.notify_clock_stepped(by, sent);
             }
-            Step::Back(by) => tracing::warn!(?by, "the server's clock stepped back"),
+            Step::Back(by) => observe::warn!(?by, "the server's clock stepped back"),
         }
     }
 

@@ -117,6 +117,7 @@ impl<B: LockBackend + ?Sized> Core<B> {
         operation: &'static str,
         future: impl Future<Output = Result<T>>,
     ) -> Result<T> {
+        self.runtime.ready().map_err(|error| error.with_operation(operation))?;
         if let Some(connecting) = self.backend.first_connection() {
             connecting.await;
         }

@@ -85,13 +85,13 @@ impl<'a> AcquisitionReport<'a> {
         match outcome {
             Outcome::Granted(token) => {
                 self.span.record("token", token.get());
-                tracing::debug!(key = %keys, token = token.get(), ?elapsed, "acquired");
+                super::debug!(key = %keys, token = token.get(), ?elapsed, "acquired");
             }
             Outcome::Held(contended_key, held) => {
                 contended(held.reason);
                 let keys = contended_key.map_or(keys, |key| Keys(std::slice::from_ref(key)));
                 let reason = held.reason;
-                tracing::debug!(key = %keys, outcome = name, %reason, ?elapsed, "not acquired");
+                super::debug!(key = %keys, outcome = name, %reason, ?elapsed, "not acquired");
             }
             Outcome::Failed(error) => failed("acquire", keys.0.first(), error),
         }
@@ -138,6 +138,6 @@ impl Drop for AcquisitionReport<'_> {
         let elapsed = self.runtime.now().since(self.started);
         self.note("cancelled", elapsed);
         let _entered = self.span.enter();
-        tracing::debug!(key = %self.keys, ?elapsed, "acquisition cancelled");
+        super::debug!(key = %self.keys, ?elapsed, "acquisition cancelled");
     }
 }

@@ -2,15 +2,23 @@
 //!
 //! Names and most labels are constants, so only rare or optional events allocate. Without a
 //! recorder, each call ends when it finds none. A recorder that is installed late, or for one
-//! thread only, is still found.
+//! thread only, is still found. A background thread posts its changes to an outbox.
 
 #[cfg(feature = "metrics")]
 mod enabled {
-    use std::{sync::LazyLock, time::Duration};
+    use std::{mem, sync::LazyLock, time::Duration};
 
-    use metrics::{Histogram, Key, KeyName, Label, Level, Metadata, SharedString, Unit};
+    use metrics::{
+        Counter, Gauge, Histogram, Key, KeyName, Label, Level, Metadata, SharedString, Unit,
+    };
 
-    use crate::observe::metric::{METRICS, Metric, MetricKind, MetricUnit};
+    use crate::{
+        observe::{
+            metric::{METRICS, Metric, MetricKind, MetricUnit},
+            outbox::{Outbox, Report},
+        },
+        runtime::is_on_background_thread,
+    };
 
     static METADATA: Metadata<'static> =
         Metadata::new("leasehold", Level::INFO, Some("leasehold::observe"));
@@ -41,8 +49,7 @@ mod enabled {
     pub(crate) type Series = &'static Key;
 
     pub(crate) fn count(series: Series) {
-        metrics::with_recorder(|recorder| recorder.register_counter(series, &METADATA))
-            .increment(1);
+        Change::Count(series, 1).report();
     }
 
     /// A metric with labels that are put together at run time. This allocates, so only rare or
@@ -54,33 +61,81 @@ mod enabled {
     }
 
     pub(crate) fn count_under(metric: &Metric, values: &[&'static str]) {
-        let key = under(metric, values);
-        metrics::with_recorder(|recorder| recorder.register_counter(&key, &METADATA)).increment(1);
+        Change::CountUnder(Box::new(under(metric, values))).report();
     }
 
     pub(crate) fn seconds(series: Series, value: Duration) {
-        histogram(series).record(value.as_secs_f64());
+        Change::Record(series, value.as_secs_f64()).report();
     }
 
     pub(crate) fn number(series: Series, value: u32) {
-        histogram(series).record(f64::from(value));
+        Change::Record(series, f64::from(value)).report();
+    }
+
+    pub(crate) fn set_seconds(series: Series, value: Duration) {
+        Change::Set(series, value.as_secs_f64()).report();
+    }
+
+    pub(crate) fn flush(timeout: Duration) -> bool {
+        CHANGES.flush(timeout)
+    }
+
+    static CHANGES: Outbox<Change> = Outbox::new();
+
+    /// What is done to a metric.
+    enum Change {
+        Count(Series, u64),
+        CountUnder(Box<Key>),
+        Record(Series, f64),
+        Set(Series, f64),
+        Decrement(Gauge),
+    }
+
+    impl Change {
+        #[inline(always)]
+        fn report(self) {
+            if is_on_background_thread() {
+                CHANGES.post(self);
+            } else {
+                self.deliver();
+            }
+        }
+    }
+
+    impl Report for Change {
+        const THREAD: &str = "leasehold-stats";
+
+        #[inline(always)]
+        fn deliver(self) {
+            match self {
+                Self::Count(series, count) => counter(series).increment(count),
+                Self::CountUnder(series) => counter(&series).increment(1),
+                Self::Record(series, value) => histogram(series).record(value),
+                Self::Set(series, value) => gauge(series).set(value),
+                Self::Decrement(gauge) => gauge.decrement(1),
+            }
+        }
+
+        fn were_dropped(count: u64) {
+            Self::Count(series!(DROPPED, "kind" => "metric"), count).deliver();
+        }
+    }
+
+    fn counter(series: &Key) -> Counter {
+        metrics::with_recorder(|recorder| recorder.register_counter(series, &METADATA))
     }
 
     fn histogram(series: Series) -> Histogram {
         metrics::with_recorder(|recorder| recorder.register_histogram(series, &METADATA))
     }
 
-    pub(crate) fn set_seconds(series: Series, value: Duration) {
-        gauge(series).set(value.as_secs_f64());
-    }
-
-    fn gauge(series: &Key) -> metrics::Gauge {
+    fn gauge(series: &Key) -> Gauge {
         metrics::with_recorder(|recorder| recorder.register_gauge(series, &METADATA))
     }
 
     /// Adds 1 to a gauge until this value is dropped, on the recorder that was installed when the
-    /// value was made.
-    pub(crate) struct OneMore(metrics::Gauge);
+    /// value was made. It is made by an acquisition, so on the thread of a caller.
+    pub(crate) struct OneMore(Gauge);
 
     impl OneMore {
         pub(crate) fn of(series: Series) -> Self {
@@ -100,7 +155,13 @@ mod enabled {
 
     impl Drop for OneMore {
         fn drop(&mut self) {
-            self.0.decrement(1);
+            if is_on_background_thread() {
+                // Never dropped, or the gauge would stay too high for ever.
+                let gauge = mem::replace(&mut self.0, Gauge::noop());
+                CHANGES.post_in_any_case(Change::Decrement(gauge));
+            } else {
+                self.0.decrement(1);
+            }
         }
     }
 
@@ -155,6 +216,10 @@ mod disabled {
     pub(crate) const fn number(_: Series, _: u32) {}
     pub(crate) const fn set_seconds(_: Series, _: Duration) {}
     pub(crate) const fn describe() {}
+
+    pub(crate) const fn flush(_: Duration) -> bool {
+        true
+    }
 
     pub(crate) struct OneMore;
 

@@ -44,11 +44,11 @@ impl Holding {
         let (token, held) = (token.get(), now.since(since));
         match loss {
             None => {
-                tracing::debug!(%key, token, ?held, "released");
+                super::debug!(%key, token, ?held, "released");
                 emit::seconds(series!(HOLD, "end" => "released"), held);
             }
             Some(loss) => {
-                tracing::warn!(%key, token, ?held, cause = loss.name(), "lease lost: {loss}");
+                super::warn!(%key, token, ?held, cause = loss.name(), "lease lost: {loss}");
                 emit::seconds(series!(HOLD, "end" => "lost"), held);
                 lost(loss);
             }

@@ -113,6 +113,8 @@ metrics! {
         "Attempts to make a lost connection again.",
     CLOCK_STEPS: Counter Count "leasehold_clock_steps_total" ["direction" &["forward", "back"]]
         "Steps of a server's wall clock.",
+    DROPPED: Counter Count "leasehold_dropped_total" ["kind" &["event", "metric"]]
+        "Events and changes of metrics that were dropped, because the log or the recorder was blocked.",
 }
 
 /// Bounds for histograms in seconds: from a fast answer to the longest lease.

@@ -24,15 +24,32 @@
 //! | `WARN` | `left locked` | an executor ended, often with `main`, before dropped guards were released |
 //! | `WARN` | `dropped as the owner` | an election that had claimed the ownership was dropped without resigning it |
 //! | `TRACE` | `renewed` | the keep-alive extended a lease |
+//! | `WARN` | `events were dropped` | the log goes on after it was blocked for too long |
+//!
+//! # From a background thread
+//! A [background thread](crate::Runtime::background) never calls a subscriber, a logger or a
+//! recorder, since these may block. Its events and metrics wait in two queues of 32,768 each, and
+//! other threads deliver them, usually within 5 ms. What finds its queue full is dropped, and
+//! counted in [`DROPPED`](metric::DROPPED). [`flush`] waits for the delivery.
+//!
+//! The code of a backend or a wrapper runs on that thread, so it logs with [`warn!`], [`info!`],
+//! [`debug!`] and [`trace!`] of this module.
 
 mod attempt;
 pub mod backend;
 mod emit;
+#[doc(hidden)]
+pub mod event;
 mod holding;
 pub mod metric;
+mod outbox;
+
+use std::time::Duration;
 
 use crate::{Effect, Error, ErrorKind, LockKey, Release, Revoked};
 
+#[doc(inline)]
+pub use crate::{__debug as debug, __info as info, __trace as trace, __warn as warn};
 pub(crate) use attempt::{AcquisitionReport, Outcome};
 pub(crate) use holding::Holding;
 pub use metric::{COUNT_BUCKETS, METRICS, Metric, MetricKind, MetricUnit, SECONDS_BUCKETS};
@@ -43,6 +60,15 @@ use emit::series;
 /// when it is made; call it yourself if the recorder is installed later.
 pub fn describe() {
     emit::describe();
+}
+
+/// Blocks until the events and metrics that background threads have reported so far are delivered,
+/// and returns whether they are. It waits for `timeout` at most for each of the two.
+///
+/// Call it before `process::exit`, or before a test reads its log. The end of `main` waits a second
+/// by itself.
+pub fn flush(timeout: Duration) -> bool {
+    event::EVENTS.flush(timeout) & emit::flush(timeout)
 }
 
 /// Counts a failed operation, and logs it. The level is `DEBUG`, since the caller gets the error
@@ -58,9 +84,9 @@ pub(crate) fn failed(operation: &'static str, key: Option<&LockKey>, error: &Err
         // After a shutdown, what the operation may have acquired is released.
         Effect::Unknown if error.kind() != ErrorKind::Closed => {
             emit::count_under(&metric::UNKNOWN, &[operation]);
-            tracing::debug!(operation, key, kind, error = cause, "effect unknown");
+            debug!(operation, key, kind, error = cause, "effect unknown");
         }
-        _ => tracing::debug!(operation, key, kind, error = cause, "operation failed"),
+        _ => debug!(operation, key, kind, error = cause, "operation failed"),
     }
 }
 
@@ -74,7 +100,7 @@ pub(crate) fn report_error<T>(
 }
 
 /// Reports that a renewal is sent, this much later than planned.
-pub(crate) fn renewing(lag: std::time::Duration) {
+pub(crate) fn renewing(lag: Duration) {
     emit::seconds(series!(RENEW_LAG), lag);
 }
 
@@ -89,7 +115,7 @@ pub(crate) enum Renewal {
 pub(crate) fn renewal(renewal: Renewal, key: &LockKey) {
     match renewal {
         Renewal::Renewed => {
-            tracing::trace!(%key, "renewed");
+            trace!(%key, "renewed");
             emit::count(series!(RENEWALS, "outcome" => "renewed"));
         }
         Renewal::Lost => emit::count(series!(RENEWALS, "outcome" => "lost")),
@@ -115,19 +141,19 @@ pub(crate) fn reaped(key: &LockKey, answer: Option<Release>, held: bool) {
 
 /// Logs that the release of a lease had no answer, and is not tried again.
 pub(crate) fn unconfirmed(key: &LockKey) {
-    tracing::warn!(%key, "release unconfirmed: the ttl will end the lease");
+    warn!(%key, "release unconfirmed: the ttl will end the lease");
 }
 
 /// Reports a lease that the backend had already ended when it was released, though it was still
 /// valid by its holder's clock.
 pub(crate) fn over_before_released(key: &LockKey) {
     holding::lost(crate::Loss::Refused);
-    tracing::warn!(%key, "lease lost: over before it was released, so others may have worked at the same time");
+    warn!(%key, "lease lost: over before it was released, so others may have worked at the same time");
 }
 
 /// Logs that the last executor ended with this many releases to send.
 pub(crate) fn left_behind(releases: usize) {
-    tracing::warn!(
+    warn!(
         releases,
         "left locked: the executor ended before dropped guards were released. Their keys come free when the locker is used again, \
          or with their ttl. Await `Guard::release`, or `Locker::shutdown` at the end of `main`"
@@ -136,7 +162,7 @@ pub(crate) fn left_behind(releases: usize) {
 
 /// Logs that the last clone of an election was dropped while it was the owner.
 pub(crate) fn dropped_as_owner(key: &LockKey) {
-    tracing::warn!(
+    warn!(
         %key,
         "dropped as the owner: the election is gone, so another process can claim it now. Keep the election in a variable while \
          you work, and end with `resign_ownership`"
@@ -145,5 +171,5 @@ pub(crate) fn dropped_as_owner(key: &LockKey) {
 
 /// Logs that an administrator took the key away.
 pub(crate) fn revoked(key: &LockKey, revoked: Revoked) {
-    tracing::info!(%key, leases = revoked.leases, "revoked");
+    info!(%key, leases = revoked.leases, "revoked");
 }

@@ -2,22 +2,25 @@
 
 use std::{
     cell::Cell,
-    sync::{Arc, OnceLock},
+    io,
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     task::Waker,
     thread::{self, ThreadId},
 };
 
 use futures::future::BoxFuture;
 use tokio::{
-    runtime::{Builder, Handle},
+    runtime::{Builder, Handle, Runtime},
     sync::mpsc,
     task::yield_now,
 };
 
 use super::{
     Spawn,
-    call::{Job, Jobs, call},
+    call::{Job, Jobs},
+    errands,
 };
+use crate::{Effect, Error, ErrorKind, Result};
 
 /// How many jobs the thread does before it turns to its sockets, timers and other tasks.
 const BATCH: usize = 128;
@@ -28,67 +31,136 @@ thread_local! {
 }
 
 /// Whether the caller runs on the thread of any background runtime.
-pub(super) fn is_on_any() -> bool {
+#[doc(hidden)]
+#[inline]
+#[must_use]
+pub fn is_on_background_thread() -> bool {
     BACKGROUND.get().is_some()
 }
 
 /// A background thread. It starts when it is first needed, and ends when this is dropped.
 #[derive(Debug, Default)]
-pub(super) struct Background(OnceLock<Thread>);
+pub(super) struct Background {
+    thread: OnceLock<Thread>,
+    starting: Mutex<()>,
+}
 
 #[derive(Debug)]
-struct Thread {
+pub(super) struct Thread {
     id: ThreadId,
-    executor: Handle,
-    jobs: Arc<Jobs>,
+    pub(super) executor: Handle,
+    pub(super) jobs: Arc<Jobs>,
+    process: forkguard::Guard,
 }
 
 impl Background {
-    fn thread(&self) -> &Thread {
-        self.0.get_or_init(|| {
-            Thread::start().unwrap_or_else(|error| {
-                panic!("Leasehold can't start its background thread: {error}")
-            })
-        })
+    /// The thread, which is started if need be. A start that has failed is tried again.
+    #[inline]
+    pub(super) fn thread(&self) -> Result<&Thread> {
+        match self.thread.get() {
+            Some(thread) if !thread.is_parents() => Ok(thread),
+            Some(_) => Err(forked()),
+            None => self.start(),
+        }
     }
 
-    /// Whether the caller runs on this thread.
-    pub(super) fn is_here(&self) -> bool {
-        BACKGROUND.get() == Some(self.thread().id)
+    #[cold]
+    fn start(&self) -> Result<&Thread> {
+        let _starting = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(thread) = self.thread.get() {
+            return Ok(thread);
+        }
+        let thread = Thread::start().map_err(|error| {
+            let message = format!("can't start the background thread: {error}");
+            Error::new(ErrorKind::Unavailable, Effect::None, message)
+        })?;
+        errands::wait_at_the_end();
+        Ok(self.thread.get_or_init(|| thread))
     }
 
-    pub(super) fn executor(&self) -> &Handle {
-        &self.thread().executor
+    /// The thread, for a caller that can't return an error.
+    pub(super) fn expect_thread(&self) -> &Thread {
+        self.thread().unwrap_or_else(|error| panic!("Leasehold: {error}"))
     }
 
-    /// Runs `task` on the thread, as [`Runtime::run`](super::Runtime::run) says.
-    pub(super) fn run<F>(&self, task: F) -> impl Future<Output = F::Output>
-    where
-        F: Future<Output: Send> + Unpin + Send + 'static,
-    {
-        let Thread { jobs, executor, .. } = self.thread();
-        call(task, jobs, executor)
+    /// Whether the thread was started before a fork, and so is missing in this process.
+    #[inline]
+    pub(super) fn is_parents(&self) -> bool {
+        self.thread.get().is_some_and(Thread::is_parents)
     }
+}
+
+#[cold]
+fn forked() -> Error {
+    let message = "this locker or backend belongs to the parent process: connect after the fork";
+    Error::new(ErrorKind::Closed, Effect::None, message)
 }
 
 impl Spawn for Background {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        let _it_lives_as_long_as_self = self.thread().jobs.send(Job::Spawn(task));
+        if let Ok(thread) = self.thread() {
+            let _it_lives_as_long_as_self = thread.jobs.send(Job::Spawn(task));
+        }
+    }
+
+    fn can_spawn(&self) -> bool {
+        self.thread().is_ok()
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        if self.is_parents() {
+            // Its drop would take locks that the parent's thread may have held at the fork.
+            std::mem::forget(self.thread.take());
+        }
     }
 }
 
 impl Thread {
-    fn start() -> std::io::Result<Self> {
+    fn start() -> io::Result<Self> {
+        // Tokio needs up to six file descriptors, and panics if only some of them are left.
+        drop((io::pipe()?, io::pipe()?, io::pipe()?));
         let runtime =
             Builder::new_current_thread().enable_all().thread_name("leasehold-blocking").build()?;
         let (executor, (jobs, sent)) = (runtime.handle().clone(), mpsc::unbounded_channel());
         let dispatcher = executor.spawn(dispatch(sent));
+        let runtime = Detached(Some(runtime));
         let thread = thread::Builder::new().name("leasehold".to_owned()).spawn(move || {
             BACKGROUND.set(Some(thread::current().id()));
-            drop(runtime.block_on(dispatcher));
-            runtime.shutdown_background();
+            runtime.run(dispatcher);
         })?;
-        Ok(Self { id: thread.thread().id(), executor, jobs: Arc::new(jobs) })
+        let (id, process) = (thread.thread().id(), forkguard::new());
+        Ok(Self { id, executor, jobs: Arc::new(jobs), process })
+    }
+
+    /// Whether the caller runs on this thread.
+    pub(super) fn is_here(&self) -> bool {
+        BACKGROUND.get() == Some(self.id)
+    }
+
+    /// Whether this process is a fork of the one that has the thread. It costs no system call.
+    #[inline]
+    pub(super) fn is_parents(&self) -> bool {
+        self.process.clone().detected_fork()
+    }
+}
+
+/// A runtime whose drop does not wait. If its thread can't be started, it may be dropped within a
+/// task, where tokio's own drop would panic.
+struct Detached(Option<Runtime>);
+
+impl Detached {
+    fn run(self, task: impl Future) {
+        drop(self.0.as_ref().map(|runtime| runtime.block_on(task)));
+    }
+}
+
+impl Drop for Detached {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 

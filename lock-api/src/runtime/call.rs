@@ -16,7 +16,10 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use tokio::{runtime::Handle, sync::mpsc, task::unconstrained};
+use tokio::{sync::mpsc, task::unconstrained};
+
+use super::background::Thread;
+use crate::observe::event::Parent;
 
 /// What the thread has to do, in this order. Spawning from another thread would take a system call
 /// for each task, even while this one is awake.
@@ -46,17 +49,21 @@ struct State<F: Future> {
     task: Option<F>,
     output: Option<thread::Result<F::Output>>,
     caller: Option<Waker>,
+    /// The span of the caller, who also drops it.
+    parent: Parent,
 }
 
-/// Has `task` polled by the thread that does these `jobs` on this `executor`.
-pub(super) async fn call<F>(task: F, jobs: &Arc<Jobs>, executor: &Handle) -> F::Output
+/// Has `task` polled by `thread`, as [`Runtime::run`](super::Runtime::run) says.
+pub(super) async fn call<F>(task: F, thread: &Thread) -> F::Output
 where
     F: Future<Output: Send> + Unpin + Send + 'static,
 {
     let caller = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-    let state = Mutex::new(State { task: Some(task), output: None, caller: Some(caller) });
-    let call = Arc::new(Call { state, is_queued: false.into(), jobs: Arc::downgrade(jobs) });
-    let (caller, mut is_sent) = (Caller { call, executor }, false);
+    let (caller, parent) = (Some(caller), Parent::current());
+    let state = Mutex::new(State { task: Some(task), output: None, caller, parent });
+    let call =
+        Arc::new(Call { state, is_queued: false.into(), jobs: Arc::downgrade(&thread.jobs) });
+    let (caller, mut is_sent) = (Caller { call, thread }, false);
     let output = poll_fn(|context| {
         // Without a look at the state, which the thread is about to lock.
         if !std::mem::replace(&mut is_sent, true) {
@@ -93,10 +100,10 @@ impl<F: Future<Output: Send> + Unpin + Send + 'static> Due for Call<F> {
         // A swap, so that the poll sees what was done before each wake that found the call queued.
         self.is_queued.swap(false, Ordering::AcqRel);
         let waker = Waker::from(Arc::clone(&self));
-        let mut state = self.state();
+        let state = &mut *self.state();
         // Taken out, so that a panic of its drop is caught too.
         let mut task = state.task.take()?;
-        let polled = catch_unwind(AssertUnwindSafe(|| {
+        let poll = AssertUnwindSafe(|| {
             // All calls share the budget of one task of tokio. A call that found it used up could
             // be overtaken by a later one.
             let polled =
@@ -107,8 +114,8 @@ impl<F: Future<Output: Send> + Unpin + Send + 'static> Due for Call<F> {
                 drop(task);
             }
             polled
-        }));
-        state.output = Some(match polled {
+        });
+        state.output = Some(match state.parent.around(|| catch_unwind(poll)) {
             Ok(Poll::Pending) => return None,
             Ok(Poll::Ready(output)) => Ok(output),
             Err(panic) => Err(panic),
@@ -120,18 +127,23 @@ impl<F: Future<Output: Send> + Unpin + Send + 'static> Due for Call<F> {
 /// The caller's side of a call.
 struct Caller<'a, F: Future> {
     call: Arc<Call<F>>,
-    executor: &'a Handle,
+    thread: &'a Thread,
 }
 
 impl<F: Future> Drop for Caller<'_, F> {
     /// The task or its output is dropped here and not later on the thread, so that it has cleaned
     /// up before whatever its caller does next.
     fn drop(&mut self) {
+        if self.thread.is_parents() {
+            // The task may have sockets, which this process shares with its parent.
+            return std::mem::forget(Arc::clone(&self.call));
+        }
         let mut state = self.call.state();
         let (task, output, _caller) = (state.task.take(), state.output.take(), state.caller.take());
+        let _parent = std::mem::take(&mut state.parent);
         drop(state);
         if task.is_some() || output.is_some() {
-            let _entered = self.executor.enter();
+            let _entered = self.thread.executor.enter();
             drop((task, output));
         }
     }

@@ -7,6 +7,8 @@ use std::{
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
+use super::OsEntropy;
+
 /// A source of random bytes.
 pub trait Entropy: Debug + Send + Sync + 'static {
     /// Fills `bytes`.
@@ -38,14 +40,39 @@ impl SeededEntropy {
     /// A new source, whose seed is drawn from `other`. It is as random, and faster.
     #[must_use]
     pub fn drawn_from(other: &dyn Entropy) -> Self {
-        let mut seed = [0; 32];
-        other.fill(&mut seed);
-        Self(Mutex::new(StdRng::from_seed(seed)))
+        Self(Mutex::new(seeded_from(other)))
     }
+}
+
+fn seeded_from(other: &dyn Entropy) -> StdRng {
+    let mut seed = [0; 32];
+    other.fill(&mut seed);
+    StdRng::from_seed(seed)
 }
 
 impl Entropy for SeededEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(bytes);
+    }
+}
+
+/// Random bytes with a seed from the operating system, and a new one after a fork. Otherwise both
+/// processes would draw the same lease ids, and a backend would take them for one holder.
+#[derive(Debug)]
+pub(super) struct ProcessEntropy(Mutex<(StdRng, forkguard::Guard)>);
+
+impl ProcessEntropy {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new((seeded_from(&OsEntropy), forkguard::new())))
+    }
+}
+
+impl Entropy for ProcessEntropy {
+    fn fill(&self, bytes: &mut [u8]) {
+        let (numbers, process) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if process.detected_fork() {
+            *numbers = seeded_from(&OsEntropy);
+        }
+        numbers.fill_bytes(bytes);
     }
 }

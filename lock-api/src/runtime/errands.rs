@@ -1,10 +1,14 @@
 //! Lets a thread wait at its end for what it has left to the background thread. The process ends
-//! with `main`, and would cut off the releases of the guards that `main` has just dropped.
+//! with `main`, and would cut off the releases of the guards that `main` has just dropped, and the
+//! last events.
 
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
+
+use super::is_on_background_thread;
+use crate::observe;
 
 /// How long a thread waits for its errands at most.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,7 +38,13 @@ impl Errand {
     }
 }
 
-/// Blocks until the calling thread has no open errand, for a moment at most.
+/// Makes the calling thread [`wait`] when it ends.
+pub(super) fn wait_at_the_end() {
+    let _is_ending = OF_THIS_THREAD.try_with(|_| {});
+}
+
+/// Blocks until the calling thread has no open errand and the events so far are delivered, for a
+/// moment at most.
 pub(super) fn wait() {
     let _has_waited_at_its_end = OF_THIS_THREAD.try_with(|own| own.0.wait());
 }
@@ -46,6 +56,7 @@ impl Errands {
 
     fn wait(&self) {
         drop(self.none_open.wait_timeout_while(self.open(), TIMEOUT, |open| *open > 0));
+        observe::flush(TIMEOUT);
     }
 }
 
@@ -61,6 +72,8 @@ impl Drop for Errand {
 
 impl Drop for AwaitedOnDrop {
     fn drop(&mut self) {
-        self.0.wait();
+        if !is_on_background_thread() {
+            self.0.wait();
+        }
     }
 }

@@ -11,16 +11,17 @@ mod system;
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use tracing::Instrument as _;
 
+#[doc(hidden)]
+pub use background::is_on_background_thread;
 pub use entropy::{Entropy, SeededEntropy};
 pub(crate) use errands::Errand;
 pub(crate) use exclusive::Exclusive;
 pub use spawn::{Spawn, TokioSpawn};
 pub use system::{OsEntropy, SystemClock, wall_clock};
 
-use self::{background::Background, system::BackgroundClock};
-use crate::{Clock, LeaseId, Sleep, Timestamp, VirtualClock};
+use self::{background::Background, entropy::ProcessEntropy, system::BackgroundClock};
+use crate::{Clock, LeaseId, Result, Sleep, Timestamp, VirtualClock};
 
 /// Clock, randomness and task spawner, given to everything that needs one of them.
 ///
@@ -46,16 +47,14 @@ impl Runtime {
     }
 
     /// Tokio's clock, tokio's tasks, and randomness fit for secrets, with a seed from the operating
-    /// system.
-    ///
-    /// If your process forks, create this after the fork, or the backend that creates it. Otherwise
-    /// both processes draw the same lease ids, and the backend takes them for one holder.
+    /// system. A forked process draws a new seed.
     #[must_use]
     pub fn tokio() -> Self {
-        // The seed is not from the thread's generator: a forked process has a copy of that, so even
-        // a runtime that is made after the fork would repeat its numbers.
-        let entropy = SeededEntropy::drawn_from(&OsEntropy);
-        Self::new(Arc::new(SystemClock::new()), Arc::new(entropy), Arc::new(TokioSpawn))
+        Self::new(
+            Arc::new(SystemClock::new()),
+            Arc::new(ProcessEntropy::new()),
+            Arc::new(TokioSpawn),
+        )
     }
 
     /// The real clock, randomness as that of [`tokio`](Self::tokio), and a thread of its own for
@@ -64,15 +63,19 @@ impl Runtime {
     ///
     /// The thread starts when it is first needed, and ends with the last clone of this runtime, so
     /// a task that must finish keeps a clone. Backends share a thread if you give them clones. It
-    /// does not follow tokio's paused time, and does not see a tracing subscriber or a metrics
-    /// recorder that is set for another thread only. If your process forks, create this after the
-    /// fork.
+    /// does not follow tokio's paused time, and its events and metrics go to the global subscriber
+    /// and recorder, [through a queue](crate::observe#from-a-background-thread).
+    ///
+    /// A fork does not copy the thread. If it had started, the child's operations fail with
+    /// [`Closed`](crate::ErrorKind::Closed), and in the child every lease and every wait is over.
+    /// The parent keeps its leases.
     ///
     /// A thread that has dropped guards waits for their releases when it ends, or when it drops the
     /// last clone of their locker outside of a tokio task: for a second at most.
     ///
     /// # Panics
-    /// At its first use, if the operating system refuses to start a thread.
+    /// [`run`](Self::run) panics where [`ready`](Self::ready) fails, and so does a sleep if the
+    /// thread can't be started.
     #[must_use]
     pub fn background() -> Self {
         let thread = Arc::new(Background::default());
@@ -121,6 +124,20 @@ impl Runtime {
 
     pub(crate) const fn is_for_mocks(&self) -> bool {
         self.for_mocks
+    }
+
+    /// Checks that tasks and timers can run, and starts the thread of a
+    /// [`background`](Self::background) runtime if need be. A backend calls this before it connects
+    /// and before each operation. After the start it takes no system call.
+    ///
+    /// # Errors
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable): the operating system refuses a thread or
+    ///   file descriptors. The next call tries again.
+    /// - [`Closed`](crate::ErrorKind::Closed): this process was forked after the thread had
+    ///   started.
+    #[inline]
+    pub fn ready(&self) -> Result<()> {
+        self.background.as_deref().map_or(Ok(()), |background| background.thread().map(drop))
     }
 
     /// The clock.
@@ -176,6 +193,8 @@ impl Runtime {
     /// A backend with a server runs each operation through this. The operation can then use tokio's
     /// sockets and timers under any executor, and a caller whose thread is blocked holds up nobody
     /// who shares a connection or a mutex with it. Tasks start in the order of their first polls.
+    /// The events of [`observe::warn!`](crate::observe::warn) and its siblings keep the caller's
+    /// span as their parent.
     ///
     /// # Cancellation safety
     /// As if `task` were awaited directly: it is dropped before the drop of this future returns.
@@ -187,8 +206,9 @@ impl Runtime {
         // At once: an `async fn` would copy the task, which is large, into each future around it.
         let task = Box::pin(task);
         async move {
-            match self.background.as_deref().filter(|thread| !thread.is_here()) {
-                Some(thread) => thread.run(task.in_current_span()).await,
+            let thread = self.background.as_deref().map(Background::expect_thread);
+            match thread.filter(|thread| !thread.is_here()) {
+                Some(thread) => call::call(task, thread).await,
                 None => task.await,
             }
         }
@@ -197,7 +217,7 @@ impl Runtime {
     /// Whether this runtime's tasks are on a background thread, and the caller is one of the
     /// program's own threads.
     fn takes_errands(&self) -> bool {
-        self.background.is_some() && !background::is_on_any()
+        self.background.as_ref().is_some_and(|it| !it.is_parents()) && !is_on_background_thread()
     }
 
     /// Makes the calling thread wait at its end until the returned value is dropped, if tasks run

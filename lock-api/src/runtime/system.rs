@@ -16,6 +16,7 @@ use std::{
 };
 
 use rand::{Rng, rand_core::UnwrapErr, rngs::SysRng};
+use tokio::task::unconstrained;
 
 use super::{Background, Entropy};
 use crate::{Clock, Sleep, Timestamp};
@@ -114,6 +115,10 @@ impl BackgroundClock {
 
 impl Clock for BackgroundClock {
     fn now(&self) -> Timestamp {
+        if self.0.thread.is_parents() {
+            // This process has no timers, and none of the leases. So every wait and lease is over.
+            return Timestamp::MAX;
+        }
         // The boot-time clock is the monotonic one plus the suspended time, in one reading.
         let since_boot = boot_time().zip(self.0.boot_origin);
         let elapsed = since_boot.map(|(now, origin)| now.saturating_sub(origin));
@@ -128,11 +133,17 @@ impl Clock for BackgroundClock {
                 if left.is_zero() {
                     return;
                 }
-                let sleep = {
-                    let _entered = clock.0.thread.executor().enter();
-                    tokio::time::sleep(left.min(SLICE))
-                };
-                sleep.await;
+                let thread = clock.0.thread.expect_thread();
+                let mut sleep = pin!({
+                    let _entered = thread.executor.enter();
+                    // Under a `block_on` within a task, tokio's budget is never refilled.
+                    unconstrained(tokio::time::sleep(left.min(SLICE)))
+                });
+                poll_fn(|context| match thread.is_parents() {
+                    true => Poll::Ready(()),
+                    false => sleep.as_mut().poll(context),
+                })
+                .await;
             }
         })
     }

@@ -5,7 +5,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
-use tokio::sync::{self, OwnedMutexGuard};
+use tokio::{
+    sync::{self, OwnedMutexGuard},
+    task::unconstrained,
+};
 
 use crate::LockKey;
 
@@ -73,7 +76,8 @@ impl<H> Slots<H> {
 impl<H> SlotRef<H> {
     /// Waits until no other task of the scope is taking the key.
     pub(super) fn lock(&self) -> impl Future<Output = SlotLock> + use<H> {
-        Arc::clone(&self.slot.lock).lock_owned()
+        // Under a `block_on` within a task, tokio's budget is never refilled.
+        unconstrained(Arc::clone(&self.slot.lock).lock_owned())
     }
 
     /// As [`lock`](Self::lock) without waiting; `None` if another task is taking the key.

@@ -1,8 +1,8 @@
 //! What a request for several keys holds while it waits for the others.
 
-use std::{error::Error as _, time::Duration};
+use std::{error::Error as _, pin::pin, time::Duration};
 
-use futures::future::{join_all, select_all};
+use futures::future::{Either, join_all, select, select_all};
 
 use crate::{
     Effect, Error, ErrorKind, Guard, LockBackend, LockKey, Loss, Result, Runtime, Timestamp,
@@ -63,12 +63,13 @@ impl<B: LockBackend + ?Sized> Kept<B> {
                 self.renew().await;
             }
         };
-        tokio::select! {
-            biased;
+        // Not tokio's `select!`, which hangs under a `block_on` within a task without budget.
+        match select(lost, select(pin!(next), pin!(renewing))).await {
             // The request for the next key may still take effect.
-            (loss, index, _) = lost => Err(lost_early(&keys[index], loss, Effect::Unknown)),
-            answer = next => answer,
-            never = renewing => never,
+            Either::Left(((loss, index, _), _)) => {
+                Err(lost_early(&keys[index], loss, Effect::Unknown))
+            }
+            Either::Right((answer, _)) => answer.factor_first().0,
         }
     }
 

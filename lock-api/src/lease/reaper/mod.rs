@@ -217,6 +217,7 @@ pub(crate) async fn release_all<B: LockBackend + ?Sized>(
     id: LeaseId,
     timeout: Duration,
 ) -> Result<Release> {
+    runtime.ready()?;
     let releasing = async {
         if let [key] = keys {
             return backend.release(key, id).await;

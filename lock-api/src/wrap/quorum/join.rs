@@ -168,7 +168,7 @@ async fn wait_for(absent: Weak<Absent>, connect: Connect, runtime: Runtime) {
                 let mut why = absent.why.lock().unwrap_or_else(PoisonError::into_inner);
                 // Logged once for each cause.
                 if !error.is_retryable() && error.message() != why.message() {
-                    tracing::warn!(%error, "a server of the quorum can't be used");
+                    crate::observe::warn!(%error, "a server of the quorum can't be used");
                 }
                 *why = error;
             }

@@ -1,0 +1,172 @@
+//! How events and metrics leave a background thread.
+//!
+//! A subscriber or a recorder may block, on a full pipe or a locked stdout. A background thread
+//! must not, since it renews leases and has every timer. So it leaves its reports in a bounded
+//! queue, and another thread delivers them.
+
+use std::{
+    mem,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::{Condvar, Mutex, MutexGuard, PoisonError},
+    thread,
+    time::Duration,
+};
+
+/// How many reports wait at most. Further ones are dropped and counted.
+const CAPACITY: usize = 32_768;
+
+/// The pause after a delivery. Reports gather meanwhile, without a system call for each.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// The thread ends after this time without a report.
+const IDLE: Duration = Duration::from_secs(60);
+
+/// An event, or a change of a metric.
+pub(super) trait Report: Send + 'static {
+    /// The name of the thread that delivers these.
+    const THREAD: &str;
+
+    fn deliver(self);
+
+    /// Reports that this many were dropped, once deliveries go on.
+    fn were_dropped(count: u64);
+}
+
+/// The reports of one kind, of all background threads.
+pub(super) struct Outbox<R> {
+    state: Mutex<State<R>>,
+    has_work: Condvar,
+    has_delivered: Condvar,
+}
+
+struct State<R> {
+    queue: Vec<R>,
+    posted: u64,
+    delivered: u64,
+    dropped: u64,
+    /// For how long flushes have waited since the last delivery.
+    waited_in_vain: Duration,
+    courier: Courier,
+    process: Option<forkguard::Guard>,
+}
+
+/// The thread that delivers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Courier {
+    Absent,
+    /// It must be woken for a new report.
+    Idle,
+    Busy,
+}
+
+impl<R> State<R> {
+    const EMPTY: Self = Self {
+        queue: Vec::new(),
+        posted: 0,
+        delivered: 0,
+        dropped: 0,
+        waited_in_vain: Duration::ZERO,
+        courier: Courier::Absent,
+        process: None,
+    };
+}
+
+impl<R: Report> Outbox<R> {
+    pub(super) const fn new() -> Self {
+        let state = Mutex::new(State::EMPTY);
+        Self { state, has_work: Condvar::new(), has_delivered: Condvar::new() }
+    }
+
+    /// Queues a report. Returns `false` if it was dropped, since the queue is full.
+    pub(super) fn post(&'static self, report: R) -> bool {
+        let mut state = self.state();
+        let has_room = state.queue.len() < CAPACITY;
+        if has_room {
+            self.push(state, report);
+        } else {
+            state.dropped += 1;
+        }
+        has_room
+    }
+
+    /// Queues a report even if the queue is full.
+    #[cfg(feature = "metrics")]
+    pub(super) fn post_in_any_case(&'static self, report: R) {
+        self.push(self.state(), report);
+    }
+
+    fn push(&'static self, mut state: MutexGuard<'_, State<R>>, report: R) {
+        state.queue.push(report);
+        state.posted += 1;
+        match mem::replace(&mut state.courier, Courier::Busy) {
+            Courier::Busy => {}
+            Courier::Idle => self.has_work.notify_one(),
+            Courier::Absent => {
+                let thread = thread::Builder::new().name(R::THREAD.to_owned());
+                if thread.spawn(|| self.deliver()).is_err() {
+                    // The next report tries again.
+                    state.courier = Courier::Absent;
+                }
+            }
+        }
+    }
+
+    /// Waits until all that was posted so far is delivered, and returns whether it is. Calls share
+    /// their `timeout` while nothing moves, so a log that is stuck delays only the first.
+    pub(super) fn flush(&self, timeout: Duration) -> bool {
+        let state = self.state();
+        let posted = state.posted;
+        if state.delivered == posted {
+            return true;
+        }
+        self.has_work.notify_one();
+        let left = timeout.saturating_sub(state.waited_in_vain);
+        let waited = self.has_delivered.wait_timeout_while(state, left, |it| it.delivered < posted);
+        let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        if wait.timed_out() {
+            state.waited_in_vain = state.waited_in_vain.max(timeout);
+        }
+        !wait.timed_out()
+    }
+
+    fn deliver(&self) {
+        let (mut state, mut batch) = (self.state(), Vec::new());
+        while !state.queue.is_empty() {
+            mem::swap(&mut state.queue, &mut batch);
+            let (posted, dropped) = (state.posted, mem::take(&mut state.dropped));
+            drop(state);
+            // A subscriber that panics costs one report, not all later ones.
+            for report in batch.drain(..) {
+                drop(catch_unwind(AssertUnwindSafe(|| report.deliver())));
+            }
+            if dropped > 0 {
+                drop(catch_unwind(|| R::were_dropped(dropped)));
+            }
+            state = self.state();
+            (state.delivered, state.waited_in_vain) = (posted, Duration::ZERO);
+            self.has_delivered.notify_all();
+            state = self.wait_for_work(state);
+        }
+        state.courier = Courier::Absent;
+    }
+
+    fn wait_for_work<'a>(&self, state: MutexGuard<'a, State<R>>) -> MutexGuard<'a, State<R>> {
+        let paused = self.has_work.wait_timeout(state, PAUSE);
+        let (mut state, _) = paused.unwrap_or_else(PoisonError::into_inner);
+        if state.queue.is_empty() {
+            state.courier = Courier::Idle;
+        }
+        let waited = self.has_work.wait_timeout_while(state, IDLE, |it| it.queue.is_empty());
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<R>> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.process.get_or_insert_with(forkguard::new).detected_fork() {
+            // The reports and the thread are the parent's.
+            let own = State { process: state.process.take(), ..State::EMPTY };
+            mem::forget(mem::replace(&mut *state, own));
+        }
+        state
+    }
+}
