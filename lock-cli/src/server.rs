@@ -1,7 +1,9 @@
 //! Finds the server and its settings, and connects to it.
 
 use std::{
-    fs,
+    fmt::Display,
+    fs::File,
+    io::Read as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -18,6 +20,9 @@ use crate::{
 /// The prefixes of the environment variables for the connection.
 const REDIS: &str = "LEASEHOLD_REDIS_";
 const POSTGRES: &str = "LEASEHOLD_POSTGRES_";
+
+/// The size of a file that is read, at most. All the roots of a system take a quarter of a MiB.
+const MOST_MIB: u64 = 16;
 
 /// How long the program waits for a last answer of the server.
 pub(crate) const LAST_WORDS: Duration = Duration::from_millis(500);
@@ -161,7 +166,8 @@ fn checked(validated: Result<(), Error>, refuse: impl Fn(Error) -> Failure) -> R
 /// The path of a file, which the library reads again when it is renewed, or the content of a pipe.
 fn path_or_content(file: &Path) -> Result<String, Failure> {
     if let Some(path) = file.to_str().filter(|_| file.is_file()) {
-        return Ok(path.to_owned());
+        return check_size(file, file.metadata().map_or(0, |it| it.len()))
+            .map(|()| path.to_owned());
     }
     let content = read(file)?;
     if content.trim().is_empty() {
@@ -171,8 +177,25 @@ fn path_or_content(file: &Path) -> Result<String, Failure> {
 }
 
 fn read(file: &Path) -> Result<String, Failure> {
-    let text = fs::read_to_string(file);
-    text.map_err(|error| Failure::new(UNFIT, format!("can't read {}: {error}", file.display())))
+    let mut bytes = Vec::new();
+    let read =
+        File::open(file).and_then(|it| it.take((MOST_MIB << 20) + 1).read_to_end(&mut bytes));
+    check_size(file, read.map_err(|error| unreadable(file, error))? as u64)?;
+    String::from_utf8(bytes).map_err(|_| unreadable(file, "it is not text in UTF-8"))
+}
+
+fn check_size(file: &Path, bytes: u64) -> Result<(), Failure> {
+    if bytes > MOST_MIB << 20 {
+        return Err(unreadable(
+            file,
+            format_args!("it is larger than the limit of {MOST_MIB} MiB"),
+        ));
+    }
+    Ok(())
+}
+
+fn unreadable(file: &Path, why: impl Display) -> Failure {
+    Failure::new(UNFIT, format!("can't read {}: {why}", file.display()))
 }
 
 /// Whether a url has a password, as `redis://user:password@host` or

@@ -63,9 +63,23 @@ pub(crate) fn say_aside(line: String) {
 
 /// Prints a line on stderr that begins with the name of this program.
 pub(crate) fn say(line: impl Display) {
-    // The line is one write, so that output of the command can't split it.
-    let line = format!("leasehold: {line}\n");
-    let _nobody_reads = std::io::stderr().write_all(line.as_bytes());
+    say_lines([line.to_string().as_str()]);
+}
+
+/// Control characters are escaped: a name that a user gave must not steer the terminal.
+fn say_lines<'a>(lines: impl IntoIterator<Item = &'a str>) {
+    let mut text = "leasehold: ".to_owned();
+    for line in lines {
+        for character in line.chars() {
+            match character.is_control() {
+                true => text.extend(character.escape_default()),
+                false => text.push(character),
+            }
+        }
+        text.push('\n');
+    }
+    // The text is one write, so that output of the command can't split it.
+    let _nobody_reads = std::io::stderr().write_all(text.as_bytes());
 }
 
 /// Why the program ends without success.
@@ -107,7 +121,8 @@ impl Failure {
         }
         let text = refused.to_string();
         let text = text.strip_prefix("error: ").unwrap_or(&text);
-        Err(Self::new(USAGE, text.trim_end()))
+        say_lines(text.trim_end().lines());
+        Err(Self::silent(USAGE))
     }
 
     /// A setting from the environment, or from a file, that is refused.

@@ -134,3 +134,18 @@ fn a_command_that_would_wait_for_itself_is_refused() {
     assert!(ended.err.contains("wait for itself"), "{}", ended.err);
     assert_eq!(place.run(&["run", "k", leasehold, "run", "another", "true"]).status, 0);
 }
+
+#[test]
+fn a_name_is_shown_as_text_and_an_endless_file_is_refused() {
+    let place = Place::new();
+    for (args, status, words) in [
+        (&["run", "k", "no\x1b[2J\nsuch"][..], 127, r"can't run no\u{1b}[2J\nsuch: "),
+        (&["list", "--url-file", "no\rsuch"], 78, r"can't read no\rsuch: "),
+        (&["list", "--url-file", "/dev/zero"], 78, "larger than the limit of 16 MiB"),
+        (&["list", "--url", "postgres://127.0.0.1:1/", "--cacert", "/dev/zero"], 78, "16 MiB"),
+    ] {
+        let ended = place.run(args);
+        assert!(ended.status == status && ended.err.contains(words), "{ended:?}");
+        assert_eq!(ended.err.lines().count(), 1);
+    }
+}
