@@ -1,6 +1,9 @@
 //! What the library logs, as lines on stderr, for `--verbose` and for services.
 
-use std::fmt::{self, Write as _};
+use std::{
+    cell::RefCell,
+    fmt::{self, Write as _},
+};
 
 use tracing::{
     Event, Level, Metadata, Subscriber,
@@ -19,6 +22,25 @@ pub(crate) fn show_warnings() {
     let _there_is_one = tracing::subscriber::set_global_default(registry().with(Lines));
 }
 
+thread_local! {
+    static HELD_BACK: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
+}
+
+/// Keeps the lines of this thread until the returned value is dropped. The thread that watches a
+/// command must not block on stderr.
+pub(crate) fn hold_back() -> HeldBack {
+    HELD_BACK.set(Some(Vec::new()));
+    HeldBack(())
+}
+
+pub(crate) struct HeldBack(());
+
+impl Drop for HeldBack {
+    fn drop(&mut self) {
+        HELD_BACK.take().into_iter().flatten().for_each(say);
+    }
+}
+
 struct Lines;
 
 impl<S: Subscriber> Layer<S> for Lines {
@@ -29,7 +51,11 @@ impl<S: Subscriber> Layer<S> for Lines {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut line = Line::default();
         event.record(&mut line);
-        say(format_args!("{}{}", line.message, line.fields));
+        let line = line.message + &line.fields;
+        HELD_BACK.with_borrow_mut(|held_back| match held_back {
+            Some(lines) => lines.push(line),
+            None => say(line),
+        });
     }
 }
 

@@ -25,6 +25,7 @@ fn main() -> ExitCode {
         Ok(cli) => execute(cli),
         Err(refused) => Failure::unread(&refused),
     };
+    leasehold::observe::flush(server::LAST_WORDS);
     ExitCode::from(ended.unwrap_or_else(|failure| failure.report()))
 }
 

@@ -127,6 +127,11 @@ pub(crate) struct Program {
     /// Keep KEY until what COMMAND leaves in the background has ended too
     #[arg(long)]
     pub(crate) wait_for_all: bool,
+
+    /// Pass signals on to the first process of COMMAND alone, so that a service can reload or drain
+    /// its workers. A lost lease still ends all of them
+    #[arg(long)]
+    pub(crate) signal_first: bool,
 }
 
 /// How the lease is held.
@@ -150,8 +155,8 @@ pub(crate) struct Lease {
     pub(crate) verbose: bool,
 }
 
-/// Ends a command when standard input ends. `run` starts it under a name of its own, for the case
-/// that it is killed.
+/// The guardian of a command. `run` starts it under a name of its own, for the case that it is
+/// killed or stands still.
 #[cfg(unix)]
 #[derive(Debug, clap::Parser)]
 pub(crate) struct Guard {

@@ -44,7 +44,7 @@ async fn hold(terms: &Terms, program: &Program, server: &Server) -> Result<u8, F
         crate::log::show_warnings();
     }
     let settings = server.config()?;
-    let mut signals = Signals::listen()?;
+    let mut signals = Signals::listen(program.signal_first)?;
     let runtime = Runtime::tokio();
     let away = |error: &Error| {
         if terms.verbose || terms.again {
@@ -105,15 +105,20 @@ async fn run_under_lease(
 ) -> Result<Ended, Failure> {
     let runtime = locker.runtime();
     let (since, token) = (runtime.now(), guard.token());
-    let ended = match start(program, &guard, signals, terms.kill_after) {
-        Ok(job) => {
+    let held_back = crate::log::hold_back();
+    // This process may have been stopped since the grant.
+    let started = guard.is_valid().then(|| start(program, &guard, signals, terms.kill_after));
+    let ended = match started {
+        None => Ok((End::Stopped { loss: Some(Loss::Expired), wholly: true }, None)),
+        Some(Ok(job)) => {
             let watched = Watched::new(job, &guard, signals, terms, runtime);
             watched.until_end().await.map_err(|error| Failure::system("lost the command", &error))
         }
-        Err(failure) => Err(failure),
+        Some(Err(failure)) => Err(failure),
     };
     let (held, valid_until) = (runtime.now().since(since), guard.valid_until());
     let released = guard.release().await;
+    drop(held_back);
     let key = &terms.key;
     if terms.verbose {
         say(format_args!("held `{key}` for {}, token {token}", show::span(held)));

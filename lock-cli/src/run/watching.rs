@@ -2,7 +2,7 @@
 
 use std::{io, process::ExitStatus, time::Duration};
 
-use leasehold::{Guard, Loss, Runtime};
+use leasehold::{Guard, Loss, Runtime, Timestamp};
 
 use super::{
     system::{Job, Received, Signals},
@@ -15,6 +15,9 @@ pub(super) const LOOK: Duration = Duration::from_millis(20);
 
 /// After this time the processes that are still waited for are named, and checked less often.
 const LONG: Duration = Duration::from_secs(1);
+
+/// A command that outlives a HUP by this time has reloaded, and was not cut off.
+const RELOAD: Duration = Duration::from_secs(5);
 
 /// How a command ended.
 #[derive(Debug)]
@@ -43,6 +46,8 @@ pub(super) struct Watched<'a> {
     runtime: &'a Runtime,
     /// The last signal that has asked the command to end.
     asked: Option<Received>,
+    /// The last HUP, and when it came. It has asked for the end only if the command ends soon.
+    hangup: Option<(Received, Timestamp)>,
 }
 
 impl<'a> Watched<'a> {
@@ -53,7 +58,7 @@ impl<'a> Watched<'a> {
         terms: &'a Terms,
         runtime: &'a Runtime,
     ) -> Self {
-        Self { job, guard, signals, terms, runtime, asked: None }
+        Self { job, guard, signals, terms, runtime, asked: None, hangup: None }
     }
 
     /// Waits until the command ends, and stops it if its lease is about to end. Also returns the
@@ -62,7 +67,10 @@ impl<'a> Watched<'a> {
         let (lost, expiring) = (self.guard.lost(), self.guard.expiring());
         let end = tokio::select! {
             biased;
-            end = self.ends_itself() => end?,
+            end = self.ends_itself() => match end? {
+                _ if self.job.was_overdue() => self.stop().await?,
+                end => end,
+            },
             _loss = lost => self.stop().await?,
             () = expiring => self.stop().await?,
         };
@@ -71,6 +79,8 @@ impl<'a> Watched<'a> {
 
     async fn ends_itself(&mut self) -> io::Result<End> {
         let status = self.first_ended().await?;
+        let recent = self.hangup.filter(|(_, at)| self.runtime.now().since(*at) < RELOAD);
+        self.asked = self.asked.or(recent.map(|(hangup, _)| hangup));
         // What a command leaves when it is done, it has left on purpose, such as a service. What it
         // leaves when it is cut off is its work.
         let cut_off = self.asked.is_some() || status::is_of_signal(status::of(status));
@@ -120,8 +130,6 @@ impl<'a> Watched<'a> {
                 }
                 return Ok(status);
             }
-            #[cfg(unix)]
-            self.job.follow_terminal(|| self.guard.is_valid());
             self.next_event().await;
         }
     }
@@ -145,18 +153,23 @@ impl<'a> Watched<'a> {
         }
     }
 
-    /// Waits until a process may have ended, or until a signal was passed on to the command.
+    /// Waits until a process may have ended, until a signal was passed on to the command, or until
+    /// the job must be looked after again.
     async fn next_event(&mut self) {
+        let pause = self.runtime.sleep(self.job.supervise(self.guard, self.runtime));
         tokio::select! {
             biased;
             received = self.signals.for_command() => self.pass_on(received),
             () = self.job.changed() => {}
+            () = pause => {}
         }
     }
 
     fn pass_on(&mut self, received: Received) {
         self.job.pass_on(received);
-        if received.is_ending() {
+        if received.may_be_reload() {
+            self.hangup = Some((received, self.runtime.now()));
+        } else if received.is_ending() {
             self.asked = Some(received);
         }
     }

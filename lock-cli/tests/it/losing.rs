@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{Place, RedisServer, until};
+use crate::support::{Place, RedisServer, runs, until};
 
 #[test]
 fn a_command_is_dead_before_the_next_one_starts() {
@@ -151,4 +151,24 @@ fn a_wait_is_a_bound_whatever_the_server_does() {
     gives_up(&place);
     place.server.kill();
     gives_up(&place);
+}
+
+#[test]
+fn a_full_stderr_stops_neither_the_renewals_nor_the_end_of_the_command() {
+    let mut place = Place::new();
+    let (_unread, stderr) = std::io::pipe().unwrap();
+    let job = "trap '' TERM; yes >&2 & echo $$ > pid; while :; do sleep 0.1; done";
+    let args = ["run", "--verbose", "--ttl", "6s", "-k", "0.5", "k", "-c", job];
+    let _running = place.start_with(&args, |command| {
+        command.env_remove("LEASEHOLD_REDIS_QUARANTINE").stderr(stderr);
+    });
+    let pid = place.line("pid");
+    // Long enough for a warning.
+    place.server.kill();
+    place.pass(Duration::from_millis(1_500));
+    place.server.start_again();
+    place.pass(Duration::from_secs(7));
+    assert!(runs(&pid) && place.in_use("k") == (1, 0));
+    place.server.kill();
+    until("the command has ended", || !runs(&pid));
 }

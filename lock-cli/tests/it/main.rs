@@ -7,7 +7,10 @@ mod electing;
 mod losing;
 mod operating;
 mod postgres;
+mod programs;
 mod refusing;
 mod running;
 mod signalled;
 mod support;
+#[cfg(target_os = "linux")]
+mod terminal;

@@ -106,30 +106,49 @@ fn if_leasehold_is_killed_all_of_the_command_ends_before_the_next_runs() {
     drop(next);
 }
 
-/// `setsid` takes the worker out of the group that the terminal stops.
+/// A master that reloads at HUP and drains at TERM, and a worker that any signal ends.
+const SERVICE: &str = "sleep 60 & echo $! >> workers
+    for name in HUP USR1 WINCH TERM; do trap \"echo $name >> seen\" $name; done
+    echo >> ready; until [ -e drained ]; do sleep 0.05; done; kill $!; wait";
+
 #[test]
-#[cfg(target_os = "linux")]
-fn ctrl_z_stops_the_whole_command_which_goes_on_only_under_its_lease() {
-    for (ttl, status) in [("60s", "0"), ("3s", "79")] {
-        let place = Place::new();
-        let work = "echo $$ > worker; until [ -e enough ]; do sleep 0.05; done";
-        std::fs::write(place.file("work"), work).unwrap();
-        let script = format!(
-            "set -m; $L run --ttl {ttl} k -c 'setsid sh work & wait'; echo > stopped; read; fg; echo $? > status"
-        );
-        let mut shell = place.script(true, &script);
-        let state = format!("/proc/{}/status", place.line("worker"));
-        shell.types("\x1a");
-        place.line("stopped");
-        until("the worker stops", || {
-            std::fs::read_to_string(&state).unwrap().contains("T (stopped)")
-        });
-        if status == "79" {
-            until("the lease is over", || place.in_use("k") == (0, 0));
-        } else {
-            std::fs::write(place.file("enough"), "").unwrap();
-        }
-        shell.types("\n");
-        assert_eq!(place.line("status"), status, "{}", shell.out());
+fn with_signal_first_a_service_is_reloaded_and_drained_but_a_loss_ends_all_of_it() {
+    let place = Place::new();
+    let elect = || place.start(&["elect", "--signal-first", "-k", "0.2", "k", "-c", SERVICE]);
+    let leader = elect();
+    place.line("ready");
+    let (worker, standby) = (place.line("workers"), elect());
+    until("the second stands", || place.in_use("k") == (1, 1));
+    for name in ["HUP", "USR1", "WINCH"] {
+        standby.signal(name);
+        leader.signal(name);
+        until(name, || place.read("seen").contains(name));
     }
+    assert!(runs(&worker));
+    standby.signal("TERM");
+    assert_eq!(standby.ended().signal, Some(15), "only TERM has ended its wait");
+
+    assert_eq!(place.run(&["revoke", "k"]).status, 0);
+    until("it leads again, in spite of the HUP", || place.read("ready").len() == 2);
+    assert!(!runs(&worker));
+    std::fs::write(place.file("seen"), "").unwrap();
+    leader.signal("TERM");
+    assert_eq!(place.line("seen"), "TERM");
+    assert!(runs(place.read("workers").lines().last().unwrap()));
+    std::fs::write(place.file("drained"), "").unwrap();
+    assert_eq!(leader.ended().status, 0);
+}
+
+#[test]
+fn if_leasehold_stands_still_its_command_is_killed_at_the_end_of_the_lease() {
+    let place = Place::new();
+    let running = place.start(&["run", "--ttl", "3s", "k", "-c", "echo $$ > pid; exec sleep 60"]);
+    let pid = place.line("pid");
+    place.pass(Duration::from_secs(4));
+    assert!(runs(&pid), "each renewal moves the deadline");
+    running.signal("STOP");
+    until("the command has ended", || !runs(&pid));
+    running.signal("CONT");
+    let ended = running.ended();
+    assert!(ended.status == 79 && ended.err.contains("was lost"), "{ended:?}");
 }

@@ -2,6 +2,7 @@
 
 use std::{future::pending, io, process::ExitStatus, time::Duration};
 
+use leasehold::{Guard, Runtime};
 use process_wrap::tokio::{ChildWrapper, CommandWrap, JobObject, KillOnDrop};
 use tokio::{
     process::Command,
@@ -21,7 +22,7 @@ pub(in crate::run) struct Signals {
 
 impl Signals {
     /// From now on, these keys don't end this process by themselves.
-    pub(in crate::run) fn listen() -> Result<Self, Failure> {
+    pub(in crate::run) fn listen(_for_first: bool) -> Result<Self, Failure> {
         let listen = || Ok(Self { ctrl_c: ctrl_c()?, ctrl_break: ctrl_break()? });
         listen().map_err(|error: io::Error| Failure::system("can't wait for signals", &error))
     }
@@ -58,6 +59,10 @@ impl Received {
         match self {}
     }
 
+    pub(in crate::run) const fn may_be_reload(self) -> bool {
+        match self {}
+    }
+
     pub(in crate::run) const fn has_caused(self, _status: u8) -> bool {
         match self {}
     }
@@ -85,6 +90,16 @@ impl Job {
     /// Ready when its first process has ended. Cancel safe.
     pub(in crate::run) async fn changed(&mut self) {
         let _status_has_it = self.0.inner_mut().wait().await;
+    }
+
+    /// There is no guardian and no terminal that stops, so this need not be called again.
+    pub(in crate::run) const fn supervise(&mut self, _: &Guard, _: &Runtime) -> Duration {
+        Duration::MAX
+    }
+
+    /// Never, since there is no guardian.
+    pub(in crate::run) const fn was_overdue(&mut self) -> bool {
+        false
     }
 
     /// There is nothing to pass on.

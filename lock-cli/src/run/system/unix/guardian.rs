@@ -1,18 +1,26 @@
-//! A second process, which ends the command if `leasehold` is killed. Nobody else could then end
-//! what the command has started.
+//! A second process, which ends the command if `leasehold` can't: at once if that is killed, and at
+//! the end of the lease if it stands still.
+//!
+//! The two share a socket. `leasehold` writes when the lease ends, again and again. The guardian
+//! writes one byte before it kills the command at that time.
 
 use std::{
     env,
-    io::{self, Read as _},
-    os::unix::process::CommandExt as _,
+    io::{self, ErrorKind, Read as _, Write as _},
+    os::{
+        fd::{AsFd as _, OwnedFd},
+        unix::{net::UnixStream, process::CommandExt as _},
+    },
     path::PathBuf,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::Duration,
 };
 
 use leasehold::Runtime;
-use rustix::process::{
-    Pid, Signal, getpid, kill_process, kill_process_group, test_kill_process_group,
+use process_wrap::std::{ChildWrapper, CommandWrap, ProcessSession};
+use rustix::{
+    process::{Pid, Signal, getpid, kill_process, kill_process_group, test_kill_process_group},
+    time::{ClockId, clock_gettime},
 };
 
 use super::processes::{self, Process};
@@ -22,7 +30,7 @@ use crate::{
         command::{KEY, TOKEN},
         watching::LOOK,
     },
-    status::say,
+    status::{self, say},
 };
 
 /// How often KILL is sent at most, since a process that is being started can escape it.
@@ -31,8 +39,9 @@ const KILLS: usize = 50;
 /// The guardian of a command. Dropping this ends it. If this process is killed, nothing is dropped,
 /// and the guardian ends the command.
 pub(super) struct Guardian {
-    pid: Pid,
-    process: Option<Child>,
+    /// `None` once somebody has ended it. Its number may belong to another process then.
+    process: Option<Box<dyn ChildWrapper>>,
+    socket: UnixStream,
 }
 
 impl Guardian {
@@ -53,21 +62,42 @@ impl Guardian {
             guardian.arg(format!("--started={}", first.started));
         }
         let set = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
-        // The guardian is in its own group. Otherwise a signal to the group of this process would
-        // end it too.
-        guardian.envs(set).stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0);
-        let process = guardian.spawn()?;
-        Ok(Self { pid: Pid::from_child(&process), process: Some(process) })
+        let (socket, its_socket) = UnixStream::pair()?;
+        socket.set_nonblocking(true)?;
+        guardian.envs(set).stdin(OwnedFd::from(its_socket)).stdout(Stdio::null());
+        // In a session of its own, no signal to the group of this process reaches it. This also
+        // starts it by `fork`, with this process's handlers. After a `vfork`, Ctrl-Z could stop it
+        // before its `exec`, and this process would wait for that for ever.
+        let process = CommandWrap::from(guardian).wrap(ProcessSession).spawn()?.into_inner();
+        Ok(Self { process: Some(process), socket })
     }
 
-    pub(super) const fn pid(&self) -> Pid {
-        self.pid
+    pub(super) fn pid(&self) -> Option<Pid> {
+        Pid::from_raw(self.process.as_ref()?.id().cast_signed())
     }
 
-    /// Takes note that somebody has ended it. Its number may belong to another process now.
-    pub(super) fn has_ended(mut self) {
+    /// Takes note that it has ended.
+    pub(super) fn has_ended(&mut self) {
         self.process = None;
     }
+
+    /// Has the command killed when the time that is `left` is over, unless this is called again.
+    pub(super) fn set_deadline(&mut self, left: impl FnOnce() -> Duration) {
+        // In this order, so that a pause in between makes the deadline earlier.
+        let (now, left) = (shared_clock(), left());
+        let deadline = u64::try_from((now + left).as_nanos()).unwrap_or(u64::MAX);
+        let _it_has_ended = self.socket.write_all(&deadline.to_le_bytes());
+    }
+
+    /// Whether it has killed the command at its deadline.
+    pub(super) fn has_killed(&mut self) -> bool {
+        self.socket.read(&mut [0]).is_ok_and(|bytes| bytes > 0)
+    }
+}
+
+/// A clock that shows the same in both processes, as that of a `Runtime` does not.
+fn shared_clock() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
 
 impl Drop for Guardian {
@@ -75,7 +105,7 @@ impl Drop for Guardian {
         // It is waited for, or a `leasehold` around this one would take it for a part of its
         // command.
         if let Some(process) = &mut self.process {
-            let _it_is_gone = process.kill().and_then(|()| process.wait());
+            let _it_is_gone = process.kill();
         }
     }
 }
@@ -85,32 +115,52 @@ fn own_program() -> io::Result<PathBuf> {
     if cfg!(target_os = "linux") { Ok("/proc/self/exe".into()) } else { env::current_exe() }
 }
 
-/// What the second process does. It waits for the end of the first, which closes its input.
+/// What the second process does.
 pub(crate) async fn guard(args: &Guard) -> u8 {
-    let _closed = io::stdin().read_to_end(&mut Vec::new());
+    let Ok(socket) = io::stdin().as_fd().try_clone_to_owned() else { return status::SYSTEM };
+    let (mut socket, runtime) = (UnixStream::from(socket), Runtime::tokio());
     let mut command = Orphans::of(args);
+    if deadline_passes(&mut socket) {
+        if command.signal(None) {
+            let _it_has_ended = socket.write_all(&[0]);
+            command.kill(&runtime).await;
+        }
+        return 0;
+    }
     if !command.signal(Some(Signal::TERM)) {
         return 0;
     }
-    let runtime = Runtime::tokio();
     let end = runtime.now() + args.kill_after;
     // A paused command must go on in order to end.
     command.signal(Some(Signal::CONT));
     while runtime.now() < end && command.signal(None) {
         runtime.sleep(LOOK).await;
     }
-    for _ in 0..KILLS {
-        if !command.signal(Some(Signal::KILL)) {
-            break;
-        }
-        runtime.sleep(LOOK).await;
-    }
+    command.kill(&runtime).await;
     // Last, since stderr may be a pipe that nobody reads.
     say("killed, so its command is stopped");
     0
 }
 
-/// The processes of a command whose `leasehold` is gone, so that they have no common ancestor.
+/// Waits until the latest deadline has passed. Returns `false` if the first process ends before.
+fn deadline_passes(socket: &mut UnixStream) -> bool {
+    let (mut deadline, mut message) = (Duration::MAX, [0; 8]);
+    loop {
+        // Even after the deadline, a later one may wait to be read. Long timeouts of a socket end
+        // up to an eighth too late, so the last one is short.
+        let left = deadline.saturating_sub(shared_clock());
+        let timeout = (left / 2).clamp(Duration::from_millis(1), Duration::from_secs(60));
+        match socket.set_read_timeout(Some(timeout)).and_then(|()| socket.read_exact(&mut message))
+        {
+            Ok(()) => deadline = Duration::from_nanos(u64::from_le_bytes(message)),
+            Err(error) if error.kind() != ErrorKind::WouldBlock => return false,
+            Err(_) if left.is_zero() => return true,
+            Err(_) => {}
+        }
+    }
+}
+
+/// The processes of a command. If its `leasehold` is gone, they have no common ancestor.
 struct Orphans {
     /// `None` once it is empty: its number may then belong to another group.
     group: Option<Pid>,
@@ -127,6 +177,15 @@ impl Orphans {
             group: args.group.and_then(Pid::from_raw),
             variables: [KEY, TOKEN].map(variable).into(),
             known: args.first.and_then(Pid::from_raw).zip(args.started).into_iter().collect(),
+        }
+    }
+
+    async fn kill(&mut self, runtime: &Runtime) {
+        for _ in 0..KILLS {
+            if !self.signal(Some(Signal::KILL)) {
+                break;
+            }
+            runtime.sleep(LOOK).await;
         }
     }
 

@@ -12,10 +12,11 @@ use std::{
     time::Duration,
 };
 
+use leasehold::{Guard, Runtime, Timestamp};
 use process_wrap::std::CommandWrap;
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, test_kill_process_group,
-    wait,
+    Pid, Signal, WaitOptions, getpgrp, getpid, kill_process, kill_process_group,
+    test_kill_process_group, wait,
 };
 use tokio::{
     process::Command,
@@ -26,7 +27,12 @@ use super::{
     Received, Signals,
     guardian::Guardian,
     processes::{self, Process},
+    terminal::Requests,
 };
+use crate::run::watching::LOOK;
+
+/// How long the command has to stop by itself, as an editor does after it has reset the terminal.
+const TO_STOP: Duration = Duration::from_secs(1);
 
 /// A running command, with the processes that it has started.
 pub(in crate::run) struct Job {
@@ -40,10 +46,12 @@ pub(in crate::run) struct Job {
     /// If it can't be started, there is still the signal that Linux sends to the first process.
     guardian: Option<Guardian>,
     child_changed: unix::Signal,
-    stops_by_terminal: Vec<unix::Signal>,
-    /// Whether the terminal has tried to stop this process.
-    is_asked_to_stop: bool,
-    /// Whether the first process is stopped.
+    /// Whether signals are passed on to the first process alone.
+    signals_first: bool,
+    stop_requests: Requests,
+    /// When the request to stop was first seen.
+    asked_to_stop: Option<Timestamp>,
+    /// Whether the first process is stopped, or after its end another child.
     is_stopped: bool,
 }
 
@@ -61,7 +69,7 @@ impl Job {
     ) -> io::Result<Self> {
         // Before the start: if this signal were ignored, the command's status would be lost.
         let child_changed = unix::signal(SignalKind::child())?;
-        let stops_by_terminal = signals.stops_by_terminal()?;
+        let stop_requests = signals.stops().defer()?;
         #[cfg(target_os = "linux")]
         let _orphans_are_missed_without = rustix::process::set_child_subreaper(Some(getpid()));
         let before = processes::with_descendants(|process| process.parent == Some(getpid()));
@@ -84,8 +92,9 @@ impl Job {
             strangers,
             guardian,
             child_changed,
-            stops_by_terminal,
-            is_asked_to_stop: false,
+            signals_first: signals.are_for_first(),
+            stop_requests,
+            asked_to_stop: None,
             is_stopped: false,
         })
     }
@@ -99,8 +108,7 @@ impl Job {
     /// Ready when a process of the command may have ended or stopped. Cancel safe.
     pub(in crate::run) async fn changed(&mut self) {
         poll_fn(|context| {
-            if self.stops_by_terminal.iter_mut().any(|stops| stops.poll_recv(context).is_ready()) {
-                self.is_asked_to_stop = true;
+            if self.stop_requests.poll_next(context).is_ready() {
                 return Poll::Ready(());
             }
             self.child_changed.poll_recv(context).map(drop)
@@ -108,22 +116,57 @@ impl Job {
         .await;
     }
 
-    /// If the terminal has stopped the first process, this process stops too, so that its shell
-    /// gets the terminal back. Nobody renews the lease then. So the whole command is stopped
-    /// before, and afterwards it goes on only if it `may_go_on`.
-    pub(in crate::run) fn follow_terminal(&mut self, may_go_on: impl FnOnce() -> bool) {
-        if !(self.is_asked_to_stop && self.is_stopped) {
-            return;
+    /// Tells the guardian when the lease ends, and follows the terminal. Returns how soon this must
+    /// be called again.
+    pub(in crate::run) fn supervise(&mut self, lease: &Guard, runtime: &Runtime) -> Duration {
+        let left = || lease.valid_until().since(runtime.now());
+        // After a revocation the command still gets its time to end.
+        if let Some(guardian) = self.guardian.as_mut().filter(|_| lease.is_valid()) {
+            guardian.set_deadline(left);
         }
-        (self.is_asked_to_stop, self.is_stopped) = (false, false);
+        let again = (left() / 8).max(LOOK);
+        if !self.stop_requests.any() {
+            return again;
+        }
+        let now = runtime.now();
+        let waited = now.since(*self.asked_to_stop.get_or_insert(now));
+        if self.is_stopped || waited >= TO_STOP && !self.declines_to_stop() {
+            self.stop_with_terminal(lease);
+            return Duration::ZERO;
+        }
+        again.min(TO_STOP)
+    }
+
+    /// Whether the command has received Ctrl-Z, and all of it goes on anyway.
+    fn declines_to_stop(&self) -> bool {
+        if self.stop_requests.by_access() {
+            return false;
+        }
+        self.processes().map_or(self.status.is_none(), |listed| {
+            let has_received = |it: &Process| !it.ended && it.group == Some(getpgrp());
+            listed.iter().any(has_received) && !listed.iter().any(|it| it.stopped)
+        })
+    }
+
+    /// Stops this process, so that its shell gets the terminal back. Nobody renews the lease then.
+    /// So the whole command is stopped before, and afterwards it goes on only under its lease.
+    fn stop_with_terminal(&mut self, lease: &Guard) {
         // Twice, since a process that is being started escapes the first list.
         for _ in 0..2 {
             self.signal(Signal::STOP, self.processes().as_deref());
         }
         let _always_allowed = kill_process(getpid(), Signal::STOP);
-        if may_go_on() {
+        self.stop_requests.forget();
+        if lease.is_valid() {
             self.signal(Signal::CONT, self.processes().as_deref());
         }
+        self.reap();
+        (self.asked_to_stop, self.is_stopped) = (None, false);
+    }
+
+    /// Whether the guardian has killed the command, since this process stood still.
+    pub(in crate::run) fn was_overdue(&mut self) -> bool {
+        self.guardian.as_mut().is_some_and(Guardian::has_killed)
     }
 
     /// Takes note of every child that has ended, so that none stays as a zombie.
@@ -131,7 +174,7 @@ impl Job {
         let changes = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
         while let Ok(Some((pid, status))) = wait(changes) {
             if status.stopped() || status.continued() {
-                if pid == self.first {
+                if pid == self.first || self.status.is_some() {
                     self.is_stopped = status.stopped();
                 }
                 continue;
@@ -140,7 +183,7 @@ impl Job {
                 self.status.get_or_insert(ExitStatus::from_raw(status.as_raw()));
             }
             self.strangers.retain(|stranger| *stranger != pid);
-            if let Some(guardian) = self.guardian.take_if(|guardian| guardian.pid() == pid) {
+            if let Some(guardian) = self.guardian.as_mut().filter(|it| it.pid() == Some(pid)) {
                 guardian.has_ended();
             }
         }
@@ -149,7 +192,10 @@ impl Job {
     /// Passes a signal on to the command, unless the terminal has sent it there too.
     pub(in crate::run) fn pass_on(&self, received: Received) {
         match received.signal {
-            _ if received.from_keyboard => {}
+            _ if received.from_terminal => {}
+            signal if self.signals_first && self.status.is_none() => {
+                let _another_users = kill_process(self.first, signal);
+            }
             // These have a meaning only for a program that expects them, and end any other.
             Signal::USR1 | Signal::USR2 => self.signal(received.signal, None),
             signal => self.signal(signal, self.processes().as_deref()),
@@ -190,7 +236,7 @@ impl Job {
 
     /// All processes of the command, where they can be listed.
     fn processes(&self) -> Option<Vec<Process>> {
-        let (own, guardian) = (getpid(), self.guardian.as_ref().map(Guardian::pid));
+        let (own, guardian) = (getpid(), self.guardian.as_ref().and_then(Guardian::pid));
         processes::with_descendants(|process| {
             process.parent == Some(own)
                 && Some(process.pid) != guardian

@@ -1,10 +1,11 @@
 //! The command's processes, signals that are passed on, and a guardian in case this process is
-//! killed.
+//! killed or stands still.
 
 mod guardian;
 mod job;
 mod processes;
 mod signals;
+mod terminal;
 
 pub(crate) use guardian::guard;
 pub(in crate::run) use job::Job;

@@ -14,6 +14,7 @@ pub(super) struct Process {
     pub(super) started: u64,
     /// Whether it has ended, and only waits for its parent to take note.
     pub(super) ended: bool,
+    pub(super) stopped: bool,
     name: String,
 }
 
@@ -32,6 +33,7 @@ impl Process {
             started: number(19)?,
             // A process whose first thread has ended looks the same, but has more threads.
             ended: matches!(fields[0], "Z" | "X") && number(17)? <= 1,
+            stopped: fields[0] == "T",
             name: name.escape_debug().to_string(),
         })
     }

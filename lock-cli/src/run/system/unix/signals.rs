@@ -6,20 +6,20 @@ use rustix::process::Signal;
 use signal_hook::iterator::{SignalsInfo, exfiltrator::WithRawSiginfo};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
+use super::terminal::{STOPPING, Stops};
 use crate::status::{self, Failure};
 
 /// The signals that ask a program to end.
 const ENDING: [Signal; 4] = [Signal::TERM, Signal::HUP, Signal::INT, Signal::QUIT];
 /// The signals whose meaning is up to the command.
 const OF_USERS: [Signal; 2] = [Signal::USR1, Signal::USR2];
+/// The signal for a new size of the terminal. Some services give it another meaning.
+const HARMLESS: [Signal; 1] = [Signal::WINCH];
 /// The signals that are also passed on if there is no terminal. `TSTP` pauses the command, while
 /// its lease is renewed.
 const WITHOUT_TERMINAL: [Signal; 2] = [Signal::TSTP, Signal::CONT];
-/// The signals with which a terminal stops all processes of a group: at Ctrl-Z, and when one reads
-/// in the background.
-const STOPPING: [Signal; 2] = [Signal::TSTP, Signal::TTIN];
-/// The signals that the keys of a terminal send, to the command too.
-const OF_KEYS: [Signal; 2] = [Signal::INT, Signal::QUIT];
+/// The signals that a terminal sends to the command too: by its keys, and for a new size.
+const OF_TERMINAL: [Signal; 3] = [Signal::INT, Signal::QUIT, Signal::WINCH];
 
 /// `si_code` on Linux of a signal that the kernel has sent, and not a process.
 const SI_KERNEL: i32 = 0x80;
@@ -28,8 +28,10 @@ const SI_KERNEL: i32 = 0x80;
 #[derive(Clone, Copy, Debug)]
 pub(in crate::run) struct Received {
     pub(super) signal: Signal,
-    /// Whether a key of the terminal has sent it.
-    pub(super) from_keyboard: bool,
+    /// Whether the terminal has sent it, and so to the command too.
+    pub(super) from_terminal: bool,
+    /// Whether it is a HUP that may ask for a reload: no terminal was closed.
+    may_be_reload: bool,
 }
 
 impl Received {
@@ -37,15 +39,20 @@ impl Received {
         self.signal.as_raw()
     }
 
-    /// Whether it asks the command to end.
+    /// Whether it asks the command to end, or [may](Self::may_be_reload) do so.
     pub(in crate::run) fn is_ending(self) -> bool {
         ENDING.contains(&self.signal)
+    }
+
+    /// Whether the command may take it as a request to reload, and go on.
+    pub(in crate::run) const fn may_be_reload(self) -> bool {
+        self.may_be_reload
     }
 
     /// Whether it was this signal that cut the command off, which has ended with this status as a
     /// shell reports it. A command that fails after Ctrl-C counts, whatever its status is.
     pub(in crate::run) fn has_caused(self, status: u8) -> bool {
-        status == status::of_signal(self.number()) || self.from_keyboard && status != 0
+        status == status::of_signal(self.number()) || self.from_terminal && status != 0
     }
 }
 
@@ -55,15 +62,17 @@ pub(in crate::run) struct Signals {
     arrived: SignalsInfo<WithRawSiginfo>,
     /// These only wake the task.
     streams: Vec<Stream>,
+    stops: Stops,
     terminal: bool,
+    for_first: bool,
 }
 
 impl Signals {
     /// From now on, none of these signals ends this process by itself. Those that it was started to
-    /// ignore stay ignored, so that `nohup` works.
-    pub(in crate::run) fn listen() -> Result<Self, Failure> {
-        let terminal = fs::File::open("/dev/tty").is_ok();
-        let mut all = [&ENDING[..], &OF_USERS].concat();
+    /// ignore stay ignored, so that `nohup` works. `for_first` is `--signal-first`.
+    pub(in crate::run) fn listen(for_first: bool) -> Result<Self, Failure> {
+        let terminal = has_terminal();
+        let mut all = [&ENDING[..], &OF_USERS, &HARMLESS].concat();
         if !terminal {
             all.extend(WITHOUT_TERMINAL);
         }
@@ -73,7 +82,8 @@ impl Signals {
             let arrived = SignalsInfo::new(all.clone())?;
             let streams =
                 all.map(|it| signal(SignalKind::from_raw(it))).collect::<io::Result<_>>()?;
-            Ok(Self { arrived, streams, terminal })
+            let stops = Stops::handle(not_ignored(if terminal { &STOPPING } else { &[] }))?;
+            Ok(Self { arrived, streams, stops, terminal, for_first })
         };
         signals().map_err(|error: io::Error| Failure::system("can't wait for signals", &error))
     }
@@ -83,17 +93,26 @@ impl Signals {
         self.terminal
     }
 
-    /// From now on the terminal does not stop this process, and these streams say when it tries to.
-    pub(super) fn stops_by_terminal(&self) -> io::Result<Vec<Stream>> {
-        let all = not_ignored(if self.terminal { &STOPPING } else { &[] });
-        all.map(|it| signal(SignalKind::from_raw(it))).collect()
+    pub(super) const fn stops(&self) -> &Stops {
+        &self.stops
+    }
+
+    /// Whether signals are passed on to the first process alone.
+    pub(super) const fn are_for_first(&self) -> bool {
+        self.for_first
     }
 
     /// The next signal that ends a wait in which no command runs. Cancel safe.
     pub(in crate::run) async fn next(&mut self) -> i32 {
         loop {
             let received = self.for_command().await;
-            if !WITHOUT_TERMINAL.contains(&received.signal) {
+            let signal = &received.signal;
+            // A service that does not run here has nothing to reload.
+            let is_for_service = received.may_be_reload || OF_USERS.contains(signal);
+            let goes_on = WITHOUT_TERMINAL.contains(signal)
+                || HARMLESS.contains(signal)
+                || self.for_first && is_for_service;
+            if !goes_on {
                 return received.number();
             }
         }
@@ -116,9 +135,14 @@ impl Signals {
         let signal = Signal::from_named_raw(info.si_signo)?;
         // Only Linux tells a key from `kill`.
         let by_kernel = !cfg!(target_os = "linux") || info.si_code == SI_KERNEL;
-        let from_keyboard = self.terminal && by_kernel && OF_KEYS.contains(&signal);
-        Some(Received { signal, from_keyboard })
+        let from_terminal = self.terminal && by_kernel && OF_TERMINAL.contains(&signal);
+        let may_be_reload = signal == Signal::HUP && (!self.terminal || has_terminal());
+        Some(Received { signal, from_terminal, may_be_reload })
     }
+}
+
+fn has_terminal() -> bool {
+    fs::File::open("/dev/tty").is_ok()
 }
 
 /// The numbers of these signals, without those that this process was started to ignore. That is

@@ -1,0 +1,95 @@
+//! The terminal's requests to stop this process.
+//!
+//! A stopped process renews nothing. So while a command runs, a request is only noted, and the
+//! [job](super::job) stops the whole command first.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    task::{Context, Poll},
+};
+
+use rustix::process::{Signal, getpgrp, getsid};
+use signal_hook::flag;
+use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
+
+/// The signals with which a terminal stops all processes of a group: at Ctrl-Z, and when one in the
+/// background reads from it, sets it up, or writes to it.
+pub(super) const STOPPING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+
+/// What the handlers of these signals share with this process.
+#[derive(Clone, Default)]
+pub(super) struct Stops {
+    signals: Vec<i32>,
+    /// While this is set, a signal stops this process as it does any other.
+    obeyed: Arc<AtomicBool>,
+    by_key: Arc<AtomicBool>,
+    by_access: Arc<AtomicBool>,
+}
+
+impl Stops {
+    /// Handles these of the [`STOPPING`] signals.
+    pub(super) fn handle(signals: impl Iterator<Item = i32>) -> io::Result<Self> {
+        // No shell could continue the group of the session's leader, so no terminal stops it.
+        let can_be_stopped = getsid(None) != Ok(getpgrp());
+        let signals = signals.filter(|_| can_be_stopped).collect();
+        let stops = Self { signals, obeyed: Arc::new(true.into()), ..Self::default() };
+        for &signal in &stops.signals {
+            let is_key = signal == Signal::TSTP.as_raw();
+            flag::register_conditional_default(signal, Arc::clone(&stops.obeyed))?;
+            flag::register(
+                signal,
+                Arc::clone(if is_key { &stops.by_key } else { &stops.by_access }),
+            )?;
+        }
+        Ok(stops)
+    }
+
+    /// Until the returned value is dropped, the terminal does not stop this process.
+    pub(super) fn defer(&self) -> io::Result<Requests> {
+        let streams = self.signals.iter().map(|it| signal(SignalKind::from_raw(*it)));
+        let requests =
+            Requests { streams: streams.collect::<io::Result<_>>()?, stops: self.clone() };
+        requests.forget();
+        self.obeyed.store(false, SeqCst);
+        Ok(requests)
+    }
+}
+
+/// The requests to stop that were not followed yet.
+pub(super) struct Requests {
+    stops: Stops,
+    /// These only wake the task.
+    streams: Vec<Stream>,
+}
+
+impl Requests {
+    /// Ready when a request has arrived.
+    pub(super) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let any = self.streams.iter_mut().any(|stream| stream.poll_recv(context).is_ready());
+        if any { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    pub(super) fn any(&self) -> bool {
+        self.stops.by_key.load(SeqCst) || self.by_access()
+    }
+
+    /// Whether a process has used the terminal from the background. It can't go on.
+    pub(super) fn by_access(&self) -> bool {
+        self.stops.by_access.load(SeqCst)
+    }
+
+    pub(super) fn forget(&self) {
+        self.stops.by_key.store(false, SeqCst);
+        self.stops.by_access.store(false, SeqCst);
+    }
+}
+
+impl Drop for Requests {
+    fn drop(&mut self) {
+        self.stops.obeyed.store(true, SeqCst);
+    }
+}
