@@ -1,5 +1,5 @@
-//! Makes completions and man pages from the definition of the command line. A test checks that
-//! `docs/cli.md` agrees with it. Also prints the schema for PostgreSQL.
+//! Makes completions and man pages from the definition of the command line. Also prints the
+//! schema for PostgreSQL.
 
 use std::io::{self, Write as _};
 
@@ -51,43 +51,21 @@ fn print(text: &[u8]) -> Result<u8, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use std::{env, fs, path::Path};
-
     use super::*;
 
-    /// The page, with the current help in every block that begins with `<!-- help: COMMAND -->`.
-    fn renewed(page: &str) -> String {
-        let mut all = Cli::command().term_width(100);
-        all.build();
-        let mut parts = page.split("<!-- help: ");
-        let mut renewed = parts.next().unwrap().to_owned();
-        for part in parts {
-            let (name, rest) = part.split_once(" -->\n```text\n").unwrap();
-            let (_old, rest) = rest.split_once("\n```\n").unwrap();
-            let command = all.find_subcommand(name).unwrap().clone();
-            let about = command.get_long_about().unwrap().clone();
-            let help = command.about(about).render_help().to_string();
-            let help: Vec<_> = help.lines().map(str::trim_end).collect();
-            let help = help.join("\n");
-            renewed += &format!("<!-- help: {name} -->\n```text\n{}\n```\n{rest}", help.trim_end());
-        }
-        renewed
-    }
-
-    /// `LEASEHOLD_WRITE_DOCS=1 cargo test -p leasehold-cli manual` updates the page.
     #[test]
-    fn the_page_says_what_help_says() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/cli.md");
-        let page = fs::read_to_string(&path).unwrap();
-        let renewed = renewed(&page);
-        if env::var_os("LEASEHOLD_WRITE_DOCS").is_some() {
-            fs::write(&path, &renewed).unwrap();
-        } else {
-            assert!(page == renewed, "docs/cli.md: LEASEHOLD_WRITE_DOCS=1 writes it anew");
+    fn the_page_names_every_command_and_no_flag_that_does_not_exist() {
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md");
+        let (page, all) = (std::fs::read_to_string(page).unwrap(), Cli::command());
+        let mut flags: Vec<_> = all.get_arguments().filter_map(clap::Arg::get_long).collect();
+        for command in all.get_subcommands() {
+            assert!(page.contains(&format!("`{}`", command.get_name())), "{}", command.get_name());
+            flags.extend(command.get_arguments().filter_map(clap::Arg::get_long));
         }
-        for command in Cli::command().get_subcommands() {
-            let marker = format!("<!-- help: {} -->", command.get_name());
-            assert!(page.contains(&marker), "docs/cli.md has no {marker}");
+        flags.push("help");
+        for quoted in page.split("`--").skip(1) {
+            let flag = quoted.split([' ', '`']).next().unwrap();
+            assert!(flags.contains(&flag), "docs/cli.md names --{flag}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The command line. `--help`, the man pages, the completions and `docs/cli.md` are made from it.
+//! The command line. `--help`, the man pages and the completions are made from it.
 
 mod holding;
 
