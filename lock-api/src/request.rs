@@ -74,6 +74,11 @@ impl AcquireRequest {
         }
     }
 
+    /// The same request under another id.
+    pub(crate) fn with_id(&self, id: LeaseId) -> Self {
+        Self { id, ..self.clone() }
+    }
+
     /// The same request in this mode, for this many permits.
     ///
     /// # Errors

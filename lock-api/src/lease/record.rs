@@ -70,6 +70,11 @@ impl Record {
         }
     }
 
+    /// A record for the same request under another id, with nothing granted.
+    pub(crate) fn with_id(&self, id: LeaseId) -> Self {
+        Self::new(self.request.with_id(id), self.terms(), self.name_in_metrics, self.per_permit)
+    }
+
     /// What was asked for.
     pub(crate) const fn request(&self) -> &AcquireRequest {
         &self.request

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 
-use super::{Locker, acquiring::closed, core::Core};
+use super::{Locker, core::Core, pending::closed};
 use crate::{
     AdminBackend, Effect, Error, HealthReport, IntoLockKey, KeyPage, KeyState, KeySummary,
     ListRequest, ListedKey, LockBackend, LockKey, Result, Revoked, observe,

@@ -9,6 +9,7 @@ mod guard;
 mod handover;
 mod lease;
 mod options;
+mod pending;
 mod request;
 mod seen_tokens;
 mod sent;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::{Backoff, Config, Error, Handover, Mode, Result, Ttl, lease::KeepAlive};
+use crate::{
+    AcquireRequest, Backoff, Config, Error, Handover, Mode, Result, Ttl, lease::KeepAlive,
+};
 
 /// The options of a request. `None`: not set, so the configuration's value applies, if it has one.
 #[derive(Clone, Debug)]
@@ -82,4 +84,13 @@ impl Options {
             Some(_) | None => Ok(()),
         }
     }
+}
+
+/// How long a request that does not wait for its key waits for a server that is away. Only a job
+/// that must run once does: all its hosts ask at about the same time, and would all skip it. Half
+/// of the hold is left for the difference of their clocks, so that no try comes after the hold of
+/// another host.
+pub(super) fn wait_for_server(request: &AcquireRequest, config: &Config) -> Option<Duration> {
+    let hold = request.min_hold().filter(|_| request.mode().is_exclusive())?;
+    Some(config.wait().min(hold / 2))
 }

@@ -42,7 +42,8 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
     /// is tried once.
     ///
     /// The request also waits while the server can't be reached. After an error that
-    /// [`is_retryable`](crate::Error::is_retryable), another try may succeed.
+    /// [`is_retryable`](crate::Error::is_retryable), another try may succeed. If the caller's task
+    /// is paused until a grant has run out, the request asks again while it has time left.
     pub const fn wait(mut self, wait: Duration) -> Self {
         self.options.wait = Some(wait);
         self
@@ -86,6 +87,13 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
     /// [`wait`](Self::wait) is set: a process that waited for the end of the hold would do the job
     /// again. Permits and read locks wait as usual. So a semaphore of 5 whose permits have a
     /// minimum hold of a second is a rate limit of 5 a second.
+    ///
+    /// An exclusive request that does not wait for the key still waits for one answer, so that a
+    /// restart of the server skips no job: for the configuration's `wait`, and at most for half of
+    /// the hold.
+    ///
+    /// The hold takes effect with the release. To keep the key also if that is lost, set a
+    /// [`ttl`](Self::ttl) as long as the hold.
     pub const fn min_hold(mut self, min_hold: Duration) -> Self {
         self.options.min_hold = min_hold;
         self

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
 
 mod acquiring;
+mod asking_again;
 mod background;
 mod backoff;
 mod cancelling;

@@ -71,3 +71,18 @@ async fn the_first_try_succeeds_on_a_server_that_has_just_started() {
     assert!(locker.try_acquire("k").await.unwrap().is_some());
     assert_eq!(locker.health().await.unwrap().quarantine, Duration::ZERO);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_host_runs_a_periodic_job_that_falls_into_a_restart() {
+    let mut server = RedisServer::start();
+    let connect = async |_| Locker::new(RedisConfig::new(server.url()).connect().await.unwrap());
+    let hosts = futures::future::join_all((0..3).map(connect)).await;
+    server.kill();
+    let once = |host: &Locker| host.lock("report").min_hold(WAIT * 30).with(async |_| ());
+    let jobs: Vec<_> = hosts.iter().map(once).map(tokio::spawn).collect();
+    hosts[0].try_acquire("other").await.unwrap_err();
+    server.start_again();
+    let ended = futures::future::try_join_all(jobs).await.unwrap();
+    let skipped = ended.iter().filter(|it| it.as_ref().is_err_and(leasehold::Error::is_contended));
+    assert_eq!((ended.iter().flatten().count(), skipped.count()), (1, 2), "{ended:?}");
+}

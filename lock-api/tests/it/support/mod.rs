@@ -54,6 +54,8 @@ pub(crate) struct Faults {
     pub(crate) refusing: std::sync::Mutex<Option<leasehold::Error>>,
     /// Operations take effect but never answer.
     pub(crate) mute: AtomicBool,
+    /// The id of the next try is given up before it.
+    pub(crate) spent: AtomicBool,
     /// What is done to each grant on its way back.
     pub(crate) tamper: std::sync::Mutex<Option<fn(&mut leasehold::Grant)>>,
     /// Extensions are answered as if the lease were over.
@@ -177,6 +179,9 @@ impl Faulty {
 impl LockBackend for Faulty {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         self.faults.refuse_several(request)?;
+        if self.faults.spent.swap(false, Ordering::SeqCst) {
+            self.memory.release(request.key(), request.id()).await?;
+        }
         let mut answer = self.through(&self.faults.tries, self.memory.try_acquire(request)).await;
         if let (Ok(TryAcquire::Granted(grant)), Some(tamper)) =
             (&mut answer, *self.faults.tamper.lock().unwrap())

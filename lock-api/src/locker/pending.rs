@@ -1,0 +1,278 @@
+//! Sends the request for a lease. If the caller is gone before it has the guard, the lease is
+//! released in the background.
+
+use std::{
+    pin::{Pin, pin},
+    sync::Arc,
+};
+
+use futures::{
+    FutureExt as _,
+    future::{Either, select},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{Guard, contention::Conflict, core::Core, handover};
+use crate::{
+    Acquire, Backoff, ContentionReason, Effect, Error, ErrorKind, Grant, Held, LockBackend,
+    LockKey, Result, ResumeRequest, Timestamp, TryAcquire,
+    backend::poll_acquire_with,
+    lease::{End, record::Record},
+};
+
+/// The first renewal of a lease comes earlier by a random share of the renewal interval, between 0
+/// and this. Otherwise, leases that were granted together would always be renewed together.
+const MAX_RENEWAL_JITTER: f64 = 0.2;
+
+const RAN_OUT: &str = "the grant took longer to arrive than it was valid for";
+
+/// What the backend decided: the guard, or what was in the way. `Conflict` is boxed: it is large,
+/// and would make the result of every grant as large.
+pub(super) type Decision<G> = std::result::Result<G, Box<Conflict>>;
+
+/// The guard, and when its grant arrived.
+type TimedGuard<B> = (Guard<B>, Timestamp);
+
+/// An acquisition that has no guard yet.
+pub(super) struct PendingAcquisition<'a, B: LockBackend + ?Sized> {
+    core: &'a Arc<Core<B>>,
+    record: Arc<Record>,
+    /// An instant before anything was sent.
+    started: Timestamp,
+    /// Whether the lease must be released when this is dropped: the backend may have granted it, or
+    /// may still grant it.
+    needs_release: bool,
+}
+
+impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
+    /// Registers the lease with the keeper, which renews leases and reports their loss. Nothing is
+    /// sent yet.
+    pub(super) fn register(
+        core: &'a Arc<Core<B>>,
+        record: Arc<Record>,
+        started: Timestamp,
+    ) -> Result<Self> {
+        core.start();
+        core.keeper.register(Arc::clone(&record));
+        let pending = Self { core, record, started, needs_release: false };
+        // Checked after the registration, so that a shutdown that begins later finds the lease and
+        // waits for its end.
+        if core.closing.is_cancelled() {
+            return Err(closed(Effect::None).with_key(pending.key()));
+        }
+        Ok(pending)
+    }
+
+    /// Waits for the key. If a grant has run out when the caller takes it, as after a pause of its
+    /// task, the wait goes on under a new id.
+    pub(super) async fn wait(
+        &mut self,
+        deadline: Timestamp,
+        backoff: Option<&Backoff>,
+    ) -> Result<Decision<TimedGuard<B>>> {
+        let mut missed = 0;
+        loop {
+            let grant = match self.wait_for_grant(deadline, backoff).await? {
+                Acquire::Granted(grant) => grant,
+                Acquire::TimedOut(held) => return Ok(Err(self.not_granted(held))),
+            };
+            let now = self.core.runtime().now();
+            if !self.has_run_out(&grant, now) || now >= deadline {
+                return self.granted(&grant, now).map(Ok);
+            }
+            if missed == 0 {
+                tracing::warn!(key = %self.key(), "{RAN_OUT}: asking again");
+            }
+            self.change_id()?;
+            Box::pin(self.pause(missed, deadline)).await?;
+            missed = missed.saturating_add(1);
+        }
+    }
+
+    async fn wait_for_grant(
+        &mut self,
+        deadline: Timestamp,
+        backoff: Option<&Backoff>,
+    ) -> Result<Acquire> {
+        let (core, request) = (self.core, self.record.request());
+        let acquiring = pin!(async {
+            match backoff {
+                // Boxed, since it is large and rarely needed.
+                Some(policy) => {
+                    Box::pin(poll_acquire_with(core.backend(), request, deadline, policy)).await
+                }
+                None => core.backend().acquire(request, deadline).await,
+            }
+        });
+        let timeout = deadline.since(self.started) + core.config().op_timeout_for(request.ttl());
+        let answer = pin!(core.within(timeout, "acquire", acquiring));
+        receive(core, request.key(), &mut self.needs_release, answer).await
+    }
+
+    pub(super) async fn try_once(&mut self) -> Result<Decision<TimedGuard<B>>> {
+        let answer = self.send_try().await?;
+        self.decide(answer)
+    }
+
+    /// Tries until the server answers, or until `deadline`. A quarantine is no answer. The tries
+    /// have one id, so that a grant whose answer was lost is found again.
+    pub(super) async fn try_until_answered(
+        &mut self,
+        deadline: Timestamp,
+    ) -> Result<Decision<TimedGuard<B>>> {
+        // Whether a try that had no answer may still take effect.
+        let (mut failed, mut unsure) = (0, false);
+        loop {
+            let answer = self.send_try().await;
+            let kind = answer.as_ref().err().map(Error::kind);
+            // A backend may give up the id of a try that had no answer.
+            let id_is_spent = unsure && kind == Some(ErrorKind::IdReused);
+            let is_away = match &answer {
+                Ok(TryAcquire::Held(held)) => held.reason == ContentionReason::Quarantine,
+                _ => kind == Some(ErrorKind::Unavailable),
+            };
+            unsure |= answer.is_err() && self.needs_release;
+            self.needs_release = unsure;
+            if id_is_spent {
+                self.change_id()?;
+                unsure = false;
+            } else if is_away && self.core.runtime().now() < deadline {
+                self.pause(failed, deadline).await?;
+                failed = failed.saturating_add(1);
+            } else {
+                let effect =
+                    |error: Error| if unsure { error.with_effect(Effect::Unknown) } else { error };
+                let decision = self.decide(answer.map_err(effect)?);
+                self.needs_release |= unsure;
+                return decision;
+            }
+        }
+    }
+
+    async fn send_try(&mut self) -> Result<TryAcquire> {
+        let (core, request) = (self.core, self.record.request());
+        let timeout = core.config().op_timeout_for(request.ttl());
+        let trying = core.backend().try_acquire(request);
+        // The reaper sends releases in the background. Those that it has not sent yet go first: one
+        // of them may free the key.
+        let trying = pin!(core.reaper.send_after_releases(core.runtime(), request.keys(), trying));
+        let answer = pin!(core.within(timeout, "acquire", trying));
+        receive(core, request.key(), &mut self.needs_release, answer).await
+    }
+
+    fn decide(&mut self, answer: TryAcquire) -> Result<Decision<TimedGuard<B>>> {
+        match answer {
+            TryAcquire::Granted(grant) => self.granted(&grant, self.core.runtime().now()).map(Ok),
+            TryAcquire::Held(held) => Ok(Err(self.not_granted(held))),
+        }
+    }
+
+    pub(super) async fn resume(
+        &mut self,
+        request: &ResumeRequest,
+        deadline: Timestamp,
+        backoff: Option<&Backoff>,
+    ) -> Result<Decision<TimedGuard<B>>> {
+        let (core, policy) = (self.core, backoff.copied().unwrap_or_default());
+        let resuming = pin!(handover::resume(core, request, deadline, policy));
+        let grant = receive(core, request.to().key(), &mut self.needs_release, resuming).await?;
+        self.decide(TryAcquire::Granted(grant))
+    }
+
+    /// Gives the id up, and goes on under a new one.
+    fn change_id(&mut self) -> Result<()> {
+        let (core, runtime) = (self.core, self.core.runtime());
+        let record = Arc::new(self.record.with_id(runtime.lease_id()));
+        *self = Self::register(core, record, runtime.now())?;
+        Ok(())
+    }
+
+    /// The pause after so many earlier ones. It ends at `deadline` at the latest.
+    async fn pause(&self, earlier: u32, deadline: Timestamp) -> Result<()> {
+        let runtime = self.core.runtime();
+        let end = runtime.now() + Backoff::default().delay(earlier, runtime.entropy());
+        let pausing = pin!(runtime.sleep_until(end.min(deadline)).map(Ok));
+        unless_closing(&self.core.closing, pausing).await.map_err(|it| it.with_key(self.key()))
+    }
+
+    fn key(&self) -> &LockKey {
+        self.record.request().key()
+    }
+
+    /// Returns why the backend did not grant the request. The request certainly holds nothing and
+    /// no longer waits.
+    fn not_granted(&mut self, held: Held) -> Box<Conflict> {
+        self.needs_release = false;
+        Box::new(Conflict::of(self.record.request(), held))
+    }
+
+    /// Makes the guard, unless the grant can't be used.
+    fn granted(&mut self, grant: &Grant, arrived: Timestamp) -> Result<TimedGuard<B>> {
+        self.needs_release = true;
+        // A shutdown that has already begun could miss a guard that is made now.
+        if self.core.closing.is_cancelled() {
+            return Err(closed(Effect::Unknown).with_key(self.key()));
+        }
+        self.core.seen_tokens.check(self.record.request(), grant, self.started, arrived)?;
+        if self.has_run_out(grant, arrived) {
+            let error = Error::new(ErrorKind::Unavailable, Effect::Unknown, RAN_OUT);
+            return Err(error.with_operation("acquire").with_key(self.key()));
+        }
+        self.record
+            .granted(grant, arrived, || self.core.runtime().entropy().unit() * MAX_RENEWAL_JITTER);
+        self.core.keeper.granted(self.record.id(), grant.since);
+        let guard = Guard::new(Arc::clone(self.core), Arc::clone(&self.record));
+        Ok((guard, arrived))
+    }
+
+    fn has_run_out(&self, grant: &Grant, now: Timestamp) -> bool {
+        now >= self.core.config().drift().valid_until(grant.since, grant.ttl)
+    }
+}
+
+impl<B: LockBackend + ?Sized> Drop for PendingAcquisition<'_, B> {
+    fn drop(&mut self) {
+        let has_guard = self.record.token().is_some();
+        if has_guard {
+            return;
+        }
+        // Makes a shutdown wait until the release below has been handed to the reaper.
+        let _pending = self.core.reaper.count_as_pending();
+        self.core.keeper.forget(self.record.id());
+        self.record.end(End::Released, self.core.runtime().now());
+        // A backend that was never connected has sent nothing.
+        if self.needs_release && self.core.backend().first_connection().is_none() {
+            self.core.release_orphaned(&self.record);
+        }
+    }
+}
+
+/// Waits for the answer to a request for `key`, and notes whether the request may hold it.
+async fn receive<B: LockBackend + ?Sized, T>(
+    core: &Core<B>,
+    key: &LockKey,
+    needs_release: &mut bool,
+    answer: Pin<&mut (impl Future<Output = Result<T>> + Send)>,
+) -> Result<T> {
+    *needs_release = true;
+    unless_closing(&core.closing, answer).await.map_err(|error| {
+        *needs_release = error.effect() == Effect::Unknown;
+        error.with_key_if_missing(key)
+    })
+}
+
+/// Waits for the answer, or until the locker is shut down.
+async fn unless_closing<T>(
+    closing: &CancellationToken,
+    answer: Pin<&mut impl Future<Output = Result<T>>>,
+) -> Result<T> {
+    // The shutdown is polled first, so that a closed locker receives no grant.
+    match select(pin!(closing.cancelled()), answer).await {
+        Either::Left(((), _)) => Err(closed(Effect::Unknown)),
+        Either::Right((answer, _)) => answer,
+    }
+}
+
+pub(super) fn closed(effect: Effect) -> Error {
+    Error::new(ErrorKind::Closed, effect, "the locker was shut down")
+}
