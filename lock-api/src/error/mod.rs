@@ -1,6 +1,10 @@
 //! What can go wrong, and whether a failed operation may have taken effect.
 
+mod kind;
+
 use std::{borrow::Cow, error::Error as StdError, fmt, io, sync::Arc, time::Duration};
+
+pub use kind::ErrorKind;
 
 use crate::{Held, LockKey};
 
@@ -15,81 +19,6 @@ pub enum Effect {
     /// The operation may have taken effect, or may still do so: its reply was lost or came too
     /// late.
     Unknown,
-}
-
-/// The kind of a failure, which says what the caller must do about it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum ErrorKind {
-    /// The former name of [`Contended`](Self::Contended), which is the same value.
-    #[deprecated(note = "it says that somebody else has the key: use `ErrorKind::Contended`")]
-    Timeout,
-    /// The lease ended before the work did. Stop now: only the fencing token protects the resource
-    /// from what was already sent.
-    LeaseLost,
-    /// The backend could not be reached or could not serve: back off, then try again.
-    Unavailable,
-    /// The server refused the credentials or a command: correct the configuration or the
-    /// permissions.
-    Denied,
-    /// Another program's data is stored under the key's name: choose another prefix. That data is
-    /// left unchanged.
-    Foreign,
-    /// The lease id was used before, for another request or for a lease that is over: generate a
-    /// new one.
-    IdReused,
-    /// Two clients use different limits on one key: make them agree.
-    LimitMismatch,
-    /// The server granted a lower token than before for this key, so it lost data. The lease was
-    /// released.
-    FenceRegressed,
-    /// An argument or a setting is out of bounds: correct the call. Nothing was sent.
-    Invalid,
-    /// The backend or the build can't do this: see [`Capabilities`](crate::Capabilities).
-    Unsupported,
-    /// The locker was shut down.
-    Closed,
-    /// An unexpected reply, or a bug of Leasehold: report it.
-    Internal,
-}
-
-impl ErrorKind {
-    /// Someone else had the key for all of the wait, or at the only try of a fail-fast request:
-    /// give up, or try later. [`Error::held`] says who. It can be matched like a variant; its
-    /// [`name`](Self::name) is `timeout`, and `Debug` prints `Timeout`.
-    #[expect(non_upper_case_globals, deprecated, reason = "the new name of a released variant")]
-    pub const Contended: Self = Self::Timeout;
-
-    /// A short name, fit for a metric's label.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Contended => "timeout",
-            Self::LeaseLost => "lease_lost",
-            Self::Unavailable => "unavailable",
-            Self::Denied => "denied",
-            Self::Foreign => "foreign",
-            Self::IdReused => "id_reused",
-            Self::LimitMismatch => "limit_mismatch",
-            Self::FenceRegressed => "fence_regressed",
-            Self::Invalid => "invalid",
-            Self::Unsupported => "unsupported",
-            Self::Closed => "closed",
-            Self::Internal => "internal",
-        }
-    }
-
-    /// Whether someone else had the key.
-    #[must_use]
-    pub const fn is_contended(self) -> bool {
-        matches!(self, Self::Contended)
-    }
-
-    /// Whether the same call may succeed later, without a change by the caller.
-    #[must_use]
-    pub const fn is_retryable(self) -> bool {
-        matches!(self, Self::Contended | Self::Unavailable)
-    }
 }
 
 /// A failure: its kind, its effect, and the key and operation it belongs to.
@@ -350,19 +279,22 @@ impl fmt::Display for Error {
     }
 }
 
+/// Leaves out what is not set: this is what a `?` in `main` prints.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Error")
-            .field("kind", &self.0.kind)
-            .field("effect", &self.0.effect)
-            .field("message", &self.0.message)
-            .field("variable", &self.0.variable)
-            .field("operation", &self.0.operation)
-            .field("key", &self.0.key)
-            .field("code", &self.0.code)
-            .field("held", &self.0.held)
-            .field("source", &self.0.source)
-            .finish()
+        let Inner { kind, effect, message, variable, operation, key, code, held, source, .. } =
+            &*self.0;
+        let mut error = f.debug_struct("Error");
+        error.field("kind", kind).field("effect", effect).field("message", message);
+        macro_rules! if_set {
+            ($($field:ident),*) => {$(
+                if let Some(value) = $field {
+                    error.field(stringify!($field), value);
+                }
+            )*};
+        }
+        if_set!(variable, operation, key, code, held, source);
+        error.finish()
     }
 }
 
