@@ -2,7 +2,7 @@
 
 use std::{fmt, ops::Deref, time::Duration};
 
-use crate::{FencingToken, Guard, Holder, Lease, LeaseInfo, LockBackend, Release, Result};
+use crate::{FencingToken, Guard, Holder, Lease, LeaseInfo, LockBackend, LockKey, Release, Result};
 
 /// Leads until it is dropped, resigned or lost. Dropping it resigns in the background.
 ///
@@ -10,11 +10,15 @@ use crate::{FencingToken, Guard, Holder, Lease, LeaseInfo, LockBackend, Release,
 /// lead before that, except after a revocation: then two leaders can overlap, and the resource must
 /// compare their terms.
 #[must_use = "dropping a leadership resigns it"]
-pub struct Leadership<B: LockBackend + ?Sized = dyn LockBackend>(Guard<B>);
+pub struct Leadership<B: LockBackend + ?Sized = dyn LockBackend>(
+    Guard<B>,
+    #[expect(dead_code, reason = "it logs when it is dropped")] Term,
+);
 
 impl<B: LockBackend + ?Sized> Leadership<B> {
-    pub(super) const fn new(guard: Guard<B>) -> Self {
-        Self(guard)
+    pub(super) fn new(guard: Guard<B>) -> Self {
+        let term = Term::begin(&guard);
+        Self(guard, term)
     }
 
     /// The term: a number greater than that of every leader before. Send it along, so that
@@ -83,6 +87,26 @@ impl<B: LockBackend + ?Sized> Deref for Leadership<B> {
 impl<B: LockBackend + ?Sized> fmt::Debug for Leadership<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Leadership").field(self.lease()).finish()
+    }
+}
+
+/// Logs when this candidate begins to lead, and when it stops.
+pub(super) struct Term {
+    key: LockKey,
+    term: u64,
+}
+
+impl Term {
+    pub(super) fn begin<B: LockBackend + ?Sized>(lease: &Lease<B>) -> Self {
+        let (key, term) = (lease.key().clone(), lease.token().get());
+        tracing::info!(%key, term, "leading");
+        Self { key, term }
+    }
+}
+
+impl Drop for Term {
+    fn drop(&mut self) {
+        tracing::info!(key = %self.key, term = self.term, "no longer the leader");
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync;
 
 use super::{Election, Leadership};
-use crate::{Holder, LockBackend, Release, Result, observe};
+use crate::{FencingToken, Holder, Lease, LockBackend, Release, Result, observe};
 
 /// The ownership that an [`Election`] and its clones hold, if they do.
 pub(super) struct Owner<B: LockBackend + ?Sized> {
@@ -14,6 +14,8 @@ pub(super) struct Owner<B: LockBackend + ?Sized> {
     /// each other.
     changing: sync::Mutex<()>,
     leadership: Mutex<Option<Leadership<B>>>,
+    /// The lease of the latest term of `run` or `lead`, which may be over.
+    running: Mutex<Option<Lease<B>>>,
 }
 
 impl<B: LockBackend + ?Sized> Election<B> {
@@ -75,17 +77,21 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// Whether this election is certainly the owner, by the clock at this call and without asking
     /// the backend. Your process can pause between this answer and what you do with it. Only the
     /// [`term`](Self::owner_term) protects the resource then.
+    ///
+    /// It is the owner after a successful [`claim`](Self::claim), and while it or a clone leads in
+    /// [`run`](Self::run) or [`lead`](Self::lead).
     #[must_use]
     pub fn is_owner(&self) -> bool {
-        self.owner.leadership().as_ref().is_some_and(Leadership::is_leader)
+        self.owner_term().is_some()
     }
 
     /// The fencing token of the ownership, for the resource to check; `None` if this election is
     /// not the owner.
     #[must_use]
-    pub fn owner_term(&self) -> Option<crate::FencingToken> {
-        let leadership = self.owner.leadership();
-        leadership.as_ref().filter(|it| it.is_leader()).map(Leadership::term)
+    pub fn owner_term(&self) -> Option<FencingToken> {
+        let term = |lease: &Lease<B>| lease.is_valid().then(|| lease.token());
+        let claimed = self.owner.leadership().as_deref().and_then(term);
+        claimed.or_else(|| self.owner.running().as_ref().and_then(term))
     }
 
     /// The current owner, as the backend sees it: the label that the owner gave itself, its host
@@ -114,7 +120,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
 
     /// Gives the ownership up, and returns whether there was one. If a clone is just
     /// [claiming](Self::claim) it, this waits for the clone. It never ends the ownership of another
-    /// candidate: [`Locker::revoke`](crate::Locker::revoke) does that.
+    /// candidate: [`Locker::revoke`](crate::Locker::revoke) does that. Nor does it end a term of
+    /// [`run`](Self::run) or [`lead`](Self::lead), which ends with its body.
     ///
     /// # Errors
     /// The backend failed. If the effect is unknown, the ownership may last until its ttl. This
@@ -149,11 +156,19 @@ impl<B: LockBackend + ?Sized> Owner<B> {
     fn leadership(&self) -> MutexGuard<'_, Option<Leadership<B>>> {
         self.leadership.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    pub(super) fn running(&self) -> MutexGuard<'_, Option<Lease<B>>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl<B: LockBackend + ?Sized> Default for Owner<B> {
     fn default() -> Self {
-        Self { changing: sync::Mutex::default(), leadership: Mutex::new(None) }
+        Self {
+            changing: sync::Mutex::default(),
+            leadership: Mutex::new(None),
+            running: Mutex::new(None),
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::{pin::pin, time::Duration};
 
 use futures::future::{Either, select};
 
-use super::Election;
+use super::{Election, leadership::Term};
 use crate::{
     Backoff, BackoffDelays, Effect, Error, ErrorKind, Lease, LockBackend, Result, Runtime,
     Timestamp,
@@ -25,20 +25,20 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// leads at once. If the body must finish in its own way, ask it to stop, and await it, before
     /// the shutdown.
     ///
-    /// For an `async move` closure that has state of its own, use [`lead`](Self::lead).
+    /// The body borrows what it uses, as here. One that owns or changes what it captures needs
+    /// [`lead`](Self::lead). While it runs, [`is_owner`](Self::is_owner) is true for this election
+    /// and its clones.
     ///
     /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-    /// let election = locker.election("scheduler").label("node-1");
-    /// let jobs = election
-    ///     .run(async |lease| {
-    ///         // Begins again from here, under a greater term, whenever this candidate leads again.
-    ///         run_jobs(lease.token().get()).await
-    ///     })
-    ///     .await?;
-    /// assert_eq!(jobs, 3);
-    /// # async fn run_jobs(_term: u64) -> u32 { 3 }
+    /// let (election, queue) = (locker.election("scheduler").label("node-1"), vec![7, 8, 9]);
+    /// let leading = tokio::spawn(async move {
+    ///     // Begins again, under a greater term, whenever this candidate leads again.
+    ///     election.run(async |lease| run_jobs(&queue, lease.token().get()).await).await
+    /// });
+    /// assert_eq!(leading.await??, 3);
+    /// # async fn run_jobs(queue: &[u32], _term: u64) -> usize { queue.len() }
     /// # Ok(()) }
     /// ```
     ///
@@ -56,7 +56,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
         let mut terms = Terms::new(self.locker.runtime())?;
         loop {
             let leading = self.lead_once(|lease| {
-                terms.begin(&lease);
+                terms.begin();
                 body(lease)
             });
             let led = leading.await;
@@ -68,6 +68,11 @@ impl<B: LockBackend + ?Sized> Election<B> {
 
     /// As [`run`](Self::run), for an async closure with state of its own, which it keeps from term
     /// to term. The future owns all it needs, so it can be spawned.
+    ///
+    /// Give the future itself to `tokio::spawn`, also within another task. If a spawned block
+    /// awaits it instead, the compiler can't prove that block `Send`, and says "implementation of
+    /// `AsyncFnMut` is not general enough". There, await the handle of `tokio::spawn`, put
+    /// [`.boxed()`](futures::FutureExt::boxed) before the `.await`, or use `run`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -98,7 +103,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
             let mut terms = Terms::new(election.locker.runtime())?;
             loop {
                 let leading = election.lead_once(|lease| {
-                    terms.begin(&lease);
+                    terms.begin();
                     body(lease)
                 });
                 let led = leading.await;
@@ -117,6 +122,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
         let request = self.candidacy().wait_forever();
         let closing = request.closing();
         let leading = request.with(|lease| async move {
+            *self.owner.running() = Some(lease.clone());
+            let _logged = Term::begin(&lease);
             match select(pin!(closing), pin!(body(lease))).await {
                 Either::Left(_) => Err(Error::new(
                     ErrorKind::Closed,
@@ -152,17 +159,15 @@ impl<'a> Terms<'a> {
     }
 
     /// Notes that this candidate leads.
-    fn begin<B: LockBackend + ?Sized>(&mut self, lease: &Lease<B>) {
-        if self.failing.take().is_some() {
-            tracing::info!(key = %lease.key(), "leading, after campaigns that failed");
-        }
+    fn begin(&mut self) {
+        self.failing = None;
     }
 
     /// Returns the result of the term if it is final; `None` if another campaign may begin.
     async fn after<T>(&mut self, led: Result<T>) -> Option<Result<T>> {
         match led {
             Err(error) if error.is_lease_lost() => {
-                tracing::info!(%error, "no longer the leader, campaigning again");
+                tracing::debug!(%error, "campaigning again");
                 self.delays = self.pauses.delays(self.runtime.entropy());
             }
             // A server that lost its data grants greater tokens again as soon as its clock has

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use leasehold::{ErrorKind, FencingToken, Lease, Locker};
 use leasehold_memory::MemoryBackend;
 
@@ -31,6 +32,46 @@ async fn a_leaders_work_can_have_state_of_its_own_and_be_spawned() {
     clock.settle().await;
     let terms = leading.await.unwrap().unwrap();
     assert!(terms.len() == 3 && terms.is_sorted(), "{terms:?}");
+}
+
+/// Each form that the docs of `run` and `lead` name.
+#[tokio::test]
+async fn a_spawned_block_can_lead() {
+    async fn work(jobs: &[u32], lease: &Lease) -> usize {
+        tokio::task::yield_now().await;
+        if lease.is_valid() { jobs.len() } else { 0 }
+    }
+    let election = Locker::new(MemoryBackend::new()).election("scheduler");
+    let leading = tokio::spawn(async move {
+        let [borrowed, spawned, boxed] = [1, 2, 3].map(|count| vec![0; count]);
+        let ran = election.run(async |lease| work(&borrowed, &lease).await).await;
+        let spawned = election.lead(async move |lease| work(&spawned, &lease).await);
+        let spawned = tokio::spawn(spawned).await.unwrap();
+        let boxed = election.lead(async move |lease| work(&boxed, &lease).await).boxed().await;
+        [ran, spawned, boxed].map(Result::unwrap)
+    });
+    assert_eq!(leading.await.unwrap(), [1, 2, 3]);
+}
+
+#[tokio::test]
+async fn an_election_and_its_clones_are_the_owner_for_as_long_as_a_body_leads() {
+    let locker = Locker::new(MemoryBackend::new());
+    let (election, rival) = (locker.election("scheduler"), locker.election("scheduler"));
+    let page = election.clone();
+    let body = async |lease: Lease| {
+        assert_eq!(page.owner_term(), Some(lease.token()));
+        assert!(page.is_owner() && page.claim().await.unwrap());
+        assert!(!rival.is_owner() && !rival.claim().await.unwrap());
+    };
+    election.run(body).await.unwrap();
+    assert!(!page.is_owner());
+    election.lead(body).await.unwrap();
+    assert!(!page.is_owner());
+
+    let mut dropped = Box::pin(election.run(async |_| std::future::pending::<()>().await));
+    assert!(dropped.as_mut().now_or_never().is_none() && page.is_owner());
+    drop(dropped);
+    assert!(!page.is_owner());
 }
 
 struct Stopped(Arc<AtomicBool>);
