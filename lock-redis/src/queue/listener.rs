@@ -89,7 +89,8 @@ impl Listener {
                     {
                         node.subscribed(Some(&error));
                     }
-                    if error.kind() == ErrorKind::Denied && !std::mem::replace(&mut told, true) {
+                    // A refused login or certificate is `Denied` too.
+                    if error.code() == Some("NOPERM") && !std::mem::replace(&mut told, true) {
                         tracing::warn!(
                             %error,
                             "this user may not subscribe: waiters can't stand in a queue, and those of other processes go first"
