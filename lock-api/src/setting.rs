@@ -7,6 +7,9 @@
 //! | a duration | seconds (`30`, `1.5`), or with units in any case (`250ms`, `1m 30s`, `2H`) |
 //! | a switch | `true`, `yes`, `on`, `1`; `false`, `no`, `off`, `0`; in any case |
 //!
+//! A duration of 10,000 or more without a unit is logged as a warning: it is read as seconds, but
+//! is often meant as milliseconds.
+//!
 //! ```
 //! use std::time::Duration;
 //!
@@ -15,9 +18,20 @@
 //! # Ok::<(), leasehold::Error>(())
 //! ```
 
-use std::time::Duration;
+use std::{
+    fs::File,
+    io::{self, Read as _},
+    path::Path,
+    time::Duration,
+};
 
 use crate::{Error, Result};
+
+/// From this number on, a duration without a unit may be meant as milliseconds.
+const MAYBE_MILLISECONDS: f64 = 10_000.0;
+
+/// The largest file that [`read_file`] reads. A system's whole trust store has a fiftieth of it.
+const MAX_FILE_MIB: u64 = 16;
 
 /// A value that can be written as text.
 pub trait Setting: Sized {
@@ -27,6 +41,11 @@ pub trait Setting: Sized {
     /// What the text must be instead, to follow "must be". It does not repeat the text, which may
     /// be a secret in the wrong place.
     fn from_text(text: &str) -> Result<Self, &'static str>;
+
+    /// Why `text`, from which this value was read, may not say what its writer meant.
+    fn warning(&self, _text: &str) -> Option<String> {
+        None
+    }
 }
 
 /// The text without what editors, shells and secret stores leave around a value: a byte order mark,
@@ -38,12 +57,21 @@ pub fn trim(text: &str) -> &str {
     within('"').or_else(|| within('\'')).map_or(text, str::trim)
 }
 
-/// Reads one value.
+/// Reads one value, and logs its [warning](Setting::warning) if it has one.
 ///
 /// # Errors
 /// As [`Setting::from_text`].
 pub fn parse<T: Setting>(text: &str) -> Result<T, &'static str> {
-    T::from_text(trim(text))
+    parse_field(None, text)
+}
+
+pub(crate) fn parse_field<T: Setting>(field: Option<&str>, text: &str) -> Result<T, &'static str> {
+    let text = trim(text);
+    let value = T::from_text(text)?;
+    if let Some(warning) = value.warning(text) {
+        tracing::warn!(setting = field, "{warning}");
+    }
+    Ok(value)
 }
 
 /// Reads the variable that has the name of `field` in capitals. One that is empty is not set.
@@ -55,8 +83,25 @@ pub fn read<T: Setting>(
     lookup: &impl Fn(&str) -> Option<String>,
 ) -> Result<Option<T>> {
     let text = lookup(&field.to_uppercase()).filter(|text| !trim(text).is_empty());
-    let parse = |text: String| parse(&text).map_err(|bound| Error::unreadable(field, &text, bound));
+    let parse = |text: String| {
+        parse_field(Some(field), &text).map_err(|bound| Error::unreadable(field, &text, bound))
+    };
     text.map(parse).transpose()
+}
+
+/// Reads a file that a setting names, such as a certificate or a password.
+///
+/// # Errors
+/// It can't be read, or is larger than 16 MiB: then the path is wrong, and may be that of a device
+/// without an end.
+pub fn read_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    let (mut content, most) = (Vec::new(), MAX_FILE_MIB << 20);
+    File::open(path)?.take(most + 1).read_to_end(&mut content)?;
+    if content.len() as u64 > most {
+        let message = format!("it is larger than the limit of {MAX_FILE_MIB} MiB");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(content)
 }
 
 /// Looks variables up in the environment of this process, under a prefix.
@@ -107,6 +152,13 @@ impl Setting for Duration {
             Err(_) if text.contains(',') => Err("a duration without a comma, such as `1.5s`"),
             Err(_) => Err(BOUND),
         }
+    }
+
+    fn warning(&self, text: &str) -> Option<String> {
+        text.parse().is_ok_and(|number: f64| number >= MAYBE_MILLISECONDS).then(|| {
+            let read = humantime::format_duration(*self);
+            format!("`{text}` has no unit, and is read as seconds ({read}): write `{text}ms` or `{text}s`")
+        })
     }
 }
 

@@ -279,13 +279,13 @@ async fn a_campaign_that_fails_again_and_again_is_a_warning_for_each_cause_and_o
     let [full, broken, over] = &said[..] else { panic!("{said:#?}") };
     assert!(full.starts_with("WARN campaign failed") && full.contains("OOM"), "{full}");
     assert!(broken.starts_with("WARN campaign failed") && broken.contains("MISCONF"), "{broken}");
-    assert_eq!(over, "INFO leading, after campaigns that failed key=e");
+    assert!(over.starts_with("INFO leading key=e term="), "{over}");
     let _: &tokio::task::JoinHandle<leasehold::Result<()>> = &leading;
     leading.abort();
 }
 
 #[tokio::test]
-async fn the_shutdown_of_a_leader_and_of_a_candidate_says_nothing_aloud() {
+async fn the_shutdown_of_a_leader_and_of_a_candidate_says_only_who_has_led() {
     let (log, _listening) = listening();
     let (memory, clock) = MemoryBackend::manual(1);
     let lockers = [memory.clone(), memory].map(Locker::new);
@@ -303,7 +303,49 @@ async fn the_shutdown_of_a_leader_and_of_a_candidate_says_nothing_aloud() {
     for ended in running {
         assert!(ended.await.unwrap().is_err());
     }
+    let said = aloud(&log);
+    let [began, ended] = &said[..] else { panic!("{said:#?}") };
+    let term = began.strip_prefix("INFO leading ").expect(began);
+    assert_eq!(*ended, format!("INFO no longer the leader {term}"));
+}
+
+#[tokio::test]
+async fn each_term_of_a_campaign_or_a_claim_is_logged_at_its_beginning_and_its_end() {
+    let (log, _listening) = listening();
+    let election = manual().0.election("e");
+    let leadership = election.campaign().await.unwrap();
+    let first = leadership.term();
+    leadership.resign().await.unwrap();
+    assert!(election.claim().await.unwrap() && election.claim().await.unwrap());
+    let second = election.owner_term().unwrap();
+    election.resign_ownership().await.unwrap();
+    let lines =
+        |term| ["leading", "no longer the leader"].map(|it| format!("INFO {it} key=e term={term}"));
+    assert_eq!(aloud(&log), [lines(first), lines(second)].concat());
+}
+
+#[test]
+fn a_duration_that_may_be_meant_as_milliseconds_is_a_warning_wherever_it_is_read() {
+    let (log, _listening) = listening();
+    let read = |text: &str| {
+        let lookup = |name: &str| (name == "TTL").then(|| text.to_owned());
+        Config::builder().variables(lookup).unwrap().build().unwrap().ttl()
+    };
+    for clear in ["9999", "30000ms", "30000s"] {
+        read(clear);
+    }
     assert_eq!(aloud(&log), [""; 0]);
+
+    assert_eq!(read("30000").get(), secs(30_000));
+    " '30000' ".parse::<Ttl>().unwrap();
+    let warning =
+        "WARN `30000` has no unit, and is read as seconds (8h 20m): write `30000ms` or `30000s`";
+    assert_eq!(aloud(&log), vec![format!("{warning} setting=\"ttl\""); 2]);
+    #[cfg(feature = "serde")]
+    {
+        serde_json::from_str::<Config>(r#"{"ttl": "30000"}"#).unwrap();
+        assert_eq!(aloud(&log)[2..], [warning]);
+    }
 }
 
 /// Else it shows with the first call, when the service has long been said to be running.

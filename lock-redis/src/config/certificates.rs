@@ -1,6 +1,6 @@
 //! The certificates for `rediss://`, and the configuration of rustls that is made of them.
 
-use std::{fs, sync::Arc};
+use std::sync::Arc;
 
 use leasehold::{Error, Result, setting};
 use rustls::{
@@ -177,7 +177,7 @@ fn pem(field: &'static str, given: &[u8]) -> Result<Vec<u8>> {
     let read = if given.contains("-----BEGIN") {
         given.as_bytes().to_vec()
     } else {
-        fs::read(given).map_err(|error| {
+        setting::read_file(given).map_err(|error| {
             // What is no path may be a key in another encoding.
             let is_path = field != KEY && given.len() < 256 && !given.contains(char::is_control);
             let bound = format!("PEM, or the path of a PEM file that can be read ({error})");

@@ -1,22 +1,42 @@
 //! Reading JSON lines.
 
 use std::collections::BTreeMap;
-use std::io::BufRead;
+use std::io::{self, BufRead, Read as _};
 use std::sync::Arc;
 
 use super::line::{Event, Header, Line};
 use super::{Call, FORMAT_VERSION, History, HistoryBuilder, HistoryError, OpId};
+
+/// The largest history that is read: millions of operations.
+const MAX_MIB: u64 = 2_048;
+/// The longest line that is read.
+const MAX_LINE_MIB: u64 = 16;
 
 impl History {
     /// Reads a history in the JSON-lines format. Blank lines are skipped.
     ///
     /// # Errors
     /// [`HistoryError::Syntax`] with line and column if the text is not such a history or its
-    /// events contradict each other; [`HistoryError::Io`] if reading fails.
+    /// events contradict each other; [`HistoryError::Io`] if reading fails, if the history is
+    /// larger than 2 GiB, or if a line is longer than 16 MiB.
     pub fn read_from(input: impl BufRead) -> Result<Self, HistoryError> {
-        let mut reader = Reader::default();
-        for (index, line) in input.lines().enumerate() {
-            reader.line(index + 1, &line?)?;
+        Self::read_at_most(input, MAX_MIB)
+    }
+
+    fn read_at_most(input: impl BufRead, mib: u64) -> Result<Self, HistoryError> {
+        let (mut reader, mut input) = (Reader::default(), input.take((mib << 20) + 1));
+        let mut line = String::new();
+        for number in 1.. {
+            line.clear();
+            let bytes = input.by_ref().take((MAX_LINE_MIB << 20) + 1).read_line(&mut line)?;
+            if bytes as u64 > MAX_LINE_MIB << 20 {
+                return Err(too_large(&format!("line {number}"), MAX_LINE_MIB));
+            } else if input.limit() == 0 {
+                return Err(too_large("the history", mib));
+            } else if bytes == 0 {
+                break;
+            }
+            reader.line(number, line.trim_end_matches(['\r', '\n']))?;
         }
         match reader.builder {
             Some(builder) => Ok(builder.finish()),
@@ -136,7 +156,28 @@ fn syntax(line: usize, column: usize, message: String) -> HistoryError {
     HistoryError::Syntax { line, column, message }
 }
 
+fn too_large(what: &str, mib: u64) -> HistoryError {
+    let message = format!("{what} is larger than the limit of {mib} MiB");
+    io::Error::new(io::ErrorKind::FileTooLarge, message).into()
+}
+
 /// The column of a field, from 1.
 fn column_of(text: &str, field: &str) -> usize {
     text.find(field).map_or(1, |offset| offset + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufReader, repeat};
+
+    use super::History;
+
+    #[test]
+    fn input_without_an_end_is_refused_with_the_limit() {
+        let error = History::read_from(BufReader::new(repeat(0))).unwrap_err().to_string();
+        assert!(error.contains("line 1 is larger than the limit of 16 MiB"), "{error}");
+        let error =
+            History::read_at_most(BufReader::new(repeat(b'\n')), 1).unwrap_err().to_string();
+        assert!(error.contains("the history is larger than the limit of 1 MiB"), "{error}");
+    }
 }

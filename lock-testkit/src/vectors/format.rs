@@ -1,7 +1,7 @@
 //! Reads files of vectors. A field that the format does not have is an error.
 
 use std::{
-    fs,
+    fs, io,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -28,7 +28,7 @@ pub enum VectorError {
         /// Which file or folder.
         path: PathBuf,
         /// Why.
-        source: std::io::Error,
+        source: io::Error,
     },
     /// The file does not follow the format; the source says the line and the column.
     #[error("not a file of outcome vectors: `{path}`")]
@@ -111,7 +111,8 @@ impl Vector {
     /// As [`read_all`](Self::read_all).
     pub fn read(path: impl AsRef<Path>) -> Result<Vec<Self>, VectorError> {
         let path = path.as_ref().to_owned();
-        let text = match fs::read_to_string(&path) {
+        let read = leasehold::setting::read_file(&path);
+        let text = match read.and_then(|bytes| io::read_to_string(&bytes[..])) {
             Ok(text) => text,
             Err(source) => return Err(VectorError::Read { path, source }),
         };

@@ -74,3 +74,17 @@ fn an_io_error_says_what_kind_it_is_and_keeps_ours() {
         assert_eq!(error.downcast::<Error>().unwrap().kind(), ours);
     }
 }
+
+#[test]
+fn debug_shows_the_kind_by_its_documented_name_and_only_what_is_set() {
+    let error = Error::new(ErrorKind::Contended, Effect::None, "held").with_operation("acquire");
+    let shown = r#"Error { kind: Contended, effect: None, message: "held", operation: "acquire" }"#;
+    assert_eq!(format!("{error:?}"), shown);
+}
+
+#[cfg(unix)]
+#[test]
+fn a_file_without_an_end_is_refused_with_the_limit() {
+    let error = leasehold::setting::read_file("/dev/zero").unwrap_err();
+    assert_eq!(error.to_string(), "it is larger than the limit of 16 MiB");
+}
