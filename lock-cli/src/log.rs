@@ -22,6 +22,11 @@ pub(crate) fn show_warnings() {
     let _there_is_one = tracing::subscriber::set_global_default(registry().with(Lines));
 }
 
+/// Prints the warnings of `read` also without `--verbose`: a setting may not mean what was meant.
+pub(crate) fn with_warnings<T>(read: impl FnOnce() -> T) -> T {
+    tracing::subscriber::with_default(registry().with(Lines), read)
+}
+
 thread_local! {
     static HELD_BACK: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }

@@ -49,7 +49,7 @@ pub(crate) struct Run {
     pub(crate) min_hold: Duration,
 
     /// For how long to try again while the server is away or restarts [default: 90, but within -w,
-    /// and with -n only to free KEY]
+    /// and with -n only for half of --min-hold and to free KEY]
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) server_wait: Option<Duration>,
 
@@ -199,7 +199,8 @@ Exit status:
 
 /// Seconds, as `flock` and `timeout` take them, or a time with its unit.
 fn time(text: &str) -> Result<Duration, String> {
-    leasehold::setting::parse(text).map_err(|bound| format!("must be {bound}"))
+    let read = crate::log::with_warnings(|| leasehold::setting::parse(text));
+    read.map_err(|bound| format!("must be {bound}"))
 }
 
 #[cfg(test)]

@@ -57,13 +57,15 @@ impl Terms {
         let once = args.nonblock || !args.min_hold.is_zero() && args.wait.is_none();
         let wait = if once { Some(Duration::ZERO) } else { args.wait };
         let wait = wait.unwrap_or_else(|| config.wait());
+        // All hosts ask at about the same time, and would all skip the job for a restart.
+        let patience = if wait.is_zero() && mode.is_exclusive() { args.min_hold / 2 } else { wait };
         Ok(Self {
             key: LockKey::new(&args.key)?,
             config: ConfigBuilder::from(config).wait(wait).build()?,
             mode,
             min_hold: args.min_hold,
             kill_after,
-            server_wait: args.server_wait.unwrap_or_else(|| SERVER_WAIT.min(wait)),
+            server_wait: args.server_wait.unwrap_or_else(|| SERVER_WAIT.min(patience)),
             whole_wait: (args.server_wait.is_none() && !wait.is_zero()).then_some(wait),
             release_wait: args.server_wait.unwrap_or(SERVER_WAIT),
             wait_for_all: args.program.wait_for_all,
@@ -96,11 +98,13 @@ impl Terms {
 /// The settings of the library, and the time from TERM to KILL.
 fn config(lease: &Lease, program: &Program) -> Result<(Config, Duration), Failure> {
     let defaults = Config::builder().wait(Duration::MAX).label(name(program));
-    // By default, the longest ttl is the one that the settings of the connection allow.
-    let defaults = defaults.variables(|name| {
-        (name == "MAX_TTL").then(|| env::var("LEASEHOLD_REDIS_MAX_TTL").ok()).flatten()
+    let set = crate::log::with_warnings(|| {
+        // By default, the longest ttl is the one that the settings of the connection allow.
+        let defaults = defaults.variables(|name| {
+            (name == "MAX_TTL").then(|| env::var("LEASEHOLD_REDIS_MAX_TTL").ok()).flatten()
+        });
+        defaults?.env(VARIABLES)?.build()
     });
-    let set = defaults.and_then(|builder| builder.env(VARIABLES)?.build());
     let set = set.map_err(|error| Failure::setting(&error))?;
 
     let ttl = lease.ttl.unwrap_or_else(|| set.ttl().get());

@@ -67,6 +67,28 @@ fn a_server_that_comes_back_in_time_is_waited_for() {
 }
 
 #[test]
+fn a_job_with_a_minimum_hold_is_not_skipped_for_a_restart() {
+    let mut place = Place::new();
+    place.server.kill();
+    let waits = place.start(&["run", "--min-hold", "1m", "--verbose", "k", "true"]);
+    until("it has noticed", || waits.err().contains("trying again"));
+    place.server.start_again();
+    assert_eq!(waits.ended().status, 0);
+}
+
+#[test]
+fn a_ttl_that_may_be_meant_as_milliseconds_gets_a_warning() {
+    let place = Place::new();
+    let by_variable = place.start_with(&["run", "k", "true"], |command| {
+        command.env("LEASEHOLD_TTL", "30000");
+    });
+    for ended in [by_variable.ended(), place.run(&["run", "--ttl", "30000", "k", "true"])] {
+        let warnings = ended.err.matches("`30000` has no unit, and is read as seconds (8h 20m)");
+        assert_eq!((ended.status, warnings.count()), (0, 1), "{}", ended.err);
+    }
+}
+
+#[test]
 fn a_server_that_has_just_started_is_waited_for() {
     let place = Place::new();
     let waits = place.start_with(&["run", "-n", "--server-wait", "20", "k", "true"], |command| {
