@@ -4,24 +4,27 @@
 //!
 //! | You want | Look at |
 //! |---|---|
+//! | to learn it step by step | the [`guide`] |
 //! | to take a lock | [`Locker`] |
 //! | to lock a function | `#[with_lock]` (feature `macros`) |
 //! | to see what goes on: metrics, traces | [`observe`] |
 //! | a resource that refuses stale holders | [`fenced`] |
-//! | to write a backend | [`LockBackend`], [`poll_acquire`] |
+//! | to write a backend | [`backend`] |
 //! | to know what can go wrong | [`Error`], [`ErrorKind`], [`Effect`] |
 //! | tests without waiting | `leasehold_memory::MemoryBackend::manual`, on a [`VirtualClock`] |
+
+// First, so that its methods come first in the API docs.
+mod locker;
 
 #[cfg(feature = "macros")]
 #[doc(hidden)]
 pub mod __private;
-mod backend;
+pub mod backend;
 mod config;
 mod error;
 pub mod fenced;
 mod kind;
 mod lease;
-mod locker;
 pub mod observe;
 mod outcome;
 mod request;
@@ -35,10 +38,8 @@ pub mod wrap;
 pub use async_trait::async_trait;
 
 pub use backend::{
-    AdminBackend, Backoff, BackoffDelays, BatchBackend, Capabilities, Capability, Connecting,
-    Cursor, DowngradeBackend, ExtendRequest, HandoverBackend, HealthReport, KeyPage, Line, Lines,
-    ListRequest, ListedKey, LockBackend, ResumeRequest, RevocationListener, RevocationListeners,
-    ServerClock, Standing, VotingBackend, poll_acquire, poll_acquire_with, poll_acquire_woken,
+    Backoff, BackoffDelays, Capabilities, Capability, Cursor, HealthReport, KeyPage, ListRequest,
+    ListedKey, LockBackend,
 };
 pub use config::{Config, ConfigBuilder};
 pub use error::{Effect, Error, ErrorKind, Result};
@@ -51,18 +52,35 @@ pub use lease::{Expiring, Loss, Lost};
 pub use leasehold_macros::with_lock;
 pub use locker::{Guard, Lease, LockRequest, Locker, ShutdownReport};
 pub use outcome::{
-    Acquire, Contention, ContentionReason, Downgrade, Extension, Grant, Held, KeyState, LeaseInfo,
-    Raise, Release, Resume, Revoked, TryAcquire, WaiterInfo,
+    Contention, ContentionReason, Downgrade, Extension, Held, KeyState, LeaseInfo, Release,
+    Revoked, WaiterInfo,
 };
-pub use request::AcquireRequest;
 pub use runtime::Runtime;
 pub use summary::KeySummary;
 pub use time::{Clock, DriftAllowance, Sleep, Timestamp, VirtualClock, sleep, timeout_at};
 pub use value::{FencingToken, Handover, Holder, IntoLockKey, LeaseId, Limit, LockKey, Mode, Ttl};
 
+// The first paths of what only authors of backends need. To cargo-semver-checks, a hidden path is
+// public if it is deprecated. The compiler does not warn of it.
+#[doc(hidden)]
+#[deprecated(note = "moved to `leasehold::backend`")]
+pub use backend::{
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Connecting, DowngradeBackend,
+    ExtendRequest, Grant, HandoverBackend, Line, Lines, Raise, Resume, ResumeRequest,
+    RevocationListener, RevocationListeners, ServerClock, Standing, TryAcquire, VotingBackend,
+    poll_acquire, poll_acquire_with, poll_acquire_woken,
+};
+
 // Not a type alias, through which variants could not be imported.
 #[deprecated(note = "renamed to `ContentionReason`")]
 pub use outcome::ContentionReason as HeldReason;
+
+/// The guide. Its links to other pages work in the folder `docs` of the repository.
+///
+// Its examples run in `leasehold-redis`, which has their dependencies.
+#[cfg(all(doc, not(doctest)))]
+#[doc = include_str!("guide.markdown")]
+pub mod guide {}
 
 /// The examples of `#[with_lock]` run.
 #[cfg(all(doctest, feature = "macros"))]

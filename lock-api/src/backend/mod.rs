@@ -1,5 +1,5 @@
-//! What a backend does: the trait that the backends for Redis and for memory implement, and your
-//! own.
+//! For authors of backends and wrappers: the trait [`LockBackend`], its requests and answers, and
+//! parts to build it from, such as [`poll_acquire`].
 
 mod admin;
 mod backoff;
@@ -38,8 +38,11 @@ pub use server_clock::ServerClock;
 pub use voting::VotingBackend;
 
 use crate::{
-    Acquire, AcquireRequest, Extension, KeyState, KeySummary, LeaseId, LockKey, Release, Result,
-    Runtime, Timestamp, TryAcquire, Ttl,
+    Extension, KeyState, KeySummary, LeaseId, LockKey, Release, Result, Runtime, Timestamp, Ttl,
+};
+pub use crate::{
+    outcome::{Acquire, Grant, Raise, Resume, TryAcquire},
+    request::AcquireRequest,
 };
 
 /// A place where leases are kept.

@@ -40,8 +40,8 @@ pub enum ErrorKind {
 
 impl ErrorKind {
     /// Someone else had the key for all of the wait, or at the only try of a fail-fast request:
-    /// give up, or try later. [`held`](crate::Error::held) says who. It can be matched like a variant; its
-    /// [`name`](Self::name) is `timeout`.
+    /// give up, or try later. [`held`](crate::Error::held) says who. It can be matched like a
+    /// variant; its [`name`](Self::name) is `timeout`.
     #[expect(non_upper_case_globals, deprecated, reason = "the new name of a released variant")]
     pub const Contended: Self = Self::Timeout;
 

@@ -22,6 +22,8 @@
 //! | `WARN` | `over before it was released` | the backend had ended a lease that was still valid by its holder's clock |
 //! | `WARN` | `release unconfirmed` | the release of a lease had no answer, and is not tried again: the ttl ends the lease |
 //! | `WARN` | `left locked` | an executor ended, often with `main`, before dropped guards were released |
+//! | `INFO` | `leading`, `no longer the leader` | a term of this process in an election began, or ended |
+//! | `WARN` | `asking again` | a waiter's grant had run out when its task took it |
 //! | `WARN` | `dropped as the owner` | an election that had claimed the ownership was dropped without resigning it |
 //! | `TRACE` | `renewed` | the keep-alive extended a lease |
 //! | `WARN` | `events were dropped` | the log goes on after it was blocked for too long |

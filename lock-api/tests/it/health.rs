@@ -13,7 +13,6 @@ use leasehold::{
     wrap::{Prefix, QuorumBackend, Timeout},
 };
 use leasehold_memory::MemoryBackend;
-use tokio::time::Instant;
 
 use crate::support::{Faulty, ms, secs};
 
@@ -140,13 +139,13 @@ async fn a_backend_without_a_check_is_healthy_while_it_can_read_a_key() {
 #[tokio::test(start_paused = true)]
 async fn a_quorum_is_as_healthy_as_its_best_majority() {
     let servers = [Duration::ZERO; 3].map(Server::connecting_for);
-    let (locker, began) =
-        (Locker::new(QuorumBackend::new(servers.clone()).unwrap()), Instant::now());
+    let locker = Locker::new(QuorumBackend::new(servers.clone()).unwrap());
+    let began = locker.runtime().now();
     for minority in [None, Some(Err(away())), Some(Ok(secs(9)))] {
         servers[0].reports(minority);
         assert_eq!(locker.health().await.unwrap().quarantine, Duration::ZERO);
     }
-    assert_eq!(began.elapsed(), Duration::ZERO, "a silent node is not waited for");
+    assert_eq!(locker.runtime().now(), began, "a silent node is not waited for");
 
     servers[1].reports(Some(Ok(secs(2))));
     assert_eq!(locker.health().await.unwrap().quarantine, secs(2));
@@ -166,9 +165,11 @@ async fn the_first_attempt_to_connect_does_not_count_against_a_call() {
     lazy().health().await.unwrap();
 
     let servers = [secs(3), secs(600), secs(2)].map(Server::connecting_for);
-    let (locker, began) = (Locker::new(QuorumBackend::new(servers).unwrap()), Instant::now());
+    let locker = Locker::new(QuorumBackend::new(servers).unwrap());
+    let began = locker.runtime().now();
     assert!(locker.try_acquire("k").await.unwrap().is_some());
-    assert!(began.elapsed() < secs(4), "a majority is enough: {:?}", began.elapsed());
+    let took = locker.runtime().now().since(began);
+    assert!(took < secs(4), "a majority is enough: {took:?}");
 }
 
 #[tokio::test(start_paused = true)]

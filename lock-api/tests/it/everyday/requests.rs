@@ -52,7 +52,7 @@ async fn so_can_those_for_several_keys_and_in_a_scope() {
 
 /// Methods that only make a request borrow nothing but the key.
 #[tokio::test]
-async fn so_can_every_call_that_takes_a_lock() {
+async fn every_acquire_can_be_spawned() {
     let locker = locker();
     drop(tokio::spawn(locker.acquire("a")).await.unwrap().unwrap());
     drop(tokio::spawn(locker.try_acquire(String::from("b"))).await.unwrap().unwrap());
