@@ -1,0 +1,78 @@
+//! The shop's data. PostgreSQL refuses a holder whose lease has passed to another.
+
+use anyhow::Result;
+use bb8_postgres::{
+    PostgresConnectionManager,
+    bb8::Pool,
+    tokio_postgres::{NoTls, types::ToSql},
+};
+use leasehold::{Lease, Locker, async_trait};
+
+/// A trait, so that the unit tests need no database.
+#[async_trait]
+pub(crate) trait Books: Send + Sync {
+    async fn is_paid(&self, lease: &Lease, order: i64) -> Result<bool>;
+    async fn record_payment(&self, lease: &Lease, order: i64) -> Result<()>;
+    async fn ship_paid_orders(&self, lease: &Lease) -> Result<()>;
+    async fn write_report(&self, period: i64) -> Result<()>;
+}
+
+const TABLES: &str = "
+    CREATE TABLE IF NOT EXISTS payments (order_id bigint NOT NULL, shipped bool NOT NULL DEFAULT false);
+    CREATE TABLE IF NOT EXISTS reports (period bigint NOT NULL, payments bigint NOT NULL)";
+
+pub(crate) struct Database(Pool<PostgresConnectionManager<NoTls>>);
+
+impl Database {
+    /// Connects, and creates the tables and the fence, one instance at a time.
+    pub(crate) async fn open(url: &str, locker: &Locker) -> Result<Self> {
+        let pool =
+            Pool::builder().build(PostgresConnectionManager::new(url.parse()?, NoTls)).await?;
+        let migrate = async |_| {
+            let connection = pool.get().await?;
+            connection.batch_execute(leasehold_postgres::FENCE_SQL).await?;
+            anyhow::Ok(connection.batch_execute(TABLES).await?)
+        };
+        locker.lock("migration").keep_alive().with(migrate).await??;
+        Ok(Self(pool))
+    }
+
+    /// Runs a statement behind the fence, and returns the number of its rows.
+    async fn fenced(
+        &self,
+        lease: &Lease,
+        sql: &str,
+        values: &[&(dyn ToSql + Sync)],
+    ) -> Result<u64> {
+        let (key, token) = (lease.key().as_str(), i64::try_from(lease.token())?);
+        let mut connection = self.0.get().await?;
+        let transaction = connection.transaction().await?;
+        transaction.execute("SELECT leasehold.fence($1, $2)", &[&key, &token]).await?;
+        let rows = transaction.execute(sql, values).await?;
+        // Also after a read: a rollback would make the database forget the token.
+        transaction.commit().await?;
+        Ok(rows)
+    }
+}
+
+#[async_trait]
+impl Books for Database {
+    async fn is_paid(&self, lease: &Lease, order: i64) -> Result<bool> {
+        Ok(self.fenced(lease, "SELECT FROM payments WHERE order_id = $1", &[&order]).await? > 0)
+    }
+
+    async fn record_payment(&self, lease: &Lease, order: i64) -> Result<()> {
+        self.fenced(lease, "INSERT INTO payments VALUES ($1)", &[&order]).await.map(drop)
+    }
+
+    async fn ship_paid_orders(&self, lease: &Lease) -> Result<()> {
+        self.fenced(lease, "UPDATE payments SET shipped = true WHERE NOT shipped", &[])
+            .await
+            .map(drop)
+    }
+
+    async fn write_report(&self, period: i64) -> Result<()> {
+        let report = "INSERT INTO reports SELECT $1, count(*) FROM payments";
+        Ok(self.0.get().await?.execute(report, &[&period]).await.map(drop)?)
+    }
+}

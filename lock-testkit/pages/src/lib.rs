@@ -1,0 +1,36 @@
+//! Checks that the examples of the manual compile in a spawned task. A doctest does not show that,
+//! since the future of `main` need not be `Send`.
+#![cfg(test)]
+
+/// An `async fn` whose future can be awaited in a spawned task.
+trait Spawnable<Arguments> {}
+
+macro_rules! spawnable_with {
+    ($($argument:ident),*) => {
+        impl<F, Fut, $($argument),*> Spawnable<($($argument,)*)> for F
+        where
+            F: FnOnce($($argument),*) -> Fut,
+            Fut: Future + Send,
+        {
+        }
+    };
+}
+
+spawnable_with!();
+spawnable_with!(A);
+spawnable_with!(A, B);
+spawnable_with!(A, B, C);
+
+fn spawnable<A, F: Spawnable<A>>(_function: F) -> &'static str {
+    std::any::type_name::<F>()
+}
+
+#[test]
+#[allow(unused, clippy::unused_async, reason = "examples leave the work out, as in doctests")]
+fn every_async_function_of_the_examples_can_be_spawned() {
+    let mut checked = Vec::new();
+    include!(concat!(env!("OUT_DIR"), "/examples.rs"));
+    for name in ["::main", "::hourly", "::relay"] {
+        assert!(checked.iter().any(|it| it.ends_with(name)), "{name} is not among {checked:#?}");
+    }
+}
