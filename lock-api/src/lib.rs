@@ -37,6 +37,7 @@ pub mod wrap;
 
 pub use async_trait::async_trait;
 
+#[doc(inline)]
 pub use backend::{
     Backoff, BackoffDelays, Capabilities, Capability, Cursor, HealthReport, KeyPage, ListRequest,
     ListedKey, LockBackend,

@@ -1,6 +1,6 @@
 //! Events that never block a background thread.
 //!
-//! On such a thread the macros copy the values of an event, and the [outbox](super::outbox) emits
+//! On such a thread the macros copy the values of an event, and the outbox emits
 //! it. Elsewhere they are those of `tracing`. A subscriber for that thread alone would need no
 //! macros, but it changes the whole process: `tracing` then stops passing events to `log`, and
 //! `Span::current` is empty within every subscriber.
