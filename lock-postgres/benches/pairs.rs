@@ -1,20 +1,21 @@
-//! Pairs of acquire and release a second, beside the two usual ways to lock in PostgreSQL: advisory
-//! locks, and a row with an end, as in ShedLock. Those are prepared SQL with a connection for each
-//! client. All take turns on one server that flushes its commits; each figure is a median.
+//! Pairs of acquire and release by a `Locker` on its defaults, beside the two usual ways to lock in
+//! PostgreSQL: advisory locks, and a row with an end, as in ShedLock. Those are prepared SQL on a
+//! connection for each process, or on up to 16 for the tasks of one. All take turns on one server
+//! that flushes its commits; each figure is a median. The server's processor time needs Linux.
 //!
 //! `cargo bench -p leasehold-postgres`
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a program for people")]
 
-use std::{sync::Arc, time::Duration};
+use std::{fs, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use leasehold::{Acquire, AcquireRequest, LockBackend as _, LockKey, Runtime, Timestamp, Ttl};
+use leasehold::{LockKey, Locker, Runtime};
 use leasehold_postgres::PostgresBackend;
 use leasehold_test_servers::PostgresServer;
 use tokio_postgres::{Client, NoTls, Statement};
 
-const ROUNDS: usize = 3;
-const ROUND: Duration = Duration::from_millis(1200);
+const ROUNDS: usize = 7;
+const ROUND: Duration = Duration::from_millis(500);
 
 const ADVISORY: [&str; 2] =
     ["SELECT pg_advisory_lock(hashtext($1))", "SELECT pg_advisory_unlock(hashtext($1))"];
@@ -40,9 +41,9 @@ const fn load(name: &'static str, clients: usize, backends: usize, target: f64) 
 }
 
 const LOADS: [Load; 7] = [
-    load("1 client", 1, 1, 0.5),
-    load("16 tasks, one backend", 16, 1, 0.7),
-    load("64 tasks, one backend", 64, 1, 1.0),
+    load("1 task", 1, 1, 0.5),
+    load("16 tasks, one backend", 16, 1, 0.8),
+    load("64 tasks, one backend", 64, 1, 1.1),
     load("16 backends", 16, 16, 0.4),
     load("64 backends", 64, 64, 0.4),
     Load { keys: 1, listens: true, ..load("16 backends, one key, listening", 16, 16, 0.4) },
@@ -50,7 +51,7 @@ const LOADS: [Load; 7] = [
 ];
 
 enum Subject {
-    Leasehold(PostgresBackend),
+    Leasehold(Locker),
     Sql(Client, [Statement; 2]),
 }
 
@@ -64,12 +65,8 @@ impl Subject {
 
     async fn pair(&self, key: &LockKey, runtime: &Runtime) {
         match self {
-            Self::Leasehold(backend) => {
-                let ttl = Ttl::new(Duration::from_secs(30)).unwrap();
-                let request = AcquireRequest::new(key.clone(), runtime.lease_id(), ttl);
-                let outcome = backend.acquire(&request, Timestamp::MAX).await.unwrap();
-                assert!(matches!(outcome, Acquire::Granted(_)));
-                backend.release(key, request.id()).await.unwrap();
+            Self::Leasehold(locker) => {
+                locker.acquire(key).await.unwrap().release().await.unwrap();
             }
             Self::Sql(client, [take, free]) => {
                 while client.execute(take, &[&key.as_str()]).await.unwrap() == 0 {
@@ -81,9 +78,23 @@ impl Subject {
     }
 }
 
-async fn rate(subjects: &[Arc<Subject>], load: &Load) -> f64 {
+/// For how many microseconds these processes have run.
+fn processor_time(sessions: &str) -> f64 {
+    let nanos = |pid| {
+        fs::read_to_string(format!("/proc/{pid}/schedstat"))
+            .ok()?
+            .split(' ')
+            .next()?
+            .parse::<f64>()
+            .ok()
+    };
+    sessions.lines().filter_map(nanos).sum::<f64>() / 1000.0
+}
+
+/// Pairs a second, and the processor time of the server's sessions for each pair.
+async fn measure(subjects: &[Arc<Subject>], load: &Load, sessions: &str) -> [f64; 2] {
     let runtime = Runtime::tokio();
-    let began = runtime.now();
+    let (used, began) = (processor_time(sessions), runtime.now());
     let clients = (0..load.clients).map(|client| {
         let (subject, runtime) = (Arc::clone(&subjects[client % subjects.len()]), runtime.clone());
         let key = LockKey::new(format!("key:{}", client % load.keys)).unwrap();
@@ -97,7 +108,8 @@ async fn rate(subjects: &[Arc<Subject>], load: &Load) -> f64 {
         })
     });
     let pairs: u32 = join_all(clients).await.into_iter().map(Result::unwrap).sum();
-    f64::from(pairs) / runtime.now().since(began).as_secs_f64()
+    let (pairs, took) = (f64::from(pairs), runtime.now().since(began));
+    [pairs / took.as_secs_f64(), (processor_time(sessions) - used) / pairs]
 }
 
 #[tokio::main]
@@ -108,7 +120,8 @@ async fn main() {
     );
     let url = server.url();
     println!(
-        "| Clients | Pairs a second | ÷ advisory | ÷ row | Target ÷ row |\n|---|---|---|---|---|"
+        "| Load | Pairs a second | ÷ advisory | ÷ row | Target ÷ row | Server's time ÷ row |\n\
+         |---|---|---|---|---|---|"
     );
     for load in &LOADS {
         let config = PostgresBackend::builder(&url).response_timeout(Duration::from_secs(30));
@@ -116,23 +129,34 @@ async fn main() {
         let mut subjects = [Vec::new(), Vec::new(), Vec::new()];
         for client in 0..load.clients {
             if client < load.backends {
-                subjects[0]
-                    .push(Arc::new(Subject::Leasehold(config.clone().connect().await.unwrap())));
+                let locker = Locker::new(config.clone().connect().await.unwrap());
+                subjects[0].push(Arc::new(Subject::Leasehold(locker)));
             }
-            subjects[1].push(Subject::sql(&url, ADVISORY).await);
-            subjects[2].push(Subject::sql(&url, ROW).await);
-        }
-        let mut rates = [[0.0; ROUNDS]; 3];
-        for round in 0..ROUNDS {
-            for (subjects, rates) in subjects.iter().zip(&mut rates) {
-                rates[round] = rate(subjects, load).await;
+            if client < load.backends.max(16) {
+                subjects[1].push(Subject::sql(&url, ADVISORY).await);
+                subjects[2].push(Subject::sql(&url, ROW).await);
             }
         }
-        let [ours, advisory, row] = rates.map(|mut rates| {
-            rates.sort_by(f64::total_cmp);
-            rates[ROUNDS / 2]
-        });
-        let Load { name, target, .. } = load;
-        println!("| {name} | {ours:.0} | {:.2} | {:.2} | {target} |", ours / advisory, ours / row);
+        let sessions = server.sql("SELECT pid FROM pg_stat_activity WHERE client_port > 0");
+        let mut rounds = [[[0.0; 2]; 3]; ROUNDS];
+        for round in &mut rounds {
+            for (subjects, figures) in subjects.iter().zip(round) {
+                *figures = measure(subjects, load, &sessions).await;
+            }
+        }
+        let median = |of: fn([[f64; 2]; 3]) -> f64| {
+            let mut each = rounds.map(of);
+            each.sort_by(f64::total_cmp);
+            each[ROUNDS / 2]
+        };
+        println!(
+            "| {} | {:.0} | {:.2} | {:.2} | {} | {:.1} |",
+            load.name,
+            median(|[ours, ..]| ours[0]),
+            median(|[ours, advisory, _]| ours[0] / advisory[0]),
+            median(|[ours, _, row]| ours[0] / row[0]),
+            load.target,
+            median(|[ours, _, row]| ours[1] / row[1]),
+        );
     }
 }

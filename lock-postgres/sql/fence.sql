@@ -1,43 +1,71 @@
 -- leasehold.fence: refuses the transaction of a holder after a newer one has come.
 --
 -- It knows nothing of where the leases are kept, so the tokens of any backend will do. This script
--- needs no superuser, and does nothing if the function exists.
-DO $install$ BEGIN
+-- installs, upgrades or repairs it, and keeps its rows and grants. It needs no superuser.
+DO $install$ DECLARE
+    caller text := pg_catalog.current_setting('role');
+    owner name; version int; missing text[]; routine text;
+BEGIN
 PERFORM pg_catalog.pg_advisory_xact_lock(1279806540, 0); -- one installer at a time
-IF EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'leasehold' AND tablename = 'fences')
-THEN RETURN; END IF;
 -- IF NOT EXISTS would need the right to create schemas also where this one exists.
 IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'leasehold') THEN
     CREATE SCHEMA leasehold;
 END IF;
 
-CREATE TABLE leasehold.fences (
-    name      text COLLATE "C" PRIMARY KEY,
-    newest    bigint NOT NULL, -- the greatest token, and its owner
-    newest_by text NOT NULL,
-    writer    bigint NOT NULL, -- the greatest token that was not shared, and its owner
-    writer_by text NOT NULL,
-    used      timestamptz      -- null until the second use
-) WITH (fillfactor = 70);
+-- The version is in the source of the function, which every user can read and every dump has.
+SELECT pg_get_userbyid(proowner), coalesce(substring(prosrc FROM '-- version (\d+)')::int, 1)
+INTO owner, version FROM pg_catalog.pg_proc
+WHERE pronamespace = 'leasehold'::regnamespace AND proname = 'fence';
+owner := coalesce(owner, (SELECT tableowner FROM pg_catalog.pg_tables
+    WHERE schemaname = 'leasehold' AND tablename = 'fences'), current_user);
+IF version > 2 THEN
+    RETURN;
+ELSIF NOT pg_has_role(owner, 'MEMBER') THEN
+    RAISE WARNING 'leasehold.fence is left as it is: only % can upgrade or repair it', owner;
+    RETURN;
+END IF;
+-- The function has the rights of its owner, who must therefore own all that is created here.
+PERFORM set_config('role', owner, true);
+
+IF to_regclass('leasehold.fences') IS NULL THEN
+    CREATE TABLE leasehold.fences (
+        name      text COLLATE "C" PRIMARY KEY,
+        newest    bigint NOT NULL, -- the greatest token, and its owner
+        newest_by text NOT NULL,
+        writer    bigint NOT NULL, -- the greatest token that was not shared, and its owner
+        writer_by text NOT NULL,
+        used      timestamptz      -- null until the second use
+    ) WITH (fillfactor = 70);
+ELSIF to_regclass('leasehold.fences_pkey') IS NULL THEN
+    ALTER TABLE leasehold.fences ADD PRIMARY KEY (name);
+END IF;
 
 -- No forgotten row had a greater token. A sequence, since that is current in every snapshot.
-CREATE SEQUENCE leasehold.forgotten MINVALUE 0 START 0;
+IF to_regclass('leasehold.forgotten') IS NULL THEN
+    CREATE SEQUENCE leasehold.forgotten MINVALUE 0 START 0;
+END IF;
 
-CREATE FUNCTION leasehold.fence(
+missing := ARRAY(SELECT name FROM unnest('{fence,forget_fences}'::text[]) AS name
+    WHERE to_regproc('leasehold.' || name) IS NULL);
+
+CREATE OR REPLACE FUNCTION leasehold.fence(
     key text, token bigint, owner text DEFAULT '', shared boolean DEFAULT false,
     max_idle interval DEFAULT '30s'
 ) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+-- version 2
 DECLARE
     -- Tokens follow a clock, in microseconds. One from the future would lock all holders out.
     highest bigint := date_part('epoch', clock_timestamp() + '1 hour') * 1000000;
     idle interval := current_setting('idle_in_transaction_session_timeout');
+    unread bigint := current_setting('tcp_user_timeout');
+    most bigint;
     is_new boolean;
     seen bigint;
 BEGIN
     IF num_nulls(key, token, owner, shared, max_idle) > 0 THEN
         RAISE 'invalid fence: no argument may be null' USING ERRCODE = 'null_value_not_allowed';
-    ELSIF octet_length(key) NOT BETWEEN 1 AND 512 THEN
-        RAISE 'invalid key: must be 1 to 512 bytes, value=`% bytes`', octet_length(key)
+    ELSIF octet_length(key) NOT BETWEEN 1 AND 1024 THEN
+        RAISE 'invalid key: must be 1 to 1024 bytes, value=`% bytes`', octet_length(key)
             USING ERRCODE = 'invalid_parameter_value';
     ELSIF token NOT BETWEEN 1 AND highest THEN
         RAISE 'invalid token: must be 1 to %, an hour ahead of this server''s clock, value=`%`',
@@ -77,17 +105,21 @@ BEGIN
             USING ERRCODE = 'LH001', DETAIL = seen;
     END IF;
 
-    -- A holder that pauses in its transaction would keep the row from the next one.
-    IF max_idle > '0' AND (idle = '0' OR idle > max_idle) THEN
-        PERFORM set_config('idle_in_transaction_session_timeout',
-            ceil(date_part('epoch', max_idle) * 1000)::bigint::text, true);
+    -- A holder that pauses in its transaction would keep the row from the next one. While the server
+    -- sends it a result, its session is not idle.
+    most := ceil(date_part('epoch', max_idle) * 1000);
+    IF most > 0 AND (idle = '0' OR idle > max_idle) THEN
+        PERFORM set_config('idle_in_transaction_session_timeout', most::text, true);
+    END IF;
+    IF most > 0 AND unread NOT BETWEEN 1 AND most THEN
+        PERFORM set_config('tcp_user_timeout', most::text, true);
     END IF;
     RETURN true;
 END $$;
 
 -- Deletes the rows that were not used for this long, and says how many. From then on, a key without
--- a row refuses tokens that are as old.
-CREATE FUNCTION leasehold.forget_fences(unused_for interval) RETURNS bigint LANGUAGE plpgsql
+-- a row refuses tokens that are as old. A token can be as old as the beginning of its holder's wait.
+CREATE OR REPLACE FUNCTION leasehold.forget_fences(unused_for interval) RETURNS bigint LANGUAGE plpgsql
 STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     since timestamptz := clock_timestamp() - unused_for;
@@ -108,5 +140,9 @@ BEGIN
     RETURN deleted;
 END $$;
 
-REVOKE ALL ON FUNCTION leasehold.fence, leasehold.forget_fences FROM PUBLIC;
+-- Only of what is new: the rest keeps the grants that it was given.
+FOREACH routine IN ARRAY missing LOOP
+    EXECUTE format('REVOKE ALL ON FUNCTION leasehold.%I FROM PUBLIC', routine);
+END LOOP;
+PERFORM set_config('role', caller, true);
 END $install$;

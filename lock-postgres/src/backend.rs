@@ -104,9 +104,8 @@ impl fmt::Debug for PostgresBackend {
 #[async_trait]
 impl LockBackend for PostgresBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        let sent = self.runtime().now();
         match self.request(request, By::Trying).await? {
-            Answer::Granted(granted) => Ok(TryAcquire::Granted(granted.grant(request.ttl(), sent))),
+            Answer::Granted(granted) => Ok(TryAcquire::Granted(granted.grant(request.ttl()))),
             Answer::Held(held) => Ok(TryAcquire::Held(held.into())),
             other => Err(unexpected(&other)),
         }
@@ -223,11 +222,8 @@ impl HandoverBackend for PostgresBackend {
     }
 
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
-        let sent = self.runtime().now();
         match self.request(request.to(), By::Resuming(request.from())).await? {
-            Answer::Granted(granted) => {
-                Ok(Resume::Granted(granted.grant(request.to().ttl(), sent)))
-            }
+            Answer::Granted(granted) => Ok(Resume::Granted(granted.grant(request.to().ttl()))),
             Answer::Done(false) => Ok(Resume::Lost),
             Answer::Held(held) => {
                 let message = "the server grants nothing yet after a failover";

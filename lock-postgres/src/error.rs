@@ -15,11 +15,28 @@ const LASTING: [&str; 5] = [
 ];
 
 /// What to do about an error with these words.
-const REMEDIES: [(&str, &str); 3] = [
-    ("no encryption", "for TLS, add `sslmode=require` to the url"),
-    ("UnknownIssuer", "give the server's authority as the root certificate"),
-    ("CaUsedAsEndEntity", "the server needs a certificate with `basicConstraints=CA:FALSE`"),
+const REMEDIES: [(&str, &str); 8] = [
+    ("no encryption", ENCRYPT),
+    ("SSL required", ENCRYPT),
+    ("UnknownIssuer", TRUST),
+    ("CaUsedAsEndEntity", TRUST),
+    (
+        "UnsupportedCertVersion",
+        "give the server a certificate of version 3, or use `sslmode=no-verify`",
+    ),
+    ("not valid for name", "use that name, or `sslmode=verify-ca` with `sslrootcert=FILE`"),
+    ("valid client certificate", "add `sslcert=FILE&sslkey=FILE` to the url"),
+    ("password missing", "put it into the url, or add `passfile=FILE`"),
 ];
+
+const ENCRYPT: &str = if cfg!(feature = "tls") {
+    "for TLS, remove `sslmode=disable` from the url"
+} else {
+    "TLS needs the feature `tls`"
+};
+
+const TRUST: &str = "give the server's authority as `sslrootcert=FILE` in the url, or encrypt \
+                     without verifying by `sslmode=no-verify`";
 
 fn with_remedy(message: &str) -> String {
     let remedy = REMEDIES.iter().find(|(words, _)| message.contains(words));
@@ -41,7 +58,7 @@ fn refused(error: &DbError) -> Error {
         // A privilege is missing, or the database does not exist, or the login failed.
         ("42501", _) | (_, "3D" | "28") => ErrorKind::Denied,
         // The schema, or a part of it, was dropped.
-        ("42883" | "42P01", _) | (_, "3F") => ErrorKind::Unsupported,
+        ("42883" | "42P01" | "42703" | "42704" | "P0002", _) | (_, "3F") => ErrorKind::Unsupported,
         // PgBouncer has one code for all that it refuses.
         ("08P01", _) if LASTING.iter().any(|it| error.message().contains(it)) => ErrorKind::Denied,
         // The connection, a read-only server, a conflict, resources, a lock, an operator, a disk.
@@ -51,7 +68,7 @@ fn refused(error: &DbError) -> Error {
     // An error rolls the batch back. But some can also come after its commit, while other clients
     // are notified, and so can the end of the connection.
     let rolled_back = error.parsed_severity() == Some(Severity::Error)
-        && matches!(code.get(..2), Some("22" | "23" | "25" | "3F" | "40" | "42" | "55"));
+        && matches!(code.get(..2), Some("22" | "23" | "25" | "3F" | "40" | "42" | "55" | "P0"));
     let effect = if rolled_back { Effect::None } else { Effect::Unknown };
     Error::new(kind, effect, with_remedy(error.message())).with_code(code)
 }
@@ -66,6 +83,19 @@ fn broken(error: &tokio_postgres::Error) -> Error {
         Some(Some(_)) | None => ErrorKind::Unavailable,
     };
     Error::new(kind, Effect::Unknown, with_remedy(&message))
+}
+
+/// Whether a notice says that a commit has stopped waiting for a synchronous standby, because of a
+/// `statement_timeout` or a cancellation. Its code is that of any warning, and its text is
+/// translated.
+pub(crate) fn is_about_standby(notice: &DbError) -> bool {
+    notice.parsed_severity() == Some(Severity::Warning) && notice.file() == Some("syncrep.c")
+}
+
+/// The server goes on as if such a commit had succeeded, but a failover would undo it.
+pub(crate) fn not_replicated(notice: &DbError) -> Error {
+    let message = format!("no synchronous standby has confirmed the commit: {}", notice.message());
+    Error::new(ErrorKind::Unavailable, Effect::Unknown, message).with_code(notice.code().code())
 }
 
 pub(crate) fn unexpected(answer: &impl Debug) -> Error {

@@ -4,12 +4,16 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
-use leasehold::{LeaseId, LockKey, Result, RevocationListeners, Runtime};
+use leasehold::{LeaseId, Lines, LockKey, Result, RevocationListeners, Runtime};
 use tokio::sync::{Notify, watch};
+
+/// For how long the server keeps places after a question: `leasehold.patience()`.
+pub(crate) const TICKET: Duration = Duration::from_secs(3);
 
 /// The beginning of a waiter's id, which is all that a message has of it, and a number of its own.
 type Name = (u32, u64);
@@ -21,6 +25,9 @@ pub(crate) struct Inbox {
     pub(crate) revocations: RevocationListeners,
     /// What came of the last attempt to listen, if there was one.
     pub(crate) listening: watch::Sender<Option<Result<()>>>,
+    /// Whether messages from other processes arrive: a test message has.
+    pub(crate) receives: AtomicBool,
+    pub(crate) lines: Lines,
     waiters: Mutex<BTreeMap<Name, Arc<Notify>>>,
     count: AtomicU64,
 }
@@ -33,14 +40,11 @@ impl Inbox {
             client: format!("{kind}_{}", &runtime.lease_id().expose_hex()[..16]),
             revocations: RevocationListeners::default(),
             listening: watch::Sender::new(None),
+            receives: AtomicBool::new(false),
+            lines: Lines::new(TICKET),
             waiters: Mutex::default(),
             count: AtomicU64::new(0),
         }
-    }
-
-    /// Whether messages from other processes arrive.
-    pub(crate) fn is_listening(&self) -> bool {
-        matches!(*self.listening.borrow(), Some(Ok(())))
     }
 
     /// Receives the messages for the waiter with this id, until the value is dropped.
@@ -64,12 +68,6 @@ impl Inbox {
         {
             self.revocations.notify_revoked_on(id, &key);
         }
-    }
-
-    /// Makes everybody ask, since messages may have been lost.
-    pub(crate) fn notify_may_have_missed(&self) {
-        self.waiters().values().for_each(|woken| woken.notify_one());
-        self.revocations.notify_may_have_missed();
     }
 
     fn waiters(&self) -> MutexGuard<'_, BTreeMap<Name, Arc<Notify>>> {

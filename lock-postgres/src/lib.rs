@@ -12,6 +12,7 @@ mod wait;
 
 pub use backend::{Health, PostgresBackend};
 pub use config::PostgresConfig;
+pub use connect::Credentials;
 pub use preflight::{Finding, Severity};
 pub use schema::{BACKEND_SQL, FENCE_SQL, STALE_FENCE};
 

@@ -8,7 +8,7 @@ use leasehold::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The only statement of a connection that is in use. Keys and labels are data in its parameter.
+/// The statement for all operations. Keys and labels are data in its parameter.
 pub(crate) const RUN: &str = "CALL leasehold.run($1, $2)";
 
 /// An operation: the type `leasehold.op`.
@@ -32,10 +32,13 @@ pub(crate) struct Op<'a> {
 #[derive(Serialize)]
 pub(crate) struct Terms<'a> {
     lim: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     hold: Option<u64>,
     holder: String,
     client: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
     wait: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     old: Option<String>,
 }
 
@@ -53,6 +56,8 @@ pub(crate) enum By {
     Trying,
     /// In the queue, for this much longer.
     Waiting(Duration),
+    /// The same, and for all waiters of this client for the key. Schema 1 does not have this.
+    Polling(Duration),
     /// From the holder of this id.
     Resuming(LeaseId),
 }
@@ -74,6 +79,7 @@ impl<'a> Op<'a> {
         let (op, wait, old) = match by {
             By::Trying => ("acquire", None, None),
             By::Waiting(wait) => ("acquire", Some(micros(wait)), None),
+            By::Polling(wait) => ("poll", Some(micros(wait)), None),
             By::Resuming(old) => ("resume", None, Some(old.expose_hex())),
         };
         let lim = match request.mode() {
@@ -142,12 +148,19 @@ pub(crate) struct Granted {
     token: Token,
     /// How long before the operation the lease began: a waiter's begins with the offer.
     age: u64,
+    /// When its batch was sent, so that a wait for the connection costs the lease no time.
+    #[serde(skip, default = "origin")]
+    pub(crate) sent: Timestamp,
+}
+
+const fn origin() -> Timestamp {
+    Timestamp::ORIGIN
 }
 
 impl Granted {
-    /// The grant, for an operation that was not sent before `sent`.
-    pub(crate) fn grant(&self, ttl: Ttl, sent: Timestamp) -> Grant {
-        Grant { token: self.token.0, ttl, since: sent.before(Duration::from_micros(self.age)) }
+    pub(crate) fn grant(&self, ttl: Ttl) -> Grant {
+        let since = self.sent.before(Duration::from_micros(self.age));
+        Grant { token: self.token.0, ttl, since }
     }
 }
 
@@ -158,6 +171,8 @@ pub(crate) struct Held {
     holders: Option<Vec<String>>,
     /// How many wait ahead of a waiter, up to 300.
     pub(crate) ahead: Option<u16>,
+    /// Whether a waiter had its place already. Schema 1, which has no tickets, does not say.
+    pub(crate) kept: Option<bool>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -1,37 +1,77 @@
 //! The SQL that is installed in the database.
 
-/// The version of the schema that this client was written for.
-pub(crate) const VERSION: i32 = 1;
+/// The version of the schema that this client installs. It also works on version 1.
+pub(crate) const VERSION: i32 = 2;
+
+/// The version of the fence that it installs.
+pub(crate) const FENCE_VERSION: i32 = 2;
+
+/// The relations and routines of the backend in every version so far.
+#[rustfmt::skip]
+pub(crate) const PARTS: [&str; 32] = [
+    "meta", "claims", "claims_pkey", "claims_by_key", "op", "result", "head", "clock", "timeline",
+    "wake", "patience", "memory", "fits", "granted", "advance", "claim", "acquire", "wake_first",
+    "release", "extend", "downgrade", "resume", "revoke", "show", "inspect", "summary", "list",
+    "sweep", "begin_quarantine", "apply", "run", "status",
+];
+
+/// Those that version 2 has added.
+#[rustfmt::skip]
+pub(crate) const PARTS_SINCE_2: [&str; 11] = [
+    "meta_swept_pkey", "claims_by_end", "claims_by_client", "clients", "clients_by_end", "settings",
+    "has_ticket", "locate", "open_claims", "live_claims",  "primary_for",
+];
+
+/// Those of the fence.
+pub(crate) const FENCE_PARTS: [&str; 5] =
+    ["fences", "fences_pkey", "forgotten", "fence", "forget_fences"];
 
 /// The SQLSTATE with which `leasehold.fence` refuses a token: a newer holder has come. The error's
 /// detail is that holder's token.
 pub const STALE_FENCE: &str = "LH001";
 
-/// The script that installs `leasehold.fence` alone, for the tokens of any backend.
+/// The script that installs, upgrades or repairs `leasehold.fence` alone, for the tokens of any
+/// backend.
 ///
-/// It is one statement, so it fits into a migration. It does nothing if the function exists.
+/// It is one statement, so it fits into a migration. It keeps the stored fences and the grants. For
+/// a user who does not own an installed fence, it only warns.
 pub const FENCE_SQL: &str = include_str!("../sql/fence.sql");
 
-/// The script that installs the backend and the fence in the schema `leasehold`.
+/// The script that installs, upgrades or repairs the backend and the fence in the schema
+/// `leasehold`.
 ///
-/// [`PostgresConfig::connect`](crate::PostgresConfig::connect) runs it if the schema is missing.
-/// Put it into a migration if the application may not create schemas. It begins and commits no
-/// transaction, and does nothing if the backend is installed.
+/// [`PostgresConfig::connect`](crate::PostgresConfig::connect) runs it if that is needed. Put it
+/// into a migration if the application does not own the schema. It begins and commits no
+/// transaction. It keeps leases, settings and grants, and clients go on working meanwhile. For a
+/// user who does not own an installed schema, it only warns.
 pub const BACKEND_SQL: &str = concat!(
     include_str!("../sql/fence.sql"),
-    "\nDO $install$ BEGIN\n",
-    "PERFORM pg_catalog.pg_advisory_xact_lock(1279806540, 0);\n",
-    "IF EXISTS (SELECT FROM pg_catalog.pg_tables\n",
-    "    WHERE schemaname = 'leasehold' AND tablename = 'meta') THEN RETURN; END IF;\n\n",
-    include_str!("../sql/backend/1_tables.sql"),
-    include_str!("../sql/backend/2_queue.sql"),
-    include_str!("../sql/backend/3_leases.sql"),
-    include_str!("../sql/backend/4_run.sql"),
-    "END $install$;\n",
+    "\n",
+    include_str!("../sql/backend/1_begin.sql"),
+    include_str!("../sql/backend/2_tables.sql"),
+    include_str!("../sql/backend/3_queue.sql"),
+    include_str!("../sql/backend/4_acquire.sql"),
+    include_str!("../sql/backend/5_leases.sql"),
+    include_str!("../sql/backend/6_upkeep.sql"),
+    include_str!("../sql/backend/7_run.sql"),
+    include_str!("../sql/backend/8_end.sql"),
 );
 
-/// [`BACKEND_SQL`] for any number of processes at once. One that waited for another must see what
-/// that has installed, whatever the default isolation level is.
-pub(crate) fn installation() -> String {
-    format!("BEGIN ISOLATION LEVEL READ COMMITTED;\n{BACKEND_SQL}COMMIT;")
+/// [`BACKEND_SQL`] as one transaction. With `unless_under_way`, it only waits if another process is
+/// installing.
+///
+/// One that waited must see what the other has installed, whatever the default isolation level is.
+/// The commit has all tables locked, so it waits for no standby; the first grant does.
+pub(crate) fn installation(unless_under_way: bool) -> String {
+    format!(
+        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+        SET LOCAL synchronous_commit = local;
+        DO $once$ BEGIN
+            IF pg_catalog.pg_try_advisory_xact_lock(1279806540, 0) OR NOT {unless_under_way} THEN
+                EXECUTE $script${BACKEND_SQL}$script$;
+            ELSE
+                PERFORM pg_catalog.pg_advisory_xact_lock(1279806540, 0);
+            END IF;
+        END $once$"
+    )
 }

@@ -1,19 +1,20 @@
 //! Waiting in the queue of one key.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use leasehold::{
-    Acquire, AcquireRequest, Backoff, Contention, Effect, ErrorKind, Result, Timestamp, observe,
-    timeout_at,
+    Acquire, AcquireRequest, Backoff, Contention, Effect, ErrorKind, Lines, Result, Standing,
+    Timestamp, observe, timeout_at,
 };
 
 use crate::{
-    connect::Pipeline,
+    connect::{Pipeline, Priority},
     error::unexpected,
+    inbox::TICKET,
     protocol::{Answer, By, Op},
 };
 
-/// A waiter asks at least this often. Its place lasts three times as long.
+/// The first waiter of a key asks at least this often: a third of a [`TICKET`].
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// Takes a place in the queue, and asks until the key is offered or the deadline has come.
@@ -35,17 +36,24 @@ async fn wait(
 ) -> Result<Acquire> {
     let (runtime, inbox) = (pipeline.runtime(), pipeline.inbox());
     let messages = inbox.subscribe(request.id());
+    // On schema 1 each waiter must keep its own place, so it has a line to itself.
+    let (alone, mut has_ticket) = (Lines::new(TICKET), None);
+    let mut line = None;
     // How many wait ahead, and since when that is so.
     let mut position: Option<(u16, Timestamp)> = None;
-    let (mut failures, mut unsure) = (0, false);
+    let (mut cause, mut failures, mut unsure) = (Cause::Other, 0, false);
     loop {
-        let sent = runtime.now();
-        let left = deadline.since(sent);
-        let answer = pipeline.call(Op::request(request, &inbox.client, By::Waiting(left))).await;
+        let left = deadline.since(runtime.now());
+        let (by, priority) = match cause {
+            Cause::Message => (By::Waiting(left), Priority::Usual),
+            Cause::Turn if has_ticket == Some(true) => (By::Polling(left), Priority::Waiting),
+            Cause::Turn | Cause::Other => (By::Waiting(left), Priority::Waiting),
+        };
+        let answer = pipeline.call_as(priority, Op::request(request, &inbox.client, by)).await;
         let now = runtime.now();
-        let pause = match answer {
+        let (standing, pause) = match answer {
             Ok(Answer::Granted(granted)) => {
-                let grant = granted.grant(request.ttl(), sent);
+                let grant = granted.grant(request.ttl());
                 if position.is_some() {
                     observe::backend::handed_over(now.since(grant.since));
                 }
@@ -53,17 +61,25 @@ async fn wait(
             }
             Ok(Answer::Held(held)) if left.is_zero() => return Ok(Acquire::TimedOut(held.into())),
             Ok(Answer::Held(held)) => {
-                let ahead = held.ahead.unwrap_or(0);
+                let (ahead, kept) = (held.ahead.unwrap_or(0), held.kept);
                 if position.is_none() {
                     observe::backend::queued(ahead.into());
                 }
+                if has_ticket.replace(kept.is_some()) != Some(kept.is_some()) {
+                    line = None;
+                }
                 let moved = position.filter(|before| before.0 == ahead).map_or(now, |same| same.1);
                 (position, failures, unsure) = (Some((ahead, moved)), 0, true);
-                let usual = match inbox.is_listening() {
+                let usual = match inbox.receives.load(Ordering::Relaxed) {
                     true => LONGEST_PAUSE,
                     false => polling_pause(ahead, now.since(moved)),
                 };
-                Contention::from(held).retry_after.map_or(usual, |ends| ends.min(usual))
+                let found = Contention::from(held);
+                let pause = found.retry_after.map_or(usual, |ends| ends.min(usual));
+                match kept {
+                    Some(false) => (Standing::NewPlace(found), pause),
+                    _ => (Standing::SamePlace(found), pause),
+                }
             }
             Ok(other) => return Err(unexpected(&other)),
             // These are answers: the id has no place.
@@ -78,11 +94,31 @@ async fn wait(
                     return Err(if unsure { error.with_effect(Effect::Unknown) } else { error });
                 }
                 failures += 1;
-                Backoff::default().delay(failures - 1, runtime.entropy())
+                (Standing::Failed(error), Backoff::default().delay(failures - 1, runtime.entropy()))
             }
         };
-        timeout_at(runtime.clock(), deadline.min(now + pause), messages.woken()).await;
+        let lines = if has_ticket == Some(false) { &alone } else { &inbox.lines };
+        let line = line.get_or_insert_with(|| lines.join(request.key(), deadline));
+        line.answered(standing, now + pause);
+        let next = async {
+            tokio::select! {
+                biased;
+                () = messages.woken() => Cause::Message,
+                () = line.turn(runtime) => Cause::Turn,
+            }
+        };
+        cause = timeout_at(runtime.clock(), deadline, next).await.unwrap_or(Cause::Other);
     }
+}
+
+/// Why a waiter asks.
+#[derive(Clone, Copy)]
+enum Cause {
+    Message,
+    /// It polls for its line.
+    Turn,
+    /// It has just come, or its deadline has.
+    Other,
 }
 
 /// Without messages, a waiter asks the sooner, the nearer it is to the head of the queue, and the
@@ -102,7 +138,8 @@ struct Place<'a> {
 impl Drop for Place<'_> {
     fn drop(&mut self) {
         if self.may_exist {
-            self.pipeline.send(&Op::on_lease("leave", self.request.key(), self.request.id()));
+            let leave = Op::on_lease("leave", self.request.key(), self.request.id());
+            self.pipeline.send(Priority::Waiting, &leave);
         }
     }
 }

@@ -5,14 +5,15 @@ use leasehold::{
     setting::{self, read},
 };
 
-use super::{PostgresConfig, url::read_file};
+use super::{PostgresConfig, libpq::Libpq, url::Url};
+use crate::connect::Pem;
 
 impl PostgresConfig {
     /// Reads settings from the environment of this process: `<prefix>URL`, `LISTEN_URL`,
-    /// `ROOT_CERTIFICATE`, `RESPONSE_TIMEOUT`, `CONNECTION_TIMEOUT`, `INSTALL` and
-    /// `ALLOW_FSYNC_OFF`. The certificate is in PEM form, or the path of such a file.
-    /// A setting without a variable keeps its value. [`setting`] says how values
-    /// are written.
+    /// `ROOT_CERTIFICATE`, `CLIENT_CERTIFICATE`, `CLIENT_KEY`, `RESPONSE_TIMEOUT`,
+    /// `CONNECTION_TIMEOUT`, `INSTALL` and `ALLOW_FSYNC_OFF`. Certificates and the key are in PEM
+    /// form, or the path of such a file. A setting without a variable keeps its value. [`setting`]
+    /// says how values are written.
     ///
     /// # Errors
     /// [`Invalid`](leasehold::ErrorKind::Invalid) if a value can't be read. The error names the
@@ -29,17 +30,19 @@ impl PostgresConfig {
     /// As [`env`](Self::env).
     pub fn variables(self, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let (lookup, old) = (&lookup, self);
-        let root_certificate = read("root_certificate", lookup)?.map(|text: String| {
-            if text.contains("-----") {
-                Ok(text.into_bytes())
-            } else {
-                read_file("root_certificate", &text)
-            }
-        });
+        let pem = |field| {
+            let pem = read(field, lookup)?.map(|text: String| match text.contains("-----") {
+                true => Ok(Pem::new(field, text.into_bytes())),
+                false => Pem::read(field, &text),
+            });
+            pem.transpose()
+        };
         Ok(Self {
             url: read("url", lookup)?.unwrap_or(old.url),
             listen_url: read("listen_url", lookup)?.or(old.listen_url),
-            root_certificate: root_certificate.transpose()?.or(old.root_certificate),
+            root_certificate: pem("root_certificate")?.or(old.root_certificate),
+            client_certificate: pem("client_certificate")?.or(old.client_certificate),
+            client_key: pem("client_key")?.or(old.client_key),
             response_timeout: read("response_timeout", lookup)?.unwrap_or(old.response_timeout),
             connection_timeout: read("connection_timeout", lookup)?
                 .unwrap_or(old.connection_timeout),
@@ -47,5 +50,29 @@ impl PostgresConfig {
             allow_fsync_off: read("allow_fsync_off", lookup)?.unwrap_or(old.allow_fsync_off),
             ..old
         })
+    }
+
+    /// Takes what the urls leave open from the variables and the password file of libpq, as `psql`
+    /// does: `PGPASSWORD`, `PGPASSFILE` or `~/.pgpass`, `PGUSER`, `PGSSLMODE`, `PGSSLROOTCERT`, …
+    /// `PGHOST`, `PGPORT` and `PGDATABASE` count only for a url without a host, so that one url
+    /// never means two databases.
+    ///
+    /// ```
+    /// # use leasehold_postgres::PostgresConfig;
+    /// let config = PostgresConfig::new("postgres://shop@db/shop");
+    /// let config = config.libpq_variables(|name| std::env::var(name).ok());
+    /// config.unused_variables().iter().for_each(|sentence| eprintln!("{sentence}"));
+    /// ```
+    pub fn libpq_variables(self, lookup: impl Fn(&str) -> Option<String>) -> Self {
+        Self { libpq: Libpq::read(lookup), ..self }
+    }
+
+    /// A sentence for each of the [`libpq_variables`](Self::libpq_variables) that would decide the
+    /// database, the login or the encryption in `psql`, but is not used here.
+    #[must_use]
+    pub fn unused_variables(&self) -> Vec<String> {
+        let url = Url::split("url", setting::trim(&self.url));
+        let unused = url.map(|mut url| self.libpq.fill(&mut url, self.root_certificate.is_some()));
+        unused.unwrap_or_default()
     }
 }

@@ -1,17 +1,20 @@
 //! Settings, checked before anything is sent.
 
 mod environment;
+mod libpq;
+mod options;
 mod url;
 
-use std::{fmt, time::Duration};
+use std::{error::Error as StdError, fmt, time::Duration};
 
 use leasehold::{Error, Result, Runtime, setting};
 
 use crate::{
-    Finding, PostgresBackend,
-    connect::{Checked, Dialer, Pipeline, connector},
+    Credentials, Finding, PostgresBackend,
+    connect::{Checked, Dialer, Login, Pem, Pipeline, Provider, Tls},
     preflight,
 };
+use libpq::Libpq;
 use url::Url;
 
 /// Settings of a [`PostgresBackend`].
@@ -33,7 +36,11 @@ use url::Url;
 pub struct PostgresConfig {
     url: String,
     listen_url: Option<String>,
-    root_certificate: Option<Vec<u8>>,
+    root_certificate: Option<Pem>,
+    client_certificate: Option<Pem>,
+    client_key: Option<Pem>,
+    credentials: Option<Provider>,
+    libpq: Libpq,
     response_timeout: Duration,
     connection_timeout: Duration,
     install: bool,
@@ -48,18 +55,25 @@ impl PostgresConfig {
     ///
     /// | Url | Server |
     /// |---|---|
-    /// | `postgres://USER:PASSWORD@HOST:5432/DATABASE` | a server or a pooler, without TLS; `postgresql://` is the same |
+    /// | `postgres://USER:PASSWORD@HOST:5432/DATABASE` | a server or a pooler; `postgresql://` is the same |
     /// | `postgres://USER@HOST,HOST/DATABASE` | whichever of them is the primary |
     /// | `postgres://USER@/DATABASE?host=/run/postgresql` | a server's socket |
-    /// | `…?sslmode=require&sslrootcert=FILE` | with TLS (feature `tls`); the file is optional |
+    /// | `…?sslmode=require&sslrootcert=FILE` | with verified TLS; the file is optional |
+    /// | `…?sslcert=FILE&sslkey=FILE` | with a client certificate |
+    /// | `…?passfile=FILE` | with a password file in the format of `.pgpass` |
     ///
-    /// Unlike in libpq, TLS always verifies the server's certificate and name, whatever `sslmode`
-    /// asks for it.
+    /// TLS needs the feature `tls`. `sslmode` means what it means in libpq: without it, TLS is used
+    /// where the server offers it, and is not verified. But `require` verifies the server's
+    /// certificate and name; `no-verify` does not.
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),
             listen_url: None,
             root_certificate: None,
+            client_certificate: None,
+            client_key: None,
+            credentials: None,
+            libpq: Libpq::default(),
             response_timeout: Duration::from_secs(2),
             connection_timeout: Duration::from_secs(5),
             install: true,
@@ -80,11 +94,47 @@ impl PostgresConfig {
         self
     }
 
-    /// The root certificate that signed the server's certificate, in PEM form. It turns TLS on,
-    /// unless the url has an `sslmode`. Default: the system's and the web's roots.
+    /// The root certificate that signed the server's certificate, in PEM form or the path of such a
+    /// file. It turns verified TLS on, unless the url has an `sslmode`. Default: the system's and
+    /// the web's roots.
     #[cfg(feature = "tls")]
     pub fn root_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.root_certificate = Some(pem.into());
+        self.root_certificate = Some(Pem::or_path("root_certificate", pem.into()));
+        self
+    }
+
+    /// The certificate that is shown to the server, and its private key, each in PEM form or the
+    /// path of such a file. Files are read for each connection, so they can be renewed.
+    #[cfg(feature = "tls")]
+    pub fn client_certificate(
+        mut self,
+        certificate: impl Into<Vec<u8>>,
+        key: impl Into<Vec<u8>>,
+    ) -> Self {
+        self.client_certificate = Some(Pem::or_path("client_certificate", certificate.into()));
+        self.client_key = Some(Pem::or_path("client_key", key.into()));
+        self
+    }
+
+    /// Calls `provide` for user and password before each connection, in place of those in the urls.
+    /// Use this for passwords that expire, such as IAM tokens. An attempt to connect fails if
+    /// `provide` fails, or takes longer than the `connection_timeout`. It runs on a thread for
+    /// blocking work, within the tokio runtime that has the connections.
+    ///
+    /// ```no_run
+    /// use leasehold_postgres::{Credentials, PostgresConfig};
+    ///
+    /// let config = PostgresConfig::new("postgres://db.example.com/shop").credentials(async || {
+    ///     let token = std::fs::read_to_string("/run/secrets/postgres")?;
+    ///     Ok::<_, std::io::Error>(Credentials::new("locks", token.trim()))
+    /// });
+    /// ```
+    pub fn credentials<F, E>(mut self, provide: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Credentials, E>> + Send + 'static,
+        E: Into<Box<dyn StdError + Send + Sync>>,
+    {
+        self.credentials = Some(Provider::new(provide));
         self
     }
 
@@ -101,15 +151,15 @@ impl PostgresConfig {
         self
     }
 
-    /// Refuses a database without the schema, instead of installing it: for those who run
-    /// [`BACKEND_SQL`](crate::BACKEND_SQL) as a migration.
+    /// Never installs, upgrades or repairs the schema: for those who run
+    /// [`BACKEND_SQL`](crate::BACKEND_SQL) as a migration. A database without it is refused.
     pub const fn without_install(mut self) -> Self {
         self.install = false;
         self
     }
 
-    /// Accepts a server with `fsync = off`, for tests. After a power failure of that server, two
-    /// processes can hold one key.
+    /// Accepts a server with `fsync = off`, for tests, or if its storage is durable without it, as
+    /// on Neon. Otherwise two processes can hold one key after a power failure of that server.
     pub const fn allow_fsync_off(mut self) -> Self {
         self.allow_fsync_off = true;
         self
@@ -132,8 +182,8 @@ impl PostgresConfig {
         self.checked().map(drop)
     }
 
-    /// Connects, checks that the database is fit for locks, and installs the schema `leasehold` if
-    /// it is missing. Any number of processes may do that at once.
+    /// Connects, checks that the database is fit for locks, and installs, upgrades or repairs the
+    /// schema `leasehold`. Any number of processes may do that at once.
     ///
     /// # Errors
     /// As [`validate`](Self::validate). [`Unavailable`](leasehold::ErrorKind::Unavailable) if the
@@ -157,25 +207,15 @@ impl PostgresConfig {
     }
 
     /// Checks whether the database is fit for locks: the server's version, role, `fsync` and
-    /// replication, the encoding, the schema's version, and this user's privileges. The worst
-    /// finding comes first. It changes nothing, and installs nothing.
+    /// replication, the encoding, the schema, this user's privileges, and the encryption. It takes
+    /// and releases a lock of its own, and sends a test message to `listen`. The worst finding
+    /// comes first. It installs nothing.
     ///
     /// # Errors
     /// As [`validate`](Self::validate); or the server can't be reached, or refuses the login.
     pub async fn preflight(&self) -> Result<Vec<Finding>> {
         let settings = self.checked()?;
-        let check = async move {
-            let findings = settings.dialer.dial(|link| preflight::check(link, &settings)).await?;
-            if let Some(listener) = &settings.listener {
-                let reached = listener.dial(async |link| {
-                    link.close();
-                    Ok(())
-                });
-                reached.await.map_err(|error| error.with_context("listen_url"))?;
-            }
-            Ok(findings)
-        };
-        self.runtime.run(check).await
+        self.runtime.run(async move { preflight::check(&settings).await }).await
     }
 
     fn checked(&self) -> Result<Checked> {
@@ -196,12 +236,19 @@ impl PostgresConfig {
     }
 
     fn dialer(&self, field: &'static str, url: &str) -> Result<Dialer> {
-        let url = Url::read(field, setting::trim(url), self.root_certificate.is_some())?;
-        let root = self.root_certificate.as_deref().or(url.root_certificate.as_deref());
+        let mut url = Url::split(field, setting::trim(url))?;
+        self.libpq.fill(&mut url, self.root_certificate.is_some());
+        let (servers, passfile) = (url.servers()?, url.passfile()?);
+        let (certificate, key) = (self.client_certificate.clone(), self.client_key.clone());
+        let tls = url.tls(self.root_certificate.clone(), certificate, key)?;
+        let each: Vec<_> = servers.iter().map(|it| format!("{}:{}", it.host, it.port)).collect();
         Ok(Dialer {
-            tls: connector(url.config.get_ssl_mode(), root)?,
-            server: url.shown(),
-            config: url.config,
+            server: format!("{}/{}", each.join(","), url.get("dbname").unwrap_or_default()),
+            balanced: url.get("load_balance_hosts") != Some("disable"),
+            config: url.driver(servers.len())?,
+            servers,
+            tls: Tls::new(tls)?,
+            login: Login { provider: self.credentials.clone(), passfile },
             timeout: timeout("connection_timeout", self.connection_timeout)?,
             runtime: self.runtime.clone(),
         })

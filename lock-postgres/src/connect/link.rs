@@ -6,69 +6,80 @@ use futures::{
     FutureExt as _, StreamExt as _,
     stream::{self, BoxStream},
 };
-use leasehold::{Effect, Error, Result, Runtime, timeout_at};
-use tokio_postgres::{AsyncMessage, Client, Config, Row, types::Type};
+use leasehold::{Result, Runtime, timeout_at};
+use serde::de::DeserializeOwned;
+use tokio_postgres::{AsyncMessage, Client, Config, types::Type};
 
-use super::tls::Connector;
-use crate::error::{failed, unexpected};
+use super::tls::{Connector, Encryption};
+use crate::{
+    error::{failed, is_about_standby, not_replicated, unexpected},
+    protocol::{RUN, Reply},
+};
 
 /// Polling this does the connection's reading and writing.
 type Socket = BoxStream<'static, Result<AsyncMessage, tokio_postgres::Error>>;
 
-/// Connects to a server.
-#[derive(Clone)]
-pub(crate) struct Dialer {
-    pub(crate) config: Config,
-    pub(crate) tls: Connector,
-    /// The server for messages and logs: no user, no password.
-    pub(crate) server: String,
-    pub(crate) timeout: Duration,
-    pub(crate) runtime: Runtime,
-}
-
-impl Dialer {
-    /// Connects, and prepares the connection with `then`, both within the timeout.
-    pub(crate) async fn dial<T, F>(&self, then: impl FnOnce(Link) -> F + Send) -> Result<T>
-    where
-        F: Future<Output = Result<T>> + Send,
-    {
-        let dialing = Box::pin(async {
-            let connected = self.config.connect(self.tls.clone()).await;
-            let (client, mut connection) = connected.map_err(failed)?;
-            let socket = stream::poll_fn(move |context| connection.poll_message(context)).boxed();
-            then(Link { client, socket }).await
-        });
-        let deadline = self.runtime.now() + self.timeout;
-        let dialed = timeout_at(self.runtime.clock(), deadline, dialing).await;
-        dialed.unwrap_or_else(|| Err(Error::no_answer("connect", self.timeout))).map_err(|error| {
-            error.with_effect(Effect::None).with_context(format_args!("can't use {}", self.server))
-        })
-    }
-
-    /// Closes a connection on which a statement got no answer, and asks the server to end that. A
-    /// commit that waits for a synchronous standby would keep its locks and its connection.
-    pub(super) fn abandon(&self, link: Link) {
-        let (statement, dialer) = (link.client.cancel_token(), self.clone());
-        drop(link);
-        self.runtime.spawn(Box::pin(async move {
-            let Self { tls, timeout, runtime, .. } = dialer;
-            let cancel = Box::pin(statement.cancel_query(tls));
-            let _best_effort = timeout_at(runtime.clock(), runtime.now() + timeout, cancel).await;
-        }));
-    }
-}
+/// How often a statement is cancelled until it ends. A cancellation that comes early is ignored.
+const CANCEL_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) struct Link {
     client: Client,
     socket: Socket,
+    tls: Connector,
+    pub(crate) encryption: Encryption,
 }
 
 impl Link {
-    /// Asks for one row in one round trip. The statement has no name, so a pooler can pass it on.
-    pub(crate) async fn row(&mut self, sql: &str, parameters: &[&str]) -> Result<Row> {
+    /// Connects and logs in. The caller finds out whether that was with TLS.
+    pub(super) async fn open(config: &Config, tls: Connector) -> Result<Self> {
+        let (client, mut connection) = config.connect(tls.clone()).await.map_err(failed)?;
+        let socket = stream::poll_fn(move |context| connection.poll_message(context)).boxed();
+        Ok(Self { client, socket, tls, encryption: Encryption::None })
+    }
+
+    /// Asks for one JSON text in one round trip. The statement has no name, so a pooler can pass it
+    /// on.
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &mut self,
+        sql: &str,
+        parameters: &[&str],
+    ) -> Result<T> {
         let parameters: Vec<_> = parameters.iter().map(|text| (text as _, Type::TEXT)).collect();
-        let mut rows = driven(&mut self.socket, self.client.query_typed(sql, &parameters)).await?;
-        rows.pop().ok_or_else(|| unexpected(&"no row"))
+        let rows = driven(&mut self.socket, self.client.query_typed(sql, &parameters)).await?;
+        let row = rows.first().ok_or_else(|| unexpected(&"no row"))?;
+        let text = row.try_get(0).map_err(|error| unexpected(&error))?;
+        serde_json::from_str(text).map_err(|error| unexpected(&error))
+    }
+
+    /// Does a batch of operations, each in JSON. The reply has an answer for each.
+    pub(crate) async fn run(&mut self, client: &str, ops: &[&str]) -> Result<Reply> {
+        let reply: Reply = self.ask(RUN, &[client, &format!("[{}]", ops.join(","))]).await?;
+        if reply.answers.len() == ops.len() { Ok(reply) } else { Err(unexpected(&reply.answers)) }
+    }
+
+    /// Cancels a statement that got no answer, and closes the connection when that has ended, or
+    /// after `timeout`. A commit that waits for a synchronous standby would keep its locks and its
+    /// session, and a pooler passes no cancellation on for a client that has gone.
+    pub(crate) async fn abandon(self, runtime: Runtime, timeout: Duration) {
+        let Self { client, mut socket, tls, .. } = self;
+        let statement = client.cancel_token();
+        // Without its client, the connection ends after the last answer.
+        drop(client);
+        let ending = Box::pin(async {
+            let cancel = async {
+                loop {
+                    let _tried_again = statement.cancel_query(tls.clone()).await;
+                    runtime.sleep(CANCEL_EVERY).await;
+                }
+            };
+            let ended = async { while let Some(Ok(_notice)) = socket.next().await {} };
+            tokio::select! {
+                biased;
+                () = cancel => {}
+                () = ended => {}
+            }
+        });
+        timeout_at(runtime.clock(), runtime.now() + timeout, ending).await;
     }
 
     /// Runs statements that have no parameters.
@@ -77,7 +88,7 @@ impl Link {
     }
 
     /// Waits for the next notification; `None` when the connection has ended.
-    pub(super) async fn notification(&mut self) -> Option<String> {
+    pub(crate) async fn notification(&mut self) -> Option<String> {
         loop {
             if let AsyncMessage::Notification(message) = self.socket.next().await?.ok()? {
                 return Some(message.payload().to_owned());
@@ -87,7 +98,7 @@ impl Link {
 
     /// Says goodbye if that is possible without waiting, so that the server logs nothing.
     pub(crate) fn close(self) {
-        let Self { client, mut socket } = self;
+        let Self { client, mut socket, .. } = self;
         drop(client);
         let _ended = socket.next().now_or_never();
     }
@@ -97,13 +108,16 @@ async fn driven<T>(
     socket: &mut Socket,
     statement: impl Future<Output = Result<T, tokio_postgres::Error>> + Send,
 ) -> Result<T> {
-    let mut statement = pin!(statement);
+    let (mut statement, mut unconfirmed) = (pin!(statement), None);
     let cause = loop {
         tokio::select! {
             biased;
-            answer = &mut statement => return answer.map_err(failed),
+            answer = &mut statement => return unconfirmed.map_or(answer.map_err(failed), Err),
             message = socket.next() => match message {
-                Some(Ok(_notice)) => {}
+                Some(Ok(AsyncMessage::Notice(notice))) if is_about_standby(&notice) => {
+                    unconfirmed = Some(not_replicated(&notice));
+                }
+                Some(Ok(_other)) => {}
                 Some(Err(cause)) => break Some(cause),
                 None => break None,
             },
@@ -111,5 +125,7 @@ async fn driven<T>(
     };
     // The statement has its answer already, or learns now that none will come.
     *socket = stream::empty().boxed();
-    statement.await.map_err(|error| failed(cause.filter(|_| error.is_closed()).unwrap_or(error)))
+    let explained =
+        |error: tokio_postgres::Error| cause.filter(|_| error.is_closed()).unwrap_or(error);
+    unconfirmed.map_or(statement.await.map_err(explained).map_err(failed), Err)
 }

@@ -1,30 +1,68 @@
 //! The connection that receives what other processes have done to this one's waiters and leases.
 
-use leasehold::{Effect, Error, ErrorKind, observe::backend::Link as Purpose};
+use std::{sync::atomic::Ordering, time::Duration};
+
+use leasehold::{Effect, Error, ErrorKind, Result, observe::backend::Link as Purpose, timeout_at};
+use tokio::sync::Notify;
 
 use super::{Dialer, Link, redial::Redial};
 use crate::inbox::Inbox;
 
-/// Listens until it is dropped. While it can't, waiters poll.
-pub(super) async fn listen(dialer: &Dialer, inbox: &Inbox) {
+/// How often a test message is sent, until one arrives.
+const TEST_EVERY: Duration = Duration::from_secs(5);
+
+/// Listens until it is dropped. While it receives nothing, waiters poll.
+pub(super) async fn listen(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
     let mut redial = Redial::new(dialer, Purpose::Subscription);
     loop {
         redial.pause().await;
-        let subscribe = |mut link: Link| async move {
-            link.script(&format!("LISTEN {}", inbox.client)).await.map(|()| link)
-        };
-        let link = dialer.dial(subscribe).await;
+        let link = subscribe(dialer, &inbox.client).await;
         redial.attempted(link.as_ref().err());
         inbox.listening.send_replace(Some(link.as_ref().map(drop).map_err(Error::clone)));
         let Ok(mut link) = link else { continue };
         redial.works();
-        inbox.notify_may_have_missed();
-        while let Some(message) = link.notification().await {
+        inbox.revocations.notify_may_have_missed();
+        let mut next = first_message(&mut link, dialer, test_wanted).await;
+        inbox.receives.store(true, Ordering::Relaxed);
+        while let Some(message) = next {
             inbox.deliver(&message);
+            next = link.notification().await;
         }
+        inbox.receives.store(false, Ordering::Relaxed);
         let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed");
         redial.failed(&ended);
         inbox.listening.send_replace(Some(Err(ended)));
-        inbox.notify_may_have_missed();
+        inbox.revocations.notify_may_have_missed();
     }
+}
+
+/// A pooler in transaction mode accepts `LISTEN`, and so does another database. Only a message
+/// shows that it works. `None` if the connection has ended.
+async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -> Option<String> {
+    let (runtime, mut warned) = (&dialer.runtime, false);
+    loop {
+        test_wanted.notify_one();
+        let deadline = runtime.now() + TEST_EVERY;
+        if let Some(message) = timeout_at(runtime.clock(), deadline, link.notification()).await {
+            return message;
+        }
+        if !std::mem::replace(&mut warned, true) {
+            tracing::warn!(
+                server = dialer.server,
+                "no test message has arrived, so waiters poll: listen_url must lead to the same \
+                 database, and not through a pooler in transaction mode"
+            );
+        }
+    }
+}
+
+/// Connects, and listens on the channel of this client.
+pub(crate) async fn subscribe(dialer: &Dialer, client: &str) -> Result<Link> {
+    let listen = format!("LISTEN {client}");
+    dialer.dial(|mut link: Link| async move { link.script(&listen).await.map(|()| link) }).await
+}
+
+/// Sends a message that means nothing, on another connection than the one that listens.
+pub(crate) async fn send_test(link: &mut Link, client: &str) -> Result<()> {
+    link.ask("SELECT 'null' FROM pg_catalog.pg_notify($1, 'test')", &[client]).await
 }

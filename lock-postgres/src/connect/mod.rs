@@ -1,15 +1,22 @@
 //! The connections of a backend: one for all calls, and one for messages if it listens.
 
+mod backlog;
+mod dialer;
 mod link;
 mod listener;
+mod login;
 mod pipeline;
 mod redial;
 mod settings;
 mod tls;
 mod worker;
 
-pub(crate) use link::{Dialer, Link};
+pub(crate) use backlog::{BATCH, Priority};
+pub(crate) use dialer::{Dialer, Server};
+pub(crate) use link::Link;
+pub(crate) use listener::{send_test, subscribe};
+pub use login::Credentials;
+pub(crate) use login::{Login, Provider, is_private};
 pub(crate) use pipeline::Pipeline;
 pub(crate) use settings::Checked;
-pub(crate) use tls::{connector, is_refused_certificate};
-pub(crate) use worker::BATCH;
+pub(crate) use tls::{Encryption, Mode, Pem, Tls, TlsSettings, is_refused_certificate};

@@ -9,17 +9,18 @@ use leasehold::{Connecting, Error, LockKey, Result, Runtime};
 use tokio::sync::{OnceCell, mpsc, oneshot};
 
 use super::{
+    backlog::{Job, Priority},
     settings::Checked,
-    worker::{self, Job, Shared},
+    worker::{self, Shared},
 };
 use crate::{
-    error::{id_reused, stopped, unexpected},
+    error::{id_reused, stopped},
     inbox::Inbox,
     protocol::{Answer, Op},
 };
 
-/// Operations reach the server in the order in which they were given, so a release can't overtake
-/// the acquire that it gives up. The task ends when this is dropped and all are sent.
+/// A release can't overtake the acquire that it gives up: that was sent before it, or is not sent
+/// any more. The task ends when this is dropped and all operations are sent.
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
     jobs: Mutex<Option<mpsc::UnboundedSender<Job>>>,
@@ -48,7 +49,7 @@ impl Pipeline {
 
     /// Connects now, and waits until both connections work.
     pub(crate) async fn connect(&self) -> Result<()> {
-        self.ask(&Op::named("sweep")).await?;
+        self.ask(Priority::Usual, &Op::named("sweep")).await?;
         if self.shared.settings.listener.is_none() {
             return Ok(());
         }
@@ -62,19 +63,24 @@ impl Pipeline {
         if self.shared.was_connected.load(Ordering::SeqCst) {
             return None;
         }
-        let attempt = || async { drop(self.ask(&Op::named("health")).await) };
+        let attempt = || async { drop(self.ask(Priority::Usual, &Op::named("health")).await) };
         Some(Box::pin(async move { *self.first_attempt.get_or_init(attempt).await }))
     }
 
     /// Does an operation once. If the future is dropped before its turn, nothing is sent.
     pub(crate) async fn call(&self, op: Op<'_>) -> Result<Answer> {
-        let error = match self.ask(&op).await {
+        self.call_as(if op.op == "extend" { Priority::Renewal } else { Priority::Usual }, op).await
+    }
+
+    /// As [`call`](Self::call), with this priority.
+    pub(crate) async fn call_as(&self, priority: Priority, op: Op<'_>) -> Result<Answer> {
+        let error = match self.ask(priority, &op).await {
             Ok(Answer::IdReused) => id_reused(),
             Ok(Answer::LimitMismatch(in_use)) => Error::limit_mismatch(in_use),
             Ok(answer) => return Ok(answer),
             Err(error) => error,
         };
-        let error = error.with_operation(op.op);
+        let error = error.with_operation(if op.op == "poll" { "acquire" } else { op.op });
         match op.keys[..] {
             [key] => Err(error.with_key(&LockKey::new(key)?)),
             _ => Err(error),
@@ -82,18 +88,23 @@ impl Pipeline {
     }
 
     /// Does an operation whose answer nobody needs.
-    pub(crate) fn send(&self, op: &Op<'_>) {
-        let _unsent = self.push(op, None);
+    pub(crate) fn send(&self, priority: Priority, op: &Op<'_>) {
+        let _unsent = self.push(priority, op, None);
     }
 
-    async fn ask(&self, op: &Op<'_>) -> Result<Answer> {
+    async fn ask(&self, priority: Priority, op: &Op<'_>) -> Result<Answer> {
         let (caller, answer) = oneshot::channel();
-        self.push(op, Some(caller))?;
+        self.push(priority, op, Some(caller))?;
         answer.await.map_err(|_| stopped())?
     }
 
-    fn push(&self, op: &Op<'_>, caller: Option<oneshot::Sender<Result<Answer>>>) -> Result<()> {
-        let job = Job::new(op, caller).map_err(|error| unexpected(&error))?;
+    fn push(
+        &self,
+        priority: Priority,
+        op: &Op<'_>,
+        caller: Option<oneshot::Sender<Result<Answer>>>,
+    ) -> Result<()> {
+        let job = Job::new(priority, op, caller)?;
         let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
         // The task may have ended with its executor.
         if jobs.as_ref().is_none_or(mpsc::UnboundedSender::is_closed) && self.runtime().can_spawn()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::link::Dialer;
+use super::Dialer;
 
 /// The settings in the form in which they are used.
 #[derive(Clone)]

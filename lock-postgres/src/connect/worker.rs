@@ -3,6 +3,7 @@
 
 use std::{
     future::pending,
+    ops::ControlFlow,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -10,23 +11,26 @@ use std::{
     time::Duration,
 };
 
+use futures::{FutureExt as _, future::OptionFuture};
 use leasehold::{
     Error, Result, ServerClock, Timestamp,
     observe::{self, backend::Link as Purpose},
     timeout_at,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc};
 
-use super::{Link, listener::listen, redial::Redial, settings::Checked};
+use super::{
+    Link,
+    backlog::{Backlog, Job, Priority},
+    listener::{listen, send_test},
+    redial::Redial,
+    settings::Checked,
+};
 use crate::{
-    error::unexpected,
     inbox::Inbox,
     preflight,
-    protocol::{Answer, Op, RUN, Reply},
+    protocol::{Answer, Op, Reply},
 };
-
-/// A batch is full with this many keys. Each takes one of the server's limited number of locks.
-pub(crate) const BATCH: usize = 64;
 
 /// How often claims that are over are deleted. This also finds a connection that has gone silent.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
@@ -38,39 +42,17 @@ pub(super) struct Shared {
     pub(super) was_connected: AtomicBool,
 }
 
-pub(super) struct Job {
-    json: String,
-    keys: usize,
-    ttl: Option<u64>,
-    caller: Option<oneshot::Sender<Result<Answer>>>,
-}
-
-impl Job {
-    pub(super) fn new(
-        op: &Op<'_>,
-        caller: Option<oneshot::Sender<Result<Answer>>>,
-    ) -> serde_json::Result<Self> {
-        let keys = op.page.as_ref().map_or(op.keys.len().max(1), |_| BATCH);
-        Ok(Self { json: serde_json::to_string(op)?, keys, ttl: op.ttl, caller })
-    }
-
-    fn is_wanted(&self) -> bool {
-        self.caller.as_ref().is_none_or(|caller| !caller.is_closed())
-    }
-
-    fn answer(self, answer: Result<Answer>) {
-        let _caller_may_be_gone = self.caller.map(|caller| caller.send(answer));
-    }
-}
-
 /// Runs until all jobs are done and no more can come.
 pub(super) async fn run(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>) {
     let Shared { settings, inbox, was_connected } = &*shared;
+    let test_wanted = &Notify::new();
     let worker = Worker {
         settings,
         inbox,
         was_connected,
         jobs,
+        backlog: Backlog::default(),
+        test_wanted,
         link: None,
         redial: Redial::new(&settings.dialer, Purpose::Commands),
         clock: ServerClock::default(),
@@ -79,7 +61,7 @@ pub(super) async fn run(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>)
     };
     let listening = async {
         match &settings.listener {
-            Some(dialer) => listen(dialer, inbox).await,
+            Some(dialer) => listen(dialer, inbox, test_wanted).await,
             None => pending().await,
         }
     };
@@ -94,6 +76,9 @@ struct Worker<'a> {
     inbox: &'a Inbox,
     was_connected: &'a AtomicBool,
     jobs: mpsc::UnboundedReceiver<Job>,
+    backlog: Backlog,
+    /// The listener's request for a test message.
+    test_wanted: &'a Notify,
     link: Option<Link>,
     redial: Redial<'a>,
     clock: ServerClock,
@@ -106,10 +91,17 @@ impl Worker<'_> {
         let runtime = &self.settings.dialer.runtime;
         let mut sweep_at = runtime.now() + SWEEP_EVERY;
         loop {
-            match timeout_at(runtime.clock(), sweep_at, self.next_job()).await {
-                Some(Some(first)) => self.send_batch(first).await,
-                Some(None) => break,
-                None => {}
+            if self.backlog.is_empty() {
+                let idle = timeout_at(runtime.clock(), sweep_at, self.wait_for_work()).await;
+                if idle == Some(ControlFlow::Break(())) {
+                    break;
+                }
+            }
+            if !self.backlog.is_empty() {
+                self.send_batch().await;
+            }
+            if self.test_wanted.notified().now_or_never().is_some() {
+                self.send_test().await;
             }
             // A sweep that leaves something takes turns with the batches.
             if runtime.now() >= sweep_at && self.sweep().await {
@@ -119,38 +111,39 @@ impl Worker<'_> {
         self.link.into_iter().for_each(Link::close);
     }
 
-    /// Waits for a job, and notices meanwhile if the server closes the connection.
-    async fn next_job(&mut self) -> Option<Job> {
-        while let Some(link) = &mut self.link {
+    /// Breaks if no more can come. Notices meanwhile if the server closes the connection.
+    async fn wait_for_work(&mut self) -> ControlFlow<()> {
+        loop {
+            let connected = self.link.as_mut().map(Link::notification);
             tokio::select! {
                 biased;
-                message = link.notification() => if message.is_none() { self.link = None },
-                job = self.jobs.recv() => return job,
+                Some(message) = OptionFuture::from(connected) => {
+                    if message.is_none() {
+                        self.link = None;
+                    }
+                    continue;
+                }
+                job = self.jobs.recv() => match job {
+                    Some(job) => self.backlog.push(job),
+                    None => return ControlFlow::Break(()),
+                },
+                () = self.test_wanted.notified() => self.test_wanted.notify_one(),
             }
+            return ControlFlow::Continue(());
         }
-        self.jobs.recv().await
     }
 
-    async fn send_batch(&mut self, first: Job) {
-        let link = match self.connection().await {
-            Ok(link) => link,
-            Err(error) => {
-                // All of them, so that nothing piles up while the server is away.
-                first.answer(Err(error.clone()));
-                while let Ok(job) = self.jobs.try_recv() {
-                    job.answer(Err(error.clone()));
-                }
-                return;
-            }
-        };
-        let (mut batch, mut keys, mut next) = (Vec::new(), 0, Some(first));
-        while let Some(job) = next {
-            if job.is_wanted() {
-                keys += job.keys;
-                batch.push(job);
-            }
-            next = if keys < BATCH { self.jobs.try_recv().ok() } else { None };
+    async fn send_batch(&mut self) {
+        let link = self.connection().await;
+        while let Ok(job) = self.jobs.try_recv() {
+            self.backlog.push(job);
         }
+        let link = match link {
+            Ok(link) => link,
+            // All of them, so that nothing piles up while the server is away.
+            Err(error) => return self.backlog.fail(&error),
+        };
+        let batch = self.backlog.take_batch();
         if batch.is_empty() {
             self.link = Some(link);
             return;
@@ -161,12 +154,21 @@ impl Worker<'_> {
         }
     }
 
+    /// Sends the listener a message. If none arrives, it asks again.
+    async fn send_test(&mut self) {
+        let Checked { dialer, response_timeout, .. } = self.settings;
+        let Ok(mut link) = self.connection().await else { return };
+        let deadline = dialer.runtime.now() + *response_timeout;
+        let sending = send_test(&mut link, &self.inbox.client);
+        if let Some(Ok(())) = timeout_at(dialer.runtime.clock(), deadline, sending).await {
+            self.link = Some(link);
+        }
+    }
+
     /// Says whether there is nothing more to do for now.
     async fn sweep(&mut self) -> bool {
-        let (Ok(job), Ok(link)) = (Job::new(&Op::named("sweep"), None), self.connection().await)
-        else {
-            return true;
-        };
+        let job = Job::new(Priority::Usual, &Op::named("sweep"), None);
+        let (Ok(job), Ok(link)) = (job, self.connection().await) else { return true };
         !matches!(self.call(link, &[job]).await.as_deref(), Ok([Answer::Done(false)]))
     }
 
@@ -183,7 +185,7 @@ impl Worker<'_> {
         self.redial.attempted(link.as_ref().err());
         self.was_connected.fetch_or(link.is_ok(), Ordering::SeqCst);
         if link.is_ok() && again {
-            self.inbox.notify_may_have_missed();
+            self.inbox.revocations.notify_may_have_missed();
         }
         link
     }
@@ -193,22 +195,26 @@ impl Worker<'_> {
     async fn call(&mut self, mut link: Link, batch: &[Job]) -> Result<Vec<Answer>> {
         let Checked { dialer, response_timeout, .. } = self.settings;
         let ops: Vec<_> = batch.iter().map(|job| job.json.as_str()).collect();
-        let parameters = [self.inbox.client.as_str(), &format!("[{}]", ops.join(","))];
         let sent = dialer.runtime.now();
-        let asking = link.row(RUN, &parameters);
+        let asking = link.run(&self.inbox.client, &ops);
         let reply = match timeout_at(dialer.runtime.clock(), sent + *response_timeout, asking).await
         {
-            Some(row) => row.and_then(|row| read(&row, batch.len())).map(|reply| (reply, link)),
+            Some(reply) => reply.map(|reply| (reply, link)),
             None => {
-                dialer.abandon(link);
+                dialer.runtime.spawn(link.abandon(dialer.runtime.clone(), dialer.timeout).boxed());
                 Err(Error::no_answer("batch", *response_timeout))
             }
         };
-        let (reply, link) = reply.inspect_err(|error| self.redial.failed(error))?;
+        let (mut reply, link) = reply.inspect_err(|error| self.redial.failed(error))?;
         self.link = Some(link);
         self.redial.works();
         self.take_note(&reply, sent, batch.iter().filter_map(|job| job.ttl).max());
         reply.messages.iter().flatten().for_each(|message| self.inbox.deliver(message));
+        for answer in &mut reply.answers {
+            if let Answer::Granted(granted) = answer {
+                granted.sent = sent;
+            }
+        }
         Ok(reply.answers)
     }
 
@@ -244,10 +250,4 @@ impl Worker<'_> {
             );
         }
     }
-}
-
-fn read(row: &tokio_postgres::Row, answers: usize) -> Result<Reply> {
-    let text = row.try_get(0).map_err(|error| unexpected(&error))?;
-    let reply: Reply = serde_json::from_str(text).map_err(|error| unexpected(&error))?;
-    if reply.answers.len() == answers { Ok(reply) } else { Err(unexpected(&reply.answers)) }
 }

@@ -25,7 +25,11 @@ fn a_bad_setting_is_refused_by_name_and_no_password_is_shown() {
         (url("postgres://user:secret@127.0.0.1/shop?host=/run/postgresql"), "not both"),
         (url("postgres://127.0.0.1:5432/shop?port=5433"), "not both"),
         (url("postgres://user:secret@127.0.0.1:99999"), "invalid value for option `port`"),
-        (url("postgres://user:secret@127.0.0.1?pool=3"), "unknown option `pool`"),
+        (url("postgres://user:secret@127.0.0.1?pool=3"), "unknown option `pool`: remove it"),
+        (url("postgres://a,b,c?port=1,2"), "not both"),
+        (url("postgres://?host=a,b,c&port=1,2"), "as many ports"),
+        (url("postgres://a?target_session_attrs=standby"), "value=`standby`"),
+        (url("postgres://a?sslcrl=revoked.pem"), "unknown option `sslcrl`"),
         (url("postgres://user:secret@/shop"), "a url with a host"),
         (url("postgres://user:secret@127.0.0.1?sslmode=on"), "invalid sslmode: must be disable, "),
         (url("postgres://127.0.0.1?sslrootcert=/no/such%20file"), "value=`/no/such file`"),
@@ -100,4 +104,11 @@ async fn a_lasting_refusal_by_pgbouncer_is_no_outage() {
     let pooler = Pooler::in_front_of(&server);
     let error = patient(pooler.url() + "_gone").connect().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
+}
+
+#[tokio::test]
+async fn options_of_libpq_and_of_other_drivers_pass_if_they_change_nothing() {
+    let options = "target_session_attrs=primary&pgbouncer=true&connection_limit=1&schema=public&\
+                   gssencmode=disable&keepalives_count=3&sslmode=allow&supa=base-pooler.x";
+    connect(format!("{}?{options}", Database::new().url())).await;
 }

@@ -12,7 +12,7 @@ use leasehold_testkit::{
     suite::{Fixture, Running},
 };
 
-use crate::support::patient;
+use crate::{support::patient, upgrade::SCHEMA_1};
 
 /// A server, and the way to it.
 struct Setup {
@@ -28,13 +28,16 @@ impl Setup {
     fn start() -> Self {
         let name = env::var("LEASEHOLD_POSTGRES_SETUP").unwrap_or("default".into());
         let isolation: &[&str] = match &*name {
-            "default" | "pooled" => &[],
+            "default" | "pooled" | "schema-1" => &[],
             "serializable" => &["default_transaction_isolation=serializable"],
-            other => panic!("there is no setup `{other}`: default, pooled or serializable"),
+            other => {
+                panic!("there is no setup `{other}`: default, pooled, serializable or schema-1")
+            }
         };
         let server = PostgresServer::start_with(isolation);
+        let schema = if name == "schema-1" { SCHEMA_1 } else { BACKEND_SQL };
         server.sql(&format!(
-            "{BACKEND_SQL} CREATE ROLE application LOGIN;
+            "{schema} CREATE ROLE application LOGIN;
             GRANT USAGE ON SCHEMA leasehold TO application;
             GRANT EXECUTE ON ALL ROUTINES IN SCHEMA leasehold TO application"
         ));

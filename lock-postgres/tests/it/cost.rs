@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold::{Config, Extension, LockBackend as _, Locker, Timestamp};
+use leasehold_postgres::BACKEND_SQL;
 use leasehold_test_servers::PostgresServer;
 use tokio_postgres::Client;
 
@@ -77,28 +78,34 @@ async fn one_connection_keeps_ten_thousand_leases_alive() {
 }
 
 /// The pages that an acquire and its release read, and the bytes of WAL that they write.
-async fn cost_of_a_pair(session: &Client) -> (u64, u64) {
+async fn cost_of_a_pair(session: &Client, lim: u32) -> (u64, u64) {
+    cost_of(session, &["acquire", "release"], lim).await
+}
+
+async fn cost_of(session: &Client, ops: &[&str], lim: u32) -> (u64, u64) {
     let (id, mut pages, mut bytes) = (RUNTIME.lease_id().expose_hex(), 0, 0);
-    for op in ["acquire", "release"] {
-        let batch = serde_json::json!([{"op": op, "keys": ["a"], "id": id, "lim": 0, "permits": 1,
+    for op in ops {
+        let batch = serde_json::json!([{"op": op, "keys": ["a"], "id": id, "lim": lim, "permits": 1,
             "ttl": 30_000_000, "holder": "\tsome-host\t12345", "client": "leasehold_polls_0123456789abcdef"}]);
-        let explain = format!(
-            "EXPLAIN (ANALYZE, BUFFERS, WAL, FORMAT JSON) SELECT leasehold.apply('{batch}')"
-        );
-        let said = session.simple_query(&explain).await.unwrap();
-        let tokio_postgres::SimpleQueryMessage::Row(row) = &said[1] else { panic!("{said:?}") };
-        let said: serde_json::Value = serde_json::from_str(row.get(0).unwrap()).unwrap();
-        let count = |name: &str| said[0]["Plan"][name].as_u64().unwrap();
-        pages += count("Shared Hit Blocks") + count("Shared Read Blocks");
-        bytes += count("WAL Bytes");
+        let cost = cost_of_a_query(session, &format!("SELECT leasehold.apply('{batch}')")).await;
+        (pages, bytes) = (pages + cost.0, bytes + cost.1);
     }
     (pages, bytes)
 }
 
-async fn median_cost(session: &Client) -> (u64, u64) {
+async fn cost_of_a_query(session: &Client, query: &str) -> (u64, u64) {
+    let explain = format!("EXPLAIN (ANALYZE, BUFFERS, WAL, FORMAT JSON) {query}");
+    let said = session.simple_query(&explain).await.unwrap();
+    let tokio_postgres::SimpleQueryMessage::Row(row) = &said[1] else { panic!("{said:?}") };
+    let said: serde_json::Value = serde_json::from_str(row.get(0).unwrap()).unwrap();
+    let count = |name: &str| said[0]["Plan"][name].as_u64().unwrap();
+    (count("Shared Hit Blocks") + count("Shared Read Blocks"), count("WAL Bytes"))
+}
+
+async fn median_cost(session: &Client, lim: u32) -> (u64, u64) {
     let mut costs = Vec::new();
     for _ in 0..9 {
-        costs.push(cost_of_a_pair(session).await);
+        costs.push(cost_of_a_pair(session, lim).await);
     }
     costs.sort_unstable();
     costs[4]
@@ -110,7 +117,7 @@ async fn a_pair_costs_little_and_at_most_twice_the_pages_beside_an_old_snapshot(
     let server = PostgresServer::start_with(&["fsync=off"]);
     let backend = patient(server.url()).allow_fsync_off().connect().await.unwrap();
     let (measuring, old) = (session(&server.url()).await, session(&server.url()).await);
-    let (pages, bytes) = median_cost(&measuring).await;
+    let (pages, bytes) = median_cost(&measuring, 0).await;
     println!("a pair: {pages} pages, {bytes} bytes of WAL");
     assert!(pages <= 25 && bytes <= 1_024);
 
@@ -120,7 +127,7 @@ async fn a_pair_costs_little_and_at_most_twice_the_pages_beside_an_old_snapshot(
         granted(&backend, &request).await;
         backend.release(request.key(), request.id()).await.unwrap();
     }
-    let (later, _) = median_cost(&measuring).await;
+    let (later, _) = median_cost(&measuring, 0).await;
     println!("after 5,000 pairs beside an old snapshot: {later} pages");
     assert!(later <= pages * 2);
 }
@@ -155,4 +162,48 @@ async fn the_lock_of_notify_is_not_held_while_a_commit_is_flushed() {
     }
     println!("taken in {taken} of {samples} samples");
     assert!(samples >= 50 && taken * 20 < samples);
+}
+
+#[tokio::test]
+async fn beside_a_long_holder_and_an_old_snapshot_no_call_reads_the_dead_rows() {
+    // No backend runs, so only this test sweeps.
+    let server = PostgresServer::start_with(&["fsync=off", "autovacuum=off"]);
+    let (measuring, old) = (session(&server.url()).await, session(&server.url()).await);
+    measuring.batch_execute(BACKEND_SQL).await.unwrap();
+    let pairs = |count: u32, ops: &str| {
+        format!(
+            r#"DO $$ DECLARE id uuid; op text; BEGIN FOR n IN 1..{count} LOOP
+                id := gen_random_uuid();
+                FOREACH op IN ARRAY '{{{ops}}}'::text[] LOOP
+                    PERFORM leasehold.apply(json_build_array(json_build_object('op', op, 'id', id,
+                        'keys', ARRAY['a'], 'lim', 9, 'permits', 1, 'ttl', 9000000000, 'holder', '')));
+                END LOOP;
+                UPDATE leasehold.meta SET swept = swept + 1;
+                COMMIT;
+            END LOOP; END $$"#
+        )
+    };
+    let costs = async || {
+        let pair = median_cost(&measuring, 9).await.0;
+        [pair, cost_of(&measuring, &["inspect"], 0).await.0]
+    };
+    measuring.batch_execute(&pairs(3, "acquire")).await.unwrap();
+    costs().await;
+    let before = costs().await;
+    old.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
+    measuring.batch_execute(&pairs(2_000, "acquire,release")).await.unwrap();
+    let later = costs().await;
+    println!("pages of a pair and of a look: {before:?}, and after 2,000 pairs {later:?}");
+    assert!(later[0] <= before[0] * 2 && later[1] <= before[1] * 2);
+
+    // The first two sweeps of the next hour delete them, and the next one does not see them.
+    let mut pages = Vec::new();
+    let hour = number(&measuring, "SELECT leasehold.clock() / 3600000000").await + 1;
+    measuring.batch_execute("SET enable_seqscan = off; SET enable_bitmapscan = off").await.unwrap();
+    for seconds in [40, 40, 45] {
+        let sweep = format!("SELECT leasehold.sweep({})", (hour * 3_600 + seconds) * 1_000_000);
+        pages.push(cost_of_a_query(&measuring, &sweep).await.0);
+    }
+    assert_eq!(number(&measuring, "SELECT count(*) FROM leasehold.claims").await, 3);
+    assert!(pages[2] <= 40, "{pages:?}");
 }

@@ -8,7 +8,7 @@ use leasehold_test_servers::PostgresServer;
 use crate::{
     faults::shifted_clock,
     preflight::is_refused,
-    support::{LONG, connect, patient, until},
+    support::{LONG, RUNTIME, connect, patient, until},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -52,4 +52,22 @@ async fn after_a_promotion_one_guard_is_valid_and_tokens_grow_on_a_clock_that_is
     let next = locker.lock("lost").wait(LONG).acquire().await.unwrap();
     assert!(!lost.is_valid() && next.token() > lost.token());
     assert_eq!(replicated.release().await.unwrap(), Release::Released);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in `./test setups`: it needs a standby"]
+async fn the_wait_after_a_failover_counts_from_the_promotion() {
+    let mut primary = PostgresServer::start();
+    // Its owner sees only the checkpoints.
+    primary.sql("CREATE ROLE shop LOGIN; GRANT CREATE ON DATABASE postgres TO shop");
+    connect(primary.url_of("shop", "postgres")).await;
+    primary.sql("UPDATE leasehold.meta SET failover_wait = '2s'");
+    let standby = PostgresServer::standby_of(&primary);
+    primary.kill();
+    standby.promote();
+    standby.sql("CHECKPOINT");
+    RUNTIME.sleep(Duration::from_secs(3)).await;
+    let backend = connect(standby.url_of("shop", "postgres")).await;
+    assert_eq!(backend.health().await.unwrap().quarantine, Duration::ZERO);
+    assert_eq!(standby.sql("SELECT timeline FROM leasehold.meta"), "00000002");
 }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use leasehold::{
     Acquire, Effect, ErrorKind, Extension, LockBackend as _, Locker, Release, Runtime, Timestamp,
     TryAcquire,
 };
 use leasehold_postgres::PostgresBackend;
-use leasehold_test_servers::PostgresServer;
+use leasehold_test_servers::{PostgresServer, postgres::Pooler};
 
 use crate::support::{
     Database, LONG, Log, Relay, connect, granted, number, patient, request, run, session, soon,
@@ -119,20 +120,62 @@ async fn a_call_that_the_server_rolls_back_has_no_effect() {
     granted(&backend, &request("a", LONG)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commits_that_wait_for_a_missing_standby_grant_nothing_and_leave_no_connections() {
-    let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
-    let local = format!("{}?options=-csynchronous_commit%3Dlocal", server.url());
-    connect(&local).await;
-    let backend = patient(server.url()).response_timeout(Duration::from_millis(500)).connect_lazy();
+async fn commits_leave_no_sessions(server: &PostgresServer, url: &str) {
+    connect(server.url()).await;
+    let backend = patient(url).response_timeout(Duration::from_millis(500)).connect_lazy();
     let (backend, request) = (backend.unwrap(), request("a", MINUTE));
     // The repetitions find the lease of the first call, which only this server has.
     for _ in 0..3 {
         assert_eq!(backend.try_acquire(&request).await.unwrap_err().kind(), ErrorKind::Unavailable);
     }
-    let watcher = session(&local).await;
+    let watcher = session(&server.url()).await;
     let stuck = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     until("none is left", || async { number(&watcher, stuck).await == 0 }).await;
+    assert_eq!(number(&watcher, "SELECT count(*) FROM leasehold.claims").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commits_that_wait_for_a_missing_standby_grant_nothing_and_leave_no_connections() {
+    let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
+    commits_leave_no_sessions(&server, &server.url()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
+async fn commits_that_wait_for_a_missing_standby_leave_no_sessions_behind_pgbouncer() {
+    let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
+    commits_leave_no_sessions(&server, &Pooler::in_front_of(&server).url()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_whose_wait_for_the_standby_is_cut_short_has_an_unknown_effect() {
+    let settings = ["synchronous_standby_names=missing", "client_min_messages=error"];
+    let server = PostgresServer::start_with(&settings);
+    let (backend, request) = (connect(server.url()).await, request("a", MINUTE));
+    let (key, id, watcher) = (request.key(), request.id(), session(&server.url()).await);
+    // A `statement_timeout` has the same effect, at a time that a test can't choose.
+    let cancel = "SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity
+        WHERE wait_event = 'SyncRep'";
+    let calls: [BoxFuture<'_, _>; 4] = [
+        backend.try_acquire(&request).map_ok(drop).boxed(),
+        backend.try_acquire(&request).map_ok(drop).boxed(),
+        backend.extend(key, id, request.ttl()).map_ok(drop).boxed(),
+        backend.release(key, id).map_ok(drop).boxed(),
+    ];
+    for call in calls {
+        let cut_short = until("it waits", || async { number(&watcher, cancel).await == 1 });
+        let error = tokio::join!(call, cut_short).0.unwrap_err();
+        assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
+        assert!(error.to_string().contains("no synchronous standby has confirmed"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn one_silent_host_of_two_costs_no_connect() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (name, port) = (Database::new().name, PostgresServer::shared().port());
+    let hosts = format!("{},127.0.0.1:{port}", silent.local_addr().unwrap());
+    connect(format!("postgres://postgres@{hosts}/{name}?load_balance_hosts=disable")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

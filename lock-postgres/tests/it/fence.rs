@@ -146,8 +146,8 @@ async fn bad_arguments_and_a_read_only_transaction_are_errors() {
         ("NULL, 7", "no argument may be null"),
         ("'a', NULL", "no argument may be null"),
         ("'a', 7, max_idle => NULL", "no argument may be null"),
-        ("'', 7", "invalid key: must be 1 to 512 bytes, value=`0 bytes`"),
-        ("repeat('ä', 257), 7", "value=`514 bytes`"),
+        ("'', 7", "invalid key: must be 1 to 1024 bytes, value=`0 bytes`"),
+        ("repeat('ä', 513), 7", "value=`1026 bytes`"),
         ("'a', 0", "invalid token: must be 1 to "),
         ("'a', 9000000000000000", "an hour ahead of this server's clock, value=`9000000000000000`"),
         ("'a', 7, max_idle => '-1s'", "invalid max_idle: must be 0 to 24 days"),
@@ -196,4 +196,23 @@ async fn an_application_needs_two_grants_and_can_then_not_touch_the_table() {
     for sql in ["DELETE FROM leasehold.fences", "SELECT leasehold.forget_fences('0')"] {
         assert_eq!(refusal(&application, sql).await.0, "42501");
     }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_holder_who_pauses_while_it_receives_a_result_is_rolled_back_after_max_idle() {
+    let (database, _, new) = fenced().await;
+    let (old, mut socket) =
+        tokio_postgres::connect(&database.url(), tokio_postgres::NoTls).await.unwrap();
+    tokio::select! {
+        passed = old.batch_execute("BEGIN; SELECT leasehold.fence('a', 7, max_idle => '2s')") => {
+            passed.unwrap();
+        }
+        ended = &mut socket => panic!("{ended:?}"),
+    }
+    // The query is sent, and then nobody reads the socket.
+    let large = "SELECT repeat('x', 10000) FROM generate_series(1, 20000)";
+    let mut reading = Box::pin(old.batch_execute(large));
+    assert!(futures::poll!(&mut reading).is_pending() && futures::poll!(&mut socket).is_pending());
+    soon("the next passes", new.batch_execute("SELECT leasehold.fence('a', 8)")).await.unwrap();
 }

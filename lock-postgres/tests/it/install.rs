@@ -1,11 +1,14 @@
 //! Installing the schema, and the privileges that it takes.
 
 use futures::future::join_all;
-use leasehold::{Effect, ErrorKind, LockBackend as _};
-use leasehold_postgres::{BACKEND_SQL, FENCE_SQL};
+use leasehold::{Acquire, Effect, ErrorKind, LockBackend as _, Timestamp};
+use leasehold_postgres::{BACKEND_SQL, FENCE_SQL, Severity};
 
-use crate::support::{
-    Database, LONG, connect, granted, new_user, number, patient, request, run, session, until,
+use crate::{
+    preflight::findings,
+    support::{
+        Database, LONG, connect, granted, new_user, number, patient, request, run, session, until,
+    },
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,4 +95,42 @@ async fn a_lazy_backend_makes_the_same_checks_until_they_pass() {
     until("one is left", || async { number(&watcher, connections).await == 1 }).await;
     drop(backend);
     until("it ends with the backend", || async { number(&watcher, connections).await == 0 }).await;
+}
+
+#[tokio::test]
+#[ignore = "in `./test setups`: it takes a while"]
+async fn whichever_part_is_missing_the_preflight_says_so_and_connecting_repairs_it() {
+    let url = Database::new().url();
+    run(&url, &format!("{BACKEND_SQL} UPDATE leasehold.meta SET failover_wait = '1ms'")).await;
+    let damages = "
+        SELECT 'DROP ROUTINE ' || oid::regprocedure || ' CASCADE' FROM pg_proc
+        WHERE pronamespace = 'leasehold'::regnamespace
+        UNION ALL SELECT 'DROP ' || CASE relkind WHEN 'r' THEN 'TABLE ' WHEN 'i' THEN 'INDEX '
+            WHEN 'S' THEN 'SEQUENCE ' ELSE 'TYPE ' END || oid::regclass || ' CASCADE' FROM pg_class
+        WHERE relnamespace = 'leasehold'::regnamespace AND relname !~ '_pkey|^meta$'
+        UNION ALL VALUES ('ALTER TABLE leasehold.claims DROP CONSTRAINT claims_pkey'),
+            ('ALTER TABLE leasehold.meta DROP CONSTRAINT meta_swept_pkey'),
+            ('DROP TABLE leasehold.meta CASCADE'),
+            ('TRUNCATE leasehold.meta, leasehold.claims') -- as after pg_dump --schema-only";
+    let damages = session(&url).await.query(damages, &[]).await.unwrap();
+    assert!(damages.len() > 40);
+    for damage in damages.iter().map(|row| row.get::<_, &str>(0)) {
+        run(&url, damage).await;
+        let of_fence = damage.contains("fence") || damage.contains("forgotten");
+        let expected = if of_fence { Severity::Warn } else { Severity::Refuse };
+        let found = findings(&patient(&url).without_install()).await;
+        assert_eq!(found[0], ("schema", expected), "{damage}");
+        let backend = connect(&url).await;
+        let outcome = backend.acquire(&request(damage, LONG), Timestamp::MAX).await;
+        assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{damage}: {outcome:?}");
+        assert_eq!(findings(&patient(&url)).await, [("replicas", Severity::Note)], "{damage}");
+    }
+}
+
+#[tokio::test]
+async fn a_repair_after_the_leases_were_dropped_grants_nothing_for_the_failover_wait() {
+    let url = Database::new().url();
+    run(&url, &format!("{BACKEND_SQL} DROP TABLE leasehold.claims CASCADE; {BACKEND_SQL}")).await;
+    assert!(!connect(&url).await.health().await.unwrap().quarantine.is_zero());
+    assert_eq!(findings(&patient(&url)).await[0], ("lock", Severity::Warn));
 }

@@ -4,12 +4,15 @@
 mod config;
 mod conformance;
 mod cost;
+mod crowd;
 mod failover;
 mod faults;
 mod fence;
 mod holding;
 mod install;
+mod login;
 mod lost_updates;
 mod preflight;
 mod support;
 mod tls;
+mod upgrade;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold::{ErrorKind, Runtime};
-use leasehold_postgres::{PostgresConfig, Severity};
-use leasehold_test_servers::PostgresServer;
+use leasehold_postgres::{BACKEND_SQL, PostgresConfig, Severity};
+use leasehold_test_servers::{PostgresServer, postgres::Pooler};
 
 use crate::support::{
     Database, Log, connect, granted, new_user, number, patient, request, run, session,
@@ -19,8 +19,10 @@ pub(crate) async fn is_refused(config: PostgresConfig, check: &str, words: &str,
     assert_eq!(error.kind(), kind);
 }
 
-async fn findings(config: &PostgresConfig) -> Vec<(&'static str, Severity)> {
-    config.preflight().await.unwrap().iter().map(|found| (found.check, found.severity)).collect()
+/// All but the note on clear text, which every test would get.
+pub(crate) async fn findings(config: &PostgresConfig) -> Vec<(&'static str, Severity)> {
+    let found = config.preflight().await.unwrap().into_iter();
+    found.map(|it| (it.check, it.severity)).filter(|it| it.0 != "encryption").collect()
 }
 
 #[tokio::test]
@@ -56,10 +58,11 @@ async fn another_encoding_and_a_read_only_database_are_refused() {
 async fn a_newer_schema_is_used_as_long_as_it_serves_this_client() {
     let url = Database::new().url();
     connect(&url).await;
-    run(&url, "UPDATE leasehold.meta SET version = 2").await;
+    run(&url, "UPDATE leasehold.meta SET version = 3").await;
     connect(&url).await;
-    run(&url, "UPDATE leasehold.meta SET oldest_client = 2").await;
-    is_refused(patient(&url), "schema", "has version 2", ErrorKind::Unsupported).await;
+    run(&url, BACKEND_SQL).await;
+    run(&url, "UPDATE leasehold.meta SET oldest_client = 3").await;
+    is_refused(patient(&url), "schema", "has version 3", ErrorKind::Unsupported).await;
 }
 
 #[tokio::test]
@@ -81,4 +84,45 @@ async fn a_ttl_above_the_failover_wait_is_a_warning_once() {
         granted(&backend, &request(key, Duration::from_secs(seconds))).await;
         assert_eq!(log.count("a ttl is longer than failover_wait"), warnings);
     }
+}
+
+#[tokio::test]
+async fn no_failover_wait_without_a_synchronous_standby_is_a_warning() {
+    let url = Database::new().url();
+    run(&url, &format!("{BACKEND_SQL} UPDATE leasehold.meta SET failover_wait = '0'")).await;
+    assert_eq!(findings(&patient(&url)).await, [("replicas", Severity::Warn)]);
+}
+
+#[tokio::test]
+async fn the_preflight_fails_if_a_lock_would() {
+    let url = Database::new().url();
+    run(&url, &format!("{BACKEND_SQL} ALTER TABLE leasehold.claims DROP holder")).await;
+    assert_eq!(findings(&patient(&url)).await[0], ("lock", Severity::Refuse));
+
+    let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
+    connect(server.url()).await;
+    let config = patient(server.url()).response_timeout(Duration::from_secs(1));
+    assert_eq!(findings(&config).await, [("lock", Severity::Refuse)]);
+    assert_eq!(
+        server.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"),
+        "0"
+    );
+}
+
+#[tokio::test]
+async fn a_listen_url_of_another_database_is_a_warning() {
+    let (url, other) = (Database::new().url(), Database::new().url());
+    assert_eq!(findings(&patient(&url).listen(&url)).await, [("schema", Severity::Note)]);
+    let config = patient(&url).listen(other).response_timeout(Duration::from_secs(1));
+    assert_eq!(findings(&config).await[0], ("listen", Severity::Warn));
+}
+
+#[tokio::test]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
+async fn a_listen_url_that_leads_through_pgbouncer_is_a_warning() {
+    let server = PostgresServer::start();
+    let pooler = Pooler::in_front_of(&server);
+    let config =
+        patient(pooler.url()).listen(pooler.url()).response_timeout(Duration::from_secs(1));
+    assert_eq!(findings(&config).await[0], ("listen", Severity::Warn));
 }

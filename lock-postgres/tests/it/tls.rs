@@ -1,59 +1,147 @@
-//! A server that insists on TLS and a password.
-
-use leasehold::ErrorKind;
-
-use crate::support::patient;
+//! Servers with TLS, as hosted services set them up.
 
 #[cfg(not(feature = "tls"))]
 #[test]
 fn tls_is_refused_with_the_name_of_its_feature() {
-    let error = patient("postgres://127.0.0.1?sslmode=require").validate().unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unsupported);
+    let error =
+        crate::support::patient("postgres://127.0.0.1?sslmode=require").validate().unwrap_err();
+    assert_eq!(error.kind(), leasehold::ErrorKind::Unsupported);
     assert!(error.to_string().contains("feature `tls`"), "{error}");
 }
 
 #[cfg(feature = "tls")]
-#[tokio::test]
-async fn the_certificate_its_name_and_the_password_are_all_checked() {
-    use leasehold_test_servers::{PostgresServer, secured::Authority};
+mod with_the_feature {
+    use leasehold::ErrorKind;
+    use leasehold_postgres::PostgresConfig;
+    use leasehold_test_servers::{
+        PostgresServer,
+        secured::{Authority, Identity},
+    };
 
-    use crate::support::{LONG, granted, request};
+    use crate::{
+        login::with_variables,
+        support::{LONG, granted, patient, request},
+    };
 
-    let (mut server, authority) = (PostgresServer::start(), Authority::default());
-    let issued = authority.issue(&["localhost"]);
-    let plain = patient(format!("{}?sslmode=require", server.url())).connect().await.unwrap_err();
-    assert!(plain.to_string().contains("server does not support TLS"), "{plain}");
-
-    server.sql("ALTER ROLE postgres PASSWORD 'p@ss'");
-    server.sql("ALTER SYSTEM SET ssl = on");
-    server.write("data/server.crt", &issued.certificate);
-    server.write("data/server.key", &issued.key);
-    server.write("data/pg_hba.conf", "hostssl all all 127.0.0.1/32 scram-sha-256");
-    let root = server.write("root.crt", &authority.certificate);
-    server.restart();
-
-    let port = server.port();
-    let url = |login: &str, host: &str| format!("postgres://{login}@{host}:{port}/postgres");
-    let (good, trusting) = (url("postgres:p%40ss", "localhost"), |url| {
-        patient(url).root_certificate(authority.certificate.clone())
-    });
-    let in_url = format!(
-        "{good}?sslmode=verify-full&channel_binding=require&sslrootcert={}",
-        root.display()
-    );
-    for (key, config) in [("a", trusting(good.clone()).listen(&good)), ("b", patient(in_url))] {
-        granted(&config.connect().await.unwrap(), &request(key, LONG)).await;
+    /// Shows `identity`, and trusts clients of `authority`. Also returns the file with that.
+    fn secured(identity: &Identity, authority: &str, rules: &str) -> (PostgresServer, String) {
+        let mut server = PostgresServer::start();
+        let root = server.write("root.crt", authority).display().to_string();
+        server.sql("ALTER ROLE postgres PASSWORD 'p@ss'");
+        server.sql("ALTER SYSTEM SET ssl = on");
+        server.sql(&format!("ALTER SYSTEM SET ssl_ca_file = '{root}'"));
+        server.write("data/server.crt", &identity.certificate);
+        server.write("data/server.key", &identity.key);
+        server.write("data/pg_hba.conf", rules);
+        server.restart();
+        (server, root)
     }
-    for (config, words) in [
-        (patient(&good), "no encryption -> for TLS, add `sslmode=require`"),
-        (patient(format!("{good}?sslmode=require")), "UnknownIssuer -> give"),
-        (trusting(url("postgres:p%40ss", "127.0.0.1")), "not valid for name"),
-        (trusting(url("postgres:wrong", "localhost")), "password authentication failed"),
-        (trusting(url("postgres", "localhost")), "password missing"),
-    ] {
+
+    async fn is_denied(config: PostgresConfig, words: &str) {
         let error = config.connect().await.unwrap_err();
         assert!(error.kind() == ErrorKind::Denied && error.to_string().contains(words), "{error}");
     }
-    let error = patient(good).root_certificate("no pem").validate().unwrap_err();
-    assert_eq!(error.argument(), Some("root_certificate"));
+
+    /// What the preflight says of the encryption.
+    async fn note(config: PostgresConfig) -> String {
+        let found = config.preflight().await.unwrap().into_iter();
+        found.filter(|it| it.check == "encryption").map(|it| it.reason).collect()
+    }
+
+    const UNVERIFIED: &str = "TLS is used, but the server is not verified";
+    const CLEAR: &str = "the connection is in clear text";
+
+    #[tokio::test]
+    async fn the_certificate_its_name_and_the_password_are_all_checked() {
+        let authority = Authority::default();
+        let rules = "hostssl all all 127.0.0.1/32 scram-sha-256";
+        let (server, root) =
+            secured(&authority.issue(&["localhost"]), &authority.certificate, rules);
+        let port = server.port();
+        let url = |login: &str, host: &str| format!("postgres://{login}@{host}:{port}/postgres");
+        let (good, other_name) =
+            (url("postgres:p%40ss", "localhost"), url("postgres:p%40ss", "127.0.0.1"));
+        let trusting = |url| patient(url).root_certificate(authority.certificate.clone());
+        let in_url =
+            format!("{good}?sslmode=verify-full&channel_binding=require&sslrootcert={root}");
+        for (key, config) in [("a", trusting(good.clone()).listen(&good)), ("b", patient(in_url))] {
+            granted(&config.connect().await.unwrap(), &request(key, LONG)).await;
+        }
+        let stranger = Authority::default().certificate;
+        for (config, words) in [
+            (patient(format!("{good}?sslmode=disable")), "no encryption -> for TLS, remove"),
+            (patient(format!("{good}?sslmode=require")), "UnknownIssuer -> give"),
+            (patient(format!("{good}?sslmode=verify-ca")), "`sslmode=no-verify`"),
+            (patient(format!("{good}?sslmode=verify-ca")).root_certificate(&*stranger), "Unknown"),
+            (patient(format!("{good}?sslmode=prefer")).root_certificate(stranger), "UnknownIssuer"),
+            (with_variables(&good, &[("PGSSLMODE", "verify-full")]), "UnknownIssuer"),
+            (trusting(other_name.clone()), "not valid for name"),
+            (trusting(url("postgres:wrong", "localhost")), "password authentication failed"),
+            (trusting(url("postgres", "localhost")), "password missing"),
+        ] {
+            is_denied(config, words).await;
+        }
+        for (config, expected) in [
+            (patient(&good), UNVERIFIED),
+            (patient(format!("{good}?sslmode=no-verify")), UNVERIFIED),
+            (with_variables(&good, &[("PGSSLMODE", "require")]), UNVERIFIED),
+            (with_variables(&good, &[("PGSSLROOTCERT", &root)]), ""),
+            (patient(format!("{other_name}?sslmode=verify-ca&sslrootcert={root}")), ""),
+        ] {
+            assert_eq!(note(config).await, expected);
+        }
+        let error = patient(good).root_certificate("no pem").validate().unwrap_err();
+        assert_eq!(error.argument(), Some("root_certificate"));
+    }
+
+    #[tokio::test]
+    async fn a_server_without_tls_is_used_only_if_nothing_asks_for_it() {
+        let url = PostgresServer::shared().url();
+        assert_eq!(note(patient(&url)).await, CLEAR);
+        for config in [
+            patient(format!("{url}?sslmode=require")),
+            patient(format!("{url}?sslmode=no-verify")),
+            patient(format!("{url}?ssl=true")),
+            with_variables(&url, &[("PGSSLMODE", "require")]),
+        ] {
+            is_denied(config, "server does not support TLS").await;
+        }
+    }
+
+    #[tokio::test]
+    async fn without_sslmode_tls_is_used_where_it_is_offered_and_allowed() {
+        let own = Identity::self_signed(2100);
+        let rules =
+            "host postgres all 127.0.0.1/32 trust\nhostnossl template1 all 127.0.0.1/32 trust";
+        let (server, root) = secured(&own, &own.certificate, rules);
+        assert_eq!(note(patient(server.url())).await, UNVERIFIED);
+        assert_eq!(note(patient(server.url_of("postgres", "template1"))).await, CLEAR);
+        // As from `openssl req -x509`, which the manual of PostgreSQL suggests.
+        assert_eq!(note(patient(format!("{}?sslrootcert={root}", server.url()))).await, "");
+
+        let expired = Identity::self_signed(2001);
+        let (server, root) = secured(&expired, &expired.certificate, rules);
+        is_denied(patient(format!("{}?sslrootcert={root}", server.url())), "expired").await;
+    }
+
+    #[tokio::test]
+    async fn a_client_certificate_is_shown_and_its_files_can_be_renewed() {
+        let authority = Authority::default();
+        let rules = "hostssl all all 127.0.0.1/32 trust clientcert=verify-ca";
+        let (server, _) = secured(&authority.issue(&["localhost"]), &authority.certificate, rules);
+        let (own, foreign) = (authority.issue(&["shop"]), Authority::default().issue(&["shop"]));
+        is_denied(patient(server.url()), "add `sslcert=FILE&sslkey=FILE`").await;
+        let showing = |key: &str| patient(server.url()).client_certificate(&*own.certificate, key);
+        showing(&own.key).connect().await.unwrap();
+        assert_eq!(showing(&foreign.key).validate().unwrap_err().argument(), Some("client_key"));
+
+        let write =
+            |it: &Identity| [server.write("crt", &it.certificate), server.write("key", &it.key)];
+        let [certificate, key] = write(&foreign).map(|file| file.display().to_string());
+        let config = patient(format!("{}?sslcert={certificate}&sslkey={key}", server.url()));
+        let backend = config.connect_lazy().unwrap();
+        backend.health().await.unwrap_err();
+        write(&own);
+        backend.health().await.unwrap();
+    }
 }

@@ -1,4 +1,4 @@
-//! A network between a backend and its server that counts round trips, and can fail.
+//! A network between a backend and its server that counts round trips and operations, and can fail.
 
 use std::sync::{
     Arc,
@@ -23,6 +23,7 @@ pub(crate) struct Relay {
 struct State {
     connections: AtomicUsize,
     round_trips: AtomicUsize,
+    operations: AtomicUsize,
     lose_an_answer: AtomicBool,
 }
 
@@ -51,6 +52,10 @@ impl Relay {
         self.state.round_trips.load(SeqCst)
     }
 
+    pub(crate) fn operations(&self) -> usize {
+        self.state.operations.load(SeqCst)
+    }
+
     /// Closes the connection on which the server answers next.
     pub(crate) fn lose_an_answer(&self) {
         self.state.lose_an_answer.store(true, SeqCst);
@@ -72,7 +77,10 @@ async fn pass_on(mut client: TcpStream, state: Arc<State>) -> Option<()> {
         tokio::select! {
             read = client.read(&mut up) => {
                 asked = true;
-                server.write_all(&up[..read.ok().filter(|bytes| *bytes > 0)?]).await.ok()?;
+                let sent = &up[..read.ok().filter(|bytes| *bytes > 0)?];
+                let operations = sent.windows(5).filter(|it| it == b"\"op\":").count();
+                state.operations.fetch_add(operations, SeqCst);
+                server.write_all(sent).await.ok()?;
             }
             read = server.read(&mut down) => {
                 if state.lose_an_answer.swap(false, SeqCst) {

@@ -1,17 +1,11 @@
 -- Operations on a lease, and on all leases of a key.
 
--- For a lease that ends sooner than the first waiter behind it was told.
-CREATE FUNCTION leasehold.wake_first(k text, behind bigint) RETURNS text[] LANGUAGE sql AS $$
-    SELECT ARRAY[leasehold.wake(client, id)] FROM leasehold.claims
-    WHERE key = k AND open AND token > 0 AND token > behind AND state = 'waiting'
-    ORDER BY token LIMIT 1
-$$;
-
 -- Ends a lease or a wait, and remembers its id. Only the operation `release` keeps a minimum hold:
 -- with any other, no caller has got the grant.
-CREATE FUNCTION leasehold.release(o leasehold.op, t bigint, quarantine bigint,
-    OUT r leasehold.result) LANGUAGE plpgsql AS $$
-DECLARE k text := o.keys[1]; c leasehold.claims;
+CREATE OR REPLACE FUNCTION leasehold.release(o leasehold.op, t bigint, quarantine bigint,
+    floor bigint DEFAULT NULL, present text DEFAULT NULL, OUT r leasehold.result)
+LANGUAGE plpgsql AS $$
+DECLARE k text := o.keys[1]; c leasehold.claims; newest leasehold.state;
 BEGIN
     SELECT * INTO c FROM leasehold.claims WHERE id = o.id AND key = k;
     r.answer := json_build_object('done',
@@ -32,14 +26,21 @@ BEGIN
         INSERT INTO leasehold.claims (id, key, token, low, open, ends)
         VALUES (o.id, k, 0, 0, false, t + leasehold.memory());
     ELSIF c.open THEN
-        r.messages := (leasehold.advance(k, c.low, t, quarantine)).messages;
+        -- Waiters come last. Without one, the other leases of a shared key need not be read.
+        IF c.lim IS DISTINCT FROM 0 THEN
+            SELECT state INTO newest FROM leasehold.claims
+            WHERE key = k AND open AND token > 0 AND token > c.token ORDER BY token DESC LIMIT 1;
+        END IF;
+        IF c.lim = 0 OR newest = 'waiting' THEN
+            r.messages := (leasehold.advance(k, t, quarantine, floor, present)).messages;
+        END IF;
         IF c.state = 'waiting' AND o.op = 'release' THEN
             r.messages := r.messages || leasehold.wake(c.client, c.id);
         END IF;
     END IF;
 END $$;
 
-CREATE FUNCTION leasehold.extend(o leasehold.op, t bigint, OUT r leasehold.result)
+CREATE OR REPLACE FUNCTION leasehold.extend(o leasehold.op, t bigint, OUT r leasehold.result)
 LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE leasehold.claims SET ends = greatest(ends, t + o.ttl)
@@ -48,7 +49,7 @@ BEGIN
 END $$;
 
 -- Keeps `permits` of a shared lease. If that is null, makes a writer a reader.
-CREATE FUNCTION leasehold.downgrade(o leasehold.op, t bigint, quarantine bigint,
+CREATE OR REPLACE FUNCTION leasehold.downgrade(o leasehold.op, t bigint, quarantine bigint,
     OUT r leasehold.result) LANGUAGE plpgsql AS $$
 DECLARE k text := o.keys[1]; c leasehold.claims;
 BEGIN
@@ -65,13 +66,13 @@ BEGIN
     END IF;
     UPDATE leasehold.claims SET lim = nullif(lim, 0), permits = coalesce(o.permits, 1)
     WHERE id = o.id AND key = k;
-    r := (r.answer, true, (leasehold.advance(k, c.low, t, quarantine)).messages);
+    r := (r.answer, true, (leasehold.advance(k, t, quarantine)).messages);
 END $$;
 
 -- Replaces the exclusive lease of the id `old` with one for the request.
-CREATE FUNCTION leasehold.resume(o leasehold.op, t bigint, quarantine bigint,
+CREATE OR REPLACE FUNCTION leasehold.resume(o leasehold.op, t bigint, quarantine bigint,
     OUT r leasehold.result) LANGUAGE plpgsql AS $$
-DECLARE k text := o.keys[1]; c leasehold.claims; drawn bigint;
+DECLARE k text := o.keys[1]; c leasehold.claims; drawn bigint; place bigint; waiter uuid;
 BEGIN
     SELECT * INTO c FROM leasehold.claims WHERE id = o.id AND key = k AND ends > t;
     IF FOUND THEN
@@ -82,7 +83,7 @@ BEGIN
         END IF;
         RETURN;
     END IF;
-    PERFORM FROM leasehold.claims
+    SELECT * INTO c FROM leasehold.claims
     WHERE id = o.old AND key = k AND open AND state = 'held' AND lim = 0 AND ends > t;
     IF NOT FOUND THEN
         r.answer := json_build_object('done', false);
@@ -92,54 +93,71 @@ BEGIN
             json_build_object('reason', 'quarantine', 'retry_after', quarantine));
         RETURN;
     END IF;
-    SELECT greatest(t, max(token) + 1) INTO drawn FROM leasehold.claims WHERE key = k AND token > 0;
+    SELECT greatest(t, (leasehold.locate(k)).closed + 1, max(token) + 1) INTO drawn
+    FROM leasehold.claims WHERE key = k AND open AND token > 0 AND token >= c.token;
     UPDATE leasehold.claims SET open = false, ends = t + leasehold.memory()
     WHERE id = o.old AND key = k;
-    drawn := leasehold.claim(o, t, drawn, NULL, false);
+    drawn := leasehold.claim(o, t, drawn, NULL, NULL, false);
     -- The waiters are granted later, so they need greater tokens.
-    UPDATE leasehold.claims w SET token = drawn + queue.place
-    FROM (SELECT id, row_number() OVER (ORDER BY token) AS place FROM leasehold.claims
-        WHERE key = k AND open AND token > 0 AND state = 'waiting') AS queue
-    WHERE w.id = queue.id AND w.key = k;
+    place := drawn;
+    FOR waiter IN SELECT id FROM leasehold.claims
+        WHERE key = k AND open AND token > 0 AND token > c.token AND state = 'waiting' ORDER BY token
+    LOOP
+        place := place + 1;
+        UPDATE leasehold.claims SET token = place WHERE id = waiter AND key = k;
+    END LOOP;
     r := (leasehold.granted(drawn, 0), true, leasehold.wake_first(k, drawn));
 END $$;
 
-CREATE FUNCTION leasehold.revoke(k text, t bigint, quarantine bigint, OUT r leasehold.result)
+-- The leases and the waiters of a key.
+CREATE OR REPLACE FUNCTION leasehold.live_claims(k text, t bigint) RETURNS SETOF leasehold.claims
 LANGUAGE plpgsql AS $$
+DECLARE at record := leasehold.locate(k);
+BEGIN
+    RETURN QUERY SELECT * FROM leasehold.open_claims(k, at.low, at.older) AS c
+    WHERE ends > t AND (state <> 'waiting'
+        OR EXISTS (SELECT FROM leasehold.clients WHERE client = c.client AND until > t OFFSET 0));
+END $$;
+
+CREATE OR REPLACE FUNCTION leasehold.revoke(k text, t bigint, quarantine bigint,
+    OUT r leasehold.result) LANGUAGE plpgsql AS $$
 BEGIN
     WITH revoked AS (
         UPDATE leasehold.claims SET open = false,
-            ends = CASE state WHEN 'released' THEN t + leasehold.memory() ELSE 0 END
-        WHERE key = k AND open AND token > 0 AND state <> 'waiting' AND ends > t
+            ends = t + CASE state WHEN 'released' THEN leasehold.memory() ELSE 0 END
+        WHERE key = k AND id = ANY (ARRAY(
+            SELECT id FROM leasehold.live_claims(k, t) WHERE state <> 'waiting'))
         RETURNING id, client)
     SELECT json_build_object('revoked', count(*)), true,
         array_agg(concat_ws(' ', client, 'revoked', replace(id::text, '-', ''), k))
     INTO r FROM revoked;
-    r.messages := r.messages || (leasehold.advance(k, 0, t, quarantine)).messages;
+    r.messages := r.messages || (leasehold.advance(k, t, quarantine)).messages;
 END $$;
 
-CREATE FUNCTION leasehold.show(c leasehold.claims, t bigint) RETURNS json LANGUAGE sql STABLE AS $$
+CREATE OR REPLACE FUNCTION leasehold.show(c leasehold.claims, t bigint) RETURNS json
+LANGUAGE sql STABLE AS $$
     SELECT json_build_object('state', c.state, 'holder', c.holder, 'lim', c.lim,
         'permits', c.permits, 'token', c.token, 'remaining', c.ends - t,
         'age', greatest(t - c.since, 0))
 $$;
 
-CREATE FUNCTION leasehold.inspect(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION leasehold.inspect(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN (SELECT coalesce(json_agg(leasehold.show(c, t) ORDER BY token), '[]')
-        FROM leasehold.claims c WHERE key = k AND open AND token > 0 AND ends > t);
+        FROM leasehold.live_claims(k, t) AS c);
 END $$;
 
-CREATE FUNCTION leasehold.summary(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION leasehold.summary(k text, t bigint) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN (SELECT json_build_object('summary', json_build_object(
         'exclusive', json_agg(leasehold.show(c, t)) FILTER (WHERE state <> 'waiting' AND lim = 0),
         'permits', sum(permits) FILTER (WHERE state <> 'waiting' AND lim IS DISTINCT FROM 0),
         'lim', max(nullif(lim, 0))))
-        FROM leasehold.claims c WHERE key = k AND open AND token > 0 AND ends > t);
+        FROM leasehold.live_claims(k, t) AS c);
 END $$;
 
-CREATE FUNCTION leasehold.list(o leasehold.op, t bigint) RETURNS json LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION leasehold.list(o leasehold.op, t bigint) RETURNS json
+LANGUAGE plpgsql AS $$
 BEGIN
     RETURN (SELECT json_build_object('page',
         coalesce(json_agg(json_build_array(key, leasehold.inspect(key, t)) ORDER BY key), '[]'))
@@ -147,5 +165,7 @@ BEGIN
             -- No key has more than 128 times the last character.
             WHERE key BETWEEN o.prefix AND o.prefix || repeat(chr(1114111), 128) AND key > o.after
                 AND open AND token > 0 AND ends > t
+                AND (state <> 'waiting' OR leasehold.has_ticket(client, t))
             ORDER BY key LIMIT o.page) AS page);
 END $$;
+

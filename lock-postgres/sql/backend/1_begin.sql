@@ -1,0 +1,36 @@
+-- The backend, version 2. The files of this folder, in order, are one statement that installs,
+-- upgrades or repairs it. Leases, settings and grants stay, and clients go on working meanwhile.
+-- Instants are microseconds since 1970 on the server's clock, and durations are microseconds.
+DO $install$ DECLARE
+    caller text := pg_catalog.current_setting('role');
+    callers_timeout text := pg_catalog.current_setting('lock_timeout');
+    owner name; stored int; lost_claims boolean; missing text[]; routine text;
+BEGIN
+PERFORM pg_catalog.pg_advisory_xact_lock(1279806540, 0); -- one installer at a time
+
+owner := coalesce(
+    (SELECT pg_get_userbyid(proowner) FROM pg_catalog.pg_proc
+        WHERE pronamespace = 'leasehold'::regnamespace AND proname = 'apply'),
+    (SELECT tableowner FROM pg_catalog.pg_tables
+        WHERE schemaname = 'leasehold' AND tablename = 'meta'),
+    current_user);
+IF NOT pg_has_role(owner, 'MEMBER') THEN
+    RAISE WARNING 'the schema leasehold is left as it is: only % can upgrade or repair it', owner;
+    RETURN;
+END IF;
+-- Calls have the rights of the owner, who must therefore own all that is created here.
+PERFORM set_config('role', owner, true);
+-- All calls queue behind a change of a table, which itself waits for a dump that has read it.
+SET LOCAL lock_timeout = '300ms';
+
+IF to_regclass('leasehold.meta') IS NOT NULL THEN
+    SELECT version INTO stored FROM leasehold.meta;
+END IF;
+IF stored > 2 THEN
+    PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true);
+    RETURN;
+END IF;
+lost_claims := stored IS NOT NULL AND to_regclass('leasehold.claims') IS NULL;
+missing := ARRAY(SELECT name FROM unnest('{run,apply,status}'::text[]) AS name
+    WHERE to_regproc('leasehold.' || name) IS NULL);
+

@@ -1,0 +1,119 @@
+-- The queue of a key. In all functions `t` is the present instant, and `quarantine` is for how much
+-- longer nothing may be granted. `floor` and `present` save a query if the caller has them: the
+-- floor as it was at any earlier time, and a client that has a ticket.
+
+CREATE OR REPLACE FUNCTION leasehold.clock() RETURNS bigint LANGUAGE sql AS
+$$ SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint $$;
+
+-- The row of `meta`, without a look at the dead versions that sweeps have left.
+CREATE OR REPLACE FUNCTION leasehold.settings() RETURNS SETOF leasehold.meta LANGUAGE sql STABLE AS
+$$ SELECT * FROM leasehold.meta ORDER BY swept DESC LIMIT 1 $$;
+
+-- How long a ticket, or an offer, lasts without a word from its client.
+CREATE OR REPLACE FUNCTION leasehold.patience() RETURNS bigint LANGUAGE sql IMMUTABLE AS
+$$ SELECT 3000000::bigint $$;
+
+-- How long a used id is refused: longer than an acquire can be under way.
+CREATE OR REPLACE FUNCTION leasehold.memory() RETURNS bigint LANGUAGE sql IMMUTABLE AS
+$$ SELECT 10000000::bigint $$;
+
+CREATE OR REPLACE FUNCTION leasehold.fits(used bigint, lim bigint, permits bigint) RETURNS boolean
+LANGUAGE sql IMMUTABLE AS $$ SELECT used IS NULL OR lim IS NULL OR used + permits <= lim $$;
+
+-- Tells a waiter to ask again. Anybody can listen, so this has only the beginning of its id.
+CREATE OR REPLACE FUNCTION leasehold.wake(client text, id uuid) RETURNS text LANGUAGE sql STABLE AS
+$$ SELECT client || ' wake ' || left(id::text, 8) $$;
+
+CREATE OR REPLACE FUNCTION leasehold.has_ticket(name text, t bigint) RETURNS boolean
+LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM FROM leasehold.clients WHERE client = name AND until > t LIMIT 1;
+    RETURN FOUND;
+END $$;
+
+-- Where the open claims of a key are. Closed claims up to the floor may have been deleted, and
+-- would all be read in vain.
+CREATE OR REPLACE FUNCTION leasehold.locate(k text, floor bigint DEFAULT NULL, OUT closed bigint,
+    OUT low bigint, OUT older bigint[]) LANGUAGE plpgsql AS $$
+BEGIN
+    IF floor IS NULL THEN SELECT m.floor INTO floor FROM leasehold.settings() m; END IF;
+    SELECT token, c.low, c.older INTO closed, low, older FROM leasehold.claims c
+    WHERE key = k AND NOT open AND token > 0 AND token > floor ORDER BY token DESC LIMIT 1;
+    IF NOT FOUND THEN
+        SELECT c.low, c.older INTO low, older FROM leasehold.claims c
+        WHERE key = k AND open AND token > 0 ORDER BY token DESC LIMIT 1;
+        closed := floor;
+    END IF;
+END $$;
+
+-- In the order of their tokens, so leases come before waiters.
+CREATE OR REPLACE FUNCTION leasehold.open_claims(k text, bound bigint, below bigint[])
+RETURNS SETOF leasehold.claims LANGUAGE sql STABLE AS $$
+    SELECT c.* FROM unnest(below) AS wanted, LATERAL (SELECT * FROM leasehold.claims
+        WHERE key = k AND open AND token > 0 AND token = wanted LIMIT 1) AS c
+    UNION ALL (SELECT * FROM leasehold.claims
+        WHERE key = k AND open AND token > 0 AND token >= bound ORDER BY token)
+$$;
+
+-- Closes what has ended, and offers the key to the first waiters if they fit.
+CREATE OR REPLACE FUNCTION leasehold.advance(k text, t bigint, quarantine bigint,
+    floor bigint DEFAULT NULL, present text DEFAULT NULL, OUT h leasehold.head)
+LANGUAGE plpgsql AS $$
+DECLARE at record := leasehold.locate(k, floor); c record; scan refcursor; asker text := present;
+BEGIN
+    h.closed := at.closed;
+    -- A loop over a query would read dozens of waiters ahead, and this needs only the first.
+    IF at.older IS NULL THEN
+        OPEN scan NO SCROLL FOR SELECT * FROM leasehold.claims
+        WHERE key = k AND open AND token > 0 AND token >= at.low ORDER BY token;
+    ELSE
+        OPEN scan NO SCROLL FOR SELECT * FROM leasehold.open_claims(k, at.low, at.older);
+    END IF;
+    LOOP
+        FETCH scan INTO c;
+        EXIT WHEN NOT FOUND;
+        h.last := c.token;
+        IF c.state = 'waiting' AND c.client IS DISTINCT FROM present THEN
+            IF leasehold.has_ticket(c.client, t) THEN present := c.client; ELSE c.ends := t; END IF;
+        END IF;
+        IF c.ends <= t THEN
+            UPDATE leasehold.claims SET open = false,
+                ends = t + CASE state WHEN 'released' THEN leasehold.memory() ELSE 0 END
+            WHERE id = c.id AND key = k;
+            CONTINUE;
+        END IF;
+        -- A lease that has outlasted a later claim is named, so that `low` can pass it.
+        IF c.state <> 'waiting' AND c.token < at.closed AND h.low IS NULL
+            AND coalesce(cardinality(h.older), 0) < 200
+        THEN
+            h.older := h.older || c.token;
+        ELSE
+            h.low := coalesce(h.low, c.token);
+        END IF;
+        IF c.state = 'waiting' THEN
+            h.waits := quarantine > 0 OR NOT leasehold.fits(h.used, least(h.lim, c.lim), c.permits);
+            EXIT WHEN h.waits;
+            c.ends := t + least(c.ttl, leasehold.patience());
+            UPDATE leasehold.claims
+            SET state = 'offered', since = t, ends = c.ends, low = h.low, older = h.older
+            WHERE id = c.id AND key = k;
+            h.messages := h.messages || leasehold.wake(c.client, c.id);
+        ELSIF c.state = 'offered' AND c.client = asker THEN
+            h.reminders := h.reminders || leasehold.wake(c.client, c.id);
+        END IF;
+        h.used := coalesce(h.used, 0) + c.permits;
+        h.lim := least(h.lim, c.lim);
+        h.soonest := least(h.soonest, c.ends - t);
+        h.holders := (h.holders || c.holder)[1:5];
+    END LOOP;
+    CLOSE scan;
+END $$;
+
+-- For a lease that ends sooner than the first waiter behind it was told.
+CREATE OR REPLACE FUNCTION leasehold.wake_first(k text, behind bigint) RETURNS text[]
+LANGUAGE sql AS $$
+    SELECT ARRAY[leasehold.wake(client, id)] FROM leasehold.claims
+    WHERE key = k AND open AND token > 0 AND token > behind AND state = 'waiting'
+    ORDER BY token LIMIT 1
+$$;
+

@@ -1,0 +1,158 @@
+-- What clients call. These three keep their arguments and results, and with them their grants.
+
+-- Does a batch of operations. Its keys are locked first, in one order, and the clock is read after
+-- that. The settings keep plans on the indexes, whatever the statistics of the moment say.
+CREATE OR REPLACE FUNCTION leasehold.apply(batch json, OUT now bigint, OUT quarantine bigint,
+    OUT failover_wait bigint, OUT answers json[], OUT messages text[])
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
+SET plan_cache_mode = force_generic_plan SET lock_timeout = '1s' AS $$
+DECLARE
+    ops jsonb := batch; size int := jsonb_array_length(ops);
+    keys text[];     -- the first key of each operation
+    repeated text[]; -- the keys of more than one
+    locked boolean; durable boolean; timeline text; closed_until bigint; floor bigint;
+    present text; n int; drawn bigint; o leasehold.op; r leasehold.result;
+BEGIN
+    IF size = 1 AND ops #> '{0,keys,1}' IS NULL THEN -- an expression costs a fraction of a query
+        keys := ARRAY[ops #>> '{0,keys,0}'];
+        locked := pg_advisory_xact_lock(1279806541, hashtext(keys[1])) IS NOT NULL;
+    ELSE
+        keys := ARRAY(SELECT op #>> '{keys,0}' FROM jsonb_array_elements(ops) AS op);
+        SELECT array_agg(k) FILTER (WHERE uses > 1),
+            bool_and(pg_advisory_xact_lock(1279806541, hashtext(k)) IS NOT NULL)
+        INTO repeated, locked
+        FROM (SELECT k COLLATE "C", count(*) AS uses
+            FROM jsonb_array_elements(ops) AS op, jsonb_array_elements_text(op -> 'keys') AS k
+            GROUP BY 1 ORDER BY hashtext(k COLLATE "C")) AS sorted;
+    END IF;
+    SELECT m.timeline, m.closed_until, m.floor, date_part('epoch', m.failover_wait) * 1000000
+    INTO STRICT timeline, closed_until, floor, failover_wait FROM leasehold.settings() m;
+    IF timeline IS NOT NULL THEN -- otherwise even preparing the next line may be refused
+        IF timeline <> leasehold.timeline() THEN
+            PERFORM leasehold.begin_quarantine(timeline);
+            SELECT m.closed_until, true INTO STRICT closed_until, durable FROM leasehold.meta m;
+        END IF;
+    END IF;
+    now := leasehold.clock();
+    quarantine := greatest(closed_until - now, 0);
+
+    -- The two usual operations take one statement each for the whole batch. That does not change the
+    -- order of any key's operations, and leaves every other case to the loop below.
+    -- A new id takes one key that has no open claim. This is `locate` and `claim` in one snapshot.
+    IF quarantine = 0 AND ops @> '[{"op":"acquire"}]' THEN
+        FOR n, drawn IN
+            INSERT INTO leasehold.claims
+            SELECT (op ->> 'id')::uuid,
+                greatest(now, closed.token + 1, (SELECT m.floor + 1 FROM leasehold.settings() m)),
+                greatest(now, closed.token + 1), now + (op -> 'ttl')::bigint, now,
+                (op -> 'ttl')::bigint, (op ->> 'hold')::bigint, (op -> 'permits')::bigint,
+                (op ->> 'lim')::bigint, 'held', true, op #>> '{keys,0}', op ->> 'holder',
+                op ->> 'client'
+            FROM jsonb_array_elements(ops) AS op LEFT JOIN LATERAL (
+                SELECT token, low, older FROM leasehold.claims
+                WHERE key = op #>> '{keys,0}' AND NOT open AND token > 0 AND token > floor
+                ORDER BY token DESC LIMIT 1) AS closed ON true
+            WHERE op ->> 'op' = 'acquire' AND op #> '{keys,1}' IS NULL
+                AND array_position(repeated, op #>> '{keys,0}') IS NULL AND closed.older IS NULL
+                AND (SELECT token FROM leasehold.claims
+                    WHERE key = op #>> '{keys,0}' AND open AND token > 0
+                        AND token >= coalesce(closed.low, 0)
+                    ORDER BY token DESC LIMIT 1) IS NULL
+                AND NOT EXISTS (SELECT FROM leasehold.claims
+                    WHERE id = (op ->> 'id')::uuid AND key = op #>> '{keys,0}' OFFSET 0)
+            RETURNING array_position(keys, key), token
+        LOOP
+            answers[n] := leasehold.granted(drawn, 0);
+            durable := true;
+        END LOOP;
+    END IF;
+    -- An exclusive lease ends, and nobody waits behind it.
+    IF ops @> '[{"op":"release"}]' THEN
+        FOR n IN
+            UPDATE leasehold.claims
+            SET open = false, ends = now + leasehold.memory(), low = token, older = NULL
+            WHERE ctid = ANY (ARRAY(
+                SELECT (SELECT ctid FROM leasehold.claims own
+                    WHERE id = (op ->> 'id')::uuid AND key = op #>> '{keys,0}'
+                        AND open AND state = 'held' AND lim = 0 AND hold IS NULL AND ends > now
+                        AND NOT EXISTS (SELECT FROM leasehold.claims
+                            WHERE key = own.key AND open AND token > 0 AND token > own.token
+                            OFFSET 0))
+                FROM jsonb_array_elements(ops) AS op WHERE op ->> 'op' = 'release'
+                    AND array_position(repeated, op #>> '{keys,0}') IS NULL))
+            RETURNING array_position(keys, key)
+        LOOP
+            answers[n] := '{"done": true}';
+            durable := true;
+        END LOOP;
+    END IF;
+
+    FOR n IN 1..size LOOP
+        CONTINUE WHEN answers[n] IS NOT NULL;
+        o := jsonb_populate_record(NULL::leasehold.op, ops -> (n - 1));
+        now := leasehold.clock();
+        quarantine := greatest(closed_until - now, 0);
+        r := NULL;
+        -- The ticket comes first, so that a client that was slow finds its places again.
+        IF o.wait IS NOT NULL AND o.client IS DISTINCT FROM present THEN
+            present := o.client;
+            IF NOT leasehold.has_ticket(present, now + leasehold.patience() * 3 / 4) THEN
+                INSERT INTO leasehold.clients VALUES (present, now + leasehold.patience())
+                ON CONFLICT DO NOTHING;
+            END IF;
+        END IF;
+        CASE o.op
+        WHEN 'acquire', 'poll' THEN r := leasehold.acquire(o, now, quarantine, floor, present);
+        WHEN 'release', 'leave' THEN r := leasehold.release(o, now, quarantine, floor, present);
+        WHEN 'extend' THEN r := leasehold.extend(o, now);
+        WHEN 'downgrade' THEN r := leasehold.downgrade(o, now, quarantine);
+        WHEN 'resume' THEN r := leasehold.resume(o, now, quarantine);
+        WHEN 'revoke' THEN r := leasehold.revoke(o.keys[1], now, quarantine);
+        WHEN 'inspect' THEN
+            r.answer := json_build_object('claims', leasehold.inspect(o.keys[1], now));
+        WHEN 'summary' THEN r.answer := leasehold.summary(o.keys[1], now);
+        WHEN 'list' THEN r.answer := leasehold.list(o, now);
+        WHEN 'health' THEN r.answer := json_build_object('quarantine', quarantine);
+        WHEN 'sweep' THEN r.answer := json_build_object('done', NOT leasehold.sweep(now));
+        END CASE;
+        answers[n] := r.answer;
+        messages := messages || r.messages;
+        durable := durable OR r.durable;
+    END LOOP;
+    IF durable IS NOT TRUE THEN
+        SET LOCAL synchronous_commit = off;
+    ELSIF current_setting('synchronous_commit') = 'off' THEN
+        SET LOCAL synchronous_commit = on;
+    END IF;
+    -- Only a warning says that the commit has stopped waiting for a synchronous standby.
+    IF current_setting('client_min_messages') = 'error' THEN
+        SET LOCAL client_min_messages = warning;
+    END IF;
+END $$;
+
+-- A procedure can choose its isolation level, and commits without waiting for its client.
+CREATE OR REPLACE PROCEDURE leasehold.run(client text, INOUT batch text) LANGUAGE plpgsql AS $$
+DECLARE done record;
+BEGIN
+    IF current_setting('transaction_isolation') <> 'read committed' THEN
+        COMMIT;
+        SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+    END IF;
+    done := leasehold.apply(batch::json);
+    batch := to_json(done);
+    COMMIT;
+    -- NOTIFY takes a lock for the whole server until its commit, which must not wait for a disk.
+    IF done.messages IS NOT NULL THEN
+        SET LOCAL synchronous_commit = off;
+        SET LOCAL lock_timeout = 0;
+        PERFORM pg_notify(split_part(message, ' ', 1), message) FROM unnest(done.messages) message
+        WHERE starts_with(message, 'leasehold_listens_') AND NOT starts_with(message, client);
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION leasehold.status(OUT version int, OUT oldest_client int,
+    OUT failover_wait text, OUT sees_failovers boolean)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS
+$$ SELECT version, oldest_client, failover_wait::text, timeline IS NOT NULL FROM leasehold.meta $$;
+

@@ -1,0 +1,27 @@
+-- A dump without data has the table, but not its row.
+IF stored IS NULL THEN
+    INSERT INTO leasehold.meta (version, floor)
+    SELECT 2, coalesce(max(token), 0) FROM leasehold.claims;
+    BEGIN
+        UPDATE leasehold.meta SET timeline = leasehold.timeline();
+    EXCEPTION WHEN insufficient_privilege OR feature_not_supported OR undefined_function
+        OR object_not_in_prerequisite_state THEN NULL; -- the preflight warns of this
+    END;
+ELSIF stored < 2 THEN
+    UPDATE leasehold.meta SET version = 2;
+END IF;
+
+IF lost_claims THEN
+    UPDATE leasehold.meta SET floor = greatest(floor, leasehold.clock()) + 60000000,
+        closed_until = leasehold.clock() + (date_part('epoch', failover_wait) * 1000000)::bigint;
+    RAISE WARNING 'leasehold.claims was missing: new locks wait for failover_wait, as after a failover'
+        USING HINT = 'If nobody holds a lock: UPDATE leasehold.meta SET closed_until = 0';
+END IF;
+
+-- Only of what is new: the rest keeps the grants that it was given. The other functions run with
+-- the rights of their caller, who has none on the tables.
+FOREACH routine IN ARRAY missing LOOP
+    EXECUTE format('REVOKE ALL ON ROUTINE leasehold.%I FROM PUBLIC', routine);
+END LOOP;
+PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true);
+END $install$;

@@ -1,0 +1,170 @@
+//! What the options of a url mean.
+
+use std::{error::Error as _, path::PathBuf, time::Duration};
+
+use leasehold::{Error, Result};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use tokio_postgres::{Config, config::TargetSessionAttrs};
+
+use super::url::Url;
+use crate::connect::{Mode, Pem, Server, TlsSettings, is_private};
+
+/// Options of libpq, of other drivers and of poolers that change nothing for locks.
+const HARMLESS: [&str; 17] = [
+    "client_encoding",
+    "connection_limit",
+    "currentSchema",
+    "fallback_application_name",
+    "gssdelegation",
+    "gsslib",
+    "krbsrvname",
+    "pgbouncer",
+    "pool_max_conns",
+    "pool_timeout",
+    "prepareThreshold",
+    "schema",
+    "sslcompression",
+    "sslsni",
+    "statement_cache_size",
+    "supa",
+    "uselibpqcompat",
+];
+
+/// Whether an option can be left out: it changes nothing, or asks for what happens anyway.
+pub(super) fn is_harmless(option: &str, value: &str) -> bool {
+    HARMLESS.contains(&option)
+        || matches!(
+            (option, value),
+            ("gssencmode", "disable" | "prefer")
+                | ("sslcertmode", "allow")
+                | ("ssl_min_protocol_version", "TLSv1" | "TLSv1.1" | "TLSv1.2")
+                | ("ssl_max_protocol_version", "TLSv1.3")
+        )
+}
+
+/// Each of these takes its options out of the url. [`driver`](Self::driver) takes the rest.
+impl Url<'_> {
+    pub(super) fn servers(&mut self) -> Result<Vec<Server>> {
+        let mut list = |option| -> Vec<String> {
+            let list = self.take(option);
+            list.iter().flat_map(|list| list.split(',')).map(str::to_owned).collect()
+        };
+        let (hosts, addresses, ports) = (list("host"), list("hostaddr"), list("port"));
+        let names = if hosts.is_empty() { &addresses } else { &hosts };
+        if names.is_empty() || names.iter().any(String::is_empty) {
+            return Err(self.refuse("a url with a host, or with `?host=FOLDER` for a socket"));
+        }
+        if ![0, names.len()].contains(&addresses.len())
+            || ![0, 1, names.len()].contains(&ports.len())
+        {
+            return Err(self.refuse("a url with as many ports and `hostaddr`s as hosts"));
+        }
+        let invalid = |option| self.refuse_option(&format!("invalid value for option `{option}`"));
+        let server = |(n, host): (usize, &String)| {
+            let port = ports.get(n).or(ports.first()).filter(|port| !port.is_empty());
+            let port = port.map_or(Ok(5432), |port| port.parse()).map_err(|_| invalid("port"))?;
+            let address = addresses.get(n).map(|address| address.parse()).transpose();
+            Ok(Server {
+                host: host.clone(),
+                address: address.map_err(|_| invalid("hostaddr"))?,
+                port,
+            })
+        };
+        names.iter().enumerate().map(server).collect()
+    }
+
+    /// The arguments are the settings beside the url, which win.
+    pub(super) fn tls(
+        &mut self,
+        root: Option<Pem>,
+        certificate: Option<Pem>,
+        key: Option<Pem>,
+    ) -> Result<TlsSettings> {
+        let system = self.get("sslrootcert") == Some("system");
+        let mut pem = |given: Option<Pem>, option: &'static str| {
+            let file = self.take(option).filter(|file| file != "system");
+            given.map(Ok).or_else(|| file.map(|file| Pem::read(option, &file))).transpose()
+        };
+        let root = pem(root, "sslrootcert")?;
+        let identity = match (pem(certificate, "sslcert")?, pem(key, "sslkey")?) {
+            (Some(certificate), Some(key)) => Some((certificate, key)),
+            (None, None) => None,
+            (Some(_), None) => return Err(Error::invalid("client_key", "", TOGETHER)),
+            (None, Some(_)) => return Err(Error::invalid("client_certificate", "", TOGETHER)),
+        };
+        let insists = match self.take("ssl").as_deref() {
+            Some("true" | "1") => true,
+            None | Some("false" | "0") => root.is_some() || system,
+            Some(_) => return Err(self.refuse_option("invalid value for option `ssl`")),
+        };
+        let mode = match self.take("sslmode").as_deref() {
+            None if insists => Mode::VerifyFull,
+            Some("disable") => Mode::Disable,
+            Some("allow" | "prefer") if system => Mode::VerifyFull,
+            None | Some("allow" | "prefer") => Mode::Prefer,
+            Some("no-verify") => Mode::NoVerify,
+            Some("verify-ca") => Mode::VerifyCa,
+            Some("require" | "verify-full") => Mode::VerifyFull,
+            Some(other) => {
+                let modes = "disable, allow, prefer, no-verify, require, verify-ca or verify-full";
+                return Err(Error::invalid("sslmode", other.escape_debug(), modes));
+            }
+        };
+        Ok(TlsSettings { mode, root, identity })
+    }
+
+    pub(super) fn passfile(&mut self) -> Result<Option<PathBuf>> {
+        match self.take("passfile") {
+            Some(file) if !is_private(file.as_ref()) => {
+                let bound = "a file that only its owner can use (`chmod 600`)";
+                Err(Error::invalid("passfile", file.escape_debug(), bound))
+            }
+            file => Ok(file.map(PathBuf::from)),
+        }
+    }
+
+    /// The driver's settings, with what locks need where the url is silent.
+    pub(super) fn driver(mut self, servers: usize) -> Result<Config> {
+        self.options.retain(|option, value| !is_harmless(option, value));
+        if let Some(count) = self.take("keepalives_count") {
+            self.options.insert("keepalives_retries".to_owned(), count);
+        }
+        let wants_primary = match self.take("target_session_attrs").as_deref() {
+            None | Some("any") => servers > 1,
+            Some("read-write" | "primary") => true,
+            Some(other) => {
+                let bound = "any, read-write or primary, since locks are on the primary";
+                return Err(Error::invalid("target_session_attrs", other.escape_debug(), bound));
+            }
+        };
+        let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
+        let each =
+            self.options.iter().map(|(it, value)| format!("{}={}", encoded(it), encoded(value)));
+        let parsed = format!("postgres://?{}", each.collect::<Vec<_>>().join("&")).parse();
+        let mut config: Config = parsed.map_err(|error: tokio_postgres::Error| {
+            self.refuse_option(&error.source().map_or(error.to_string(), ToString::to_string))
+        })?;
+        if let Some(password) = &self.password {
+            config.password(password);
+        }
+        if wants_primary {
+            config.target_session_attrs(TargetSessionAttrs::ReadWrite);
+        }
+        if config.get_application_name().is_none() {
+            config.application_name("leasehold");
+        }
+        // Nothing else finds out that a connection for messages is dead.
+        if !self.options.keys().any(|option| option.starts_with("keepalives")) {
+            config.keepalives_idle(Duration::from_secs(10));
+            config.keepalives_interval(Duration::from_secs(2));
+        }
+        Ok(config)
+    }
+
+    fn refuse_option(&self, cause: &str) -> Error {
+        let remedy = if cause.starts_with("unknown option") { ": remove it" } else { "" };
+        self.refuse(&format!("a url for PostgreSQL ({}{remedy})", cause.escape_debug()))
+    }
+}
+
+const TOGETHER: &str = "set too: a client's certificate (`sslcert`) needs its key (`sslkey`)";

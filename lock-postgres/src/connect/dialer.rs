@@ -1,0 +1,145 @@
+//! Finds the primary among the hosts of a url, and logs in.
+
+use std::{net::IpAddr, time::Duration};
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use leasehold::{Effect, Error, ErrorKind, Result, Runtime, timeout_at};
+use tokio_postgres::{Config, config::SslMode};
+
+use super::{Encryption, Link, Login, Mode, Tls};
+
+/// One host of a url.
+#[derive(Clone, Debug)]
+pub(crate) struct Server {
+    /// A name, an address, or the folder of a socket.
+    pub(crate) host: String,
+    /// In place of the addresses of the name.
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) port: u16,
+}
+
+impl Server {
+    pub(super) fn is_socket(&self) -> bool {
+        cfg!(unix) && self.address.is_none() && self.host.starts_with('/')
+    }
+
+    async fn addresses(&self) -> Result<Vec<IpAddr>> {
+        if let Some(address) = self.address {
+            return Ok(vec![address]);
+        }
+        let found = tokio::net::lookup_host((&*self.host, self.port)).await.map_err(|error| {
+            let message = format!("error connecting to server: {error}");
+            Error::new(ErrorKind::Unavailable, Effect::None, message).with_source(error)
+        })?;
+        Ok(found.map(|address| address.ip()).collect())
+    }
+}
+
+/// Connects to a server.
+#[derive(Clone)]
+pub(crate) struct Dialer {
+    /// All that the driver needs but host and TLS.
+    pub(crate) config: Config,
+    pub(crate) servers: Vec<Server>,
+    /// Whether any of the servers may be tried first.
+    pub(crate) balanced: bool,
+    pub(crate) tls: Tls,
+    pub(crate) login: Login,
+    /// The server for messages and logs: no user, no password.
+    pub(crate) server: String,
+    pub(crate) timeout: Duration,
+    pub(crate) runtime: Runtime,
+}
+
+impl Dialer {
+    /// Connects, and prepares the connection with `then`, both within the timeout.
+    pub(crate) async fn dial<T, F>(&self, then: impl FnOnce(Link) -> F + Send) -> Result<T>
+    where
+        F: Future<Output = Result<T>> + Send,
+    {
+        let dialing = Box::pin(async { then(self.connect().await?).await });
+        let deadline = self.runtime.now() + self.timeout;
+        let dialed = timeout_at(self.runtime.clock(), deadline, dialing).await;
+        dialed.unwrap_or_else(|| Err(Error::no_answer("connect", self.timeout))).map_err(|error| {
+            error.with_effect(Effect::None).with_context(format_args!("can't use {}", self.server))
+        })
+    }
+
+    async fn connect(&self) -> Result<Link> {
+        let config = self.login.with_credentials(self.config.clone()).await?;
+        let mut servers: Vec<_> = self.servers.iter().collect();
+        if self.balanced && servers.len() > 1 {
+            servers.sort_by_cached_key(|_| self.runtime.entropy().unit().to_bits());
+        }
+        let mut attempts = Vec::new();
+        for server in servers {
+            attempts.push(self.connect_to(server, config.clone()));
+        }
+        self.first_to_succeed(attempts).await
+    }
+
+    async fn connect_to(&self, server: &Server, mut config: Config) -> Result<Link> {
+        self.login.add_from_file(server, &mut config);
+        config.host(&server.host).port(server.port);
+        if server.is_socket() {
+            let link =
+                Link::open(config.ssl_mode(SslMode::Disable), self.tls.handshake()?.connector);
+            return link.await.map(|mut link| {
+                link.encryption = Encryption::NotNeeded;
+                link
+            });
+        }
+        let mut attempts = Vec::new();
+        for address in server.addresses().await? {
+            let mut config = config.clone();
+            config.hostaddr(address);
+            attempts.push(self.log_in(config));
+        }
+        self.first_to_succeed(attempts).await
+    }
+
+    async fn log_in(&self, mut config: Config) -> Result<Link> {
+        let (mode, handshake) = (self.tls.mode(), self.tls.handshake()?);
+        config.ssl_mode(match mode {
+            Mode::Disable => SslMode::Disable,
+            Mode::Prefer => SslMode::Prefer,
+            Mode::NoVerify | Mode::VerifyCa | Mode::VerifyFull => SslMode::Require,
+        });
+        let error = match Link::open(&config, handshake.connector.clone()).await {
+            Ok(mut link) => {
+                link.encryption = handshake.encryption();
+                return Ok(link);
+            }
+            Err(error) => error,
+        };
+        // As in libpq, `prefer` goes on without TLS if that is broken, or `pg_hba.conf` forbids it.
+        let forbidden = error.code() == Some("28000") && handshake.encryption() != Encryption::None;
+        let broken =
+            error.kind() != ErrorKind::Denied && error.to_string().contains("TLS handshake");
+        if mode != Mode::Prefer || !(forbidden || broken) {
+            return Err(error);
+        }
+        let plain = Link::open(config.ssl_mode(SslMode::Disable), handshake.connector).await;
+        plain.map_err(|second| if second.code() == Some("28000") { error } else { second })
+    }
+
+    /// Begins each attempt when the one before it has failed, or has been silent for a twentieth of
+    /// the timeout. If all fail, an error that lasts is reported before one that may pass.
+    async fn first_to_succeed(
+        &self,
+        attempts: Vec<impl Future<Output = Result<Link>> + Send>,
+    ) -> Result<Link> {
+        let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
+        let mut failure = Error::new(ErrorKind::Unavailable, Effect::None, "no address was found");
+        loop {
+            running.extend(waiting.next());
+            let patience = self.runtime.now() + self.timeout / 20;
+            match timeout_at(self.runtime.clock(), patience, running.next()).await {
+                Some(Some(Ok(link))) => return Ok(link),
+                Some(Some(Err(error))) if failure.is_retryable() => failure = error,
+                Some(None) => return Err(failure),
+                Some(Some(Err(_))) | None => {}
+            }
+        }
+    }
+}

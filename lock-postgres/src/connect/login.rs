@@ -1,0 +1,147 @@
+//! Passwords that are not in the url: they are looked up for each connection, so they may change.
+
+use std::{
+    env,
+    error::Error as StdError,
+    fmt, fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use leasehold::{Effect, Error, ErrorKind, Result};
+use tokio::{runtime::Handle, sync::oneshot};
+use tokio_postgres::Config;
+
+use super::Server;
+
+/// A user, and a password or a token. `Debug` shows none of them.
+#[derive(Clone)]
+pub struct Credentials {
+    user: String,
+    password: String,
+}
+
+impl Credentials {
+    /// Credentials for this user.
+    pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
+        Self { user: user.into(), password: password.into() }
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").finish_non_exhaustive()
+    }
+}
+
+type Provided = Result<Credentials, Box<dyn StdError + Send + Sync>>;
+
+/// A user's function that returns the current credentials.
+#[derive(Clone)]
+pub(crate) struct Provider(Arc<dyn Fn() -> BoxFuture<'static, Provided> + Send + Sync>);
+
+impl Provider {
+    pub(crate) fn new<F, E>(provide: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Credentials, E>> + Send + 'static,
+        E: Into<Box<dyn StdError + Send + Sync>>,
+    {
+        Self(Arc::new(move || provide().map_err(|error| error.into()).boxed()))
+    }
+
+    /// Calls it on another thread, since it may block. Dropping the future ends the call.
+    async fn ask(&self) -> Provided {
+        let (provide, (_caller, caller_gone)) = (Arc::clone(&self.0), oneshot::channel::<()>());
+        let call = async move {
+            tokio::select! {
+                provided = provide() => provided,
+                _ = caller_gone => Err("nobody waits for it".into()),
+            }
+        };
+        tokio::task::spawn_blocking(|| Handle::current().block_on(call)).await?
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Login {
+    pub(crate) provider: Option<Provider>,
+    /// A file in the format of `.pgpass`.
+    pub(crate) passfile: Option<PathBuf>,
+}
+
+impl Login {
+    /// Replaces user and password with those of the provider, if there is one.
+    pub(super) async fn with_credentials(&self, mut config: Config) -> Result<Config> {
+        if let Some(provider) = &self.provider {
+            let Credentials { user, password } = provider.ask().await.map_err(|error| {
+                let message = "the provider of credentials failed";
+                Error::new(ErrorKind::Unavailable, Effect::None, message).with_source(error)
+            })?;
+            config.user(user).password(password);
+        }
+        Ok(config)
+    }
+
+    /// Adds the password that the file has for this server, unless there is one.
+    pub(super) fn add_from_file(&self, server: &Server, config: &mut Config) {
+        let Some(file) = self.passfile.as_ref().filter(|_| config.get_password().is_none()) else {
+            return;
+        };
+        let own = || ["LOGNAME", "USER", "USERNAME"].into_iter().find_map(|it| env::var(it).ok());
+        let user = config.get_user().map(str::to_owned).or_else(own).unwrap_or_default();
+        let (port, database) = (server.port.to_string(), config.get_dbname().unwrap_or(&user));
+        let text = fs::read(file).unwrap_or_default();
+        let text = String::from_utf8_lossy(&text);
+        let find = |host| password_in(&text, [host, &port, database, &user]);
+        let as_localhost = || find("localhost").filter(|_| server.is_socket());
+        if let Some(password) = find(&server.host).or_else(as_localhost) {
+            config.password(password);
+        }
+    }
+}
+
+/// Whether only its owner can use a file. libpq reads no other password file.
+pub(crate) fn is_private(file: &Path) -> bool {
+    #[cfg(unix)]
+    let is_private = |it: fs::Metadata| std::os::unix::fs::MetadataExt::mode(&it) & 0o077 == 0;
+    #[cfg(not(unix))]
+    let is_private = |_: fs::Metadata| true;
+    fs::metadata(file).is_ok_and(is_private)
+}
+
+/// The password in the first line `HOST:PORT:DATABASE:USER:PASSWORD` that matches; `*` matches all.
+fn password_in(text: &str, wanted: [&str; 4]) -> Option<String> {
+    text.lines().filter(|line| !line.starts_with('#')).map(fields).find_map(|fields| {
+        let matches = fields.iter().zip(wanted).all(|(field, it)| field == "*" || field == it);
+        fields.into_iter().nth(4).filter(|_| matches)
+    })
+}
+
+/// Splits a line at each `:` that has no `\` before it.
+fn fields(line: &str) -> Vec<String> {
+    let (mut fields, mut field, mut characters) = (Vec::new(), String::new(), line.chars());
+    while let Some(character) = characters.next() {
+        match character {
+            ':' => fields.push(std::mem::take(&mut field)),
+            '\\' => field.push(characters.next().unwrap_or('\\')),
+            other => field.push(other),
+        }
+    }
+    fields.push(field);
+    fields
+}
+
+#[cfg(test)]
+mod tests {
+    use super::password_in;
+
+    #[test]
+    fn the_first_line_that_matches_has_the_password() {
+        let file = "#*:*:*:*:comment\n*:*\n\\:\\:1:5432:shop:ann:a\\:b\\\\c\r\ndb:*:*:ann:second\n";
+        let find = |host, user| password_in(file, [host, "5432", "shop", user]);
+        assert_eq!(find("::1", "ann").as_deref(), Some("a:b\\c"));
+        assert_eq!(find("db", "ann").as_deref(), Some("second"));
+        assert_eq!(find("db", "bob"), None);
+    }
+}

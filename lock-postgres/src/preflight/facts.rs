@@ -1,0 +1,141 @@
+//! What a database says of itself.
+
+use leasehold::Result;
+use serde::Deserialize;
+
+use crate::{
+    connect::Link,
+    schema::{FENCE_PARTS, FENCE_VERSION, PARTS, PARTS_SINCE_2, VERSION},
+};
+
+/// What any user may ask. It names nothing in the schema, so it can't fail for lack of that.
+const FACTS: &str = "
+SELECT pg_catalog.to_json(facts)::text FROM (SELECT
+    current_setting('server_version_num')::int / 10000 AS version,
+    pg_is_in_recovery() AS standby,
+    current_setting('transaction_read_only') = 'on' AS read_only,
+    current_setting('server_encoding') AS encoding,
+    current_setting('fsync') = 'on' AS fsync,
+    current_setting('autovacuum') = 'on' AS autovacuum,
+    current_setting('synchronous_standby_names') <> ''
+        AND current_setting('synchronous_commit') <> 'local' AS synchronous,
+    quote_ident(current_user) AS user,
+    coalesce((SELECT has_schema_privilege(oid, 'CREATE') FROM pg_namespace
+        WHERE nspname = 'leasehold'), has_database_privilege(current_database(), 'CREATE'))
+        AS may_create,
+    quote_ident(owner) AS owner, pg_has_role(owner, 'MEMBER') AS owns,
+    ARRAY(SELECT relname FROM pg_class WHERE relnamespace = schema
+        UNION ALL SELECT proname FROM pg_proc WHERE pronamespace = schema) AS parts,
+    (SELECT max(substring(prosrc FROM '-- version ([0-9]+)')::int) FROM pg_proc
+        WHERE pronamespace = schema AND proname = 'fence') AS fence_version,
+    (SELECT bool_and(pg_has_role(relowner, 'MEMBER')) IS NOT FALSE FROM pg_class
+        WHERE relnamespace = schema AND relname = 'fences') AS owns_fence,
+    (SELECT bool_and(has_schema_privilege(n.oid, 'USAGE')
+            AND has_function_privilege(p.oid, 'EXECUTE'))
+        FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
+        WHERE nspname = 'leasehold' AND proname IN ('run', 'apply', 'status')) AS may_lock
+    FROM (SELECT to_regnamespace('leasehold')::oid AS schema) AS own, coalesce(
+        (SELECT pg_get_userbyid(proowner) FROM pg_proc
+            WHERE pronamespace = schema AND proname = 'apply'),
+        (SELECT pg_get_userbyid(relowner) FROM pg_class
+            WHERE relnamespace = schema AND relname = 'meta')) AS owner
+) AS facts";
+
+/// `null` if the table `meta` has no row.
+const STATUS: &str = "
+SELECT coalesce((SELECT pg_catalog.to_json(status)::text
+    FROM (SELECT *, failover_wait::interval > '0' AS waits FROM leasehold.status()) AS status
+    WHERE version IS NOT NULL), 'null')";
+
+#[derive(Deserialize)]
+pub(super) struct Facts {
+    pub(super) version: u32,
+    pub(super) standby: bool,
+    pub(super) read_only: bool,
+    pub(super) encoding: String,
+    pub(super) fsync: bool,
+    pub(super) autovacuum: bool,
+    pub(super) synchronous: bool,
+    pub(super) user: String,
+    may_create: bool,
+    /// Of the backend. This and the next two are `None` if it is not installed.
+    pub(super) owner: Option<String>,
+    owns: Option<bool>,
+    pub(super) may_lock: Option<bool>,
+    /// The names of all relations and routines in the schema.
+    parts: Vec<String>,
+    fence_version: Option<i32>,
+    owns_fence: bool,
+    #[serde(skip)]
+    pub(super) status: Option<Status>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Status {
+    pub(super) version: i32,
+    pub(super) oldest_client: i32,
+    pub(super) failover_wait: String,
+    /// Whether that is more than zero.
+    pub(super) waits: bool,
+    pub(super) sees_failovers: bool,
+}
+
+/// The state of the backend's schema.
+#[derive(PartialEq, Eq)]
+pub(super) enum Schema {
+    Missing,
+    Lacks(String),
+    /// Whole, but of an earlier version.
+    Old,
+    /// Whole, or of a later version, whose parts this client does not know.
+    Current,
+}
+
+impl Schema {
+    pub(super) const fn is_whole(&self) -> bool {
+        matches!(self, Self::Old | Self::Current)
+    }
+}
+
+impl Facts {
+    pub(super) async fn read(link: &mut Link) -> Result<Self> {
+        let mut facts: Self = link.ask(FACTS, &[]).await?;
+        if facts.may_lock == Some(true) && facts.lacking(&["meta", "status"]).is_empty() {
+            facts.status = link.ask(STATUS, &[]).await?;
+        }
+        Ok(facts)
+    }
+
+    /// Whether the script has work to do, and would do it for this user.
+    pub(super) fn can_improve(&self) -> bool {
+        let has_work =
+            self.schema() != Schema::Current || self.owns_fence && !self.has_current_fence();
+        has_work && self.owns.unwrap_or(self.may_create)
+    }
+
+    pub(super) fn schema(&self) -> Schema {
+        let version = self.status.as_ref().map(|status| status.version);
+        let mut lacking = self.lacking(&PARTS);
+        match version {
+            _ if self.owner.is_none() => return Schema::Missing,
+            Some(later) if later > VERSION => return Schema::Current,
+            Some(VERSION) => lacking.extend(self.lacking(&PARTS_SINCE_2)),
+            None if lacking.is_empty() => lacking.push("the row of leasehold.meta".to_owned()),
+            _ => {}
+        }
+        match lacking.is_empty() {
+            false => Schema::Lacks(lacking.join(", ")),
+            true if version == Some(VERSION) => Schema::Current,
+            true => Schema::Old,
+        }
+    }
+
+    pub(super) fn has_current_fence(&self) -> bool {
+        self.fence_version >= Some(FENCE_VERSION) && self.lacking(&FENCE_PARTS).is_empty()
+    }
+
+    fn lacking(&self, wanted: &[&str]) -> Vec<String> {
+        let lacking = wanted.iter().filter(|name| !self.parts.iter().any(|part| part == *name));
+        lacking.map(|name| format!("leasehold.{name}")).collect()
+    }
+}

@@ -1,0 +1,76 @@
+//! Checks whether a database is fit for locks, and brings its schema up to date.
+
+mod facts;
+mod finding;
+mod judge;
+mod trial;
+
+use std::cmp::Reverse;
+
+use facts::Facts;
+pub use finding::{Finding, Severity};
+use judge::judge;
+use leasehold::{Effect, Error, ErrorKind, Result};
+
+use crate::{
+    connect::{Checked, Link},
+    schema,
+};
+
+/// All findings, the worst first. This installs nothing.
+pub(crate) async fn check(settings: &Checked) -> Result<Vec<Finding>> {
+    let read = |mut link: Link| async move { Ok((Facts::read(&mut link).await?, link)) };
+    let (facts, mut link) = settings.dialer.dial(read).await?;
+    let mut findings = judge(&facts, settings, settings.install);
+    let is_fit = or_refuse(&findings).is_ok();
+    findings.extend(judge::encryption(link.encryption));
+    if is_fit {
+        findings.extend(trial::listen(&mut link, settings).await?);
+    }
+    if is_fit && facts.schema().is_whole() {
+        findings.extend(trial::lock(link, settings).await?);
+    } else {
+        link.close();
+    }
+    findings.sort_by_key(|finding| Reverse(finding.severity));
+    Ok(findings)
+}
+
+/// Refuses a new connection that is not fit for locks. With `install`, it first installs, upgrades
+/// or repairs the schema, if this user may.
+pub(crate) async fn admit(mut link: Link, settings: &Checked, install: bool) -> Result<Link> {
+    let mut facts = Facts::read(&mut link).await?;
+    or_refuse(&judge(&facts, settings, install))?;
+    // Of processes that start together, one installs and the others only wait for it. If that one
+    // fails, each has a try of its own.
+    for unless_under_way in [true, false] {
+        if !install || !facts.can_improve() {
+            break;
+        }
+        match link.script(&schema::installation(unless_under_way)).await {
+            Ok(()) => facts = Facts::read(&mut link).await?,
+            Err(error) if facts.schema().is_whole() && error.code().is_some() => {
+                let (server, error) = (&settings.dialer.server, &error as &dyn std::error::Error);
+                tracing::warn!(server, error, "can't upgrade the schema now, using it as it is");
+                break;
+            }
+            Err(error) => return Err(error.with_context("can't install the schema `leasehold`")),
+        }
+    }
+    // Another user, or another version, may have been faster.
+    or_refuse(&judge(&facts, settings, false))?;
+    Ok(link)
+}
+
+fn or_refuse(findings: &[Finding]) -> Result<()> {
+    let refusal = findings.iter().find(|finding| finding.severity == Severity::Refuse);
+    let Some(Finding { check, reason, remedy, .. }) = refusal else { return Ok(()) };
+    let kind = match *check {
+        // A failover may be under way.
+        "role" => ErrorKind::Unavailable,
+        "permissions" => ErrorKind::Denied,
+        _ => ErrorKind::Unsupported,
+    };
+    let error = Error::new(kind, Effect::None, format!("{reason} -> {remedy}"));
+    Err(error.with_code(format!("PREFLIGHT {check}")))
+}

@@ -1,0 +1,73 @@
+//! Tries what no setting shows: a lock, and a message.
+
+use std::time::Duration;
+
+use leasehold::{AcquireRequest, LockKey, Result, Ttl, timeout_at};
+
+use super::{
+    Finding,
+    Severity::{Refuse, Warn},
+};
+use crate::{
+    connect::{Checked, Link, send_test, subscribe},
+    error::unexpected,
+    inbox::Inbox,
+    protocol::{By, Op},
+};
+
+/// Takes, renews and releases a key of its own in one batch, whose commit is like any other. Closes
+/// the connection.
+pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Finding>> {
+    let (Checked { dialer, response_timeout, .. }, runtime) = (settings, &settings.dialer.runtime);
+    let (client, ttl) = (Inbox::new(runtime, false).client, Ttl::new(Duration::from_secs(1))?);
+    let (key, id) = (LockKey::new(&client)?, runtime.lease_id());
+    let request = AcquireRequest::new(key.clone(), id, ttl);
+    let ops = [
+        Op::request(&request, &client, By::Waiting(Duration::ZERO)),
+        Op { ttl: Some(ttl.as_micros()), ..Op::on_lease("extend", &key, id) },
+        Op::on_lease("release", &key, id),
+    ];
+    let ops = ops.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>();
+    let ops = ops.map_err(|error| unexpected(&error))?;
+    let ops: Vec<_> = ops.iter().map(String::as_str).collect();
+
+    let deadline = runtime.now() + *response_timeout;
+    let reply = timeout_at(runtime.clock(), deadline, link.run(&client, &ops)).await;
+    let slow = "see whether a synchronous standby is away, or the disk is slow";
+    let Some(reply) = reply else {
+        link.abandon(runtime.clone(), dialer.timeout).await;
+        let reason = format!("a trial lock got no answer within {response_timeout:?}");
+        return Ok(Some(Finding::new("lock", Refuse, &reason, slow)));
+    };
+    link.close();
+    Ok(match reply {
+        Ok(reply) if reply.quarantine == 0 => None,
+        Ok(reply) => {
+            let left = reply.quarantine.div_ceil(1_000_000);
+            let reason = format!("leases may have been lost, so new locks wait {left} s more");
+            Some(Finding::new("lock", Warn, &reason, "wait for that"))
+        }
+        Err(error) => {
+            let repair = "as the owner of the schema, run what `leasehold schema` prints";
+            let remedy = if error.is_retryable() { slow } else { repair };
+            Some(Finding::new("lock", Refuse, &format!("a trial lock failed: {error}"), remedy))
+        }
+    })
+}
+
+/// Listens at `listen_url`, and sends a message there from `link`.
+pub(super) async fn listen(link: &mut Link, settings: &Checked) -> Result<Option<Finding>> {
+    let Some(dialer) = settings.listener.as_ref() else { return Ok(None) };
+    let (runtime, client) = (&dialer.runtime, Inbox::new(&dialer.runtime, true).client);
+    let listener = subscribe(dialer, &client).await;
+    let mut listener = listener.map_err(|error| error.with_context("listen_url"))?;
+    let test = Box::pin(async {
+        send_test(link, &client).await.is_ok() && listener.notification().await.is_some()
+    });
+    let deadline = runtime.now() + settings.response_timeout;
+    let missed = timeout_at(runtime.clock(), deadline, test).await != Some(true);
+    listener.close();
+    let reason = "a test message has not arrived at listen_url, so waiters poll";
+    let remedy = "let it lead to the same database, and not through a pooler in transaction mode";
+    Ok(missed.then(|| Finding::new("listen", Warn, reason, remedy)))
+}

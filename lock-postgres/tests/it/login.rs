@@ -1,0 +1,94 @@
+//! Passwords from elsewhere than the url, and the variables of libpq.
+
+use std::sync::{Arc, Mutex};
+
+use leasehold::{ErrorKind, LockBackend as _};
+use leasehold_postgres::{Credentials, PostgresConfig};
+use leasehold_test_servers::PostgresServer;
+
+use crate::support::{LONG, granted, patient, request, until};
+
+/// A server whose user `shop` needs the password `first`.
+fn asking_for_a_password() -> PostgresServer {
+    let mut server = PostgresServer::start();
+    server.sql("CREATE ROLE shop LOGIN SUPERUSER PASSWORD 'first'");
+    let rules = "host all postgres 127.0.0.1/32 trust\nhost all shop 127.0.0.1/32 scram-sha-256";
+    server.write("data/pg_hba.conf", rules);
+    server.restart();
+    server
+}
+
+pub(crate) fn with_variables(url: &str, variables: &[(&str, &str)]) -> PostgresConfig {
+    let value = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+    patient(url).libpq_variables(value)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_outlasts_a_change_of_the_password() {
+    let (server, password) = (asking_for_a_password(), Arc::new(Mutex::new("first")));
+    let (url, current) = (server.url_of("nobody:wrong", "postgres"), Arc::clone(&password));
+    let provided = patient(&url).credentials(move || {
+        let credentials = Credentials::new("shop", *current.lock().unwrap());
+        async { Ok::<_, String>(credentials) }
+    });
+    let file = server.write("passwords", "*:*:other:shop:wrong\n*:*:postgres:shop:first");
+    let from_file =
+        patient(format!("{}?passfile={}", server.url_of("shop", "postgres"), file.display()));
+    let backends = [provided.connect().await.unwrap(), from_file.connect().await.unwrap()];
+    let held = request("a", LONG * 2);
+    granted(&backends[0], &held).await;
+
+    *password.lock().unwrap() = "second";
+    server.write("passwords", "*:*:*:*:second");
+    server.sql("ALTER ROLE shop PASSWORD 'second'");
+    server.sql(
+        "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE usename = 'shop'",
+    );
+    for backend in &backends {
+        until("it is back", || async { backend.health().await.is_ok() }).await;
+        backend.extend(held.key(), held.id(), held.ttl()).await.unwrap().or_lost().unwrap();
+    }
+
+    let failing = patient(url).credentials(async || Err::<Credentials, _>("no token"));
+    let error = failing.connect().await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Unavailable && format!("{error:?}").contains("no token"));
+}
+
+#[tokio::test]
+async fn the_variables_of_libpq_fill_what_the_url_leaves_open() {
+    let server = asking_for_a_password();
+    let (url, port) = (server.url_of("shop", "postgres"), server.port().to_string());
+    let file = server.write(".pgpass", &format!("127.0.0.1:{port}:postgres:shop:first"));
+    let home = file.parent().unwrap().to_str().unwrap();
+    let all = [
+        ("PGHOST", "127.0.0.1"),
+        ("PGPORT", &port),
+        ("PGDATABASE", "postgres"),
+        ("PGUSER", "shop"),
+        ("PGPASSWORD", "first"),
+    ];
+    for config in [
+        with_variables(&url, &[("PGPASSWORD", "first"), ("PGPORT", "1"), ("PGDATABASE", "other")]),
+        with_variables(&server.url_of("shop:first", "postgres"), &[("PGPASSWORD", "wrong")]),
+        with_variables(&url, &[("HOME", home)]),
+        with_variables(&url, &[("PGPASSFILE", file.to_str().unwrap())]),
+        with_variables("postgres://", &all),
+    ] {
+        assert_eq!(config.unused_variables(), [""; 0]);
+        config.connect().await.unwrap();
+    }
+    let error = patient(&url).connect().await.unwrap_err();
+    assert!(error.to_string().contains("password missing -> put it"), "{error}");
+}
+
+#[test]
+fn a_variable_that_is_not_used_is_named_and_moves_no_lock() {
+    for name in ["PGPORT", "PGDATABASE", "PGUSER", "PGHOSTADDR", "PGSERVICE", "PGSSLCRL"] {
+        let config = with_variables("postgres://127.0.0.1", &[(name, "7")]);
+        assert!(config.unused_variables().concat().starts_with(&format!("{name} is not used")));
+        assert!(format!("{:?}", config.connect_lazy()).contains("\"127.0.0.1:5432/\""));
+    }
+    let readable = [("PGPASSFILE", "/dev/null")];
+    let unused = with_variables("postgres://127.0.0.1", &readable).unused_variables();
+    assert!(unused.concat().contains("chmod 600"), "{unused:?}");
+}

@@ -1,0 +1,205 @@
+//! What `f339d2c` stored, and its clients, on today's schema; and today's client on schema 1.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+
+use futures::future::join_all;
+use leasehold::{Acquire, LeaseId, LockBackend as _, LockKey, Locker, Release, Timestamp};
+use leasehold_postgres::{BACKEND_SQL, FENCE_SQL, STALE_FENCE, Severity};
+use serde_json::{Value, json};
+use tokio_postgres::{Client, types::Type};
+
+use crate::{
+    preflight::findings,
+    support::{
+        Database, LONG, RUNTIME, connect, granted, new_user, number, patient, request, run,
+        session, soon, until, until_waiters,
+    },
+};
+
+pub(crate) const SCHEMA_1: &str = include_str!("released/schema_1.sql");
+const VERSION: &str = "SELECT version::bigint FROM leasehold.meta";
+
+/// The released schema with its data, which belongs to one user and is granted to another.
+struct Released {
+    superuser: String,
+    owner: String,
+    application: String,
+}
+
+impl Released {
+    async fn new() -> Self {
+        let (owner, user) = (new_user(), new_user());
+        let database = Database::with(&format!("OWNER {owner}"));
+        let script = format!(
+            "{SCHEMA_1}\n{}\nGRANT USAGE ON SCHEMA leasehold TO {user};
+            GRANT EXECUTE ON ALL ROUTINES IN SCHEMA leasehold TO {user}",
+            include_str!("released/data_1.sql")
+        );
+        let (owner, application) = (database.url_as(&owner), database.url_as(&user));
+        run(&owner, &script).await;
+        Self { superuser: database.url(), owner, application }
+    }
+
+    async fn version(&self) -> i64 {
+        number(&session(&self.superuser).await, VERSION).await
+    }
+}
+
+/// Sends the statements of a released client.
+struct OldClient(Client);
+
+impl OldClient {
+    async fn connect(url: &str) -> Self {
+        let client = Self(session(url).await);
+        assert_eq!(client.ask(include_str!("released/facts_1.sql"), &[]).await["may_lock"], true);
+        let status = "SELECT pg_catalog.to_json(status)::text FROM leasehold.status() AS status";
+        assert_eq!(client.ask(status, &[]).await["oldest_client"], 1);
+        client
+    }
+
+    async fn ask(&self, sql: &str, parameters: &[&str]) -> Value {
+        let parameters: Vec<_> = parameters.iter().map(|text| (text as _, Type::TEXT)).collect();
+        serde_json::from_str(self.0.query_typed(sql, &parameters).await.unwrap()[0].get(0)).unwrap()
+    }
+
+    async fn call(&self, op: &str, key: &str, id: LeaseId) -> Value {
+        let client = "leasehold_polls_0123456789abcdef";
+        let batch = json!([{"op": op, "keys": [key], "id": id.expose_hex(), "ttl": 30_000_000,
+            "permits": 1, "lim": 0, "hold": null, "holder": "\thost\t1", "client": client,
+            "wait": 30_000_000, "old": null}]);
+        let reply = self.ask("CALL leasehold.run($1, $2)", &[client, &batch.to_string()]).await;
+        reply["answers"][0].clone()
+    }
+}
+
+#[tokio::test]
+async fn leases_fences_settings_and_grants_outlast_an_upgrade_by_the_owner_or_a_superuser() {
+    for by_superuser in [false, true] {
+        let it = Released::new().await;
+        assert_eq!(findings(&patient(&it.application)).await[0], ("schema", Severity::Warn));
+        assert_eq!(findings(&patient(&it.owner)).await[0], ("schema", Severity::Note));
+        assert_eq!(it.version().await, 1);
+        connect(if by_superuser { &it.superuser } else { &it.owner }).await;
+        assert_eq!(it.version().await, 2);
+        let found = patient(&it.application).preflight().await.unwrap();
+        assert!(found[0].reason.contains("wait 00:00:45") && found.len() == 2, "{found:?}");
+
+        let (backend, key) = (connect(&it.application).await, LockKey::new("held").unwrap());
+        let locker = Locker::new(backend.clone());
+        let pool = locker.inspect("pool").await.unwrap().leases;
+        assert_eq!(pool.iter().map(|lease| lease.permits).collect::<Vec<_>>(), [2]);
+        assert!(locker.semaphore("pool", 3).permits(2).fail_fast().acquire().await.is_err());
+        let held = backend.inspect(&key).await.unwrap().leases.remove(0);
+        assert_eq!(held.holder.label(), Some("reporter"));
+        let released = backend.release(&key, LeaseId::from_bytes([0x11; 16])).await;
+        assert_eq!(released.unwrap(), Release::Released);
+        assert!(locker.acquire("held").await.unwrap().token() > held.token);
+
+        let fencing = session(&it.application).await;
+        for stale in ["'account:7', 8", "'account:7', 7, shared => true", "'forgotten', 2"] {
+            let refused = fencing.batch_execute(&format!("SELECT leasehold.fence({stale})")).await;
+            assert_eq!(refused.unwrap_err().code().unwrap().code(), STALE_FENCE, "{stale}");
+        }
+        fencing.batch_execute("SELECT leasehold.fence('idle', 3)").await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_clients_take_turns_without_an_error_before_during_and_after_the_upgrade() {
+    let it = Released::new().await;
+    let (turns, is_held, done) =
+        (AtomicU32::new(0), AtomicBool::new(false), AtomicBool::new(false));
+    let take_turns = async |_| {
+        let old = OldClient::connect(&it.application).await;
+        while !done.load(SeqCst) {
+            let id = RUNTIME.lease_id();
+            while old.call("acquire", "a", id).await.get("held").is_some() {}
+            assert!(!is_held.swap(true, SeqCst));
+            assert_eq!(old.call("extend", "a", id).await, json!({"done": true}));
+            is_held.store(false, SeqCst);
+            assert_eq!(old.call("release", "a", id).await, json!({"done": true}));
+            turns.fetch_add(1, SeqCst);
+        }
+    };
+    let upgrade = async {
+        until("they work", || async { turns.load(SeqCst) > 10 }).await;
+        // It gives way if a call is slow.
+        until("it is upgraded", || async {
+            connect(&it.owner).await;
+            it.version().await == 2
+        })
+        .await;
+        turns.store(0, SeqCst);
+        let locker = Locker::new(connect(&it.application).await);
+        let guard = locker.lock("a").wait(LONG).acquire().await.unwrap();
+        assert!(!is_held.load(SeqCst));
+        guard.release().await.unwrap();
+        until("they go on", || async { turns.load(SeqCst) > 10 }).await;
+        done.store(true, SeqCst);
+    };
+    tokio::join!(join_all((0..3).map(take_turns)), upgrade);
+
+    run(&it.owner, SCHEMA_1).await;
+    OldClient::connect(&it.application).await;
+    assert_eq!(findings(&patient(&it.application)).await, [("replicas", Severity::Note)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_who_can_not_upgrade_works_on_schema_1_where_each_waiter_keeps_its_own_place() {
+    let it = Released::new().await;
+    run(&it.application, BACKEND_SQL).await;
+    let (backend, held) = (connect(&it.application).await, request("a", LONG));
+    assert_eq!(it.version().await, 1);
+    granted(&backend, &held).await;
+    let take_a_turn = async |_| {
+        let request = request("a", LONG);
+        let outcome = backend.acquire(&request, Timestamp::MAX).await;
+        assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{outcome:?}");
+        backend.release(request.key(), request.id()).await.unwrap();
+    };
+    let release = async {
+        until_waiters(&backend, held.key(), 3).await;
+        let places = "SELECT count(*) FROM leasehold.claims
+            WHERE key = 'a' AND state = 'waiting' AND ends > since + 4000000";
+        let watcher = session(&it.superuser).await;
+        until("all are renewed", || async { number(&watcher, places).await == 3 }).await;
+        backend.release(held.key(), held.id()).await.unwrap();
+    };
+    soon("all have their turn", async { tokio::join!(join_all((0..3).map(take_a_turn)), release) })
+        .await;
+}
+
+#[tokio::test]
+async fn an_upgrade_gives_way_to_a_dump_and_the_client_works_meanwhile() {
+    let it = Released::new().await;
+    let dump = session(&it.superuser).await;
+    dump.batch_execute("BEGIN; LOCK leasehold.claims IN ACCESS SHARE MODE").await.unwrap();
+    granted(&connect(&it.owner).await, &request("a", LONG)).await;
+    assert_eq!(it.version().await, 1);
+    dump.batch_execute("COMMIT").await.unwrap();
+    run(&it.owner, BACKEND_SQL).await;
+    assert_eq!(it.version().await, 2);
+}
+
+#[tokio::test]
+async fn the_fence_is_upgraded_alone_and_the_script_leaves_the_session_as_it_was() {
+    let it = Released::new().await;
+    let migration = session(&it.superuser).await;
+    let long_name = "SELECT leasehold.fence(repeat('x', 600), 7)";
+    migration.batch_execute(long_name).await.unwrap_err();
+    migration.batch_execute(&format!("{FENCE_SQL} {long_name}")).await.unwrap();
+    assert_eq!(it.version().await, 1);
+
+    migration.batch_execute(&format!("BEGIN; {BACKEND_SQL}")).await.unwrap();
+    let unchanged = "SELECT count(*)
+        WHERE current_user = 'postgres' AND current_setting('lock_timeout') = '0'";
+    assert_eq!(number(&migration, unchanged).await, 1);
+}
+
+#[test]
+fn the_scripts_have_nothing_that_sqlalchemy_takes_for_a_parameter() {
+    let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    let is_parameter =
+        |it: &[u8]| it[1] == b':' && it[0] != b':' && !is_word(it[0]) && is_word(it[2]);
+    assert!(!BACKEND_SQL.as_bytes().windows(3).any(is_parameter));
+}
