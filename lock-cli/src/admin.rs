@@ -1,12 +1,12 @@
 //! `inspect`, `list`, `revoke` and `elect --listen`: keys as operators see them.
 
-use std::{collections::HashSet, time::Duration};
+use std::{collections::HashSet, mem, time::Duration};
 
-use leasehold::{Config, Error, KeyPage, ListRequest, Locker, Runtime};
+use leasehold::{Config, Error, KeyPage, KeyState, Leader, ListRequest, Locker, Runtime};
 
 use crate::{
     args::{Elect, Inspect, List, Revoke},
-    server::{LAST_WORDS, OutageTimeout, Server},
+    server::{LAST_WORDS, OutageTimeout, PAUSE, Server},
     show,
     status::{Failure, UNAVAILABLE, say},
 };
@@ -14,15 +14,17 @@ use crate::{
 /// Connects, asks the server a question, and signs this process off, whatever the answer is.
 ///
 /// The question returns the exit status, 1 for a key that nobody holds. In a quarantine that can't
-/// be known yet.
+/// be known yet. It gets no locker if nothing was ever locked on the server.
 async fn ask(
     server: &Server,
-    question: impl AsyncFnOnce(&Locker) -> Result<u8, Failure>,
+    question: impl AsyncFnOnce(Option<&Locker>) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
-    let backend = server.config()?.connect().await?;
+    let Some(backend) = server.config()?.connect_to_look().await? else {
+        return question(None).await;
+    };
     let is_in_doubt = backend.warn_of_quarantine().await;
     let locker = backend.locker(Config::default());
-    let status = question(&locker).await;
+    let status = question(Some(&locker)).await;
     let _holds_nothing = locker.shutdown(LAST_WORDS).await;
     status.map(|status| if status == 1 && is_in_doubt { UNAVAILABLE } else { status })
 }
@@ -30,8 +32,11 @@ async fn ask(
 /// Prints who holds a key, and who waits for it.
 pub(crate) async fn inspect(args: &Inspect, server: &Server) -> Result<u8, Failure> {
     let key = leasehold::LockKey::new(&args.key)?;
-    let holders = async |locker: &Locker| {
-        let state = locker.inspect(&key).await?;
+    let holders = async |locker: Option<&Locker>| {
+        let state = match locker {
+            Some(locker) => locker.inspect(&key).await?,
+            None => KeyState::default(),
+        };
         if args.quiet {
             return Ok(u8::from(!state.is_locked()));
         }
@@ -51,19 +56,31 @@ pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure
     let runtime = Runtime::tokio();
     let away = |error: &Error| say(format_args!("can't see who leads, trying again: {error}"));
     let mut outage_timeout = OutageTimeout::new(&runtime, Duration::MAX, &away);
-    let backend = crate::server::connect(&server.config()?, &mut outage_timeout).await?;
+    let print = |leader: Option<&Leader>| match leader {
+        _ if args.json => show::json(&show::Leads::from(leader)),
+        Some(leader) => show::line(&format!("{} term {}", leader.holder, leader.term)),
+        None => show::line("nobody"),
+    };
+    let (config, mut said_nobody) = (server.config()?, false);
+    let backend = loop {
+        match config.connect_to_look().await {
+            Ok(Some(backend)) => break backend,
+            Ok(None) => {
+                if !mem::replace(&mut said_nobody, true) {
+                    print(None)?;
+                }
+                runtime.sleep(PAUSE).await;
+            }
+            Err(error) => outage_timeout.after(error).await?,
+        }
+    };
     let mut changes = backend.locker(Config::default()).election(&args.name).observe();
     loop {
         match changes.next().await {
             Ok(leader) => {
                 outage_timeout.renewed();
-                let leader = leader.as_ref();
-                if args.json {
-                    show::json(&show::Leads::from(leader))?;
-                } else {
-                    show::line(&leader.map_or("nobody".to_owned(), |leader| {
-                        format!("{} term {}", leader.holder, leader.term)
-                    }))?;
+                if !mem::take(&mut said_nobody) || leader.is_some() {
+                    print(leader.as_ref())?;
                 }
             }
             Err(error) => outage_timeout.after(error).await?,
@@ -74,7 +91,8 @@ pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure
 /// Prints every key in use, page by page, in the order of the server.
 pub(crate) async fn list(args: &List, server: &Server) -> Result<u8, Failure> {
     let first = ListRequest::new(&args.prefix)?.page_size(ListRequest::MAX_PAGE)?;
-    let pages = async |locker: &Locker| {
+    let pages = async |locker: Option<&Locker>| {
+        let Some(locker) = locker else { return Ok(0) };
         let (mut seen, mut request) = (HashSet::new(), first.clone());
         loop {
             let KeyPage { keys, next } = locker.list_page(&request).await?;
@@ -102,10 +120,14 @@ pub(crate) async fn list(args: &List, server: &Server) -> Result<u8, Failure> {
 
 /// Takes a key away from whoever holds it.
 pub(crate) async fn revoke(args: &Revoke, server: &Server) -> Result<u8, Failure> {
-    let revoking = async |locker: &Locker| {
-        let revoked = locker.revoke(&args.key).await?;
-        show::line(&revoked.leases.to_string())?;
-        Ok(u8::from(revoked.leases == 0))
+    let key = leasehold::LockKey::new(&args.key)?;
+    let revoking = async |locker: Option<&Locker>| {
+        let leases = match locker {
+            Some(locker) => locker.revoke(&key).await?.leases,
+            None => 0,
+        };
+        show::line(&leases.to_string())?;
+        Ok(u8::from(leases == 0))
     };
     ask(server, revoking).await
 }

@@ -16,12 +16,27 @@ pub(crate) enum Settings {
 }
 
 impl Settings {
+    /// Connects without a change of the server. `None` for a PostgreSQL database in which Leasehold
+    /// is not installed, so that nothing is locked.
+    pub(crate) async fn connect_to_look(&self) -> Result<Option<Backend>, Error> {
+        let Self::Postgres(config) = self.clone() else { return self.connect().await.map(Some) };
+        match config.without_install().connect().await {
+            Ok(backend) => Ok(Some(Backend::Postgres(backend))),
+            Err(error) if is_not_installed(&error) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     pub(crate) async fn connect(&self) -> Result<Backend, Error> {
         Ok(match self.clone() {
             Self::Redis(config) => Backend::Redis(config.connect().await?),
             Self::Postgres(config) => Backend::Postgres(config.connect().await?),
         })
     }
+}
+
+fn is_not_installed(error: &Error) -> bool {
+    error.code() == Some("PREFLIGHT schema") && error.to_string().contains("is not installed")
 }
 
 #[derive(Clone, Debug)]

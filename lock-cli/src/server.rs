@@ -49,7 +49,7 @@ pub(crate) struct Server {
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
 
-    /// For rediss://, the client certificate that is shown to the server, in PEM form
+    /// For TLS, the client certificate that is shown to the server, in PEM form
     #[arg(long, value_name = "FILE")]
     cert: Option<PathBuf>,
 
@@ -71,22 +71,30 @@ impl Server {
     }
 
     fn postgres(&self, url: &str) -> Result<PostgresConfig, Failure> {
-        if self.cert.is_some() || self.client_key.is_some() {
-            return Err(Failure::new(USAGE, "--cert and --key are only for Redis"));
-        }
-        if self.url.is_some() || self.url_file.is_some() {
-            checked(PostgresConfig::new(url).validate(), Failure::from)?;
-        }
         let config = PostgresConfig::new("").env(POSTGRES);
         let config = config.map_err(|error| Failure::setting(&error))?;
-        let root = self.cacert.as_deref().map(path_or_content).transpose()?;
-        let config = config.variables(|name| match name {
+        let config = config.variables(self.flags(url)?)?.libpq_variables(setting::environment(""));
+        if config.validate().is_err() && (self.url.is_some() || self.url_file.is_some()) {
+            // If the url is also wrong without the environment, the error must name no variable.
+            checked(PostgresConfig::new(url).validate(), Failure::from)?;
+        }
+        checked(config.validate(), |error| Failure::setting(&error))?;
+        config.unused_variables().iter().for_each(say);
+        Ok(config)
+    }
+
+    /// The settings that flags give, by the names of their variables, over which they win.
+    fn flags(&self, url: &str) -> Result<impl Fn(&str) -> Option<String>, Failure> {
+        let pem = |file: &Option<PathBuf>| file.as_deref().map(path_or_content).transpose();
+        let (root, certificate, key) =
+            (pem(&self.cacert)?, pem(&self.cert)?, pem(&self.client_key)?);
+        Ok(move |name: &str| match name {
             "URL" => Some(url.to_owned()),
             "ROOT_CERTIFICATE" => root.clone(),
+            "CLIENT_CERTIFICATE" => certificate.clone(),
+            "CLIENT_KEY" => key.clone(),
             _ => None,
-        })?;
-        checked(config.validate(), |error| Failure::setting(&error))?;
-        Ok(config)
+        })
     }
 
     fn redis(&self, url: &str) -> Result<RedisConfig, Failure> {
@@ -104,17 +112,7 @@ impl Server {
         }
         let config = RedisConfig::new("").env(REDIS);
         let config = config.map_err(|error| Failure::setting(&error))?;
-        let pem = |file: &Option<PathBuf>| file.as_deref().map(path_or_content).transpose();
-        let (root, certificate, key) =
-            (pem(&self.cacert)?, pem(&self.cert)?, pem(&self.client_key)?);
-        // These come last, so that the flags win over the variables.
-        let config = config.variables(|name| match name {
-            "URL" => Some(url.to_owned()),
-            "ROOT_CERTIFICATE" => root.clone(),
-            "CLIENT_CERTIFICATE" => certificate.clone(),
-            "CLIENT_KEY" => key.clone(),
-            _ => None,
-        })?;
+        let config = config.variables(self.flags(url)?)?;
         checked(config.validate(), |error| Failure::setting(&error))?;
         Ok(config)
     }

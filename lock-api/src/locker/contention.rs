@@ -86,7 +86,7 @@ pub(super) fn quarantine_error(key: &LockKey, held: Held) -> Error {
         "the server is in quarantine after a start or a failover, and grants no new locks yet";
     let names: Vec<_> = held.holders.iter().map(ToString::to_string).collect();
     let message = if names.is_empty() {
-        format!("{began}: processes that may hold some have a moment to reconnect")
+        format!("{began}: it may have lost leases that are still held")
     } else {
         format!(
             "{began}: it waits for processes that may hold some ({}). If it lasts and they are gone for good, the log has \

@@ -1,6 +1,6 @@
 //! The command on PostgreSQL.
 
-use std::process::Command;
+use std::{fs::File, process::Command};
 
 use leasehold_test_servers::PostgresServer;
 
@@ -54,7 +54,7 @@ fn the_printed_schema_installs_what_check_misses() {
 }
 
 #[test]
-fn two_servers_a_visible_password_and_a_client_certificate_are_refused() {
+fn two_servers_a_visible_password_and_a_missing_certificate_are_refused() {
     let (place, url) = (Place::new(), "postgres://127.0.0.1:1/shop");
     let both = place.start_with(&["list"], |command| {
         command.env("LEASEHOLD_POSTGRES_URL", url);
@@ -63,10 +63,52 @@ fn two_servers_a_visible_password_and_a_client_certificate_are_refused() {
         (both.ended(), 78, "both LEASEHOLD_REDIS_URL and LEASEHOLD_POSTGRES_URL"),
         (place.run(&["list", "--url", &format!("{url}?password=secret")]), 64, "has a password"),
         (place.run(&["list", "--url", &format!("{url}?sslmode=on")]), 64, "invalid sslmode"),
-        (place.run(&["list", "--url", url, "--cert", "file"]), 64, "only for Redis"),
+        (place.run(&["list", "--url", url, "--cert", "file"]), 78, "can't read file"),
         (place.run(&["list", "--url", url]), 69, "127.0.0.1:1/shop"),
     ] {
         assert!(ended.status == status && ended.err.contains(words), "{}", ended.err);
         assert!(!ended.err.contains("secret"), "{}", ended.err);
     }
+}
+
+#[test]
+fn looking_at_a_new_database_installs_nothing_and_finds_nothing_locked() {
+    let (place, server) = (Place::new(), PostgresServer::start());
+    let url = server.url();
+    for (args, status, out) in [
+        (&["list"][..], 0, ""),
+        (&["inspect", "k"], 0, ""),
+        (&["inspect", "-q", "k"], 1, ""),
+        (&["revoke", "k"], 1, "0\n"),
+    ] {
+        let ended = place.start_with(args, on(&url)).ended();
+        assert_eq!((ended.status, &*ended.out, &*ended.err), (status, out, ""), "{args:?}");
+    }
+    let _listener = place.start_with(&["elect", "--listen", "k"], |command| {
+        on(&url)(command.stdout(File::create(place.file("leaders")).unwrap()));
+    });
+    assert_eq!(place.line("leaders"), "nobody");
+    assert_eq!(server.sql("SELECT to_regnamespace('leasehold') IS NULL"), "t");
+    let _leader = place.start_with(&["elect", "k", "--", "sleep", "60"], on(&url));
+    until("the leader is seen", || place.read("leaders").contains(" term "));
+    assert_eq!(place.read("leaders").lines().count(), 2);
+}
+
+#[test]
+fn the_password_of_psql_is_used_and_a_variable_that_is_not_is_named() {
+    let (place, mut server) = (Place::new(), PostgresServer::start());
+    server.sql("ALTER ROLE postgres PASSWORD 'secret'");
+    server.write("data/pg_hba.conf", "host all all 127.0.0.1/32 scram-sha-256");
+    server.restart();
+    let (url, file) = (server.url(), server.write("passwords", "*:*:*:postgres:secret"));
+    let run = |variables: &[(&str, &str)]| {
+        let set = |command: &mut Command| on(&url)(command.envs(variables.iter().copied()));
+        let ended = place.start_with(&["run", "k", "--", "true"], set).ended();
+        (ended.status, ended.err)
+    };
+    assert_eq!(run(&[("PGPASSWORD", "secret")]), (0, String::new()));
+    let (status, said) = run(&[("PGPASSFILE", file.to_str().unwrap()), ("PGSERVICE", "shop")]);
+    assert!(status == 0 && said.contains("PGSERVICE is not used"), "{said}");
+    let (status, said) = run(&[("PGPASSWORD", "secret"), ("PGSSLMODE", "require")]);
+    assert!(status != 0 && said.contains("TLS"), "{said}");
 }
