@@ -105,22 +105,22 @@ BEGIN
             USING ERRCODE = 'LH001', DETAIL = seen;
     END IF;
 
-    -- A holder that pauses in its transaction would keep the row from the next one. While the server
-    -- sends it a result, its session is not idle.
+    -- A holder that pauses in its transaction would keep the row from the next one. While the
+    -- server sends it a result, its session is not idle; only Linux has a limit for that.
     most := ceil(date_part('epoch', max_idle) * 1000);
     IF most > 0 AND (idle = '0' OR idle > max_idle) THEN
         PERFORM set_config('idle_in_transaction_session_timeout', most::text, true);
     END IF;
-    IF most > 0 AND unread NOT BETWEEN 1 AND most THEN
+    IF most > 0 AND unread NOT BETWEEN 1 AND most AND version() LIKE '%linux%' THEN
         PERFORM set_config('tcp_user_timeout', most::text, true);
     END IF;
     RETURN true;
 END $$;
 
 -- Deletes the rows that were not used for this long, and says how many. From then on, a key without
--- a row refuses tokens that are as old. A token can be as old as the beginning of its holder's wait.
-CREATE OR REPLACE FUNCTION leasehold.forget_fences(unused_for interval) RETURNS bigint LANGUAGE plpgsql
-STRICT SET search_path = pg_catalog, pg_temp AS $$
+-- a row refuses tokens that are as old. A token can date from the start of its holder's wait.
+CREATE OR REPLACE FUNCTION leasehold.forget_fences(unused_for interval) RETURNS bigint
+LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     since timestamptz := clock_timestamp() - unused_for;
     oldest bigint := date_part('epoch', since) * 1000000;

@@ -101,7 +101,8 @@ BEGIN
     -- The waiters are granted later, so they need greater tokens.
     place := drawn;
     FOR waiter IN SELECT id FROM leasehold.claims
-        WHERE key = k AND open AND token > 0 AND token > c.token AND state = 'waiting' ORDER BY token
+        WHERE key = k AND open AND token > 0 AND token > c.token AND state = 'waiting'
+        ORDER BY token
     LOOP
         place := place + 1;
         UPDATE leasehold.claims SET token = place WHERE id = waiter AND key = k;

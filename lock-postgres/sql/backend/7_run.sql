@@ -37,8 +37,8 @@ BEGIN
     now := leasehold.clock();
     quarantine := greatest(closed_until - now, 0);
 
-    -- The two usual operations take one statement each for the whole batch. That does not change the
-    -- order of any key's operations, and leaves every other case to the loop below.
+    -- The two usual operations take one statement each for the whole batch. That does not change
+    -- the order of any key's operations, and leaves every other case to the loop below.
     -- A new id takes one key that has no open claim. This is `locate` and `claim` in one snapshot.
     IF quarantine = 0 AND ops @> '[{"op":"acquire"}]' THEN
         FOR n, drawn IN

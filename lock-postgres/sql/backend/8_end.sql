@@ -14,7 +14,7 @@ END IF;
 IF lost_claims THEN
     UPDATE leasehold.meta SET floor = greatest(floor, leasehold.clock()) + 60000000,
         closed_until = leasehold.clock() + (date_part('epoch', failover_wait) * 1000000)::bigint;
-    RAISE WARNING 'leasehold.claims was missing: new locks wait for failover_wait, as after a failover'
+    RAISE WARNING 'leasehold.claims was missing: new locks wait for failover_wait'
         USING HINT = 'If nobody holds a lock: UPDATE leasehold.meta SET closed_until = 0';
 END IF;
 

@@ -9,7 +9,8 @@ use leasehold_test_servers::PostgresServer;
 use tokio_postgres::Client;
 
 use crate::support::{
-    Database, LONG, RUNTIME, Relay, connect, granted, number, patient, request, run, session, until,
+    BUSY, Database, LONG, RUNTIME, Relay, connect, granted, number, patient, request, run, session,
+    until,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,6 +65,7 @@ async fn no_row_is_left_twenty_seconds_after_the_last_use_and_tokens_still_grow(
 #[ignore = "in `./test setups`: it takes a while"]
 async fn one_connection_keeps_ten_thousand_leases_alive() {
     const TTL: Duration = Duration::from_secs(20);
+    let _alone = BUSY.lock().await;
     let relay = Relay::to(&Database::new().name).await;
     let config = Config::builder().ttl(TTL).op_timeout(TTL / 4).keep_alive(true).build().unwrap();
     let locker = Locker::with_config(connect(&relay.url).await, config);

@@ -14,8 +14,8 @@ use leasehold::{Acquire, LockBackend as _, Locker, Timestamp};
 use crate::{
     faults::shifted_clock,
     support::{
-        Database, LONG, RUNTIME, Relay, connect, granted, number, request, run, session, soon,
-        until, until_waiters,
+        BUSY, Database, LONG, RUNTIME, Relay, connect, granted, number, request, run, session,
+        soon, until, until_waiters,
     },
 };
 
@@ -23,6 +23,7 @@ use crate::{
 #[ignore = "in `./test setups`: it takes a while"]
 async fn six_thousand_tasks_are_served_in_any_mode_with_five_operations_each() {
     const TASKS: usize = 6_000;
+    let _alone = BUSY.lock().await;
     // How many may hold a key. With 100, every tenth task is a writer among readers.
     for (keys, limit) in [(200, 1), (200, 3), (30, 100)] {
         let relay = Relay::to(&Database::new().name).await;

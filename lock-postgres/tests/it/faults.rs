@@ -124,14 +124,18 @@ async fn commits_leave_no_sessions(server: &PostgresServer, url: &str) {
     connect(server.url()).await;
     let backend = patient(url).response_timeout(Duration::from_millis(500)).connect_lazy();
     let (backend, request) = (backend.unwrap(), request("a", MINUTE));
-    // The repetitions find the lease of the first call, which only this server has.
-    for _ in 0..3 {
-        assert_eq!(backend.try_acquire(&request).await.unwrap_err().kind(), ErrorKind::Unavailable);
-    }
     let watcher = session(&server.url()).await;
+    // The repetitions find the lease of the first commit, which only this server has.
+    for _ in 0..3 {
+        until("a commit has waited", || async {
+            let error = backend.try_acquire(&request).await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Unavailable);
+            number(&watcher, "SELECT count(*) FROM leasehold.claims").await == 1
+        })
+        .await;
+    }
     let stuck = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     until("none is left", || async { number(&watcher, stuck).await == 0 }).await;
-    assert_eq!(number(&watcher, "SELECT count(*) FROM leasehold.claims").await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,7 +7,8 @@ use leasehold_postgres::{BACKEND_SQL, FENCE_SQL, Severity};
 use crate::{
     preflight::findings,
     support::{
-        Database, LONG, connect, granted, new_user, number, patient, request, run, session, until,
+        BUSY, Database, LONG, connect, granted, new_user, number, patient, request, run, session,
+        until,
     },
 };
 
@@ -100,6 +101,7 @@ async fn a_lazy_backend_makes_the_same_checks_until_they_pass() {
 #[tokio::test]
 #[ignore = "in `./test setups`: it takes a while"]
 async fn whichever_part_is_missing_the_preflight_says_so_and_connecting_repairs_it() {
+    let _alone = BUSY.lock().await;
     let url = Database::new().url();
     run(&url, &format!("{BACKEND_SQL} UPDATE leasehold.meta SET failover_wait = '1ms'")).await;
     let damages = "

@@ -25,6 +25,9 @@ pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(Runtime::tokio);
 
+/// Held by each test that keeps the processors busy, so that none spoils the deadlines of another.
+pub(crate) static BUSY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 /// A name that no other test has, for a database or a role.
 pub(crate) fn unique(kind: &str) -> String {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
