@@ -5,6 +5,7 @@ mod cancel;
 mod determinism;
 mod fenced;
 mod forgetting;
+mod oracle;
 mod outcomes;
 mod properties;
 mod queue;

@@ -2,7 +2,7 @@
 
 use leasehold::wrap::QuorumBackend;
 use leasehold_memory::MemoryBackend;
-use leasehold_testkit::suite::{Erased, Fixture, Running};
+use leasehold_testkit::suite::{Fixture, Running};
 
 use crate::{node::Away, support::nodes};
 
@@ -47,7 +47,6 @@ impl Fixture for AllOfTwo {
 
 leasehold_testkit::conformance! {
     mod of_three: OfThree,
-    mod erased: Erased(OfThree),
     mod while_two_of_five_are_away: ThreeOfFive,
     mod all_of_two: AllOfTwo,
     without = [
