@@ -1,5 +1,5 @@
-//! Programs as users of the released version, commit `fc650c2`, have written them. They only grow: what stands here compiles
-//! and holds in every later release, with names that are deprecated by then.
+//! Programs as users of the released version, commit `fc650c2`, have written them. They compile and hold in every
+//! later release, with names that are deprecated by then. `build.rs` takes them from the history, so no change can adapt them.
 //!
 //! How the list was made: `cargo rustdoc -- -Z unstable-options --output-format json` on that commit, for each package
 //! with all its features, gives every public item, and each of them is used here as a program would: functions are
@@ -14,19 +14,7 @@
 )]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "helpers of tests too")]
 
-mod errors;
-mod fenced;
-mod kinds;
-mod locking;
-#[cfg(any(feature = "defaults", feature = "everything"))]
-mod macros;
-mod memory;
-mod observed;
-mod own_backend;
-mod redis;
-mod runtime;
 mod server;
-mod settings;
 mod stored;
-mod testkit;
-mod values;
+
+include!(concat!(env!("OUT_DIR"), "/programs.rs"));

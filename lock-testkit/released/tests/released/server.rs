@@ -42,6 +42,7 @@ impl Server {
     }
 
     /// Granting at once though the server has just started, and patient with a busy machine.
+    #[allow(dead_code, reason = "a clone without the history lacks the programs that use it")]
     pub(crate) fn config(&self) -> RedisConfig {
         RedisBackend::builder(self.url())
             .without_quarantine()

@@ -1,4 +1,4 @@
-//! Records on Redis, of every kind. `records.jsonl` holds the commands that bring them back: the released version wrote them on a
+//! Records on Redis, of every kind. `records-COMMIT.jsonl` holds the commands that bring them back: that release wrote them on a
 //! server of version 7.0, through its public interface. The first line says when, and in which epoch; times and epoch are moved
 //! to those of the server at hand, as if it had been written a moment ago.
 
@@ -9,13 +9,15 @@ use leasehold::{
     LeaseId, Limit, ListRequest, LockBackend, LockKey, Mode, Release, TryAcquire, Ttl,
     fenced::{Fence, FencedAccess, FencedStore},
 };
-use leasehold_redis::{FencedRedis, RedisBackend, RedisConfig};
+use leasehold_redis::{FencedRedis, PlainRedis, RedisBackend, RedisConfig};
 use serde_json::Value;
 
 use super::text;
 use crate::server::Server;
 
 const MINUTE: Duration = Duration::from_secs(60);
+const RELEASES: [&str; 2] = ["fc650c2", "f339d2c"];
+
 struct Opened {
     config: RedisConfig,
     backend: RedisBackend,
@@ -40,8 +42,14 @@ fn moved(text: &str, written: u64, now: u64) -> String {
     moved
 }
 
-/// A server with the records, and today's backend on it.
-async fn opened() -> Opened {
+/// A server with all that this release stored, and today's backend on it.
+async fn opened(release: &str) -> Opened {
+    restored(release, false).await
+}
+
+/// `restarted`: the server has a new epoch, and has lost the records but not the roll call.
+async fn restored(release: &str, restarted: bool) -> Opened {
+    println!("what {release} stored");
     let server = Server::start();
     let mut connection = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
     let (seconds, micros): (u64, u64) = redis::cmd("TIME").query(&mut connection).unwrap();
@@ -51,14 +59,16 @@ async fn opened() -> Opened {
     };
     let epoch = half("server", "run_id:") + &half("replication", "master_replid:");
 
-    let stored = text("records.jsonl");
+    let stored = text(&format!("records-{release}.jsonl"));
     let mut lines = stored.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let head = lines.next().unwrap();
     let (written, before) = (head["written"].as_u64().unwrap(), head["epoch"].as_str().unwrap());
-    for line in lines {
+    let epoch = if restarted { before } else { &epoch };
+    let roll_call = ["lh:life", "lh:here", "lh:notes", "lh:noted"];
+    for line in lines.filter(|line| !restarted || roll_call.contains(&line[1].as_str().unwrap())) {
         let mut command = redis::Cmd::new();
         for word in line.as_array().unwrap() {
-            let word = word.as_str().unwrap().replace(before, &epoch);
+            let word = word.as_str().unwrap().replace(before, epoch);
             command.arg(moved(&word, written, seconds * 1_000_000 + micros));
         }
         command.exec(&mut connection).unwrap();
@@ -118,113 +128,162 @@ impl Opened {
 /// The epoch is one that was seen long ago: nothing is in quarantine.
 #[tokio::test]
 async fn an_exclusive_lease_is_held_extended_and_released() {
-    let opened = opened().await;
-    assert_eq!(opened.backend.health().await.unwrap().quarantine, Duration::ZERO);
-    let state = opened.backend.inspect(&key("held")).await.unwrap();
-    let [lease] = &state.leases[..] else { panic!("{state:?}") };
-    let holder = Holder::new("worker").unwrap().with_host("web-1").unwrap().with_pid(42);
-    assert_eq!((&lease.holder, lease.mode, lease.permits), (&holder, Mode::Exclusive, 1));
-    assert!(lease.remaining > 4 * MINUTE && lease.remaining <= 5 * MINUTE);
-    assert_eq!(opened.held(&ask("held", 1)).await, HeldReason::Lease);
-    let ttl = Ttl::new(5 * MINUTE).unwrap();
-    let extended = opened.backend.extend(&key("held"), id(0x10), ttl).await;
-    assert!(matches!(extended, Ok(Extension::Extended)), "{extended:?}");
-    opened.released("held", 0x10).await;
-    assert!(opened.granted(&ask("held", 1)).await > lease.token);
-    opened.granted(&ask("over", 1)).await;
+    for release in RELEASES {
+        let opened = opened(release).await;
+        assert_eq!(opened.backend.health().await.unwrap().quarantine, Duration::ZERO);
+        let state = opened.backend.inspect(&key("held")).await.unwrap();
+        let [lease] = &state.leases[..] else { panic!("{state:?}") };
+        let holder = Holder::new("worker").unwrap().with_host("web-1").unwrap().with_pid(42);
+        assert_eq!((&lease.holder, lease.mode, lease.permits), (&holder, Mode::Exclusive, 1));
+        assert!(lease.remaining > 4 * MINUTE && lease.remaining <= 5 * MINUTE);
+        assert_eq!(opened.held(&ask("held", 1)).await, HeldReason::Lease);
+        let ttl = Ttl::new(5 * MINUTE).unwrap();
+        let extended = opened.backend.extend(&key("held"), id(0x10), ttl).await;
+        assert!(matches!(extended, Ok(Extension::Extended)), "{extended:?}");
+        opened.released("held", 0x10).await;
+        assert!(opened.granted(&ask("held", 1)).await > lease.token);
+        opened.granted(&ask("over", 1)).await;
+    }
 }
 
 #[tokio::test]
 async fn ids_that_are_gone_stay_gone() {
-    let opened = opened().await;
-    // The record remembers its last four, a set beside it those that were given up.
-    for (name, byte) in [("released", 0x21), ("released", 0x24), ("given-up", 0x70)] {
-        assert_eq!(opened.refused(&ask(name, byte)).await, ErrorKind::IdReused, "{name} {byte:x}");
-    }
-    for name in ["released", "given-up", "revoked"] {
-        opened.granted(&ask(name, 1)).await;
+    for release in RELEASES {
+        let opened = opened(release).await;
+        // The record remembers its last four, a set beside it those that were given up.
+        for (name, byte) in [("released", 0x21), ("released", 0x24), ("given-up", 0x70)] {
+            assert_eq!(
+                opened.refused(&ask(name, byte)).await,
+                ErrorKind::IdReused,
+                "{name} {byte:x}"
+            );
+        }
+        for name in ["released", "given-up", "revoked"] {
+            opened.granted(&ask(name, 1)).await;
+        }
     }
 }
 
 #[tokio::test]
 async fn a_minimum_hold_goes_on() {
-    let opened = opened().await;
-    opened.released("min-hold", 0x30).await;
-    for (name, byte) in [("min-hold", 0x30), ("min-hold-released", 0x31)] {
-        let again = opened.backend.release(&key(name), id(byte)).await;
-        assert!(matches!(again, Ok(Release::NotHeld)), "{name}: {again:?}");
-        assert_eq!(opened.held(&ask(name, 1)).await, HeldReason::Lease);
-        assert!(opened.backend.inspect(&key(name)).await.unwrap().leases[0].released);
+    for release in RELEASES {
+        let opened = opened(release).await;
+        opened.released("min-hold", 0x30).await;
+        for (name, byte) in [("min-hold", 0x30), ("min-hold-released", 0x31)] {
+            let again = opened.backend.release(&key(name), id(byte)).await;
+            assert!(matches!(again, Ok(Release::NotHeld)), "{name}: {again:?}");
+            assert_eq!(opened.held(&ask(name, 1)).await, HeldReason::Lease);
+            assert!(opened.backend.inspect(&key(name)).await.unwrap().leases[0].released);
+        }
     }
 }
 
 #[tokio::test]
 async fn shared_leases_count() {
-    let opened = opened().await;
-    for (name, byte) in [("readers", 0x40), ("downgraded", 0x60)] {
-        assert_eq!(opened.held(&ask(name, 1)).await, HeldReason::Lease);
-        opened.granted(&shared(name, 2, Limit::UNLIMITED, 1)).await;
-        opened.released(name, 2).await;
-        opened.released(name, byte).await;
-    }
-    opened.released("readers", 0x41).await;
-    opened.granted(&ask("readers", 3)).await;
+    for release in RELEASES {
+        let opened = opened(release).await;
+        for (name, byte) in [("readers", 0x40), ("downgraded", 0x60)] {
+            assert_eq!(opened.held(&ask(name, 1)).await, HeldReason::Lease);
+            opened.granted(&shared(name, 2, Limit::UNLIMITED, 1)).await;
+            opened.released(name, 2).await;
+            opened.released(name, byte).await;
+        }
+        opened.released("readers", 0x41).await;
+        opened.granted(&ask("readers", 3)).await;
 
-    // Three of four permits are out.
-    let (four, five) = (Limit::new(4).unwrap(), Limit::new(5).unwrap());
-    assert_eq!(opened.held(&shared("permits", 1, four, 2)).await, HeldReason::Lease);
-    assert_eq!(opened.refused(&shared("permits", 1, five, 1)).await, ErrorKind::LimitMismatch);
-    opened.released("permits", 0x50).await;
-    opened.granted(&shared("permits", 2, four, 3)).await;
+        // Three of four permits are out.
+        let (four, five) = (Limit::new(4).unwrap(), Limit::new(5).unwrap());
+        assert_eq!(opened.held(&shared("permits", 1, four, 2)).await, HeldReason::Lease);
+        assert_eq!(opened.refused(&shared("permits", 1, five, 1)).await, ErrorKind::LimitMismatch);
+        opened.released("permits", 0x50).await;
+        opened.granted(&shared("permits", 2, four, 3)).await;
+    }
 }
 
 #[tokio::test]
 async fn several_keys_and_odd_names() {
-    let opened = opened().await;
-    let (from, to) = (key("from"), key("to"));
-    let token = opened.backend.inspect(&from).await.unwrap().leases[0].token;
-    assert_eq!(opened.backend.inspect(&to).await.unwrap().leases[0].token, token);
-    for name in [from, to] {
-        let downgraded = opened.backend.downgrader().unwrap().downgrade(&name, id(0x80)).await;
-        assert!(matches!(downgraded, Ok(Downgrade::Downgraded)), "{downgraded:?}");
+    for release in RELEASES {
+        let opened = opened(release).await;
+        let (from, to) = (key("from"), key("to"));
+        let token = opened.backend.inspect(&from).await.unwrap().leases[0].token;
+        assert_eq!(opened.backend.inspect(&to).await.unwrap().leases[0].token, token);
+        for name in [from, to] {
+            let downgraded = opened.backend.downgrader().unwrap().downgrade(&name, id(0x80)).await;
+            assert!(matches!(downgraded, Ok(Downgrade::Downgraded)), "{downgraded:?}");
+        }
+        let all = ListRequest::new("{odd").unwrap();
+        let found = opened.backend.admin().unwrap().list(&all).await.unwrap().keys;
+        assert_eq!(
+            found.iter().map(|found| found.key.as_str()).collect::<Vec<_>>(),
+            ["{odd} key*, ключ/100%"]
+        );
     }
-    let all = ListRequest::new("{odd").unwrap();
-    let found = opened.backend.admin().unwrap().list(&all).await.unwrap().keys;
-    assert_eq!(
-        found.iter().map(|found| found.key.as_str()).collect::<Vec<_>>(),
-        ["{odd} key*, ключ/100%"]
-    );
 }
 
 #[tokio::test]
 async fn who_waits_keeps_the_place() {
-    let opened = opened().await;
-    let state = opened.backend.inspect(&key("queue")).await.unwrap();
-    let modes: Vec<_> = state.waiters.iter().map(|waiter| (waiter.mode, waiter.permits)).collect();
-    let four = Mode::Shared { limit: Limit::new(4).unwrap() };
-    assert_eq!(modes, [(Mode::Exclusive, 1), (four, 2), (Mode::Exclusive, 1)]);
-    opened.released("queue", 0xc0).await;
-    // The second comes back, and is behind the first.
-    let second = shared("queue", 0xc2, Limit::new(4).unwrap(), 2);
-    let deadline = opened.backend.runtime().now() + MINUTE;
-    let first = opened.backend.acquire(&ask("queue", 0xc1), deadline).await;
-    assert!(matches!(first, Ok(Acquire::Granted(_))), "{first:?}");
-    opened.released("queue", 0xc1).await;
-    let second = opened.backend.acquire(&second, deadline).await;
-    assert!(matches!(second, Ok(Acquire::Granted(_))), "{second:?}");
+    for release in RELEASES {
+        let opened = opened(release).await;
+        let state = opened.backend.inspect(&key("queue")).await.unwrap();
+        let modes: Vec<_> =
+            state.waiters.iter().map(|waiter| (waiter.mode, waiter.permits)).collect();
+        let four = Mode::Shared { limit: Limit::new(4).unwrap() };
+        assert_eq!(modes, [(Mode::Exclusive, 1), (four, 2), (Mode::Exclusive, 1)]);
+        opened.released("queue", 0xc0).await;
+        // The second comes back, and is behind the first.
+        let second = shared("queue", 0xc2, Limit::new(4).unwrap(), 2);
+        let deadline = opened.backend.runtime().now() + MINUTE;
+        let first = opened.backend.acquire(&ask("queue", 0xc1), deadline).await;
+        assert!(matches!(first, Ok(Acquire::Granted(_))), "{first:?}");
+        opened.released("queue", 0xc1).await;
+        let second = opened.backend.acquire(&second, deadline).await;
+        assert!(matches!(second, Ok(Acquire::Granted(_))), "{second:?}");
+    }
 }
 
 #[tokio::test]
 async fn fenced_values_keep_their_fence() {
-    let opened = opened().await;
-    let store = FencedRedis::connect(opened.config.clone()).await.unwrap();
-    for (name, byte, value) in [("stock", 0xb0, "41 apples"), ("page", 0xb1, "read together")] {
-        let old = Fence { token: FencingToken::new(1).unwrap(), owner: id(byte), shared: false };
-        let late = store.read(name, old).await;
-        assert!(matches!(late, Ok(FencedAccess::Stale(_))), "{name}: {late:?}");
+    for release in RELEASES {
+        let opened = opened(release).await;
+        let store = FencedRedis::connect(opened.config.clone()).await.unwrap();
+        for (name, byte, value) in [("stock", 0xb0, "41 apples"), ("page", 0xb1, "read together")] {
+            let old =
+                Fence { token: FencingToken::new(1).unwrap(), owner: id(byte), shared: false };
+            let late = store.read(name, old).await;
+            assert!(matches!(late, Ok(FencedAccess::Stale(_))), "{name}: {late:?}");
+            opened.released(name, byte).await;
+            let new =
+                Fence { token: opened.granted(&ask(name, 1)).await, owner: id(1), shared: false };
+            let read = store.read(name, new).await.unwrap();
+            assert_eq!(read, FencedAccess::Done(Some(value.as_bytes().to_vec())));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lease_on_a_plain_key_is_held_extended_and_released() {
+    let opened = opened("f339d2c").await;
+    let plain = PlainRedis::connect(opened.config.clone()).await.unwrap();
+    let taken = plain.try_acquire(&ask("plain:held", 1)).await;
+    assert!(matches!(taken, Ok(TryAcquire::Held(_))), "{taken:?}");
+    let extended = plain.extend(&key("plain:held"), id(0xd0), Ttl::new(MINUTE).unwrap()).await;
+    assert_eq!(extended.unwrap(), Extension::Extended);
+    assert_eq!(plain.release(&key("plain:held"), id(0xd0)).await.unwrap(), Release::Released);
+    let late = plain.try_acquire(&ask("plain:released", 0xd1)).await;
+    assert_eq!(late.unwrap_err().kind(), ErrorKind::IdReused);
+}
+
+#[tokio::test]
+async fn the_leases_of_an_absent_process_are_restated_from_its_note() {
+    let opened = restored("f339d2c", true).await;
+    // Only a process on plain keys reads the note of another one.
+    let plain = PlainRedis::connect(opened.config.clone()).await.unwrap();
+    let deadline = opened.backend.runtime().now() + MINUTE;
+    let free = opened.backend.acquire(&ask("free", 1), deadline).await;
+    assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
+    assert!(plain.inspect(&key("plain:held")).await.unwrap().is_locked());
+    for (name, byte) in [("held", 0x10), ("downgraded", 0x60)] {
+        assert_eq!(opened.held(&ask(name, 1)).await, HeldReason::Lease, "{name}");
         opened.released(name, byte).await;
-        let new = Fence { token: opened.granted(&ask(name, 1)).await, owner: id(1), shared: false };
-        let read = store.read(name, new).await.unwrap();
-        assert_eq!(read, FencedAccess::Done(Some(value.as_bytes().to_vec())));
     }
 }
