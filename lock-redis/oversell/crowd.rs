@@ -6,7 +6,7 @@ use leasehold::Locker;
 use tokio::task::JoinSet;
 
 use crate::{
-    ITEM, Problem,
+    play::{ITEM, Problem},
     shop::{Sale, Shop},
 };
 

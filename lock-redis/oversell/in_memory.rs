@@ -10,16 +10,14 @@ use leasehold_memory::MemoryBackend;
 use tokio::task::JoinSet;
 
 use crate::{
-    Problem, WORKERS,
-    args::Args,
     crowd::{self, Tally},
+    play::{Demand, Problem, WORKERS, play, shares},
     report::Round,
-    shares,
     shop::{Shop, Stock},
 };
 
 /// How the report calls it.
-pub(crate) const PLACE: &str = "4 worker tasks of one process, stock and lock in memory";
+const PLACE: &str = "4 worker tasks of one process, stock and lock in memory";
 
 /// A stock in memory that behaves as one behind a network: every request lets others run.
 #[derive(Debug)]
@@ -39,25 +37,30 @@ impl Stock for MemoryStock {
     }
 }
 
+/// Plays both rounds and prints them; whether the lock made the difference.
+pub(crate) fn present(demand: Demand) -> Result<bool, Problem> {
+    play(demand, PLACE.to_owned(), round)
+}
+
 /// Opens the shop for one crowd.
-pub(crate) fn round(args: &Args, locked: bool) -> Result<Round, Problem> {
+fn round(demand: Demand, locked: bool) -> Result<Round, Problem> {
     let threads = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKERS as usize)
         .enable_time()
         .build()?;
-    threads.block_on(serve(args, locked))
+    threads.block_on(serve(demand, locked))
 }
 
-async fn serve(args: &Args, locked: bool) -> Result<Round, Problem> {
+async fn serve(demand: Demand, locked: bool) -> Result<Round, Problem> {
     let backend = MemoryBackend::new();
     let runtime = backend.runtime().clone();
     let locker = locked.then(|| Locker::new(backend));
-    let stock = Arc::new(MemoryStock(AtomicU32::new(args.items)));
+    let stock = Arc::new(MemoryStock(AtomicU32::new(demand.items)));
     let shop = Shop { stock, runtime: runtime.clone() };
 
     let opened = runtime.now();
     let mut workers = JoinSet::new();
-    for buyers in shares(args.buyers) {
+    for buyers in shares(demand.buyers) {
         let (shop, locker) = (shop.clone(), locker.clone());
         workers.spawn(async move { crowd::serve(&shop, locker.as_ref(), buyers).await });
     }

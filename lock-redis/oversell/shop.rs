@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold::{Runtime, async_trait};
 
-use crate::Problem;
+use crate::play::Problem;
 
 /// Where the stock is kept. A reading and a writing are requests of their own, as with any
 /// database.

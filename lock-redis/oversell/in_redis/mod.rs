@@ -10,7 +10,11 @@ use redis::{Commands, Connection, IntoConnectionInfo};
 
 pub(crate) use worker::work;
 
-use crate::{Problem, args::Args, crowd::Tally, report::Round, shares};
+use crate::{
+    crowd::Tally,
+    play::{Demand, Problem, WORKERS, shares},
+    report::Round,
+};
 use worker::{Job, Worker};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -43,20 +47,20 @@ impl Market {
 
     /// How the report calls it.
     pub(crate) fn place(&self) -> String {
-        format!("{} processes, stock and lock in Redis at {}", crate::WORKERS, self.address)
+        format!("{WORKERS} processes, stock and lock in Redis at {}", self.address)
     }
 
     /// Opens the shop for one crowd.
-    pub(crate) fn round(&self, args: &Args, locked: bool) -> Result<Round, Problem> {
+    pub(crate) fn round(&self, demand: Demand, locked: bool) -> Result<Round, Problem> {
         let stock = stock_name(&self.prefix);
         let mut server = self.connect()?;
         // It expires, should this process be killed before it clears up.
         server
-            .set_ex::<_, _, ()>(&stock, args.items, 600)
+            .set_ex::<_, _, ()>(&stock, demand.items, 600)
             .map_err(|error| self.broke_down(&error))?;
 
         let mut workers = Vec::new();
-        for buyers in shares(args.buyers) {
+        for buyers in shares(demand.buyers) {
             let (prefix, url) = (self.prefix.clone(), self.url.clone());
             workers.push(Worker::start(&Job { buyers, locked, prefix, url })?);
         }

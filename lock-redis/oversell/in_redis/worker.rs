@@ -11,8 +11,8 @@ use leasehold::{Locker, Runtime, async_trait};
 use redis::{AsyncCommands, aio::MultiplexedConnection};
 
 use crate::{
-    Problem,
     crowd::{self, Tally},
+    play::Problem,
     shop::{Shop, Stock},
 };
 
