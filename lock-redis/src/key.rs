@@ -142,6 +142,11 @@ impl Keyspace {
         self.keyless_name("notes")
     }
 
+    /// The name of the set that says until when pieces of notes, and revocations, are kept.
+    pub(crate) fn lasting(&self) -> String {
+        self.keyless_name("lasting")
+    }
+
     /// The name of the key's record.
     pub(crate) fn record(&self, key: &str) -> String {
         if self.plain {
@@ -158,7 +163,8 @@ impl Keyspace {
     /// The names that `roll.lua` uses in this epoch of the server.
     pub(crate) fn roll(&self, mark: &str) -> Vec<String> {
         let [awaited, noted] = ["awaited", "noted"].map(|name| self.keyless_name(name));
-        let mut names = vec![self.life(), self.here(), awaited, self.notes(), noted];
+        let mut names =
+            vec![self.life(), self.here(), awaited, self.notes(), noted, self.lasting()];
         if !self.is_on_node() {
             names.push(self.keyless_name(&["epoch:", mark].concat()));
         }
@@ -183,6 +189,11 @@ impl Keyspace {
     /// The channel on which scripts notify one process.
     pub(crate) fn process(&self, process: &str) -> String {
         self.keyless_name(&["process:", process].concat())
+    }
+
+    /// The channel on which `roll.lua` notifies all processes of a new epoch.
+    pub(crate) fn all_processes(&self) -> String {
+        format!("{}:process:all", self.prefix)
     }
 
     /// The channel for revocations.

@@ -81,22 +81,41 @@ pub(crate) fn released(answer: &Value) -> Result<Freed> {
     read().ok_or_else(|| unexpected_reply(answer))
 }
 
-/// What `extend.lua` answers: the server's `now`, and for each lease its outcome, or what failed.
-type Extended = (u64, Vec<Result<Extension>>);
+/// Reads the answer of `extend.lua`: the server's `now`, and the outcome for each lease.
+pub(crate) fn extended(answer: &Value, leases: usize) -> Result<(u64, Vec<Result<Extension>>)> {
+    for_each(answer, leases, |code| if code == 0 { Extension::Lost } else { Extension::Extended })
+}
 
-/// Reads the answer of `extend.lua`.
-pub(crate) fn extended(answer: &Value, leases: usize) -> Result<Extended> {
+/// What became of a lease that was restated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Restored {
+    /// It was released or revoked, or another lease has its place.
+    No,
+    Yes,
+    /// It is stored again, but the server may have granted its key while it lacked it.
+    Late,
+}
+
+/// Reads the answer of `restate.lua`.
+pub(crate) fn restated(answer: &Value, leases: usize) -> Result<Vec<Result<Restored>>> {
+    let read = |code| match code {
+        0 => Restored::No,
+        1 => Restored::Yes,
+        _ => Restored::Late,
+    };
+    Ok(for_each(answer, leases, read)?.1)
+}
+
+/// Reads the server's `now`, and for each lease a number or the text of what failed.
+fn for_each<T>(answer: &Value, leases: usize, read: fn(u64) -> T) -> Result<(u64, Vec<Result<T>>)> {
     let Value::Array(parts) = answer else {
         return Err(unexpected_reply(answer));
     };
-    let read = |part: &Value| match number(part) {
-        Some(0) => Ok(Extension::Lost),
-        Some(_) => Ok(Extension::Extended),
-        None => Err(text(part).map_or_else(|| unexpected_reply(part), caught)),
-    };
-    let answers: Vec<_> = parts.iter().skip(1).map(read).collect();
+    let failed = |part| text(part).map_or_else(|| unexpected_reply(part), caught);
+    let answers =
+        parts.iter().skip(1).map(|part| number(part).map(read).ok_or_else(|| failed(part)));
     match parts.first().and_then(number) {
-        Some(now) if answers.len() == leases => Ok((now, answers)),
+        Some(now) if answers.len() == leases => Ok((now, answers.collect())),
         Some(_) | None => Err(unexpected_reply(answer)),
     }
 }
@@ -126,7 +145,7 @@ pub(crate) enum Rolled {
     /// The server is in the same epoch, but has lost its list of processes, as by `FLUSHALL`.
     ListLost,
     /// The server has listed this process.
-    Listed(Listed),
+    Listed(Box<Listed>),
 }
 
 /// Times are µs of the server's clock.
@@ -151,6 +170,12 @@ pub(crate) struct Listed {
     pub(crate) absent: Vec<(String, String)>,
     /// The server's `INFO replication`, from before the call has written anything.
     pub(crate) replication: String,
+    /// Processes whose notes lack pieces, each with the last piece that the server has.
+    pub(crate) wanted: Vec<(String, u64)>,
+    /// When the last revocation came, in the server's own words. Empty if none did.
+    pub(crate) last_revocation: String,
+    /// Whether the server granted new locks before this call.
+    pub(crate) was_open: bool,
 }
 
 /// A listed process: its name, until when it may hold leases, and its note or empty text.
@@ -166,7 +191,7 @@ pub(crate) fn rolled(answer: &Value) -> Result<Rolled> {
         Some(match at(0)? {
             0 => Rolled::Elsewhere,
             1 => Rolled::ListLost,
-            2 => Rolled::Listed(Listed {
+            2 => Rolled::Listed(Box::new(Listed {
                 now: at(1)?,
                 since: at(2)?,
                 closed: at(3)?,
@@ -177,8 +202,42 @@ pub(crate) fn rolled(answer: &Value) -> Result<Rolled> {
                 extends_from: at(8)?,
                 absent: from_redis_value_ref(parts.get(9)?).ok()?,
                 replication: text(parts.get(10)?)?.to_owned(),
-            }),
+                wanted: from_redis_value_ref(parts.get(11)?).ok()?,
+                last_revocation: text(parts.get(12)?)?.to_owned(),
+                was_open: at(13)? == 1,
+            })),
             _ => return None,
+        })
+    };
+    read().ok_or_else(|| unexpected_reply(answer))
+}
+
+/// The answer of `pieces.lua`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Pieces {
+    pub(crate) last_revocation: String,
+    /// The ids of all revoked leases with their ends, unless the caller knew of the last one.
+    pub(crate) revoked: Vec<(String, u64)>,
+    /// For each process: its note, the number of the first piece that follows, and the pieces.
+    pub(crate) notes: Vec<(String, u64, Vec<String>)>,
+}
+
+/// Reads the answer of `pieces.lua`.
+pub(crate) fn pieces(answer: &Value) -> Result<Pieces> {
+    let read = || {
+        let [last_revocation, revoked, Value::Array(notes)] = answer.as_sequence()? else {
+            return None;
+        };
+        let note = |one: &Value| match one.as_sequence()? {
+            [note, first, pieces] => {
+                Some((text(note)?.to_owned(), number(first)?, from_redis_value_ref(pieces).ok()?))
+            }
+            _ => None,
+        };
+        Some(Pieces {
+            last_revocation: text(last_revocation)?.to_owned(),
+            revoked: from_redis_value_ref(revoked).ok()?,
+            notes: notes.iter().map(note).collect::<Option<_>>()?,
         })
     };
     read().ok_or_else(|| unexpected_reply(answer))
@@ -245,14 +304,16 @@ fn waiter_info(waiter: &Value, now: u64) -> Option<WaiterInfo> {
     })
 }
 
-/// Reads the answer of `revoke.lua`: which leases were removed.
-pub(crate) fn revoked(answer: &Value) -> Result<Vec<LeaseId>> {
+/// Reads the answer of `revoke.lua`: which leases were removed, and for how long they would have
+/// lasted.
+pub(crate) fn revoked(answer: &Value) -> Result<(Vec<LeaseId>, Duration)> {
     let read = || {
         let Value::Array(parts) = answer else {
             return None;
         };
-        let (_now, ids) = parts.split_first()?;
-        ids.iter().map(|id| LeaseId::from_hex(text(id)?)).collect()
+        let (left, ids) = parts.split_first()?;
+        let ids = ids.iter().map(|id| LeaseId::from_hex(text(id)?));
+        ids.collect::<Option<_>>().zip(micros(left))
     };
     read().ok_or_else(|| unexpected_reply(answer))
 }

@@ -47,7 +47,7 @@ impl Startup {
     }
 
     /// The waiters of the backend, with everything else, once it is connected.
-    pub(crate) fn queue(&self) -> Option<&Arc<Queue>> {
+    pub(crate) fn connected(&self) -> Option<&Arc<Queue>> {
         self.connected.get()
     }
 
@@ -86,7 +86,7 @@ impl Startup {
     /// Tells `listener` of revocations, from the moment at which the backend is connected.
     pub(crate) fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
         self.process.watch(listener);
-        if let Some(queue) = self.queue() {
+        if let Some(queue) = self.connected() {
             queue.listen_for_revocations();
         }
     }
@@ -95,7 +95,7 @@ impl Startup {
     pub(crate) fn keep_trying(self: &Arc<Self>) -> watch::Receiver<Option<Error>> {
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         let runtime = &self.config.runtime;
-        if failure.has_changed().is_err() && self.queue().is_none() && runtime.can_spawn() {
+        if failure.has_changed().is_err() && self.connected().is_none() && runtime.can_spawn() {
             let (sender, receiver) = watch::channel(None);
             runtime.spawn(Box::pin(until_connected(Arc::downgrade(self), sender)));
             *failure = receiver;
@@ -114,7 +114,7 @@ impl Startup {
             |failure: &Option<Error>| failure.as_ref().is_some_and(|it| !it.is_retryable());
         let waiting = async { drop(failure.wait_for(refused).await) };
         timeout_at(runtime.clock(), until, waiting).await;
-        self.queue().cloned().ok_or_else(|| {
+        self.connected().cloned().ok_or_else(|| {
             let error = failure.borrow().clone().unwrap_or_else(|| {
                 let message = "not connected yet, and no executor runs the task that connects";
                 Error::new(ErrorKind::Unavailable, Effect::None, message)
@@ -128,7 +128,7 @@ impl Startup {
 /// The last clone of a backend is gone, as when the last locker is dropped at the end of `main`.
 impl Drop for Startup {
     fn drop(&mut self) {
-        if let Some(signing_off) = self.queue().and_then(|queue| ops::sign_off(&queue.core)) {
+        if let Some(signing_off) = self.connected().and_then(|queue| ops::sign_off(&queue.core)) {
             self.config.runtime.spawn_before_exit(signing_off);
         }
     }

@@ -74,7 +74,7 @@ impl RedisBackend {
 
     #[cfg(test)]
     pub(crate) fn core(&self) -> &Core {
-        &self.startup.queue().unwrap().core
+        &self.startup.connected().unwrap().core
     }
 
     /// Runs an operation where the runtime has its tasks, once the backend is connected. Every
@@ -89,7 +89,7 @@ impl RedisBackend {
 
     /// The waiters of this backend, and the [`Core`] with everything else. See [`Startup::wait`].
     pub(crate) async fn queue(&self, until: Option<Timestamp>) -> Result<Arc<Queue>> {
-        match self.startup.queue() {
+        match self.startup.connected() {
             Some(queue) => Ok(Arc::clone(queue)),
             None => Box::pin(self.startup.wait(until)).await,
         }
@@ -136,7 +136,7 @@ impl RedisConfig {
 impl fmt::Debug for RedisBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut backend = f.debug_struct("RedisBackend");
-        let Some(queue) = self.startup.queue() else {
+        let Some(queue) = self.startup.connected() else {
             return backend.field("connected", &false).finish_non_exhaustive();
         };
         let Core { nodes, keyspace, .. } = &*queue.core;

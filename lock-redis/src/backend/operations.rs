@@ -142,7 +142,7 @@ impl LockBackend for RedisBackend {
         ]);
         // The keys of a Cluster are on different servers. If that turns out only later, such a
         // request is refused, and the locker takes the keys in turn.
-        if !self.startup.queue().is_some_and(|queue| queue.core.nodes.is_cluster()) {
+        if !self.startup.connected().is_some_and(|queue| queue.core.nodes.is_cluster()) {
             capabilities = capabilities.with(Capability::SeveralKeys);
         }
         match self.startup.config.longest_ttl().and_then(|longest| Ttl::new(longest).ok()) {
@@ -174,12 +174,12 @@ impl LockBackend for RedisBackend {
     fn first_connection(&self) -> Option<Connecting<'_>> {
         // With a deadline that has passed, `queue` waits for the first attempt alone.
         let attempt = async { drop(self.queue(Some(Timestamp::ORIGIN)).await) };
-        self.startup.queue().is_none().then(|| Box::pin(attempt) as Connecting<'_>)
+        self.startup.connected().is_none().then(|| Box::pin(attempt) as Connecting<'_>)
     }
 
     /// Removes this process from each server's list of processes that may hold leases.
     async fn sign_off(&self) {
-        if let Some(signing_off) = self.startup.queue().and_then(|it| ops::sign_off(&it.core)) {
+        if let Some(signing_off) = self.startup.connected().and_then(|it| ops::sign_off(&it.core)) {
             self.runtime().run(signing_off).await;
         }
     }

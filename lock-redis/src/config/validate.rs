@@ -127,6 +127,7 @@ impl RedisConfig {
             prefix: self.prefix.clone(),
             plain: self.is_plain(),
             cluster,
+            has_quarantine: self.quarantined,
             clock: self.clock.clone(),
         }
     }

@@ -77,7 +77,7 @@ impl Ended {
         (Self { closed, moved }, handler)
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.closed.has_changed().is_err() || self.moved.0.has_changed().unwrap_or(true)
     }
 

@@ -10,7 +10,11 @@ use std::{
 
 use leasehold::{Holder, Timestamp};
 
-use crate::reply::Listed;
+use crate::{reply::Listed, scripts::GRACE};
+
+/// How often a process checks that the server is in the same epoch, and renews its entry in the
+/// list.
+pub(crate) const BEAT: Duration = Duration::from_secs(3);
 
 /// The mark of a client without quarantine, which does not ask for epochs.
 const NO_MARK: &str = "------------------------";
@@ -44,6 +48,8 @@ pub(crate) struct Epoch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EpochOrigin {
     New,
+    /// The server is the same, and may have been flushed.
+    Again,
     /// From an epoch that began later. Other holders come back from there, too.
     Back,
 }
@@ -65,6 +71,8 @@ const NAMED: usize = 5;
 /// What the server answered last.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LastAnswer {
+    /// The name on the server under which the epoch is recorded.
+    pub(crate) life: String,
     /// When the epoch was first recorded, in µs of the server's clock.
     pub(crate) since: u64,
     /// When the server answered, on its own clock, and when the call was sent, on ours.
@@ -81,11 +89,12 @@ pub(crate) struct LastAnswer {
 
 impl LastAnswer {
     /// Reads an answer. The call was sent at `sent`, and answered at `now`.
-    pub(crate) fn of(listed: &Listed, sent: Timestamp, now: Timestamp) -> Self {
+    pub(crate) fn of(listed: &Listed, life: String, sent: Timestamp, now: Timestamp) -> Self {
         let not_yet = Duration::from_micros(listed.extends_from.saturating_sub(listed.now));
         let latest = listed.awaited.iter().map(|(_, ends)| *ends).max().unwrap_or_default();
         let names = listed.awaited.iter().rev().take(NAMED).map(|(name, _)| who(name));
         Self {
+            life,
             since: listed.since,
             at: listed.now,
             sent,
@@ -209,10 +218,21 @@ impl Epoch {
     /// Since when this process knows the epoch, as an argument of `roll.lua`.
     pub(crate) fn knows(&self) -> String {
         match self.origin {
-            _ if self.is_settled() => self.last_answer().since.to_string(),
-            EpochOrigin::New => "new".to_owned(),
+            _ if self.has_answer() => self.last_answer().since.to_string(),
+            EpochOrigin::New | EpochOrigin::Again => "new".to_owned(),
             EpochOrigin::Back => "back".to_owned(),
         }
+    }
+
+    /// How long it must stay closed if it is new to the server too. A flush ends no connection, so
+    /// a holder that does not listen notices it only with its next heartbeat.
+    pub(crate) fn least_quarantine(&self) -> Duration {
+        if self.origin == EpochOrigin::Again { BEAT + GRACE } else { Duration::ZERO }
+    }
+
+    /// Whether the server has answered a roll call of this process in this epoch.
+    pub(crate) fn has_answer(&self) -> bool {
+        self.last_answer().at != 0
     }
 
     pub(crate) const fn met(&self) -> Timestamp {

@@ -11,7 +11,7 @@ mod tls;
 
 pub(crate) use address::{Address, Ended, Moved};
 pub(crate) use dialer::{Dialer, Messages};
-pub(crate) use epoch::{Epoch, EpochOrigin, Grants, LastAnswer, who};
+pub(crate) use epoch::{BEAT, Epoch, EpochOrigin, Grants, LastAnswer, who};
 pub(crate) use leasehold::ServerClock;
 pub(crate) use multiplexed::Connection;
 

@@ -180,7 +180,9 @@ impl Connection {
     ) -> Result<Value> {
         let mut all: Vec<_> = keys.iter().flat_map(|key| keyspace.all_of(key.as_ref())).collect();
         all.extend(keys.first().map(|key| keyspace.floor_of(key.as_ref())));
-        self.run_with(op, &all, args).await
+        let life = op.reads_epoch().then(|| self.epoch().last_answer().life.clone());
+        let args: Vec<_> = args.iter().copied().chain(life.as_deref().map(str::as_bytes)).collect();
+        self.run_with(op, &all, &args).await
     }
 
     /// Runs a script that takes any number of records, which in a Cluster may be in different

@@ -24,7 +24,6 @@ use crate::{
 pub(super) struct Admission {
     policy: UnsafeSettings,
     pub(super) stores: Stores,
-    has_quarantine: bool,
     scripts: scripts::Settings,
     known: Mutex<Known>,
 }
@@ -53,7 +52,6 @@ impl Admission {
         Self {
             policy: config.unsafe_settings,
             stores: config.stores,
-            has_quarantine: config.quarantine().is_some(),
             scripts: config.script_settings(in_cluster),
             known: Mutex::default(),
         }
@@ -81,7 +79,8 @@ impl Admission {
             let dialect = Dialect {
                 flags: knows_flags && !known.tried.no_flags,
                 pinned: facts.needs_pinning(),
-                stored_mark: self.has_quarantine && (known.tried.no_info || info.mark().is_none()),
+                stored_mark: self.scripts.has_quarantine
+                    && (known.tried.no_info || info.mark().is_none()),
             };
             self.check(dialect)?;
             let cached = known.scripts.take().filter(|scripts| scripts.dialect == dialect);
@@ -98,7 +97,7 @@ impl Admission {
             if known.tried.passed {
                 break connection;
             }
-            let mark = info.mark().filter(|_| self.has_quarantine && !dialect.stored_mark);
+            let mark = info.mark().filter(|_| self.scripts.has_quarantine && !dialect.stored_mark);
             match trial(&connection, keyspace, &mark.unwrap_or_default()).await? {
                 Trial::Passed => known.tried.passed = true,
                 Trial::NotNow => {}

@@ -78,15 +78,16 @@ impl Link {
         self.roll_call().prepare(self, &mark).await
     }
 
-    /// Asks the server again for its epoch.
+    /// Asks the server again for its epoch. `INFO` shows a restart, and the roll call a flush.
     pub(crate) async fn refresh_epoch(&self) -> Result<()> {
-        let info = self.server_info().await?;
+        let (began, info) = (self.runtime().now(), self.server_info().await?);
         if info.is_replica() {
             // It accepts writes, or the script would not have run. The next connection judges that.
             self.abandon();
             return Err(unavailable("the server has become a replica"));
         }
-        self.enter_epoch(&info).await
+        self.enter_epoch(&info).await?;
+        self.roll_call().check_list(self, began).await
     }
 
     /// Runs an operation that is safe only if the server evicts nothing in use. If the server's

@@ -12,7 +12,7 @@ use std::{
 
 use futures::{
     FutureExt as _,
-    future::{Either, select, select_all},
+    future::{select, select_all},
 };
 use leasehold::Result;
 
@@ -21,10 +21,11 @@ use super::{
     server::Node,
     sweep::sweep,
 };
-use crate::{connection::Ended, error::may_have_another_server};
+use crate::{
+    connection::{BEAT, Ended},
+    error::may_have_another_server,
+};
 
-/// How often the server is checked, and this process renews its entry in the list.
-const BEAT: Duration = Duration::from_secs(3);
 /// How long to wait after a failure. Many processes may fail at the same time, and all must be back
 /// within the shortest quarantine.
 const AWAY: Duration = Duration::from_millis(200);
@@ -84,7 +85,7 @@ impl Drop for Running {
 /// Holds the node only while it checks it, so that it ends when nothing else uses the node.
 async fn watch(weak: Weak<Node>) -> Option<()> {
     let mut node = weak.upgrade()?;
-    let (runtime, stuck) = (node.connector.runtime().clone(), node.roll_call().list_is_stuck());
+    let (runtime, is_due) = (node.connector.runtime().clone(), node.roll_call().beat_is_due());
     let mut ended = node.first_link().await.ok().map(|link| link.ended());
     let mut failed = false;
     loop {
@@ -98,9 +99,9 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
                 None => pause.await,
             }
         };
-        let is_stuck = matches!(select(pin!(stuck.notified()), pin!(due)).await, Either::Left(_));
+        select(pin!(is_due.notified()), pin!(due)).await;
         node = weak.upgrade()?;
-        if is_stuck {
+        if node.roll_call().take_list_is_stuck() {
             node.connector.resolver().move_list();
         }
         let checked = node.check(&mut ended).await;

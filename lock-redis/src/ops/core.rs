@@ -206,10 +206,10 @@ impl Core {
                 }
                 let sent = self.runtime.now();
                 let answer = link.run(Op::Extend, records, args).await?;
-                let (now, extended) = reply::extended(&answer, records.len())?;
+                let (now, mut extended) = reply::extended(&answer, records.len())?;
                 self.compare_clocks(&link, sent, now);
-                let results = extended.iter().zip(leases).filter_map(|(extended, lease)| {
-                    Some((lease.id, lease.ttl, *extended.as_ref().ok()? == Extension::Extended))
+                let results = extended.iter_mut().zip(leases).filter_map(|(extended, lease)| {
+                    Some((lease.id, lease.ttl, extended.as_mut().ok()?))
                 });
                 link.roll_call().extended(&link, &epoch, sent, results).await?;
                 Ok(ExtendAnswer::Extended(extended))
@@ -276,6 +276,10 @@ impl Core {
         }
         let released = released?;
         // An earlier copy of this release, which had no answer, may have ended the lease.
+        if self.process.was_missed(id) {
+            self.process.released(id, record);
+            return Ok(Release::NotHeld);
+        }
         let restated = self.process.released(id, record);
         let sent_before =
             self.sent_ids.take_unanswered_release(id) || released.repeated || restated;
@@ -350,12 +354,15 @@ impl Core {
             let epoch = link.epoch();
             let quarantine = epoch.quarantine_arg();
             let args = [epoch.mark().as_bytes(), quarantine.as_bytes(), channel.as_bytes()];
-            reply::revoked(&link.run(Op::Revoke, record, &args).await?)
+            let (ids, left) = reply::revoked(&link.run(Op::Revoke, record, &args).await?)?;
+            // Notifies the holders in this process. Others receive a message from the server.
+            ids.iter().for_each(|id| self.process.revoked_on(*id, key));
+            if let Err(error) = link.roll_call().list_revoked(&link, &ids, left).await {
+                tracing::debug!(%error, "a revocation is listed with the next roll call");
+            }
+            Ok(Revoked { leases: ids.len() })
         });
-        let revoked = revoking.await?.answer;
-        // Notifies the holders in this process. Others receive a message from the server.
-        revoked.iter().for_each(|id| self.process.revoked_on(*id, key));
-        Ok(Revoked { leases: revoked.len() })
+        Ok(revoking.await?.answer)
     }
 
     /// Refuses a ttl above `max_ttl`.

@@ -111,7 +111,8 @@ impl Listener {
     /// connection.
     async fn listen(&self, node: Arc<Node>, tell: &watch::Sender<bool>, again: bool) -> Result<()> {
         let Core { keyspace, nodes, .. } = &*self.core;
-        let mut channels = vec![self.channel.clone(), keyspace.revocations_with_keys()];
+        let mut channels =
+            vec![self.channel.clone(), keyspace.all_processes(), keyspace.revocations_with_keys()];
         if !nodes.is_cluster() {
             // Older versions publish revocations without their key, on this channel. They do not
             // support a Cluster, where each subscription would receive every message.
@@ -213,6 +214,11 @@ impl Listener {
             Some(Push::AskAgain(id)) => self.waiters.ask_again(id),
             Some(Push::Revoked(id, Some(key))) => self.core.process.revoked_on(id, &key),
             Some(Push::Revoked(id, None)) => self.core.process.revoked(id),
+            Some(Push::NewEpoch) => {
+                if let Some(node) = self.node.upgrade() {
+                    node.roll_call().call_soon();
+                }
+            }
             None if text == BEAT => {}
             None => tracing::warn!("a message on the channel is not Leasehold's"),
         }

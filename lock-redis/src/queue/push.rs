@@ -13,6 +13,8 @@ pub(crate) enum Push {
     AskAgain(LeaseId),
     /// An administrator revoked the lease. Older versions do not name the key.
     Revoked(LeaseId, Option<LockKey>),
+    /// A server has begun a new epoch.
+    NewEpoch,
 }
 
 /// A grant by a script that another client ran.
@@ -29,6 +31,9 @@ pub(crate) struct Granted {
 impl Push {
     /// Reads a message. `None` if it is not Leasehold's.
     pub(crate) fn read(text: &str, keyspace: &Keyspace) -> Option<Self> {
+        if text == "epoch" {
+            return Some(Self::NewEpoch);
+        }
         let mut words = text.split(' ');
         let kind = words.next()?;
         let id = LeaseId::from_hex(words.next()?)?;

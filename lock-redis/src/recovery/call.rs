@@ -5,10 +5,11 @@ use std::{mem, sync::atomic::Ordering, time::Duration};
 use leasehold::{Result, Timestamp};
 
 use super::{
-    cover::{Covered, Draft},
+    cover::Covered,
     log,
     memory::Memory,
-    note,
+    note::{self, Note},
+    notebook::Drafting,
     replicas::Replication,
     roll::{Call, LISTED_LONGER, RollCall},
     trust::{Setup, Trust},
@@ -16,14 +17,33 @@ use super::{
 use crate::{
     connection::{Connection, Epoch, LastAnswer, micros},
     error::{is_migrating, unavailable},
-    reply::{self, Listed, Rolled},
+    reply::{self, Entry, Listed, Rolled},
     scripts::Op,
 };
 
 /// If the migration of a slot takes longer than this, it was interrupted.
 const INTERRUPTED: Duration = Duration::from_secs(2);
 
+/// About how many bytes of pieces one call brings at most.
+const ROOM: usize = 512 * 1024;
+
+/// For how long an older version counts as present after it was last listed.
+const OLDER_VERSIONS_STAY: Duration = Duration::from_secs(3600);
+
+/// What a roll call says of this process.
+struct Statement {
+    call: Call,
+    /// For how long to list it: on a server alone, and where an old primary may go on.
+    lasts: [Duration; 2],
+    /// The head of its note. Empty if it writes none.
+    head: String,
+    /// The processes whose pieces it brings, each with the last one that the server has.
+    brings: Vec<(String, u64)>,
+}
+
 impl RollCall {
+    /// Makes a roll call, and further ones for as long as the server wants pieces of notes that
+    /// this process has.
     pub(super) async fn call(
         &self,
         connection: &Connection,
@@ -31,39 +51,47 @@ impl RollCall {
         memory: &mut Memory,
         call: Call,
     ) -> Result<()> {
-        let (sent, keyspace) = (self.runtime.now(), self.keyspace());
-        let [lasts, beside_an_old_primary] = self.listing(sent, call);
-        let (note, covers) = self.next_note(memory, sent, call, beside_an_old_primary);
-        let [setup, setup_with_replicas] = self.setups();
-        let asks = call == Call::Heartbeat && memory.asks_for_others(sent, self.runtime.entropy());
-        // The list had a name in another slot until now. What this process knows of it is sent
-        // along.
-        let moved = memory.has_another_list(&keyspace.life());
-        let knows = match moved {
-            true if epoch.is_settled() && epoch.is_open() => format!("kept {}", epoch.knows()),
-            true => "new".to_owned(),
-            false => epoch.knows(),
+        let mut sent = self.runtime.now();
+        let lasts = self.listing(sent, call);
+        let (head, covers, names_leases) = self.next_note(memory, sent, call, lasts[1]);
+        let stored = memory.notebook.stored.max(memory.notebook.pieces.first() - 1);
+        let brings = names_leases.then(|| (self.name.clone(), stored)).into_iter().collect();
+        let mut statement = Statement { call, lasts, head, brings };
+        let rolled = loop {
+            let mut rolled = self.send(connection, epoch, memory, &statement, sent).await?;
+            let lacks = rolled.wanted.iter().find(|(name, _)| *name == self.name).map(|it| it.1);
+            if names_leases {
+                memory.notebook.stored = lacks.unwrap_or_else(|| memory.notebook.pieces.last());
+            }
+            rolled.wanted.retain(|(name, last)| self.pieces(memory, name, *last).next().is_some());
+            if call == Call::Restating || rolled.wanted.is_empty() {
+                break rolled;
+            }
+            if rolled.wanted == statement.brings {
+                return Err(unavailable("the server does not store the pieces of a note"));
+            }
+            (statement.call, statement.brings) = (Call::Update, rolled.wanted);
+            sent = self.runtime.now();
         };
-        let listed = memory.take_listed();
-        let mut args = vec![
-            epoch.mark().to_owned(),
-            knows,
-            self.name.clone(),
-            if call == Call::Heartbeat { listed } else { String::new() },
-            micros(lasts).to_string(),
-            micros(beside_an_old_primary).to_string(),
-            micros(self.grace.unwrap_or_default()).to_string(),
-            memory.latest(sent).to_string(),
-            micros(self.older).to_string(),
-            if asks { "all" } else { "" }.to_owned(),
-            note,
-            setup,
-            setup_with_replicas,
-            mem::take(&mut memory.restated_for),
-        ];
-        if moved || !epoch.is_settled() {
-            args.extend(memory.others(sent));
-        }
+        let is_whole = self.takes_notes && matches!(call, Call::Heartbeat | Call::Update);
+        self.process.leases.noted(self.number, &covers, is_whole);
+        self.judge_primary(connection, epoch, &rolled, is_whole.then_some(covers), sent);
+        Ok(())
+    }
+
+    /// One call of `roll.lua`.
+    async fn send(
+        &self,
+        connection: &Connection,
+        epoch: &Epoch,
+        memory: &mut Memory,
+        statement: &Statement,
+        sent: Timestamp,
+    ) -> Result<Box<Listed>> {
+        let (keyspace, failover) = (self.keyspace(), self.majority.failover());
+        let asks = statement.call == Call::Heartbeat
+            && memory.copies.are_due(sent, self.runtime.entropy());
+        let args = self.args(epoch, memory, statement, asks, sent);
         let args: Vec<_> = args.iter().map(String::as_bytes).collect();
         let answer = connection.run(Op::RollCall, &keyspace.roll(epoch.mark()), &args).await;
         let migrating = matches!(&answer, Err(error) if is_migrating(error));
@@ -71,9 +99,10 @@ impl RollCall {
             memory.open_since = None;
         } else if sent.since(*memory.open_since.get_or_insert(sent)) >= INTERRUPTED {
             memory.open_since = None;
-            self.list_is_stuck.notify_one();
+            self.list_is_stuck.store(true, Ordering::Relaxed);
+            self.call_soon();
         }
-        let Rolled::Listed(rolled) = reply::rolled(&answer?)? else {
+        let Rolled::Listed(mut rolled) = reply::rolled(&answer?)? else {
             // The connections are replaced, and the new ones find the next epoch.
             epoch.end();
             return Err(unavailable("the server restarted a moment ago"));
@@ -83,25 +112,112 @@ impl RollCall {
         let listed = sent + Duration::from_micros(rolled.until.saturating_sub(rolled.now));
         self.listed.store(listed.as_nanos(), Ordering::SeqCst);
         self.unlisted.store(rolled.until == 0 && rolled.alone, Ordering::SeqCst);
-        if self.takes_notes {
-            self.note_is_stored(connection, epoch, &rolled, covers, [sent, now]);
+        if !epoch.has_answer() {
+            memory.absent.clear();
         }
-        let last = LastAnswer::of(&rolled, sent, now);
+        memory.answered(epoch.mark(), &rolled, sent);
+        (memory.list, memory.failover) = (keyspace.life(), failover.unwrap_or_default());
+        if asks {
+            self.remember(memory, mem::take(&mut rolled.others), sent);
+        }
+        if statement.call != Call::Restating {
+            let late = mem::take(&mut memory.late);
+            late.into_iter().filter(|_| rolled.was_open).for_each(|id| self.process.missed(id));
+        }
+        let last = LastAnswer::of(&rolled, keyspace.life(), sent, now);
         let grants = last.grants();
-        memory.answered(epoch.mark(), rolled, sent, asks);
-        memory.list = keyspace.life();
         epoch.note_answer(last);
         self.grants.send_replace(grants);
         log::report_answer(connection.address(), epoch, grants, now);
-        Ok(())
+        Ok(rolled)
+    }
+
+    /// The arguments of `roll.lua`. `asks`: for the whole list.
+    fn args(
+        &self,
+        epoch: &Epoch,
+        memory: &mut Memory,
+        Statement { call, lasts, head, brings }: &Statement,
+        asks: bool,
+        now: Timestamp,
+    ) -> Vec<String> {
+        // If the list had a name in another slot until now, or the epoch is new, all that this
+        // process remembers is sent along.
+        let moved = memory.has_another_list(&self.keyspace().life());
+        let brings_all = moved || !epoch.has_answer();
+        let knows = match moved {
+            true if epoch.has_answer() && epoch.is_open() => format!("kept {}", epoch.knows()),
+            true => "new".to_owned(),
+            false => epoch.knows(),
+        };
+        let (listed, [setup, setup_with_replicas]) = (memory.take_listed(), self.setups());
+        let mut args = vec![
+            epoch.mark().to_owned(),
+            knows,
+            self.name.clone(),
+            if *call == Call::Heartbeat { listed } else { String::new() },
+            micros(lasts[0]).to_string(),
+            micros(lasts[1]).to_string(),
+            micros(self.grace.unwrap_or_default().max(epoch.least_quarantine())).to_string(),
+            memory.latest(now).to_string(),
+            micros(self.older).to_string(),
+            if asks { "all" } else { "" }.to_owned(),
+            head.clone(),
+            setup,
+            setup_with_replicas,
+            mem::take(&mut memory.restated_for),
+            if *call == Call::Restating { "restating" } else { "" }.to_owned(),
+            memory.revoked.arg(brings_all, now),
+        ];
+        let (mut pieces, mut bytes) = (Vec::new(), 0);
+        for (name, last) in brings {
+            for (number, text) in self.pieces(memory, name, *last) {
+                if bytes >= ROOM {
+                    break;
+                }
+                bytes += name.len() + text.len();
+                pieces.extend([name.clone(), number.to_string(), text.to_owned()]);
+            }
+        }
+        args.push((pieces.len() / 3).to_string());
+        args.append(&mut pieces);
+        if brings_all {
+            args.extend(memory.copies.args(now));
+        }
+        args
+    }
+
+    /// The pieces of a process's note that follow the one with the number `last`.
+    fn pieces<'a>(
+        &self,
+        memory: &'a Memory,
+        name: &str,
+        last: u64,
+    ) -> impl Iterator<Item = (u64, &'a str)> + use<'a> {
+        let own = (name == self.name).then_some(&memory.notebook.pieces);
+        own.or_else(|| memory.copies.pieces(name)).into_iter().flat_map(move |it| it.from(last + 1))
+    }
+
+    /// Replaces the remembered processes by these, each with its end on the server's clock.
+    pub(super) fn remember(&self, memory: &mut Memory, all: Vec<Entry>, now: Timestamp) {
+        if all.iter().any(|(_, _, note)| Note::read(note).is_none_or(|it| it.pieces.is_none())) {
+            let until = now + OLDER_VERSIONS_STAY;
+            self.older_versions_until.store(until.as_nanos(), Ordering::Relaxed);
+        }
+        let all: Vec<_> =
+            all.into_iter().map(|(name, ends, note)| (name, memory.local(ends), note)).collect();
+        memory.copies.replace(all.into_iter(), now);
     }
 
     /// For how long to list this process: on a server alone, and where an old primary may go on.
     fn listing(&self, sent: Timestamp, call: Call) -> [Duration; 2] {
         let longer = |ttl: Duration, by| if ttl.is_zero() { ttl } else { ttl + by };
         let leases = &self.process.leases;
-        let least = if let Call::Grant(ttl) = call { ttl } else { Duration::ZERO };
-        let lasts = || longer(leases.longest(self.number, sent).max(least), LISTED_LONGER);
+        // Only a heartbeat shortens the listing, so a grant need not look at the other leases.
+        let lasts = || match call {
+            Call::Grant(ttl) if !ttl.is_zero() => ttl + LISTED_LONGER,
+            _ => longer(leases.longest(self.number, sent), LISTED_LONGER),
+        };
         // A heartbeat may shorten the listing, so `listed` is lowered before. The second `lasts()`
         // covers every lease that was recorded until then. An operation that records a lease later
         // sees that the lease is not covered.
@@ -113,28 +229,34 @@ impl RollCall {
         [lasts, longer(leases.longest_ever(), self.margin).max(lasts)]
     }
 
-    /// The text of the next note, and the leases that it covers. With replicas, this process is
-    /// `listed` for so long.
+    /// The head of the next note, the leases that it covers, and whether it names them. With
+    /// replicas, this process is `listed` for so long.
     fn next_note(
         &self,
         memory: &mut Memory,
         now: Timestamp,
         call: Call,
         listed: Duration,
-    ) -> (String, Vec<Covered>) {
+    ) -> (String, Vec<Covered>, bool) {
         if !self.takes_notes {
             return Default::default();
         }
-        let all = matches!(call, Call::Grant(_));
-        let Draft { lines, mut rest, covers } =
-            self.process.leases.draft(self.number, now, self.margin, all);
+        let (notebook, leases) = (&mut memory.notebook, &self.process.leases);
+        let drafting = Drafting { node: self.number, now, margin: self.margin };
+        let covers = match call {
+            Call::Grant(_) => notebook.add(leases, &mem::take(&mut *self.to_note()), drafting),
+            // The others have no later piece, in case this process does not get to the end.
+            Call::Restating => notebook.add(leases, &[], drafting),
+            Call::Heartbeat | Call::Update => notebook.update(leases, drafting),
+        };
+        let (number, rest, pieces) = notebook.head(drafting);
         // A holder that is not notified goes on with a lease that no note names. So the next
         // primary must wait for all that this process may hold.
         if self.has_replicas() && !self.process.notifies_holders() {
-            rest = rest.max(listed);
+            let none = pieces.end() + 1..=*pieces.end();
+            return (note::head(number, rest.max(listed), self.stores, &none), covers, false);
         }
-        memory.notes += 1;
-        (note::write(memory.notes, rest, self.stores, &lines), covers)
+        (note::head(number, rest, self.stores, &pieces), covers, true)
     }
 
     /// The setup as `notes.lua` names it: while the server shows no replica, and if it does.
@@ -148,25 +270,25 @@ impl RollCall {
         [if self.has_replicas() { with_replicas.clone() } else { alone }, with_replicas]
     }
 
-    /// Records the answer to a call with a note. `times`: when it was sent and answered.
-    fn note_is_stored(
+    /// Records what an answer says of the replicas. The call was sent at `sent`, with a note that
+    /// `covers` all leases, or with none that does.
+    fn judge_primary(
         &self,
         connection: &Connection,
         epoch: &Epoch,
         rolled: &Listed,
-        covers: Vec<Covered>,
-        times: [Timestamp; 2],
+        covers: Option<Vec<Covered>>,
+        sent: Timestamp,
     ) {
-        let leases = &self.process.leases;
-        leases.noted(self.number, &covers);
+        let (replicas, now) = (self.majority.replicas(), self.runtime.now());
         let mut known = self.trust();
         known.take_if(|trust| trust.mark != epoch.mark());
         let trust = known.get_or_insert_with(|| {
-            Trust::new(epoch.mark(), connection.address(), self.majority.setup(), times[0])
+            Trust::new(epoch.mark(), connection.address(), self.majority.setup(), sent)
         });
         let seen = Replication::read(&rolled.replication);
-        let confirmed = trust.called(&seen, covers, times, self.margin);
+        let confirmed = trust.called(&seen, covers, replicas, [sent, now], self.margin);
         drop(known);
-        leases.confirmed(&confirmed.unwrap_or_default());
+        self.process.leases.confirmed(&confirmed.unwrap_or_default());
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use leasehold::{Effect, Result};
+use leasehold::{Effect, Result, Timestamp};
 
 use super::{
     memory::Memory,
@@ -26,6 +26,9 @@ impl RollCall {
         let mut memory = self.lock_memory().await?;
         let before = self.epoch();
         if before.mark() != mark || before.is_over() {
+            if connection.ended().has_ended() {
+                return Err(unavailable("the connection ended while it was made"));
+            }
             let now = self.runtime.now();
             let origin = if self.is_earlier(connection, mark, &memory).await? {
                 if now < memory.last_listed() + self.margin {
@@ -33,6 +36,8 @@ impl RollCall {
                     return Err(unavailable(message));
                 }
                 EpochOrigin::Back
+            } else if before.mark() == mark && before.is_open() {
+                EpochOrigin::Again
             } else {
                 EpochOrigin::New
             };
@@ -49,6 +54,17 @@ impl RollCall {
         }
     }
 
+    /// Makes a roll call, unless one was sent after `since`. If the server was flushed, this ends
+    /// the epoch.
+    pub(crate) async fn check_list(&self, connection: &Connection, since: Timestamp) -> Result<()> {
+        let mut memory = self.lock_memory().await?;
+        if self.grace.is_none() || memory.last_listed() > since {
+            return Ok(());
+        }
+        let called = self.call_or_restate(connection, &mut memory, Call::Update).await;
+        called.map_err(|error| error.with_effect(Effect::None))
+    }
+
     /// The mark of a server whose `INFO` shows none: a random value, stored by the first process
     /// that finds it missing. So the server has another one whenever it has lost all its data.
     pub(crate) async fn stored_mark(&self, connection: &Connection) -> Result<String> {
@@ -62,13 +78,17 @@ impl RollCall {
     }
 
     /// Whether the server's epoch began before the last one that this process was in. Then it is an
-    /// old primary that goes on.
+    /// old primary that goes on. With Sentinels the numbers of their failovers say so: an old
+    /// primary that restarts has the later epoch.
     async fn is_earlier(
         &self,
         connection: &Connection,
         mark: &str,
         memory: &Memory,
     ) -> Result<bool> {
+        if let Some(failover) = self.majority.failover() {
+            return Ok(failover < memory.failover);
+        }
         let Some(since) = memory.since_before(mark) else {
             return Ok(false);
         };

@@ -1,34 +1,15 @@
-//! Which leases go into a note, and how far notes cover them.
-
-use std::{cmp::Reverse, time::Duration};
+//! How far notes cover the leases of this process.
 
 use leasehold::{LeaseId, Timestamp};
 
-use super::{held::Held, leases::Leases};
-use crate::scripts::NOTED_AHEAD;
-
-/// A lease that is held for less than this costs no note.
-const SHORT_HOLD: Duration = Duration::from_millis(50);
-
-/// How many bytes the leases of a note take at most: room for about a thousand.
-const ROOM: usize = 128 * 1024;
-
-/// What a note says.
-#[derive(Debug, Default)]
-pub(super) struct Draft {
-    /// The longest leases, as far as there is room.
-    pub(super) lines: String,
-    /// For how long the other ones may last.
-    pub(super) rest: Duration,
-    pub(super) covers: Vec<Covered>,
-}
+use super::{held::OwnLease, leases::Leases};
 
 /// A lease in some revision, and its end in a note.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Covered {
-    id: LeaseId,
-    revision: u32,
-    until: Timestamp,
+    pub(super) id: LeaseId,
+    pub(super) revision: u32,
+    pub(super) until: Timestamp,
 }
 
 /// What the note at a server lacks, the least urgent first.
@@ -43,41 +24,12 @@ pub(super) enum Lack {
     Change,
 }
 
-fn needs_note(held: &Held, now: Timestamp) -> bool {
-    held.cover.sent || now.since(held.since) >= SHORT_HOLD
-}
-
 impl Leases {
-    /// The next note for a server. Each lease ends `margin` later there than it could have with a
-    /// renewal now. `all`: leases that were only just granted are in it too.
-    pub(super) fn draft(&self, at: usize, now: Timestamp, margin: Duration, all: bool) -> Draft {
-        let mut table = self.change();
-        if table.outdated.remove(&at) {
-            table.unanswered.insert(at);
+    /// Records that the server has stored a note. `is_whole`: all leases were looked at for it.
+    pub(super) fn noted(&self, at: usize, covers: &[Covered], is_whole: bool) {
+        if is_whole {
+            self.table().unanswered.remove(&at);
         }
-        let wanted = |held: &Held| held.is_live(at, now) && (all || needs_note(held, now));
-        let mut leases = Vec::new();
-        for (id, held) in table.held.iter_mut().filter(|(_, held)| wanted(held)) {
-            held.cover.sent = true;
-            let until = held.until.max(now + held.ttl.min(NOTED_AHEAD)) + margin;
-            leases.push((Covered { id: *id, revision: held.cover.revision, until }, &*held));
-        }
-        leases.sort_unstable_by_key(|(covered, _)| Reverse(covered.until));
-        let mut draft = Draft::default();
-        for (covered, held) in leases {
-            if draft.lines.len() < ROOM {
-                draft.lines.extend(held.claims(now, covered.until).map(|claim| claim.lines()));
-            } else {
-                draft.rest = draft.rest.max(covered.until.since(now));
-            }
-            draft.covers.push(covered);
-        }
-        draft
-    }
-
-    /// Records that the server has stored a note.
-    pub(super) fn noted(&self, at: usize, covers: &[Covered]) {
-        self.table().unanswered.remove(&at);
         self.each(covers, |held, until| held.cover.noted = until);
     }
 
@@ -86,7 +38,7 @@ impl Leases {
         self.each(covers, |held, until| held.cover.confirmed = until);
     }
 
-    fn each(&self, covers: &[Covered], set: impl Fn(&mut Held, Timestamp)) {
+    fn each(&self, covers: &[Covered], set: impl Fn(&mut OwnLease, Timestamp)) {
         let mut table = self.change();
         for Covered { id, revision, until } in covers {
             if let Some(held) = table.held.get_mut(id).filter(|it| it.cover.revision == *revision) {
@@ -109,7 +61,7 @@ impl Leases {
         }
         let each = table.held.values().filter(|held| held.is_live(at, now)).map(|held| {
             match (held.until > held.cover.noted, held.until > held.cover.confirmed) {
-                (true, _) if needs_note(held, now) => Lack::Change,
+                (true, _) if held.needs_note(at, now) => Lack::Change,
                 (true, _) => Lack::NewLease,
                 (false, true) if has_replicas => Lack::Confirmation,
                 (false, _) => Lack::Nothing,
@@ -127,7 +79,7 @@ impl Leases {
         trusted: Timestamp,
     ) -> (Vec<LeaseId>, Option<Timestamp>) {
         let (mut table, mut doubted, mut next) = (self.table(), Vec::new(), None::<Timestamp>);
-        let relied_on = |held: &Held| held.is_live(at, now) && !held.cover.doubted;
+        let relied_on = |held: &OwnLease| held.is_live(at, now) && !held.cover.doubted;
         for (id, held) in table.held.iter_mut().filter(|(_, held)| relied_on(held)) {
             let limit = held.cover.confirmed.max(trusted);
             if limit <= now {

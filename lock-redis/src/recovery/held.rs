@@ -7,10 +7,13 @@ use leasehold::{FencingToken, Timestamp};
 use super::note::Claim;
 use crate::args::AcquireArgs;
 
+/// A lease that is held for less than this costs no note.
+const SHORT_HOLD: Duration = Duration::from_millis(50);
+
 #[derive(Clone, Debug)]
-pub(super) struct Held {
+pub(super) struct OwnLease {
     /// The server that has the lease, by the number of its roll call.
-    pub(super) at: usize,
+    pub(super) node: usize,
     pub(super) args: Arc<AcquireArgs>,
     /// Which of the keys in `args` this is about, a bit for each. They are released one by one.
     pub(super) keys: u64,
@@ -23,13 +26,16 @@ pub(super) struct Held {
     /// The permits that it has kept, if it was downgraded.
     pub(super) permits: Option<u32>,
     /// Whether the server knows of it in the current epoch.
-    pub(super) is_there: bool,
-    pub(super) cover: Cover,
+    pub(super) on_server: bool,
+    /// Whether it came back after the server may have granted its key to another. It is stored
+    /// until its holder has stopped, but counts as lost.
+    pub(super) was_missed: bool,
+    pub(super) cover: NoteStatus,
 }
 
 /// How far the notes of this process cover a lease.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Cover {
+pub(super) struct NoteStatus {
     /// Whether it is in a note that was sent.
     pub(super) sent: bool,
     /// Counts the changes after which earlier notes no longer describe it.
@@ -43,9 +49,14 @@ pub(super) struct Cover {
     pub(super) doubted: bool,
 }
 
-impl Held {
+impl OwnLease {
     pub(super) fn is_live(&self, at: usize, now: Timestamp) -> bool {
-        self.at == at && self.until > now
+        self.node == at && self.until > now
+    }
+
+    /// Whether it belongs in the note at this server.
+    pub(super) fn needs_note(&self, at: usize, now: Timestamp) -> bool {
+        self.is_live(at, now) && (self.cover.sent || now.since(self.since) >= SHORT_HOLD)
     }
 
     /// The names of its records.

@@ -5,7 +5,9 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{AcquireRequest, Effect, FencingToken, Grant, LeaseId, Result, Timestamp, Ttl};
+use leasehold::{
+    AcquireRequest, Effect, Extension, FencingToken, Grant, LeaseId, Result, Timestamp, Ttl,
+};
 
 use super::{
     roll::{Call, RollCall, epoch_over},
@@ -30,7 +32,7 @@ impl RollCall {
             return Ok(());
         }
         let (no_write, no_lease) = (Timestamp::ORIGIN, Duration::ZERO);
-        let vouching = Box::pin(self.cover(connection, no_write, no_lease, &[]));
+        let vouching = Box::pin(self.ensure_recoverable(connection, no_write, no_lease, &[]));
         vouching.await.map_err(|error| error.with_effect(Effect::None))
     }
 
@@ -38,13 +40,14 @@ impl RollCall {
     /// fails, the waiter asks for its lease itself.
     pub(crate) async fn list_waiter(&self, connection: &Connection, sent: Timestamp, ttl: Ttl) {
         let lasts = ttl.get() + ON_ITS_WAY;
-        if self.grace.is_some() && !(self.lists(sent + lasts) && self.counts(sent)) {
-            let _noticed_with_the_grant = Box::pin(self.cover(connection, sent, lasts, &[])).await;
+        if self.grace.is_some() && !(self.lists(sent + lasts) && self.is_trusted(sent)) {
+            let _noticed_with_the_grant =
+                Box::pin(self.ensure_recoverable(connection, sent, lasts, &[])).await;
         }
     }
 
     /// Whether the answer to a write counts that was sent at `sent`.
-    fn counts(&self, sent: Timestamp) -> bool {
+    fn is_trusted(&self, sent: Timestamp) -> bool {
         let mut trust = self.trust();
         let doubted = trust.as_mut().filter(|trust| trust.has_replicas);
         doubted.is_none_or(|trust| trust.accepted(sent, self.runtime.now()))
@@ -58,12 +61,12 @@ impl RollCall {
 
     /// Whether a holder may rely on a lease with this ttl at once. Its call was sent at `sent`.
     fn is_covered(&self, sent: Timestamp, ttl: Duration) -> bool {
-        !self.needs_note_first(ttl) && self.counts(sent)
+        !self.needs_note_first(ttl) && self.is_trusted(sent)
     }
 
     /// Brings about that holders may rely on these leases: the server lists this process until they
     /// have ended, has them in its note if that can't wait, and is still the primary.
-    async fn cover(
+    async fn ensure_recoverable(
         &self,
         connection: &Connection,
         sent: Timestamp,
@@ -71,19 +74,23 @@ impl RollCall {
         ids: &[LeaseId],
     ) -> Result<()> {
         let (began, note_first) = (self.runtime.now(), self.needs_note_first(ttl));
+        let to_note = if self.takes_notes { ids } else { &[] };
+        self.to_note().extend(to_note);
         let mut memory = self.lock_memory().await?;
         // The call of another operation may have done all that.
         if !self.lists(began + ttl)
             || (note_first && self.takes_notes && !self.process.leases.are_noted(ids))
-            || (!self.counts(sent) && memory.last_listed() < began)
+            || (!self.is_trusted(sent) && memory.last_listed() < began)
         {
+            // Again, since a call that failed may have taken them.
+            self.to_note().extend(to_note);
             self.call_or_restate(connection, &mut memory, Call::Grant(ttl)).await?;
         }
         drop(memory);
-        if !self.counts(sent) {
+        if !self.is_trusted(sent) {
             self.ask_majority().await;
         }
-        let counts = self.counts(sent);
+        let counts = self.is_trusted(sent);
         self.unvouched.store(!counts, Ordering::Relaxed);
         if counts {
             return Ok(());
@@ -93,7 +100,7 @@ impl RollCall {
             Setup::Sentinels | Setup::Address => "the Sentinels",
         };
         Err(unavailable(format!(
-            "this server may have been replaced: a replica no longer follows it, and no majority \
+            "this server may have been replaced: not all of its replicas follow it, and no majority \
              of {who} names it as the primary"
         )))
     }
@@ -118,12 +125,12 @@ impl RollCall {
             return Ok(());
         }
         let ids = [request.id()];
-        Box::pin(self.cover(connection, grant.since, grant.ttl.get(), &ids)).await.map_err(
-            |error| {
+        Box::pin(self.ensure_recoverable(connection, grant.since, grant.ttl.get(), &ids))
+            .await
+            .map_err(|error| {
                 self.process.leases.lost(request.id());
                 error.with_effect(Effect::Unknown)
-            },
-        )
+            })
     }
 
     /// Records a lease that a waiter was granted, by a message from the epoch with this mark.
@@ -151,29 +158,30 @@ impl RollCall {
     }
 
     /// Records leases that were extended or lost in this epoch. The answered call was sent at
-    /// `sent`.
+    /// `sent`. A lease that the server has missed for a time becomes a lost one.
     pub(crate) async fn extended(
         &self,
         connection: &Connection,
         epoch: &Epoch,
         sent: Timestamp,
-        leases: impl Iterator<Item = (LeaseId, Ttl, bool)>,
+        leases: impl Iterator<Item = (LeaseId, Ttl, &mut Extension)>,
     ) -> Result<()> {
         if self.grace.is_none() {
             return Ok(());
         }
         let (mut ids, mut longest) = (Vec::new(), Duration::ZERO);
-        for (id, ttl, extended) in leases {
-            if extended {
+        for (id, ttl, extension) in leases {
+            if *extension == Extension::Lost {
+                self.process.leases.lost(id);
+            } else if self.process.leases.extended(id, sent, ttl) {
                 ids.push(id);
                 longest = longest.max(ttl.get());
-                self.process.leases.extended(id, sent, ttl);
             } else {
-                self.process.leases.lost(id);
+                *extension = Extension::Lost;
             }
         }
         if !ids.is_empty() && !self.is_covered(sent, longest) {
-            let covered = Box::pin(self.cover(connection, sent, longest, &ids)).await;
+            let covered = Box::pin(self.ensure_recoverable(connection, sent, longest, &ids)).await;
             covered.map_err(|error| error.with_effect(Effect::Unknown))?;
         }
         if epoch.is_over() { Err(epoch_over()) } else { Ok(()) }

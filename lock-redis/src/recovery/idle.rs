@@ -5,7 +5,6 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use futures::future::try_join_all;
 use leasehold::Result;
 
 use super::{memory::Memory, roll::RollCall};
@@ -38,11 +37,12 @@ impl RollCall {
         if !self.is_idle()
             || sent.since(memory.last_listed()) >= CALL_ANYWAY
             || memory.has_another_list(&keyspace.life())
+            || memory.revoked.has_unsent()
         {
             return Ok(false);
         }
         let mut others = None;
-        if memory.asks_for_others(sent, self.runtime.entropy()) {
+        if memory.copies.are_due(sent, self.runtime.entropy()) {
             let mut read = redis::cmd("ZRANGEBYSCORE");
             read.arg(keyspace.here()).arg(memory.latest(sent)).arg("(inf").arg("WITHSCORES");
             let answer = connection.command(&read).await?;
@@ -50,7 +50,8 @@ impl RollCall {
             others = Some(listed.map_err(|_other| unexpected_reply(&answer))?);
         }
         // A process that is gone before its time has signed off, or the server was flushed.
-        let one_is_gone = others.as_ref().is_some_and(|listed| memory.knows_more(listed, sent));
+        let one_is_gone =
+            others.as_ref().is_some_and(|listed| memory.copies.know_more(listed, sent));
         if one_is_gone || sent.since(memory.epoch_checked) >= CHECK_EPOCH {
             let life = connection.command(redis::cmd("GET").arg(keyspace.life())).await?;
             if !memory.is_epoch(reply::text(&life).unwrap_or_default()) {
@@ -62,12 +63,16 @@ impl RollCall {
         if others.len() > FEW {
             return Ok(false);
         }
-        let notes = &keyspace.notes();
-        let with_notes = others.into_iter().map(|(name, ends)| async move {
-            let note = connection.command(redis::cmd("HGET").arg(notes).arg(&name)).await?;
-            Result::<_>::Ok((name, ends, reply::text(&note).unwrap_or_default().to_owned()))
+        let names: Vec<_> = others.iter().map(|(name, _)| name.clone()).collect();
+        if !names.is_empty() {
+            self.copy(connection, memory, &names).await?;
+        }
+        let listed = others.into_iter().map(|(name, ends)| {
+            let note = memory.copies.note(&name).to_owned();
+            (name, ends, note)
         });
-        memory.remember(try_join_all(with_notes).await?, sent);
+        let listed = listed.collect();
+        self.remember(memory, listed, sent);
         Ok(true)
     }
 }

@@ -16,8 +16,8 @@ use leasehold::{AcquireRequest, FencingToken, Grant, LeaseId, Timestamp, Ttl};
 use tokio::sync::watch;
 
 use super::{
-    held::{Cover, Held},
-    note::Claim,
+    held::{NoteStatus, OwnLease},
+    note::{Claim, State},
     releases::Releases,
 };
 use crate::{args::AcquireArgs, connection::Epoch, scripts::DOUBT};
@@ -35,34 +35,43 @@ pub(super) struct Leases {
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    pub(super) held: HashMap<LeaseId, Held, RandomState>,
+    pub(super) held: HashMap<LeaseId, OwnLease, RandomState>,
     releases: Releases,
     /// The servers whose note names a lease that is no longer held there.
     pub(super) outdated: BTreeSet<usize>,
     /// The servers at which the call that corrects this has no answer.
     pub(super) unanswered: BTreeSet<usize>,
+    /// The servers that may not know of a lease.
+    unaware: BTreeSet<usize>,
     /// Whether a task waits for the next change. So most changes wake nobody.
     watched: bool,
 }
 
-/// One lease on one key, with its state as `restate.lua` names it.
+/// One lease on one key, with its state.
 pub(super) struct Restated {
     pub(super) id: LeaseId,
     pub(super) claim: Claim,
-    pub(super) state: char,
+    pub(super) state: State,
 }
 
 impl Table {
-    fn remove(&mut self, id: LeaseId) -> Option<Held> {
+    fn remove(&mut self, id: LeaseId) -> Option<OwnLease> {
         let held = self.held.remove(&id)?;
         if held.cover.sent {
-            self.outdated.insert(held.at);
+            self.outdated.insert(held.node);
         }
         Some(held)
     }
 
+    /// Called when the whole note for this server is drafted.
+    pub(super) fn begin_note(&mut self, at: usize) {
+        if self.outdated.remove(&at) {
+            self.unanswered.insert(at);
+        }
+    }
+
     /// The leases that are held, and those whose release or minimum hold is not over.
-    fn all(&mut self) -> impl Iterator<Item = &mut Held> {
+    fn all(&mut self) -> impl Iterator<Item = &mut OwnLease> {
         let leaving = self.releases.open.values_mut().map(|open| &mut open.lease);
         self.held.values_mut().chain(leaving)
     }
@@ -94,7 +103,8 @@ impl Leases {
     pub(super) fn leave(&self, at: usize, epoch: &Epoch) {
         let mut table = self.table();
         epoch.end();
-        table.all().filter(|held| held.at == at).for_each(|held| held.is_there = false);
+        table.unaware.insert(at);
+        table.all().filter(|held| held.node == at).for_each(|held| held.on_server = false);
     }
 
     /// Records leases that were restated in this epoch. If an attempt to restate very many leases
@@ -104,10 +114,10 @@ impl Leases {
         if !epoch.is_over() {
             for lease in restated {
                 let held = match lease.state {
-                    '-' => table.held.get_mut(&lease.id),
+                    State::Held => table.held.get_mut(&lease.id),
                     _ => table.releases.open.get_mut(&lease.id).map(|open| &mut open.lease),
                 };
-                held.into_iter().for_each(|held| held.is_there = true);
+                held.into_iter().for_each(|held| held.on_server = true);
             }
         }
     }
@@ -121,12 +131,28 @@ impl Leases {
     ) -> BTreeSet<usize> {
         let mut table = self.change();
         let moved = table.all().filter_map(|held| {
-            let next = at(held.args.keys.first()?).filter(|next| *next != held.at)?;
-            (held.at, held.is_there) = (next, false);
+            let next = at(held.args.keys.first()?).filter(|next| *next != held.node)?;
+            (held.node, held.on_server) = (next, false);
             revise(&mut held.cover, now);
             Some(next)
         });
-        moved.collect()
+        let moved: BTreeSet<_> = moved.collect();
+        table.unaware.extend(&moved);
+        moved
+    }
+
+    pub(super) fn is_held(&self, id: LeaseId) -> bool {
+        self.table().held.contains_key(&id)
+    }
+
+    /// Marks a lease whose key may have been granted to another. False if it is not held.
+    pub(super) fn missed(&self, id: LeaseId) -> bool {
+        self.table().held.get_mut(&id).map(|held| held.was_missed = true).is_some()
+    }
+
+    /// Whether a lease that is being released was marked so.
+    pub(super) fn was_missed(&self, id: LeaseId) -> bool {
+        self.table().releases.open.get(&id).is_some_and(|open| open.lease.was_missed)
     }
 
     /// Whether this lease, or its minimum hold, should be on the server.
@@ -139,14 +165,24 @@ impl Leases {
     /// Whether this process has a lease or a minimum hold on this server, or waits for one
     /// anywhere.
     pub(super) fn has_any(&self, at: usize, now: Timestamp) -> bool {
-        self.waiting.load(Ordering::Relaxed) > 0
-            || self.table().all().any(|held| held.is_live(at, now))
+        self.waiting.load(Ordering::Relaxed) > 0 || self.has_leases(at, now)
+    }
+
+    /// Whether this process has a lease or a minimum hold on this server.
+    pub(super) fn has_leases(&self, at: usize, now: Timestamp) -> bool {
+        self.table().all().any(|held| held.is_live(at, now))
     }
 
     /// Whether this server must still learn of a lease. A released one does not count, since its
     /// release is sent anyway.
     pub(super) fn has_news(&self, at: usize) -> bool {
-        self.table().held.values().any(|held| held.at == at && !held.is_there)
+        let mut table = self.table();
+        let has_news = table.unaware.contains(&at)
+            && table.held.values().any(|held| held.node == at && !held.on_server);
+        if !has_news {
+            table.unaware.remove(&at);
+        }
+        has_news
     }
 
     /// Registers a waiter for a lease with this ttl. Until the returned value is dropped, this
@@ -173,8 +209,8 @@ impl Leases {
         args: &Arc<AcquireArgs>,
         grant: &Grant,
     ) -> bool {
-        let lease = Held {
-            at,
+        let lease = OwnLease {
+            node: at,
             args: Arc::clone(args),
             keys: u64::MAX >> (64 - args.keys.len().clamp(1, 64)),
             token: grant.token,
@@ -183,9 +219,10 @@ impl Leases {
             since: grant.since,
             until: grant.since + grant.ttl.get(),
             permits: None,
-            is_there: true,
+            on_server: true,
+            was_missed: false,
             // No caller gets it unless its grant counts as contact.
-            cover: Cover { confirmed: grant.since + DOUBT, ..Cover::default() },
+            cover: NoteStatus { confirmed: grant.since + DOUBT, ..NoteStatus::default() },
         };
         self.uses(lease.ttl);
         let mut table = self.change();
@@ -198,12 +235,14 @@ impl Leases {
         counts
     }
 
-    /// Records an extended lease. The answered call was sent at `sent`.
-    pub(super) fn extended(&self, id: LeaseId, sent: Timestamp, ttl: Ttl) {
-        if let Some(held) = self.change().held.get_mut(&id) {
+    /// Records an extended lease. The answered call was sent at `sent`. False if the server has
+    /// missed it for a time.
+    pub(super) fn extended(&self, id: LeaseId, sent: Timestamp, ttl: Ttl) -> bool {
+        self.change().held.get_mut(&id).is_none_or(|held| {
             held.ttl = held.ttl.max(ttl.get());
             held.until = held.until.max(sent + ttl.get());
-        }
+            !held.was_missed
+        })
     }
 
     pub(super) fn raised(&self, id: LeaseId, token: FencingToken, now: Timestamp) {
@@ -231,15 +270,15 @@ impl Leases {
     pub(super) fn releasing(&self, id: LeaseId, record: &str) -> bool {
         let mut table = self.change();
         let Some(mut lease) = table.remove(id) else { return false };
-        let (at, is_noted, bit) = (lease.at, lease.cover.sent, lease.bit(record) & lease.keys);
+        let (at, is_noted, bit) = (lease.node, lease.cover.sent, lease.bit(record) & lease.keys);
         if lease.keys != bit {
-            table.held.insert(id, Held { keys: lease.keys & !bit, ..lease.clone() });
+            table.held.insert(id, OwnLease { keys: lease.keys & !bit, ..lease.clone() });
         }
         if bit != 0 {
             lease.keys = bit;
             table.releases.begin(id, lease);
         }
-        is_noted && !table.held.values().any(|held| held.at == at && held.cover.sent)
+        is_noted && !table.held.values().any(|held| held.node == at && held.cover.sent)
     }
 
     /// Called when that release is answered. Returns whether it was restated in the meantime.
@@ -257,7 +296,7 @@ impl Leases {
         let mut table = self.change();
         let open = table.releases.open.remove(&id).map(|open| open.lease);
         for lease in [table.remove(id), open].into_iter().flatten() {
-            table.releases.push(Held { hold: Duration::ZERO, ..lease });
+            table.releases.push(OwnLease { hold: Duration::ZERO, ..lease });
         }
     }
 
@@ -293,19 +332,19 @@ impl Leases {
     /// it knows neither minimum holds nor releases without an answer.
     pub(super) fn restated(&self, at: usize, now: Timestamp, new: bool) -> Vec<Restated> {
         let (table, mut all) = (&mut *self.table(), Vec::new());
-        let is_unknown = |held: &Held| held.is_live(at, now) && !held.is_there;
-        let mut add = |id, held: &Held, state, until| {
+        let is_unknown = |held: &OwnLease| held.is_live(at, now) && !held.on_server;
+        let mut add = |id, held: &OwnLease, state, until| {
             all.extend(held.claims(now, until).map(|claim| Restated { id, claim, state }));
         };
         for (id, held) in table.held.iter().filter(|(_, held)| is_unknown(held)) {
-            add(*id, held, '-', held.until);
+            add(*id, held, State::Held, held.until);
         }
         let open = table.releases.open.iter_mut();
         for (id, open) in open.filter(|(_, open)| new && is_unknown(&open.lease)) {
             open.restated = true;
             match open.lease.hold_ends(now) {
-                Some(end) => add(*id, &open.lease, 'r', end),
-                None => add(*id, &open.lease, 'u', now),
+                Some(end) => add(*id, &open.lease, State::OnHold, end),
+                None => add(*id, &open.lease, State::Releasing, now),
             }
         }
         all
@@ -315,13 +354,13 @@ impl Leases {
     pub(super) fn releases(&self, at: usize, now: Timestamp) -> Vec<Claim> {
         let mut table = self.table();
         let all = table.releases.compact(now).iter();
-        let over = all.filter(|held| held.at == at && held.hold_ends(now).is_none());
+        let over = all.filter(|held| held.node == at && held.hold_ends(now).is_none());
         over.flat_map(|held| held.claims(now, now)).collect()
     }
 }
 
 /// Earlier notes no longer describe this lease. It gets the usual time for the next confirmation.
-fn revise(cover: &mut Cover, now: Timestamp) {
+fn revise(cover: &mut NoteStatus, now: Timestamp) {
     cover.revision = cover.revision.wrapping_add(1);
     cover.noted = Timestamp::ORIGIN;
     cover.confirmed = cover.confirmed.min(now + DOUBT);

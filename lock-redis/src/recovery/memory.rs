@@ -1,39 +1,30 @@
 //! What a process remembers between two roll calls.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use leasehold::{Timestamp, runtime::Entropy};
+use leasehold::{LeaseId, Timestamp};
 
-use crate::{
-    connection::micros,
-    reply::{Entry, Listed},
-};
-
-/// About how many processes remember all others, so that they can restore a list that the server
-/// has lost.
-const REMEMBER: f64 = 32.0;
-
-/// How old the remembered list is at least before it is read again. During a quarantine, heartbeats
-/// come much faster.
-const FRESH: Duration = Duration::from_secs(2);
+use super::{copies::Copies, notebook::Notebook, revoked::Revoked};
+use crate::{connection::micros, reply::Listed};
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     /// Until when the server lists this process, in the server's own words.
     listed: String,
-    /// The other processes, until when they may hold leases, and their notes.
-    others: Vec<(String, Timestamp, String)>,
-    /// When they were read.
-    others_read: Option<Timestamp>,
-    /// How many notes this process has written.
-    pub(super) notes: u64,
+    pub(super) notebook: Notebook,
+    pub(super) copies: Copies,
+    pub(super) revoked: Revoked,
     /// The absent processes whose leases must be restated, with their notes.
-    pub(super) absent: Vec<(String, String)>,
+    pub(super) absent: BTreeMap<String, String>,
     /// Those for which that is done, as an argument of the next call.
     pub(super) restated_for: String,
+    /// Restated leases whose keys may have been granted without them, if the epoch was open.
+    pub(super) late: Vec<LeaseId>,
     /// The mark of the last epoch in which this process was listed, and when that epoch was first
     /// recorded.
     epoch: (String, u64),
+    /// The number of the Sentinels' latest failover at that time.
+    pub(super) failover: u64,
     /// When the server was last seen to be in that epoch.
     pub(super) epoch_checked: Timestamp,
     /// The latest time seen on a server's clock, and when that was.
@@ -73,44 +64,20 @@ impl Memory {
         if latest == 0 { 0 } else { latest + micros(now.since(seen)) }
     }
 
-    /// Whether this process should ask for the whole list this time.
-    pub(super) fn asks_for_others(&self, now: Timestamp, entropy: &dyn Entropy) -> bool {
-        self.others_read.is_none_or(|read| now.since(read) >= FRESH)
-            && (self.others.is_empty() || entropy.unit() * (self.others.len() as f64) < REMEMBER)
+    /// The local instant of a time to come on the server's clock.
+    pub(super) fn local(&self, time: u64) -> Timestamp {
+        let (latest, seen) = self.latest;
+        seen + Duration::from_micros(time.saturating_sub(latest))
     }
 
-    /// The other processes, each followed by the time for which it may hold leases, and its note.
-    pub(super) fn others(&self, now: Timestamp) -> impl Iterator<Item = String> {
-        let live = self.others.iter().filter(move |(_, until, _)| *until > now);
-        live.flat_map(move |(name, until, note)| {
-            [name.clone(), micros(until.since(now)).to_string(), note.clone()]
-        })
-    }
-
-    /// Whether a process that may still hold leases is missing from this list.
-    pub(super) fn knows_more(&self, listed: &[(String, u64)], now: Timestamp) -> bool {
-        let mut live = self.others.iter().filter(|(_, until, _)| *until > now);
-        live.any(|(name, ..)| listed.iter().all(|(other, _)| other != name))
-    }
-
-    /// Records an answer. The call was sent at `sent`. `asked`: the whole list was asked for.
-    pub(super) fn answered(&mut self, mark: &str, listed: Listed, sent: Timestamp, asked: bool) {
+    /// Records an answer. The call was sent at `sent`.
+    pub(super) fn answered(&mut self, mark: &str, listed: &Listed, sent: Timestamp) {
         self.latest = (listed.now, sent);
         self.epoch = (mark.to_owned(), listed.since);
         self.listed = listed.until.to_string();
         self.epoch_checked = sent;
-        self.absent = listed.absent;
-        if asked {
-            self.remember(listed.others, sent);
-        }
-    }
-
-    /// Replaces the other processes by these, each with its end on the server's clock.
-    pub(super) fn remember(&mut self, all: Vec<Entry>, now: Timestamp) {
-        let latest = self.latest(now);
-        let until = |ends: u64| now + Duration::from_micros(ends.saturating_sub(latest));
-        self.others = all.into_iter().map(|(name, ends, note)| (name, until(ends), note)).collect();
-        self.others_read = Some(now);
+        self.absent.extend(listed.absent.iter().cloned());
+        self.revoked.answered(listed.last_revocation.clone());
     }
 
     /// Whether this value of `:life` names the last epoch in which this process was listed.

@@ -10,6 +10,8 @@
 
 mod call;
 mod coming;
+mod copies;
+mod copying;
 mod cover;
 mod held;
 mod holding;
@@ -18,11 +20,14 @@ mod leases;
 mod log;
 mod memory;
 mod note;
+mod notebook;
 mod opening;
+mod pieces;
 mod process;
 mod releases;
 mod replicas;
 mod restating;
+mod revoked;
 mod roll;
 mod trust;
 mod upkeep;

@@ -108,6 +108,29 @@ impl Process {
         }
     }
 
+    /// Removes a lease that the server no longer has, and notifies its holder.
+    pub(super) fn lose(&self, id: LeaseId) {
+        self.leases.lost(id);
+        self.revocations.notify_revoked(id);
+    }
+
+    /// Notifies the holder of a lease that came back after the server had granted locks without it.
+    /// The lease stays until it is released, since its holder still works.
+    pub(super) fn missed(&self, id: LeaseId) {
+        if self.leases.missed(id) {
+            tracing::warn!(
+                "a lease is lost: the server did not know of it for a time, and may have granted \
+                 its key to another"
+            );
+            self.revocations.notify_revoked(id);
+        }
+    }
+
+    /// Whether that has happened to a lease whose release has begun.
+    pub(crate) fn was_missed(&self, id: LeaseId) -> bool {
+        self.leases.was_missed(id)
+    }
+
     /// Called when keys have moved to other servers. `at` says which server has a record now, by
     /// the number of its roll call. Returns the servers that must learn of a lease.
     pub(crate) fn move_to(&self, at: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
@@ -127,8 +150,7 @@ impl Process {
     /// older versions send.
     pub(crate) fn revoked(&self, id: LeaseId) {
         if !self.announced.ids().remove(&id) {
-            self.leases.lost(id);
-            self.revocations.notify_revoked(id);
+            self.lose(id);
         }
     }
 

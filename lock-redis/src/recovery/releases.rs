@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use foldhash::fast::RandomState;
 use leasehold::{LeaseId, Timestamp};
 
-use super::held::Held;
+use super::held::OwnLease;
 
 /// How many answered releases are restated at most.
 const MOST: usize = 4096;
@@ -15,13 +15,13 @@ pub(super) struct Releases {
     /// Those that have no answer yet, or whose minimum hold goes on.
     pub(super) open: HashMap<LeaseId, Open, RandomState>,
     /// The answered ones, the latest last.
-    done: Vec<Held>,
+    done: Vec<OwnLease>,
 }
 
 #[derive(Debug)]
 pub(super) struct Open {
-    pub(super) lease: Held,
-    /// The keys without an answer, as in [`Held::keys`].
+    pub(super) lease: OwnLease,
+    /// The keys without an answer, as in [`OwnLease::keys`].
     unanswered: u64,
     /// Whether the release may have taken effect by being restated.
     pub(super) restated: bool,
@@ -29,8 +29,8 @@ pub(super) struct Open {
 
 impl Releases {
     /// Called before the release of these keys is sent.
-    pub(super) fn begin(&mut self, id: LeaseId, mut lease: Held) {
-        (lease.until, lease.is_there) = (lease.until.max(lease.since + lease.hold), false);
+    pub(super) fn begin(&mut self, id: LeaseId, mut lease: OwnLease) {
+        (lease.until, lease.on_server) = (lease.until.max(lease.since + lease.hold), false);
         let keys = lease.keys;
         let open = self.open.entry(id).or_insert(Open { lease, unanswered: 0, restated: false });
         open.lease.keys |= keys;
@@ -63,7 +63,7 @@ impl Releases {
     }
 
     /// Adds a lease that is over.
-    pub(super) fn push(&mut self, lease: Held) {
+    pub(super) fn push(&mut self, lease: OwnLease) {
         if self.done.len() >= 2 * MOST {
             // No clock is read on this path: the time of the grant is recent enough.
             self.compact(lease.since);
@@ -73,7 +73,7 @@ impl Releases {
 
     /// The answered releases that still matter: those of leases that would not have ended yet. An
     /// exclusive one stands for all earlier ones of its key.
-    pub(super) fn compact(&mut self, now: Timestamp) -> &[Held] {
+    pub(super) fn compact(&mut self, now: Timestamp) -> &[OwnLease] {
         let mut covered =
             HashSet::with_capacity_and_hasher(self.done.len(), RandomState::default());
         let (mut kept, mut count) = (vec![false; self.done.len()], 0);

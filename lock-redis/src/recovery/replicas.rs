@@ -60,25 +60,20 @@ pub(super) struct Replicas<Note> {
 }
 
 impl<Note> Replicas<Note> {
-    /// How many must confirm: the most that were seen within `margin`. One that has just left may
-    /// be the next primary.
-    pub(super) fn expected(
-        &mut self,
-        seen: &Replication,
-        now: Timestamp,
-        margin: Duration,
-    ) -> usize {
+    /// Counts how many must confirm: the most that were seen within `margin`. One that has just
+    /// left may be the next primary.
+    pub(super) fn count(&mut self, seen: &Replication, now: Timestamp, margin: Duration) {
         let count = seen.online.len() + seen.unknown;
         self.last_seen.resize(self.last_seen.len().max(count), now);
         self.last_seen[..count].fill(now);
         self.last_seen.retain(|last| now.since(*last) <= margin);
-        self.last_seen.len()
     }
 
-    /// Within what time all expected replicas have reported. `None` if there is none, or one is
-    /// gone.
-    pub(super) fn reported_within(&self, seen: &Replication) -> Option<Duration> {
-        let lag = seen.online.iter().map(|(_, lag)| *lag).max().filter(|_| self.are_all(seen))?;
+    /// Within what time all expected replicas have reported. `None` if there is none, if one is
+    /// gone, or if they are fewer than are `known` to exist.
+    pub(super) fn reported_within(&self, seen: &Replication, known: usize) -> Option<Duration> {
+        let are_all = self.are_all(seen) && seen.online.len() >= known;
+        let lag = seen.online.iter().map(|(_, lag)| *lag).max().filter(|_| are_all)?;
         Some(Duration::from_secs(lag.saturating_add(1)))
     }
 
@@ -115,7 +110,7 @@ mod tests {
             info += &format!("slave{number}:ip=127.0.0.1,port=1,{line}\r\n");
         }
         let seen = Replication::read(&format!("{info}master_repl_offset:{offset}\r\n"));
-        replicas.expected(&seen, Timestamp::ORIGIN + Duration::from_secs(second), MARGIN);
+        replicas.count(&seen, Timestamp::ORIGIN + Duration::from_secs(second), MARGIN);
         replicas.confirm(&seen, offset)
     }
 

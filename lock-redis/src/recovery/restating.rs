@@ -4,18 +4,18 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use leasehold::{Extension, Result};
+use leasehold::{LeaseId, Result};
 
 use super::{
     leases::Restated,
     memory::Memory,
-    note::{self, Claim},
+    note::{Claim, Note, State},
     roll::{Call, RollCall},
 };
 use crate::{
     connection::{Connection, Epoch, who},
     error::has_moved,
-    reply,
+    reply::{self, Restored},
     scripts::Op,
 };
 
@@ -27,7 +27,7 @@ const RESTATING: usize = 32;
 const AFTER_ITS_RELEASE: Duration = Duration::from_secs(1);
 
 impl RollCall {
-    /// Restates the leases of this process, and only then reports it as present.
+    /// Has this process awaited, restates its leases, and only then reports it as present.
     pub(super) async fn report(
         &self,
         connection: &Connection,
@@ -35,49 +35,57 @@ impl RollCall {
         memory: &mut Memory,
         call: Call,
     ) -> Result<()> {
-        let restated =
-            self.process.leases.restated(self.number, self.runtime.now(), !epoch.is_settled());
+        let leases = &self.process.leases;
+        if !epoch.has_answer() && leases.has_leases(self.number, self.runtime.now()) {
+            self.call(connection, epoch, memory, Call::Restating).await?;
+            if memory.revoked.has_unread() {
+                self.copy(connection, memory, &[]).await?;
+            }
+        }
+        let restated = leases.restated(self.number, self.runtime.now(), !epoch.is_settled());
         let chunks = restated.chunks(at_once(connection));
         let each: Vec<_> = chunks.map(|some| self.restate_own(connection, epoch, some)).collect();
-        futures::stream::iter(each).buffered(RESTATING).try_collect::<()>().await?;
+        let mut answers = futures::stream::iter(each).buffered(RESTATING);
+        while let Some(late) = answers.try_next().await? {
+            memory.late.extend(late);
+        }
         self.call(connection, epoch, memory, call).await?;
         epoch.settle();
         Ok(())
     }
 
+    /// Returns the leases that came [late](Restored::Late).
     async fn restate_own(
         &self,
         connection: &Connection,
         epoch: &Epoch,
         some: &[Restated],
-    ) -> Result<()> {
+    ) -> Result<Vec<LeaseId>> {
         let claims: Vec<_> = some.iter().map(|lease| (&lease.claim, lease.state)).collect();
-        let stand = restate(connection, epoch, &claims).await?;
-        if stand.is_empty() {
-            return Ok(());
+        let (answers, mut late) = (restate(connection, epoch, &claims).await?, Vec::new());
+        if answers.is_empty() {
+            return Ok(late);
         }
         let (leases, now) = (&self.process.leases, self.runtime.now());
-        for (lease, stands) in some.iter().zip(stand).filter(|(lease, _)| lease.state == '-') {
-            match stands {
-                // It was released during this call, which may have arrived later and restored it.
-                Ok(Extension::Extended) if !leases.has(lease.id, now) => {
-                    self.take_back(connection, lease);
-                }
-                Ok(Extension::Extended) => {}
+        for (lease, answer) in some.iter().zip(answers).filter(|it| it.0.state == State::Held) {
+            match answer {
                 // Another lease has taken its place, or it could not be restored.
-                Ok(Extension::Lost) | Err(_) => {
+                Ok(Restored::No) | Err(_) => {
                     tracing::warn!(
                         record = lease.claim.key,
                         "a lease can't be restated: its key was granted again, or revoked"
                     );
-                    leases.lost(lease.id);
-                    self.process.revocations.notify_revoked(lease.id);
+                    self.process.lose(lease.id);
                 }
+                // It was released during this call, which may have arrived later and restored it.
+                Ok(_) if !leases.has(lease.id, now) => self.take_back(connection, lease),
+                Ok(Restored::Late) => late.push(lease.id),
+                Ok(Restored::Yes) => {}
             }
         }
         leases.are_there(epoch, some);
         epoch.restate(some.len());
-        Ok(())
+        Ok(late)
     }
 
     /// Releases a lease that nobody holds, after its own release was answered.
@@ -102,7 +110,7 @@ impl RollCall {
         if !epoch.has_releases() {
             let releases = self.process.leases.releases(self.number, self.runtime.now());
             let in_flight = RESTATED_AT_ONCE / at_once(connection);
-            restate_all(connection, &epoch, &releases, 'x', in_flight).await?;
+            restate_all(connection, &epoch, &releases, State::Released, in_flight).await?;
             epoch.got_releases();
         }
         Ok(())
@@ -117,12 +125,15 @@ impl RollCall {
     ) -> Result<()> {
         let epoch = connection.epoch();
         loop {
+            let absent = std::mem::take(&mut memory.absent);
+            let names: Vec<_> = absent.keys().cloned().collect();
+            while !names.is_empty() && self.copy(connection, memory, &names).await? {}
             // The time of the answer is the earliest possible, so no lease ends too soon.
             let now = epoch.last_answer().at;
-            for (name, text) in std::mem::take(&mut memory.absent) {
-                let Some((number, claims)) = note::read(&text, now) else { continue };
+            for (name, text) in absent {
+                let Some((number, claims)) = claims_of(memory, &name, &text, now) else { continue };
                 let (server, process) = (connection.address().to_string(), who(&name));
-                match restate_all(connection, &epoch, &claims, '-', RESTATING).await {
+                match restate_all(connection, &epoch, &claims, State::Held, RESTATING).await {
                     Ok(()) => {
                         let leases = claims.len();
                         tracing::info!(server, %process, leases, "restated for an absent process");
@@ -139,6 +150,22 @@ impl RollCall {
     }
 }
 
+/// The number of a note, and the leases to restate for it at `now` on the server's clock. `None` if
+/// they are not known: pieces are missing, and the leases may still last.
+fn claims_of(memory: &Memory, name: &str, text: &str, now: u64) -> Option<(u64, Vec<Claim>)> {
+    let (note, copy) = (Note::read(text)?, memory.copies.pieces(name)?);
+    let mut claims = match note.pieces.clone() {
+        Some(numbers) if copy.has_all(&numbers) => {
+            let pieces = copy.from(*numbers.start()).take_while(|it| numbers.contains(&it.0));
+            note.claims(pieces.map(|(_, text)| text), now)?
+        }
+        Some(_) => note.is_over(now).then(Vec::new)?,
+        None => note.claims(std::iter::empty(), now)?,
+    };
+    claims.retain(|claim| !memory.revoked.contains(claim.id()));
+    Some((note.number, claims))
+}
+
 fn at_once(connection: &Connection) -> usize {
     if connection.is_in_cluster() { 1 } else { RESTATED_AT_ONCE }
 }
@@ -148,7 +175,7 @@ async fn restate_all(
     connection: &Connection,
     epoch: &Epoch,
     claims: &[Claim],
-    state: char,
+    state: State,
     in_flight: usize,
 ) -> Result<()> {
     let claims: Vec<_> = claims.iter().map(|claim| (claim, state)).collect();
@@ -157,7 +184,9 @@ async fn restate_all(
     let mut answers = futures::stream::iter(each).buffered(in_flight.min(RESTATING));
     while let Some(answers) = answers.try_next().await? {
         // A release that fails on its key leaves only that key taken.
-        if let Some(error) = answers.into_iter().find_map(Result::err).filter(|_| state != 'x') {
+        if let Some(error) =
+            answers.into_iter().find_map(Result::err).filter(|_| state != State::Released)
+        {
             return Err(error);
         }
     }
@@ -168,14 +197,16 @@ async fn restate_all(
 async fn restate(
     connection: &Connection,
     epoch: &Epoch,
-    some: &[(&Claim, char)],
-) -> Result<Vec<Result<Extension>>> {
+    some: &[(&Claim, State)],
+) -> Result<Vec<Result<Restored>>> {
     let keys: Vec<_> = some.iter().map(|(claim, _)| claim.key.as_str()).collect();
     let words: Vec<_> = some.iter().flat_map(|(claim, state)| claim.args(*state)).collect();
-    let words = words.iter().map(String::as_str).chain([epoch.mark()]);
+    let since = epoch.last_answer().since.to_string();
+    let open = if epoch.is_open() { "1" } else { "" };
+    let words = words.iter().map(String::as_str).chain([&since, open, epoch.mark()]);
     let args: Vec<_> = words.map(str::as_bytes).collect();
     match connection.run(Op::RestateLeases, &keys, &args).await {
-        Ok(answer) => Ok(reply::extended(&answer, keys.len())?.1),
+        Ok(answer) => reply::restated(&answer, keys.len()),
         Err(error) if has_moved(&error) => Ok(Vec::new()),
         Err(error) => Err(error),
     }

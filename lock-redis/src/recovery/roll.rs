@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Effect, Error, Holder, Result, Runtime, Timestamp, timeout_at};
+use leasehold::{Effect, Error, Holder, LeaseId, Result, Runtime, Timestamp, timeout_at};
 use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 
 use super::{
@@ -42,6 +42,9 @@ pub(super) enum Call {
     Update,
     /// A caller is about to receive a lease with this ttl.
     Grant(Duration),
+    /// The first call in an epoch of a process that has leases to restate. It is awaited until its
+    /// next call.
+    Restating,
 }
 
 /// The roll call at one server. Without quarantine it does nothing.
@@ -78,10 +81,18 @@ pub(crate) struct RollCall {
     pub(super) listed: AtomicU64,
     /// Whether the last call left this process unlisted, on a server without replicas.
     pub(super) unlisted: AtomicBool,
+    /// The leases whose holders wait for the next note.
+    to_note: std::sync::Mutex<Vec<LeaseId>>,
+    /// Until when an older version of this library may use the server, in ns of the local clock.
+    pub(super) older_versions_until: AtomicU64,
     /// What is remembered between calls. Its lock allows one call at a time.
     memory: Mutex<Memory>,
     pub(super) grants: watch::Sender<Grants>,
-    pub(super) list_is_stuck: Arc<Notify>,
+    /// Notified when the next heartbeat can't wait.
+    beat_is_due: Arc<Notify>,
+    /// Whether the list needs a name in another slot of the Cluster, because the migration of its
+    /// slot does not end.
+    pub(super) list_is_stuck: AtomicBool,
 }
 
 impl RollCall {
@@ -104,7 +115,7 @@ impl RollCall {
             number,
             epoch: std::sync::Mutex::new(Arc::new(epoch)),
             keyspace: std::sync::Mutex::new(config.keyspace()?),
-            name: format!("{} {}", &id[..8], Holder::this_process().encode()),
+            name: format!("{} {}", &id[..16], Holder::this_process().encode()),
             grace: whole.map(|whole| if config.full_quarantine { whole } else { GRACE }),
             margin: config.quarantine_margin.max(LISTED_LONGER),
             older: whole.unwrap_or_default(),
@@ -119,9 +130,12 @@ impl RollCall {
             runtime,
             listed: AtomicU64::new(0),
             unlisted: AtomicBool::new(false),
+            to_note: std::sync::Mutex::default(),
+            older_versions_until: AtomicU64::new(0),
             memory: Mutex::default(),
             grants: watch::Sender::new(if whole.is_some() { Grants::Soon } else { Grants::All }),
-            list_is_stuck: Arc::default(),
+            beat_is_due: Arc::default(),
+            list_is_stuck: AtomicBool::new(false),
         })
     }
 
@@ -137,10 +151,19 @@ impl RollCall {
         *keyspace = keyspace.on_node(number);
     }
 
-    /// Receives a notification when the list needs a name in another slot of the Cluster, because
-    /// the migration of its slot does not end.
-    pub(crate) fn list_is_stuck(&self) -> Arc<Notify> {
-        Arc::clone(&self.list_is_stuck)
+    /// Receives a notification when the next heartbeat can't wait.
+    pub(crate) fn beat_is_due(&self) -> Arc<Notify> {
+        Arc::clone(&self.beat_is_due)
+    }
+
+    /// Makes the next heartbeat come at once.
+    pub(crate) fn call_soon(&self) {
+        self.beat_is_due.notify_one();
+    }
+
+    /// Whether the list needs a name in another slot of the Cluster. True only once for each need.
+    pub(crate) fn take_list_is_stuck(&self) -> bool {
+        self.list_is_stuck.swap(false, Ordering::Relaxed)
     }
 
     /// How long the quarantine of a new epoch lasts at least. `None` without quarantine.
@@ -158,6 +181,10 @@ impl RollCall {
         let mut current = self.epoch.lock().unwrap_or_else(PoisonError::into_inner);
         self.process.leases.leave(self.number, &current);
         *current = Arc::new(epoch);
+    }
+
+    pub(super) fn to_note(&self) -> std::sync::MutexGuard<'_, Vec<LeaseId>> {
+        self.to_note.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until no other call is made, and returns what is remembered between calls.
@@ -178,7 +205,8 @@ impl RollCall {
             self.call_or_restate(connection, &mut memory, Call::Heartbeat).await?;
         }
         drop(memory);
-        self.restate_releases(connection).await
+        self.restate_releases(connection).await?;
+        self.complete_copies(connection).await
     }
 
     /// Called when the Sentinels were just asked where the primary is, which vouches for it too.

@@ -39,6 +39,17 @@ pub(crate) trait Majority: Send + Sync {
     async fn vouch_for(&self, _primary: &ConnectionAddr, _address: &Address) -> Option<Timestamp> {
         None
     }
+
+    /// How many replicas they know, if they keep count. Fewer can't vouch for a primary: another
+    /// one may have taken over.
+    fn replicas(&self) -> usize {
+        0
+    }
+
+    /// The number of the latest failover, if they number them.
+    fn failover(&self) -> Option<u64> {
+        None
+    }
 }
 
 impl std::fmt::Debug for dyn Majority {
@@ -71,7 +82,8 @@ impl Trust {
             mark: mark.to_owned(),
             primary: primary.clone(),
             setup,
-            has_replicas: false,
+            // A primary that is cut off has lost its replicas, and can't tell that it had any.
+            has_replicas: setup == Setup::Sentinels,
             replica_seen: sent,
             replicas: Replicas::default(),
             vouched: None,
@@ -101,16 +113,18 @@ impl Trust {
         self.has_replicas.then(|| self.contact + DOUBT)
     }
 
-    /// Records a roll call whose note covers these leases. Returns what is confirmed by now.
+    /// Records a roll call. `covers`: the leases in its note, if it has looked at all of them.
+    /// `known`: how many replicas the majority knows. Returns what is confirmed by now.
     pub(super) fn called(
         &mut self,
         seen: &Replication,
-        covers: Vec<Covered>,
+        covers: Option<Vec<Covered>>,
+        known: usize,
         [sent, now]: [Timestamp; 2],
         margin: Duration,
     ) -> Option<Vec<Covered>> {
-        let expected = self.replicas.expected(seen, now, margin);
-        if let Some(lag) = self.replicas.reported_within(seen) {
+        self.replicas.count(seen, now, margin);
+        if let Some(lag) = self.replicas.reported_within(seen, known) {
             self.vouch(sent.before(lag));
         }
         let counts = self.accepted(sent, now);
@@ -121,7 +135,7 @@ impl Trust {
             self.has_replicas = false;
         }
         // Without a replica left to confirm it, a note is as good as the primary that has it.
-        let confirmed = self.has_replicas.then(|| self.replicas.confirm(seen, covers));
-        confirmed.flatten().filter(|_| expected > 0 || counts)
+        let covers = covers.filter(|_| self.has_replicas)?;
+        self.replicas.confirm(seen, covers).filter(|_| counts)
     }
 }

@@ -81,7 +81,7 @@ for _, r in ipairs(rs) do
 end
 
 local doubt = distrust(rs, want.mark, ARGV[6] or '')
-if doubt == 'EPOCH' then return finish({6}) end
+if doubt == 'EPOCH' or not (doubt or ensure_floor(want.mark)) then return finish({6}) end
 if doubt then
   for _, r in ipairs(rs) do
     if not fits(r, want) then return in_the_way(r, {2, now}, 0) end

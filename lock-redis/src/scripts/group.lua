@@ -39,7 +39,7 @@ for i = 1, #KEYS do
       ttl = gap and sub(terms, 1, gap - 1) or terms
     end
     word = word + 2
-    if v == false then floor = floor or redis.call('GET', FLOOR) or '' end
+    if v == false then floor = floor or redis.call('GET', FLOOR) or 'none' end
     -- Free, and known to this epoch.
     if v == false and floor < now or v and find(v, released, 49, true) == 49 and find(v, head, 1, true) == 1 and byte(v, 131) ~= 45
       and sub(v, 32, 47) < now and not find(v, sub(claim, 1, 16), 83, true) then
@@ -63,8 +63,8 @@ for i = 1, #KEYS do
   end
   -- The floor is raised once for all releases.
   if i == releases and greatest then
-    floor = redis.call('SET', FLOOR, greatest, 'GET'{{in_use}}) or ''
-    if floor > greatest then redis.call('SET', FLOOR, floor{{in_use}}) else floor = greatest end
+    floor = redis.call('SET', FLOOR, greatest, 'GET'{{if_there}}{{in_use}})
+    if floor and floor > greatest then redis.call('SET', FLOOR, floor{{in_use}}) else floor = floor and greatest end
   end
 end
 return reply

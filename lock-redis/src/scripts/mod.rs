@@ -11,8 +11,8 @@ use std::{panic::UnwindSafe, sync::LazyLock, time::Duration};
 
 use redis::Script as Hashed;
 
-/// Names the token floor, which is one for all keys.
-const NAMES: &str = "local FLOOR = '{{prefix}}:floor'\n";
+/// Names the token floor, which is one for all keys, and the epoch.
+const NAMES: &str = "local FLOOR, LIFE = '{{prefix}}:floor', '{{prefix}}:life'\n";
 
 /// The same for a Cluster, where each slot has a floor. There a script can use only one lock key,
 /// and its call declares every name that belongs to this key: the record first, the floor last.
@@ -20,6 +20,9 @@ const NAMES: &str = "local FLOOR = '{{prefix}}:floor'\n";
 /// exception. It declares no name, and has its records, and then their floors, in `ARGV`.
 const NAMES_IN_CLUSTER: &str =
     "local FLOOR, KEYS = KEYS[#KEYS], #KEYS > 0 and {KEYS[1]} or {unpack(ARGV, 1, #ARGV / 2)}\n";
+
+/// In a Cluster, a script that may make a floor gets the name of the epoch as its last argument.
+const LIFE_IN_CLUSTER: &str = "local LIFE = table.remove(ARGV)\n";
 
 /// How many waiters one script grants a key to at most, so that it does not block the server for
 /// long.
@@ -45,8 +48,8 @@ pub(crate) const VOUCHED_FOR: Duration = Duration::from_secs(3);
 /// After this long without contact, a process gives up the leases that no confirmed note covers.
 pub(crate) const DOUBT: Duration = Duration::from_secs(4);
 
-/// A note covers the renewals of a lease in advance, up to this ttl. A longer lease is noted each
-/// time, before its holder relies on it.
+/// A note covers the renewals of a lease in advance, up to this ttl. A longer lease is noted with
+/// each grant and renewal, before its holder relies on it.
 pub(crate) const NOTED_AHEAD: Duration = Duration::from_secs(60);
 
 /// The text of the `.lua` files. First the shared parts, in the order in which they build on each
@@ -78,6 +81,7 @@ mod part {
     pub(super) const RAISE: &str = include_str!("raise.lua");
     pub(super) const TRIAL: &str = include_str!("trial.lua");
     pub(super) const ROLL: &str = concat!(include_str!("notes.lua"), include_str!("roll.lua"));
+    pub(super) const PIECES: &str = include_str!("pieces.lua");
     pub(super) const RESTATE: &str =
         concat!(include_str!("narrow.lua"), include_str!("restate.lua"));
     pub(super) const GROUP: &str = include_str!("group.lua");
@@ -113,6 +117,8 @@ pub(crate) enum Op {
     /// Updates the server's list of processes that may hold leases. After a restart, the server
     /// waits for them before it grants new leases.
     RollCall,
+    /// Reads the notes of other processes, as far as they have changed.
+    ReadPieces,
     /// Stores leases and releases again, after the server may have lost them.
     RestateLeases,
     /// Any number of releases, and of exclusive acquires of one key each. Each is decided for
@@ -128,7 +134,12 @@ impl Op {
     /// one. In a Cluster, the call must then also declare the other names that belong to the same
     /// lock key.
     pub(crate) const fn takes_records(self) -> bool {
-        !matches!(self, Self::Probe | Self::Fenced | Self::RollCall)
+        !matches!(self, Self::Probe | Self::Fenced | Self::RollCall | Self::ReadPieces)
+    }
+
+    /// Whether the script may make the token floor, for which it reads whether the epoch is open.
+    pub(crate) const fn reads_epoch(self) -> bool {
+        matches!(self, Self::Acquire | Self::Resume | Self::Group)
     }
 }
 
@@ -138,6 +149,8 @@ enum Flags {
     /// No flag: when memory is short, the server refuses the whole script, so that no grant is half
     /// written.
     DenyOom,
+    /// As `DenyOom`, and in a Cluster the script may use keys of all slots of a server.
+    DenyOomAndCrossSlot,
     /// The script runs even when memory is short, since it needs almost none to end or keep a
     /// lease. Scripts that only read have this flag too, and not `no-writes`: with that flag, a
     /// replica would answer them from its own data.
@@ -151,6 +164,7 @@ impl Flags {
     const fn header(self) -> &'static str {
         match self {
             Self::DenyOom => "#!lua\n",
+            Self::DenyOomAndCrossSlot => "#!lua flags=allow-cross-slot-keys\n",
             Self::AllowOom => "#!lua flags=allow-oom\n",
             Self::AllowOomAndCrossSlot => "#!lua flags=allow-oom,allow-cross-slot-keys\n",
         }
@@ -168,7 +182,9 @@ impl Flags {
     fn first_write(self, plain: bool) -> String {
         let name = if plain { "'{{prefix}}:-'" } else { "KEYS[1] .. ':-'" };
         match self {
-            Self::DenyOom => format!("redis.call('SETRANGE', {name}, '0', '')\n"),
+            Self::DenyOom | Self::DenyOomAndCrossSlot => {
+                format!("redis.call('SETRANGE', {name}, '0', '')\n")
+            }
             Self::AllowOom | Self::AllowOomAndCrossSlot => format!("redis.call('DEL', {name})\n"),
         }
     }
@@ -208,6 +224,7 @@ impl Text {
         let linger = if settings.keeps_idle_records { keep } else { settings.tombstone_ttl };
         let source = template
             .replace("{{in_use}}", if dialect.pinned { "" } else { ", 'PX', '{{keep}}'" })
+            .replace("{{if_there}}", if settings.has_quarantine { ", 'XX'" } else { "" })
             .replace("{{pinned}}", &dialect.pinned.to_string())
             .replace("{{stored_mark}}", &dialect.stored_mark.to_string())
             .replace("{{linger}}", &linger.as_micros().div_ceil(1_000).to_string())
@@ -243,6 +260,8 @@ pub(crate) struct Settings {
     pub(crate) plain: bool,
     /// Whether the server is a node of a Cluster.
     pub(crate) cluster: bool,
+    /// Whether the client follows the server's epochs.
+    pub(crate) has_quarantine: bool,
     /// Replaces the part that reads the server's clock. Tests use it to set the time.
     pub(crate) clock: Option<String>,
 }
@@ -276,6 +295,7 @@ pub(crate) struct Scripts {
     fenced: Script,
     try_commands: Script,
     roll_call: Script,
+    read_pieces: Script,
     restate_leases: Script,
     group: Script,
 }
@@ -300,10 +320,17 @@ impl Scripts {
         };
         // The shared parts of scripts that can grant a key to its waiters.
         let to_grant = [QUEUE, SERVER, EPOCH];
+        // For the scripts that read the epoch, whose name has another slot than their key.
+        let granting = |parts: &[&str]| match settings.cluster {
+            true => {
+                script(Flags::DenyOomAndCrossSlot, &[&[LIFE_IN_CLUSTER, names], parts].concat())
+            }
+            false => script(DenyOom, &[&[names], parts].concat()),
+        };
         let scripts = Self {
             dialect,
             sweep: script(AllowOomAndCrossSlot, &[names, clock, RECORD, LEASE, part::SWEEP]),
-            acquire: on_records(DenyOom, &to_grant, part::ACQUIRE),
+            acquire: granting(&[clock, RECORD, LEASE, QUEUE, SERVER, EPOCH, part::ACQUIRE]),
             extend: on_records(AllowOom, &[], part::EXTEND),
             release: on_records(AllowOom, &to_grant, part::RELEASE),
             inspect: on_records(AllowOom, &[QUEUE], part::INSPECT),
@@ -313,17 +340,21 @@ impl Scripts {
             ),
             revoke: on_records(AllowOom, &to_grant, part::REVOKE),
             downgrade: on_records(DenyOom, &to_grant, part::DOWNGRADE),
-            resume: on_records(DenyOom, &to_grant, part::RESUME),
+            resume: granting(&[clock, RECORD, LEASE, QUEUE, SERVER, EPOCH, part::RESUME]),
             raise_token: script(AllowOom, &[names, clock, part::RAISE]),
-            group: script(DenyOom, &[names, clock, &group()]),
+            group: granting(&[clock, &group()]),
             probe: script(DenyOom, &[clock, part::PROBE]),
             fenced: script(DenyOom, &[clock, part::FENCED]),
             try_commands: script(AllowOom, &[part::TRIAL]),
             roll_call: script(AllowOom, &[clock, SERVER, part::LIFETIME, part::ROLL]),
+            read_pieces: script(AllowOom, &[part::PIECES]),
             restate_leases: on_records(AllowOom, &[], part::RESTATE),
         };
-        let scripts =
-            if settings.plain { scripts.on_plain_keys([names, clock], script) } else { scripts };
+        let scripts = if settings.plain {
+            scripts.on_plain_keys([names, clock], script, granting)
+        } else {
+            scripts
+        };
         // These are the longest, and the first lock would make them within its deadline. A quorum
         // would do so for one server after the other.
         for op in [Op::Acquire, Op::Group] {
@@ -348,6 +379,7 @@ impl Scripts {
             Op::Fenced => &self.fenced,
             Op::TryCommands => &self.try_commands,
             Op::RollCall => &self.roll_call,
+            Op::ReadPieces => &self.read_pieces,
             Op::RestateLeases => &self.restate_leases,
             Op::Group => &self.group,
         }

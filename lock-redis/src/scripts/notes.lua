@@ -1,15 +1,23 @@
 -- Notes: what each listed process holds, so that others can restate it if that process is absent.
 -- KEYS: 4 a hash, process to note; 5 a sorted set, process to the latest end that any entry of it
 -- had. A note stays that long, also an empty one: it outranks the copies that others remember.
--- A note begins with the line `n1 <written> <setup> <number> <rest> <kind>`; see `note.rs`.
-local notes, noted = KEYS[4], KEYS[5]
+-- A note begins with the line `n1 <written> <setup> <number> <rest> <kind>`; see `note.rs`. If its kind ends in `<first>x<last>`, its
+-- leases are in these pieces: the fields `<id of the process> <number>` of the same hash. The field `<id>` says from which to which
+-- the server has. KEYS: 6 a sorted set, such an id, or `revoked <lease id>`, to its end.
+local notes, noted, lasting = KEYS[4], KEYS[5], KEYS[6]
 
 local function read_note(text)
-  local written, setup, number, rest, kind, leases =
-    string.match(text or '', '^n1 (%d+) (%w+) (%d+) (%d+) (%w+)\n()')
+  local written, setup, number, rest, kind, first, last, leases =
+    string.match(text or '', '^n1 (%d+) (%w+) (%d+) (%d+) (%a+)(%d*)x?(%d*)\n()')
   if not written then return nil end
-  return { text = text, written = tonumber(written), setup = setup, number = tonumber(number),
-    rest = tonumber(rest), kind = kind, empty = leases > #text }
+  first, last = tonumber(first), tonumber(last)
+  local has_pieces = last and first <= last
+  return { text = text, written = tonumber(written), setup = setup, number = tonumber(number), rest = tonumber(rest), kind = kind,
+    first = first, last = last, has_pieces = has_pieces, empty = leases > #text and not has_pieces }
+end
+
+local function id_of(process)
+  return string.match(process, '^%x*')
 end
 
 local function stored_note(process)
@@ -20,14 +28,44 @@ local function noted_until(process)
   return tonumber(redis.call('ZSCORE', noted, process) or 0)
 end
 
+-- Removes the pieces before `first`, and adds those of `more` that follow the last one. Returns the last one.
+local function update_pieces(id, first, more)
+  local before = redis.call('HGET', notes, id) or '1 0'
+  local from, to = string.match(before, '(%d+) (%d+)')
+  for n = from, math.min(to, first - 1) do redis.call('HDEL', notes, id .. ' ' .. n) end
+  from, to = math.max(from, first), math.max(to, first - 1)
+  while more and more[to + 1] do
+    to = to + 1
+    redis.call('HSET', notes, id .. ' ' .. to, more[to])
+  end
+  if first == math.huge then
+    redis.call('HDEL', notes, id)
+  elseif from .. ' ' .. to ~= before then
+    redis.call('HSET', notes, id, from .. ' ' .. to)
+  end
+  return to
+end
+
+local function drop_pieces(id)
+  update_pieces(id, math.huge)
+  redis.call('ZREM', lasting, id)
+end
+
 -- Stores a note, unless there is a later one. `ends`: until when its process is listed.
 local function store_note(process, note, ends)
   local stored = stored_note(process)
   if stored and stored.number > note.number then return false end
   ends = math.max(ends, noted_until(process))
-  if ends > tonumber(now) then
+  note.is_stored = ends > tonumber(now)
+  if note.is_stored then
+    ends = string.format('%d', ends)
     redis.call('HSET', notes, process, note.text)
-    redis.call('ZADD', noted, string.format('%d', ends), process)
+    redis.call('ZADD', noted, ends, process)
+    if note.has_pieces then
+      redis.call('ZADD', lasting, ends, id_of(process))
+    elseif stored and stored.has_pieces then
+      drop_pieces(id_of(process))
+    end
   end
   return true
 end
@@ -51,6 +89,10 @@ local function tidy_notes()
     redis.call('HDEL', notes, process)
     redis.call('ZREM', noted, process)
   end
+  for _, name in ipairs(redis.call('ZRANGEBYSCORE', lasting, '-inf', now, 'LIMIT', 0, 100)) do
+    if string.find(name, '^revoked ') then redis.call('ZREM', lasting, name) else drop_pieces(name) end
+  end
+  keep_in_use(lasting, '{{keep}}')
   keep_in_use(notes, '{{keep}}')
   keep_in_use(noted, '{{keep}}')
 end

@@ -89,7 +89,7 @@ local function save(r)
   local pinned = {{pinned}} and math.max(r.expiry, r.latest) > at
   -- The record may soon expire, or be evicted. A pinned floor is written in any case: it may have a time to live from before the server's policy changed.
   if {{pinned}} or (short and r.last > floor()) then
-    redis.call('SET', FLOOR, string.format('%016d', math.max(r.last, floor())){{in_use}})
+    redis.call('SET', FLOOR, string.format('%016d', math.max(r.last, floor())){{if_there}}{{in_use}})
   end
   -- With a time of grant, older versions would write their next lease in place, and keep the short time to live.
   if r.expiry <= at then r.granted = 0 end
@@ -125,10 +125,11 @@ local function is_gone(r, id)
   return was_released(r, id) or is_buried(r, id)
 end
 
--- Writes tombstones, which last for the tombstone ttl from `since` on. Ids that were given up without being the record's last released
--- one get one, so that late copies of their acquire are refused.
-local function bury(r, ids, since)
-  local key, ends = r.key .. ':t', since + {{tombstone}}
+-- Writes tombstones, which last until `ends`, or else for the tombstone ttl. Ids that were given up without being the record's last
+-- released one get one, so that late copies of their acquire are refused.
+local function bury(r, ids, ends)
+  local key = r.key .. ':t'
+  ends = ends or at + {{tombstone}}
   redis.call('ZREMRANGEBYSCORE', key, '-inf', now)
   for _, id in ipairs(ids) do redis.call('ZADD', key, string.format('%d', ends), id) end
   -- Another client may remember for longer.

@@ -16,10 +16,10 @@ for _, key in ipairs(KEYS) do
   end
   if not lease or lease.hold == 'r' then
     if released == 0 and (lease or was_released(r, id)) then released = 2 end
-    bury(r, {id}, at)
+    bury(r, {id})
   else
     released, freed = 1, true
-    if how ~= '0' then bury(r, {id}, at) end
+    if how ~= '0' then bury(r, {id}) end
     -- The clock may have stepped back since the grant.
     local ends = math.min(lease.granted, at) + tonumber(lease.hold)
     if ends > at and how ~= 'leave' then

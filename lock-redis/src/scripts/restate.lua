@@ -1,8 +1,9 @@
 -- KEYS: one record per lease. ARGV, three for each: its claim as in `acquire.lua`;
--- `<token> <left> <age> <state>`, in µs; its mode. Last the epoch's mark.
+-- `<token> <left> <age> <state>`, in µs; its mode. Last the epoch's `since`, 1 if it is known to be open, and its mark.
 -- The state: `-` held, `r` released under its minimum hold, `x` released, `u` its release has no
--- answer yet. Answers {now, …} with 1 done, 0 the lease is over, or the text of what failed.
-local mark = ARGV[#ARGV]
+-- answer yet. Answers {now, …} with 1 done, 2 done, but its key may have been granted without it, 0 the lease is over, or the text of
+-- what failed.
+local since, open, mark = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1', ARGV[#ARGV]
 
 -- Whether a shared lease stands beside the others. The server may still have some that were
 -- released, so it stands even beyond the limit, unless its place was granted in this epoch.
@@ -20,7 +21,7 @@ end
 
 -- A lease that the server knows gets the later of both ends, and the narrower of both modes. One
 -- that it has forgotten comes back, unless a newer one was granted since.
-local function hold(r, want, token)
+local function hold(r, want, token, is_held)
   local known = find(r, want.id)
   if known then
     if known.hold == 'r' and want.hold ~= 'r' then return 0 end
@@ -30,11 +31,14 @@ local function hold(r, want, token)
     if not known.permits then r.last = math.max(r.last, token) end
     if is_narrower(want, known) then narrow(r, want.id, find(r, want.id), want.permits) end
     r.dirty = true
-    return 1
+    return is_buried(r, 'late ' .. want.id) and 2 or 1
   end
   local beside = stands_beside(r, want, token)
   local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
   if over or (r.last > token and not beside) then return 0 end
+  -- Every token of this epoch is in its record, or under the floor. The tombstone is for a holder that does not get this answer.
+  local late = is_held and math.max(r.last, floor()) >= since
+  if late and open then bury(r, {'late ' .. want.id}, at + want.ttl) end
   if not beside and r.used > 0 then
     -- They were over before this one was granted.
     redis.call('DEL', r.key .. ':s', r.key .. ':x')
@@ -44,7 +48,7 @@ local function hold(r, want, token)
   want.mark = r.mark
   grant(r, want, token)
   r.last = last
-  return 1
+  return late and 2 or 1
 end
 
 -- A release ends its lease, and an exclusive one also the older leases that the server still has.
@@ -67,8 +71,8 @@ local function restate(i)
 
   local r = load(KEYS[i])
   expire(r)
-  local act = (state == 'x' or state == 'u') and release or hold
-  local answer = act(r, want, tonumber(token), state == 'x')
+  local answer = (state == 'x' or state == 'u') and release(r, want, tonumber(token), state == 'x')
+    or hold(r, want, tonumber(token), state == '-')
   if r.dirty then save(r) end
   return answer
 end

@@ -14,8 +14,9 @@ local mine = find(r, want.id)
 if mine and (mine.permits or mine.hold == 'r') or not mine and is_gone(r, want.id) then return finish({4}) end
 
 -- In a quarantine the old lease may be one that was resumed before, in writes that the server has lost.
-local doubt = distrust({r}, string.sub(ARGV[3], 7), ARGV[6])
-if doubt == 'EPOCH' then return finish({6}) end
+local mark = string.sub(ARGV[3], 7)
+local doubt = distrust({r}, mark, ARGV[6])
+if doubt == 'EPOCH' or not (doubt or ensure_floor(mark)) then return finish({6}) end
 if doubt then return finish({2, now, 3, doubt - at}) end
 
 if mine then
@@ -28,7 +29,7 @@ if not old or old.permits or old.hold == 'r' then return finish({2, now, 1, ''})
 -- The mark stays: by it the next acquire knows a queue from another epoch.
 want.mark = r.mark
 local token = mint({r})
-bury(r, {from}, at)
+bury(r, {from})
 grant(r, want, token)
 if r.count > 0 and r.expiry < old.expiry then nudge(r) end
 return finish({1, now, string.format('%d', token), want.ttl})

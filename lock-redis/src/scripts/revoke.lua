@@ -1,9 +1,10 @@
 -- KEYS: one lock key. ARGV: 1 epoch mark, 2 trust, 3 the channel for revocations; with `:keys` behind it, the one for
 -- revocations with their keys, which comes first. Removes every live lease,
--- minimum holds included; the next waiters are granted. Answers {now, ids…}.
-local r, reply = load(KEYS[1]), {now}
+-- minimum holds included; the next waiters are granted. Answers {for how many µs more they would have lasted, ids…}.
+local r = load(KEYS[1])
 expire(r)
-local ends, tombstones = math.max(r.expiry, r.latest), {}
+local ends, tombstones = math.max(r.expiry, r.latest, at), {}
+local reply = {ends - at}
 if alone(r) then
   reply[2] = r.id
   -- One that was released under its hold is given up, and stays so.
@@ -25,7 +26,7 @@ if #reply > 1 then
   end
   -- A holder may miss the message. Nobody must restate its lease for as long as it can believe in
   -- it, or its note names it.
-  bury(r, tombstones, ends + {{ahead}})
+  bury(r, tombstones, ends + {{ahead}} + {{tombstone}})
   if r.count > 0 and not distrust({r}, ARGV[1], ARGV[2]) then serve(r, ARGV[1]) end
 end
 if r.dirty then save(r) end

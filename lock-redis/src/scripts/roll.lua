@@ -2,8 +2,8 @@
 -- who were listed are awaited before anything new is granted. Both lists: the process, and until
 -- when it may hold something, in µs.
 -- KEYS: 1 this epoch, `<mark> <since> <until when it is closed, 0 if it grants>` (in a Cluster also
--- when that was written) or an operator's `open`; 2 who is here; 3 who is awaited; 4 and 5 see
--- `notes.lua`; 6 what older versions leave when they connect.
+-- when that was written) or an operator's `open`; 2 who is here; 3 who is awaited; 4 to 6 see
+-- `notes.lua`; 7 what older versions leave when they connect.
 -- ARGV:
 --  1 the mark
 --  2 since when the client knows this epoch; `new` if it comes, `back` if it comes from a later one,
@@ -18,10 +18,14 @@
 -- 11 its note from the number on; empty if it neither writes nor reads notes
 -- 12 the setup for that note; 13 the same if the server has replicas
 -- 14 a line `<number of the note> <process>` for each absent process whose leases it has restated
+-- 15 `restating` if it is to be awaited until its next call
+-- 16 a line `<µs> <lease id>` for each revocation that it brings
+-- 17 how many pieces of notes it brings, and three for each: process, number, text
 -- and three for each process that it remembers: name, for how long that may hold something, note.
 -- Answers {0} if this is another epoch, {1} if it began again since the client came, else {2, now,
 -- since, closed, listed until, awaited, others, 1 if it grants and has no replica, from when leases
--- may be extended (0: unknown), the notes to restate, `INFO replication`}.
+-- may be extended (0: unknown), the notes to restate, `INFO replication`, by turns a process whose pieces are wanted
+-- and the last one that the server has, when the last revocation came, 1 if it granted before this call}.
 local at, knows, name = tonumber(now), ARGV[2], ARGV[3]
 local life, here, awaited = KEYS[1], KEYS[2], KEYS[3]
 local replication = server_is(ARGV[1])
@@ -40,6 +44,7 @@ if {{cluster}} then
   redis.call('ZADD', here, 'inf', '-')
   redis.call('ZADD', awaited, 'inf', '-')
   redis.call('ZADD', noted, 'inf', '-')
+  redis.call('ZADD', lasting, 'inf', '-')
   redis.call('HSET', notes, '-', '')
 end
 
@@ -69,22 +74,52 @@ if not known or (knows == 'back' and closed == '0') then
   for i = 1, #listed, 2 do redis.call('ZADD', awaited, listed[i + 1], listed[i]) end
   clear(here)
   since, closed = now, now
+  -- After a flush no connection ends, so the others would notice it only with their next heartbeat.
+  redis.pcall('PUBLISH', '{{prefix}}:process:all', 'epoch')
 end
 
 local replicas = not string.find(replication, 'connected_slaves:0', 1, true)
 local own = read_note('n1 ' .. now .. ' ' .. ARGV[replicas and 13 or 12] .. ' ' .. ARGV[11])
-local absent = {}
+local absent, wanted, brought, was_open = {}, {}, {}, closed == '0'
+local remembered = 18 + 3 * ARGV[17]
+for i = 18, remembered - 1, 3 do
+  brought[ARGV[i]] = brought[ARGV[i]] or {}
+  brought[ARGV[i]][tonumber(ARGV[i + 1])] = ARGV[i + 2]
+end
 
--- Whom the client remembers, and this epoch does not know.
-for i = 15, (closed ~= '0' or knows == 'new') and #ARGV or 0, 3 do
+-- Stores the pieces that this call brings for a stored note, and asks for those that it still lacks.
+local function complete(process, note)
+  if note and note.has_pieces then
+    local last = update_pieces(id_of(process), note.first, brought[process])
+    if last < note.last then wanted[#wanted + 1], wanted[#wanted + 2] = process, last end
+  end
+  brought[process] = nil
+end
+
+local revoked = 0
+for left, id in string.gmatch(ARGV[16], '(%d+) (%x+)') do
+  revoked = revoked + redis.call('ZADD', lasting, 'NX', string.format('%d', at + left), 'revoked ' .. id)
+end
+if revoked > 0 then redis.call('HSET', notes, 'revoked', now) end
+
+-- Whom the client remembers, and this epoch does not know. After a restart each process brings much the same.
+local where = {}
+if not (closed ~= '0' or knows == 'new') then remembered = #ARGV + 1 end
+for _, key in ipairs(ARGV[remembered] and {awaited, here} or {}) do
+  for _, other in ipairs(redis.call('ZRANGE', key, 0, -1)) do where[other] = key end
+end
+for i = remembered, #ARGV, 3 do
   local other, ends, note = ARGV[i], at + ARGV[i + 1], read_note(ARGV[i + 2])
-  if not redis.call('ZSCORE', here, other) and (not note or store_note(other, note, ends)) then
+  local stored = note and where[other] == awaited and closed ~= '0' and stored_note(other)
+  local is_known = where[other] == here or (stored and stored.number >= note.number)
+  if not is_known and (not note or store_note(other, note, ends)) then
     if closed ~= '0' then
       redis.call('ZADD', awaited, 'GT', string.format('%d', ends), other)
     elseif own and note and note.kind == own.kind then
       -- Too late to await it. Its leases still come back on the keys that nobody has taken since.
       redis.call('ZADD', here, string.format('%d', ends), other)
       absent[#absent + 1], absent[#absent + 2] = other, note.text
+      complete(other, note)
     end
   end
 end
@@ -111,15 +146,21 @@ local alone = closed == '0' and not replicas
 local lasts = tonumber(alone and ARGV[5] or ARGV[6])
 local ends = lasts > 0 and at + lasts or 0
 if listed and listed ~= ARGV[4] then ends = math.max(ends, tonumber(listed)) end
-if own then store_note(name, own, math.max(ends, tonumber(ARGV[4]) or 0)) end
+if own and store_note(name, own, math.max(ends, tonumber(ARGV[4]) or 0)) and own.is_stored then complete(name, own) end
 ends = string.format('%d', ends)
-redis.call('ZREM', awaited, name)
-if ends == '0' then redis.call('ZREM', here, name) else redis.call('ZADD', here, ends, name) end
-if KEYS[6] and redis.call('GET', KEYS[6]) then redis.call('ZADD', here, string.format('%d', at + ARGV[9]), 'older') end
+if ARGV[15] == 'restating' and closed ~= '0' and not listed then
+  redis.call('ZADD', awaited, 'GT', ends, name)
+else
+  redis.call('ZREM', awaited, name)
+  if ends == '0' then redis.call('ZREM', here, name) else redis.call('ZADD', here, ends, name) end
+end
+if KEYS[7] and redis.call('GET', KEYS[7]) then redis.call('ZADD', here, string.format('%d', at + ARGV[9]), 'older') end
 
 redis.call('ZREMRANGEBYSCORE', here, '-inf', now)
 redis.call('ZREMRANGEBYSCORE', awaited, '-inf', now)
-local missing = list(awaited, -100)
+-- Most come back in the first second, and nothing is decided before it is over: a few stand for all.
+local early = at < since + {{grace}}
+local missing = list(awaited, early and -5 or 0)
 if #missing == 0 and at >= tonumber(closed) then closed = '0' end
 redis.call('SET', life, ARGV[1] .. ' ' .. since .. ' ' .. closed .. ({{cluster}} and ' ' .. now or ''){{in_use}})
 if {{stored_mark}} then redis.call('SET', '{{prefix}}:mark', ARGV[1]{{in_use}}) end
@@ -131,13 +172,15 @@ tidy_notes()
 local room = 512 * 1024
 
 -- Who has a note is awaited only until it can no longer rely on a lease that its note lacks.
-local extends = own and #missing < 198 and since + {{grace}}
+local extends = own and not (early and #missing == 10) and since + {{grace}}
 for i = 1, own and closed ~= '0' and #missing or 0, 2 do
   local note = note_for(missing[i], missing[i + 1])
   local served = note and served_until(note, tonumber(since))
   extends = extends and served and math.max(extends, served)
   if note then
-    local due = math.max(served + {{doubt}}, note.written + note.rest)
+    -- With pieces, `rest` is for those who don't have them all.
+    local due = math.max(served + {{doubt}}, note.has_pieces and 0 or note.written + note.rest)
+    if not early then complete(missing[i], note) end
     if at >= due and room > 0 and (note.empty or note.kind == own.kind) then
       absent[#absent + 1], absent[#absent + 2], room = missing[i], note.text, room - #note.text
     end
@@ -145,6 +188,7 @@ for i = 1, own and closed ~= '0' and #missing or 0, 2 do
     if at < due + {{doubt}} then missing[i + 1] = string.format('%d', math.min(due, missing[i + 1])) end
   end
 end
+for process in pairs(brought) do complete(process, stored_note(process)) end
 
 -- If not all notes fit, each caller gets other ones.
 local others = {}
@@ -159,4 +203,5 @@ for _, key in ipairs(ARGV[10] == 'all' and {awaited, here} or {}) do
     end
   end
 end
-return {2, now, since, closed, ends, missing, others, alone and 1 or 0, extends or 0, absent, replication}
+return {2, now, since, closed, ends, missing, others, alone and 1 or 0, extends or 0, absent, replication, wanted,
+  redis.call('HGET', notes, 'revoked') or '', was_open and 1 or 0}

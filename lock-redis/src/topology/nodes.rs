@@ -31,7 +31,7 @@ impl Nodes {
         let dialer = Arc::new(Dialer::new(config)?);
         if let Some(name) = primary {
             let first = hosts.first().cloned().ok_or_else(|| no_cluster(&hosts))?;
-            let sentinels = Sentinels::new(&dialer, &config.address_map, hosts, name);
+            let sentinels = Sentinels::new(&dialer, config, hosts, name);
             let connector = Connector::new(config, &dialer, process, first, sentinels)?;
             return connect(config, &dialer, process, &connector).await;
         }

@@ -12,7 +12,7 @@ use leasehold::{Effect, Error, Result, Timestamp, timeout_at};
 use redis::{ConnectionAddr, Value, aio::MultiplexedConnection};
 
 use crate::{
-    config::AddressMap,
+    config::{AddressMap, RedisConfig},
     connection::{Address, Connection, Dialer},
     error::{unavailable, unexpected_reply},
     info::ServerInfo,
@@ -24,6 +24,9 @@ use crate::{
 /// them tries to connect many times a second.
 const SHARED_FOR: Duration = Duration::from_millis(400);
 
+/// How long a search waits for further Sentinels if a majority has answered, but does not agree.
+const FOR_THE_REST: Duration = Duration::from_millis(200);
+
 /// The Sentinels that watch a primary and its replicas, and choose the next primary.
 pub(super) struct Sentinels {
     dialer: Arc<Dialer>,
@@ -31,6 +34,8 @@ pub(super) struct Sentinels {
     at: Vec<ConnectionAddr>,
     /// Their name for the primary.
     name: String,
+    /// How long an old primary may go on after a failover.
+    margin: Duration,
     known: Mutex<Known>,
     /// Locked during a search.
     searching: tokio::sync::Mutex<()>,
@@ -40,14 +45,25 @@ pub(super) struct Sentinels {
 struct Known {
     /// When the last search ended, and whether it found the primary.
     search: Option<(Timestamp, Result<()>)>,
-    /// The number of the latest failover that a Sentinel has reported.
-    failover: u64,
+    /// The answer with the latest failover, and when a Sentinel last knew of that failover.
+    latest: Option<(Answer, Timestamp)>,
+    /// How many replicas the Sentinels know. Each of them may be promoted.
+    replicas: usize,
     /// The primary that a majority has named last, and when they were asked.
     vouched: Option<(ConnectionAddr, Timestamp)>,
     /// The `down-after-milliseconds` in the last answer.
     down_after: Option<Duration>,
     /// The epoch mark of the primary that was connected last.
     primary: Option<String>,
+}
+
+/// What one Sentinel says.
+#[derive(Clone)]
+struct Answer {
+    /// The number of the last failover, and the primary's address after it.
+    failover: u64,
+    primary: ConnectionAddr,
+    replicas: usize,
 }
 
 #[async_trait]
@@ -107,67 +123,105 @@ impl Majority for Sentinels {
         self.resolve(address).await.ok()?;
         self.known().vouched.as_ref().filter(|(named, _)| named == primary).map(|(_, asked)| *asked)
     }
+
+    fn replicas(&self) -> usize {
+        self.known().replicas
+    }
+
+    fn failover(&self) -> Option<u64> {
+        self.known().latest.as_ref().map(|(latest, _)| latest.failover)
+    }
 }
 
 impl Sentinels {
     pub(super) fn new(
         dialer: &Arc<Dialer>,
-        address_map: &AddressMap,
+        config: &RedisConfig,
         at: Vec<ConnectionAddr>,
         name: String,
     ) -> Self {
-        let (dialer, address_map) = (Arc::clone(dialer), address_map.clone());
-        Self { dialer, address_map, at, name, known: Mutex::default(), searching: <_>::default() }
+        let (dialer, address_map) = (Arc::clone(dialer), config.address_map.clone());
+        let (known, searching) = Default::default();
+        Self { dialer, address_map, at, name, margin: config.quarantine_margin, known, searching }
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks all Sentinels at once, and waits for a majority. The answer with the latest failover
-    /// counts.
+    /// Asks the Sentinels where the primary is.
     async fn search(&self) -> Result<ConnectionAddr> {
         let asked = self.dialer.runtime.now();
-        let mut asking: FuturesUnordered<_> = self.at.iter().map(|at| self.ask(at)).collect();
-        let (mut answers, mut newest, mut failed) = (0, None::<(u64, ConnectionAddr)>, None);
-        while let Some(answer) = asking.next().await {
-            match answer {
-                Ok(answer) => {
-                    answers += 1;
-                    if newest.as_ref().is_none_or(|(failover, _)| answer.0 > *failover) {
-                        newest = Some(answer);
-                    }
-                }
-                // An error that lasts says what to change, whichever Sentinel is down.
-                Err(error) if failed.as_ref().is_none_or(Error::is_retryable) => {
-                    failed = Some(error);
-                }
-                Err(_) => {}
-            }
-            if answers * 2 > self.at.len() {
-                break;
-            }
+        let (answers, failed) = self.ask_all().await;
+        if let Some(primary) = self.learn(&answers, asked) {
+            return Ok(primary);
         }
-        // A minority may be cut off together with the old primary. It counts only if it knows of
-        // the latest failover.
-        let (enough, mut known) = (answers * 2 > self.at.len(), self.known());
-        if let Some((failover, address)) = newest.filter(|(it, _)| enough || *it >= known.failover)
-        {
-            if enough {
-                known.vouched = Some((address.clone(), asked));
-            }
-            known.failover = failover.max(known.failover);
-            return Ok(address);
-        }
-        let error = failed.unwrap_or_else(|| unavailable("too few answer"));
+        let error = failed.unwrap_or_else(|| unavailable("none knows of the latest failover"));
         let context = format!("can't ask the Sentinels for the primary `{}`", self.name);
         let error = error.with_effect(Effect::None).with_context(context);
         tracing::debug!(%error, "no Sentinel says where the primary is");
         Err(error)
     }
 
-    /// The number of the last failover, and the primary's address after it.
-    async fn ask(&self, at: &ConnectionAddr) -> Result<(u64, ConnectionAddr)> {
+    /// Asks all Sentinels at once, until a majority names the primary of the latest failover.
+    async fn ask_all(&self) -> (Vec<Answer>, Option<Error>) {
+        let runtime = &self.dialer.runtime;
+        let mut asking: FuturesUnordered<_> = self.at.iter().map(|at| self.ask(at)).collect();
+        let (mut answers, mut failed, mut until) = (Vec::new(), None, Timestamp::MAX);
+        while let Some(Some(answer)) = timeout_at(runtime.clock(), until, asking.next()).await {
+            match answer {
+                Ok(answer) => answers.push(answer),
+                // An error that lasts says what to change, whichever Sentinel is down.
+                Err(error) if failed.as_ref().is_none_or(Error::is_retryable) => {
+                    failed = Some(error);
+                }
+                Err(_) => {}
+            }
+            if newest(&answers).is_some_and(|it| self.most_name(&it.primary, &answers)) {
+                break;
+            }
+            if self.is_majority(answers.len()) {
+                until = until.min(runtime.now() + FOR_THE_REST);
+            }
+        }
+        (answers, failed)
+    }
+
+    const fn is_majority(&self, count: usize) -> bool {
+        count * 2 > self.at.len()
+    }
+
+    fn most_name(&self, primary: &ConnectionAddr, answers: &[Answer]) -> bool {
+        self.is_majority(answers.iter().filter(|answer| answer.primary == *primary).count())
+    }
+
+    /// Returns the primary after the latest failover, if these answers name it. Those that know
+    /// only an earlier one may be cut off with the old primary. They count if they are a majority,
+    /// and nobody has known the later one for the margin: the Sentinels were set up again.
+    fn learn(&self, answers: &[Answer], asked: Timestamp) -> Option<ConnectionAddr> {
+        let (newest, mut known) = (newest(answers)?, self.known());
+        let replicas = answers.iter().map(|answer| answer.replicas).max()?;
+        let at_least = if self.is_majority(answers.len()) { 0 } else { known.replicas };
+        known.replicas = replicas.max(at_least);
+        let is_named = self.most_name(&newest.primary, answers);
+        match &known.latest {
+            Some((latest, given))
+                if newest.failover < latest.failover
+                    && !(is_named && asked.since(*given) >= self.margin) =>
+            {
+                if newest.primary != latest.primary {
+                    return None;
+                }
+            }
+            _ => known.latest = Some((newest.clone(), asked)),
+        }
+        if is_named {
+            known.vouched = Some((newest.primary.clone(), asked));
+        }
+        Some(newest.primary.clone())
+    }
+
+    async fn ask(&self, at: &ConnectionAddr) -> Result<Answer> {
         let commands = ["MASTER", "GET-MASTER-ADDR-BY-NAME"].map(|what| {
             let mut command = redis::cmd("SENTINEL");
             command.arg(what).arg(&self.name);
@@ -186,6 +240,11 @@ impl Sentinels {
         let address = redis::from_redis_value_ref::<(String, u16)>(address).ok();
         let (failover, (host, port)) =
             failover.zip(address).ok_or_else(|| unexpected_reply(fields))?;
-        Ok((failover, self.address_map.announced(at, &host, port)))
+        let replicas = number("num-slaves").and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX);
+        Ok(Answer { failover, primary: self.address_map.announced(at, &host, port), replicas })
     }
+}
+
+fn newest(answers: &[Answer]) -> Option<&Answer> {
+    answers.iter().max_by_key(|answer| answer.failover)
 }

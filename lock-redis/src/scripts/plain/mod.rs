@@ -21,13 +21,11 @@ impl Scripts {
         self,
         [names, clock]: [&str; 2],
         script: impl Fn(Flags, &[&str]) -> Script,
+        granting: impl Fn(&[&str]) -> Script,
     ) -> Self {
         let allow_oom = |own| script(Flags::AllowOom, &[names, clock, VALUE, own]);
         Self {
-            acquire: script(
-                Flags::DenyOom,
-                &[names, clock, VALUE, part::SERVER, part::EPOCH, ACQUIRE],
-            ),
+            acquire: granting(&[clock, VALUE, part::SERVER, part::EPOCH, ACQUIRE]),
             extend: allow_oom(EXTEND),
             release: allow_oom(RELEASE),
             inspect: allow_oom(INSPECT),

@@ -1,7 +1,7 @@
 -- Called and answered as the `restate.lua` of records. A lease that the server has forgotten comes
 -- back, unless another library holds the key or a newer lease was granted since. Older leases were
 -- over before it was granted, so it replaces them, and its release ends them.
-local reply = {now}
+local reply, since, open = {now}, tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1'
 for i, key in ipairs(KEYS) do
   local id, hold, holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
   local token, left, age, state = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-])$')
@@ -12,7 +12,7 @@ for i, key in ipairs(KEYS) do
   local older = known and known ~= id and its_token < token
   if older then redis.call('DEL', key) end
   local free = (older or not seen[1]) and (seen[2] or '') <= token
-  local done = false
+  local done, late = false, seen[3] == 'l'
   if state == 'x' or state == 'u' then
     local live = known == id and its_state == '-'
     if live then redis.call('DEL', key) end
@@ -27,8 +27,10 @@ for i, key in ipairs(KEYS) do
     if known == id then redis.call('DEL', key) end
     done = redis.call('SET', key, value, 'NX', 'PX', left)
     if done and state == 'r' then redis.call('SET', gone, 'r', 'PX', left + millis({{tombstone}})) end
+    late = done and state == '-' and math.max(tonumber(seen[2] or 0), tonumber(floor()) or 0) >= since
+    if late and open then redis.call('SET', gone, 'l', 'PX', left) end
   end
   if done then keep_token(key, (seen[2] or '') > token and seen[2] or token, left) end
-  reply[i + 1] = done and 1 or 0
+  reply[i + 1] = done and (late and 2 or 1) or 0
 end
 return reply

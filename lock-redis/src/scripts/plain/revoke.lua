@@ -3,7 +3,7 @@ local key = KEYS[1]
 local value = redis.call('MGET', key)[1]
 local id, token = string.match(value or '', LEASE)
 if not id then
-  if redis.call('TYPE', key).ok == 'none' then return {now} end
+  if redis.call('TYPE', key).ok == 'none' then return {0} end
   return redis.error_reply('FOREIGN ' .. key)
 end
 local gone = beside(key) .. ':gone:' .. id
@@ -11,8 +11,9 @@ local gone = beside(key) .. ':gone:' .. id
 redis.call('GET', gone)
 -- Its holder may miss the message. Nobody must restate the lease for as long as it can believe in
 -- it, or its note names it.
-keep_token(key, string.format('%016d', token + 1), redis.call('PTTL', key) + millis({{ahead}}))
+local left = math.max(redis.call('PTTL', key), 0)
+keep_token(key, string.format('%016d', token + 1), left + millis({{ahead}}))
 redis.call('DEL', key)
 redis.call('SET', gone, 'r', 'PX', millis({{tombstone}}))
 redis.pcall('PUBLISH', ARGV[3], 'revoked ' .. id)
-return {now, id}
+return {left * 1000, id}

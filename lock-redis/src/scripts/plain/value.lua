@@ -1,6 +1,6 @@
 -- A plain key under a lease: `<id> <token> <granted> <hold> - <holder>`, times in µs; `r` stands for `-` once it was released under
 -- its minimum hold. Any other value is a lock of another library. Beside it, for as long as they matter: its last token, and ids that were
--- given up (`r`: released).
+-- given up (`r`: released), or restated late (`l`).
 local LEASE = '^(%x+) (%d+) (%d+) (%d+) ([r-]) (.*)$'
 local at = tonumber(now)
 -- The epoch mark of a client that asks for none.
@@ -29,7 +29,7 @@ end
 local function keep_token(key, token, left)
   if floor() < token then
     known_floor = token
-    redis.call('SET', FLOOR, token{{in_use}})
+    redis.call('SET', FLOOR, token{{if_there}}{{in_use}})
   end
   redis.call('SET', beside(key) .. ':plain', token, 'PX', math.max(left, math.min(millis(token - at), {{keep}})) + {{linger}})
 end

@@ -4,6 +4,8 @@
 mod doubt;
 mod drill;
 mod failover;
+mod late;
+mod notes;
 mod releases;
 mod restart;
 mod silent;

@@ -98,21 +98,6 @@ fn a_revoked_lease_is_not_restated_from_its_note() {
     admin.run(granted(&*admin.backend, &lease("k", 1)));
 }
 
-#[test]
-fn all_keys_wait_for_the_leases_that_a_note_has_no_room_for() {
-    let mut server = RedisServer::start();
-    let silent = Process::start(config(&server));
-    let many: Vec<_> = (0..400).map(|it| lease(&format!("{it:0>400}"), 60)).collect();
-    silent.run(futures::future::join_all(many.iter().map(|it| granted(&*silent.backend, it))));
-    silent.live(SECOND);
-    let note = server.command(&["HVALS", "lh:notes"]).list().remove(0).text();
-    assert!((128 * 1024..130 * 1024).contains(&note.len()), "{}", note.len());
-    server.restart_with_data();
-    let next = Process::start(config(&server));
-    let left = next.run(held(&*next.backend, &lease("free", 1))).retry_after.unwrap();
-    assert!(left > SECOND * 45, "{left:?}");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn short_holds_cost_no_notes() {
     let server = RedisServer::start();

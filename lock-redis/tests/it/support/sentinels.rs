@@ -30,22 +30,39 @@ struct Sentinel {
 }
 
 impl Sentinels {
-    /// Watches the primary that listens on this port, and waits until they know each other and the
-    /// replica.
-    pub fn watch(port: u16) -> Self {
+    /// Watches the primary that listens on this port, and waits until they know each other and so
+    /// many replicas.
+    pub fn watch(port: u16, replicas: usize) -> Self {
         let all = Self((0..3).map(|_| Sentinel::start(port)).collect());
         until("the Sentinels know each other", || {
             all.0.iter().all(|sentinel| {
                 let known = sentinel.primary();
-                known("num-slaves") == "1" && known("num-other-sentinels") == "2"
+                known("num-slaves") == replicas.to_string() && known("num-other-sentinels") == "2"
             })
         });
         all
     }
 
     pub fn url(&self) -> String {
-        let hosts: Vec<_> = self.0.iter().map(|it| format!("127.0.0.1:{}", it.port)).collect();
+        self.url_of(0..3)
+    }
+
+    /// The url that names only these.
+    pub fn url_of(&self, numbers: std::ops::Range<usize>) -> String {
+        let hosts: Vec<_> =
+            self.0[numbers].iter().map(|it| format!("127.0.0.1:{}", it.port)).collect();
         format!("redis+sentinel://{}/{NAME}", hosts.join(","))
+    }
+
+    /// Sends a command to one of them.
+    pub fn command(&self, number: usize, words: &[&str]) {
+        let answer = self.0[number].client().call(words).unwrap();
+        assert!(!matches!(answer, Reply::Error(_)), "{words:?}: {answer:?}");
+    }
+
+    /// Where one of them sees the primary.
+    pub fn port_at(&self, number: usize) -> u16 {
+        self.0[number].primary()("port").parse().unwrap()
     }
 
     /// Has a replica take over, though the primary is well.
@@ -77,7 +94,7 @@ impl Sentinels {
 
     /// Where the first one sees the primary.
     pub fn port(&self) -> u16 {
-        self.0[0].primary()("port").parse().unwrap()
+        self.port_at(0)
     }
 }
 
@@ -135,6 +152,6 @@ pub fn watched() -> (RedisServer, RedisServer, Sentinels) {
     let primary = RedisServer::start();
     let replica = RedisServer::replica_of(&primary);
     let port = primary.command(&["CONFIG", "GET", "port"]).list().remove(1).text();
-    let sentinels = Sentinels::watch(port.parse().unwrap());
+    let sentinels = Sentinels::watch(port.parse().unwrap(), 1);
     (primary, replica, sentinels)
 }

@@ -1,0 +1,153 @@
+//! A server that is flushed, and holders that come back slowly or too late.
+
+use std::sync::Arc;
+
+use futures::{executor::block_on, future::join_all};
+use leasehold::{ErrorKind, Extension, Locker, Loss, Release, TryAcquire};
+use leasehold_redis::PlainRedis;
+
+use super::*;
+use crate::support::{Relay, cluster::Cluster, eventually, server::until, shared};
+
+/// Tries for a held key until the server is open again, and then finds it held.
+async fn stays_held(backend: &dyn LockBackend, name: &str) {
+    eventually("the server opens", async || {
+        let tried = backend.try_acquire(&lease(name, 30)).await;
+        assert!(!matches!(tried, Ok(TryAcquire::Granted(_))), "two hold `{name}`");
+        matches!(backend.try_acquire(&lease("{k}free", 1)).await, Ok(TryAcquire::Granted(_)))
+    })
+    .await;
+    assert_eq!(held(backend, &lease(name, 30)).await.reason, ContentionReason::Lease);
+}
+
+/// The other process has come first, so it does not remember the holder yet.
+async fn outlives_a_flush(holder: &dyn LockBackend, other: &dyn LockBackend, flush: impl Fn()) {
+    let request = lease("{k}", 30);
+    granted(other, &lease("{k}other", 30)).await;
+    granted(holder, &request).await;
+    flush();
+    stays_held(other, "{k}").await;
+    assert_eq!(holder.release(request.key(), request.id()).await.unwrap(), Release::Released);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_held_key_is_granted_after_a_flush() {
+    for flush in [&["FLUSHALL"][..], &["FLUSHDB"], &["SWAPDB", "0", "1"]] {
+        let server = RedisServer::start();
+        let other = config(&server).connect().await.unwrap();
+        let holder = config(&server).connect().await.unwrap();
+        outlives_a_flush(&holder, &other, || drop(server.command(flush))).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_held_plain_key_is_granted_after_a_flush() {
+    let server = RedisServer::start();
+    let other = PlainRedis::connect(config(&server)).await.unwrap();
+    let holder = PlainRedis::connect(config(&server)).await.unwrap();
+    outlives_a_flush(&holder, &other, || drop(server.command(&["FLUSHALL"]))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_held_key_is_granted_after_a_flush_of_a_cluster() {
+    let cluster = Cluster::start(2, false);
+    let other = at(cluster.url()).connect().await.unwrap();
+    let holder = at(cluster.url()).connect().await.unwrap();
+    let flush = || cluster.nodes.iter().for_each(|node| drop(node.server.command(&["FLUSHALL"])));
+    outlives_a_flush(&holder, &other, flush).await;
+}
+
+/// To the new process the server looks unused, so it stays closed for only a second.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_that_starts_after_a_flush_gets_no_held_key() {
+    let server = RedisServer::start();
+    let holder = Locker::new(config(&server).connect().await.unwrap());
+    let guard = holder.acquire("{k}").await.unwrap();
+    until("it listens", || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty());
+    server.command(&["FLUSHALL"]);
+    stays_held(&config(&server).connect().await.unwrap(), "{k}").await;
+    guard.finish().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_is_awaited_while_it_restates() {
+    let mut server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let holder = at(relay.url()).connect().await.unwrap();
+    let all: Vec<_> = (0..13_000).map(|number| lease(&number.to_string(), 60)).collect();
+    for some in all.chunks(500) {
+        join_all(some.iter().map(|request| granted(&holder, request))).await;
+    }
+    server.kill();
+    server.start_again();
+    relay.delay(SECOND / 5);
+    until("it has begun to restate", || server.command(&["DBSIZE"]).int() > 100);
+    let next = config(&server).connect().await.unwrap();
+    opens(&next).await;
+    for request in all.iter().step_by(130) {
+        is_held(&next, request.key()).await;
+    }
+}
+
+/// The only process stands still with a lease, while the server restarts empty and opens. A new
+/// one does `meanwhile`, and leaves no record.
+fn comes_late(request: &AcquireRequest, meanwhile: impl Fn(&Process)) -> (RedisServer, Process) {
+    let mut server = RedisServer::start();
+    let late = Process::start(config(&server));
+    late.run(granted(&*late.backend, request));
+    server.restart_empty();
+    meanwhile(&Process::start(config(&server)));
+    server.command(&["DEL", "lh:{k}"]);
+    (server, late)
+}
+
+fn take_and_release(process: &Process) {
+    let request = lease("k", 30);
+    process.run(granted(&*process.backend, &request));
+    process.run(process.backend.release(request.key(), request.id())).unwrap();
+}
+
+#[test]
+fn a_late_holder_whose_key_was_granted_has_lost_its_lease_but_keeps_others_out() {
+    for request in [lease("k", 60), shared("k", 1, 0)] {
+        let (server, late) = comes_late(&request, take_and_release);
+        let (key, id) = (request.key(), request.id());
+        assert_eq!(late.run(late.backend.extend(key, id, request.ttl())).unwrap(), Extension::Lost);
+        let next = Process::start(config(&server));
+        next.run(is_held(&next.backend, "k"));
+        assert_eq!(late.run(late.backend.release(key, id)).unwrap(), Release::NotHeld);
+        next.run(granted(&*next.backend, &lease("k", 1)));
+    }
+}
+
+#[test]
+fn a_late_holder_keeps_its_lease_if_nothing_was_granted() {
+    let request = lease("k", 60);
+    let (_server, late) = comes_late(&request, |_only_connects| {});
+    let extended = late.run(late.backend.extend(request.key(), request.id(), request.ttl()));
+    assert_eq!(extended.unwrap(), Extension::Extended);
+}
+
+/// A witness has stored the lease again before its holder is back, but after the other grant.
+#[test]
+fn a_late_holder_is_notified_also_if_another_has_restated_for_it() {
+    for has_witness in [false, true] {
+        let mut server = RedisServer::start();
+        let late = Process::start(config(&server));
+        let guard = late.run(Locker::new(Arc::clone(&late.backend)).acquire("k")).unwrap();
+        let witness = has_witness.then(|| Process::start(config(&server)));
+        server.restart_empty();
+        take_and_release(&Process::start(config(&server)));
+        server.command(&["DEL", "lh:{k}"]);
+        if let Some(witness) = &witness {
+            until("it has restated", || {
+                witness.live(SECOND / 10);
+                server.command(&["EXISTS", "lh:{k}"]).int() == 1
+            });
+        }
+        assert_eq!(late.run(guard.lost()), Loss::Revoked);
+        assert_eq!(late.run(guard.finish()).unwrap_err().kind(), ErrorKind::LeaseLost);
+        let next = block_on(config(&server).connect()).unwrap();
+        block_on(granted(&next, &lease("k", 1)));
+    }
+}

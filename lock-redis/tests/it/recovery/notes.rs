@@ -1,0 +1,198 @@
+//! What notes cost, and that they have no limit. Bytes and commands are counted by the server.
+
+use futures::{executor::block_on, future::join_all};
+use leasehold::{AdminBackend as _, Locker};
+
+use super::*;
+use crate::support::{runtime, server::until};
+
+fn stat(server: &RedisServer, section: &str, name: &str) -> u64 {
+    server.info(section, name).unwrap().parse().unwrap()
+}
+
+fn replicated(server: &RedisServer) -> u64 {
+    stat(server, "replication", "master_repl_offset")
+}
+
+/// Processes that share one thread.
+async fn processes(server: &RedisServer, count: usize) -> Vec<RedisBackend> {
+    let (config, mut all) = (config(server), Vec::new());
+    for _ in 0..count {
+        all.push(config.clone().connect().await.unwrap());
+    }
+    all
+}
+
+async fn hold(backend: &RedisBackend, names: impl Iterator<Item = String>, seconds: u64) {
+    let requests: Vec<_> = names.map(|name| lease(&name, seconds)).collect();
+    for some in requests.chunks(500) {
+        join_all(some.iter().map(|request| granted(backend, request))).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_that_do_not_change_cost_the_same_however_many_they_are() {
+    for leases in [200, 2_000] {
+        let server = RedisServer::start();
+        let all = processes(&server, 20).await;
+        for (number, backend) in all.iter().enumerate() {
+            hold(backend, (0..leases).map(|it| format!("{number}:{it}")), 3_600).await;
+        }
+        // Two heartbeats, in which each has copied the notes of the others.
+        pass(&all[0], SECOND * 7).await;
+        let (began, before) =
+            (all[0].runtime().now(), stat(&server, "stats", "total_net_output_bytes"));
+        pass(&all[0], SECOND * 6).await;
+        let sent = stat(&server, "stats", "total_net_output_bytes") - before;
+        let rate = sent as f64 / all[0].runtime().now().since(began).as_secs_f64();
+        assert!(rate < 60_000.0, "{rate} bytes a second for {leases} leases each");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_lease_is_noted_first_in_few_bytes_however_many_are_held() {
+    let server = RedisServer::start();
+    let _replica = RedisServer::replica_of(&server);
+    let backend = config(&server).connect().await.unwrap();
+    let locker = Locker::new(backend.clone());
+    let mut guards = Vec::new();
+    for others in [0, 2_000] {
+        hold(&backend, (0..others).map(|it| format!("other:{it}")), 300).await;
+        let before = replicated(&server);
+        for number in 0..200 {
+            let key = format!("payment:{others}:{number}");
+            guards.push(locker.lock(&key).ttl(SECOND * 61).await.unwrap());
+            if number == 0 {
+                let notes = server.command(&["HVALS", "lh:notes"]).list();
+                assert!(notes.into_iter().any(|note| note.text().contains(&key)));
+            }
+        }
+        let each = (replicated(&server) - before) / 200;
+        assert!(each < 1_500, "{each} bytes beside {others} leases");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_note_shrinks_with_its_leases() {
+    let server = RedisServer::start();
+    let backend = config(&server).connect().await.unwrap();
+    let locker = Locker::new(backend.clone());
+    let take = async |key: String| locker.lock(key).ttl(SECOND * 300).await.unwrap();
+    let oldest = take("oldest".to_owned()).await;
+    for number in 0..300 {
+        take(number.to_string()).await.finish().await.unwrap();
+    }
+    let bytes = || -> usize {
+        server.command(&["HVALS", "lh:notes"]).list().into_iter().map(|it| it.text().len()).sum()
+    };
+    until("what is over is dropped", || bytes() < 6_000);
+    oldest.finish().await.unwrap();
+    assert_eq!(server.command(&["HLEN", "lh:notes"]).int(), 1, "only the head is left");
+}
+
+/// A restart with all data needs no witness. After an empty one, the witness brings the pieces, so
+/// that a later process can restate them too.
+#[test]
+fn a_dead_process_with_any_number_of_long_leases_costs_only_its_own_keys() {
+    let mut server = RedisServer::start();
+    let dead = Process::start(config(&server));
+    dead.run(hold(&dead.backend, (0..15_000).map(|it| format!("k{it}")), 3_600));
+    drop(dead);
+    let mut witness = None;
+    for with_data in [true, false, true] {
+        if with_data {
+            witness = None;
+        }
+        restart(&mut server, with_data);
+        let next = witness.get_or_insert_with(|| block_on(config(&server).connect()).unwrap());
+        let took = block_on(opens(next));
+        assert!(took < Duration::from_millis(6_500) + RESTATING, "{took:?}");
+        for number in (0..15_000).step_by(499) {
+            block_on(is_held(next, &format!("k{number}")));
+        }
+        // It reads the list again.
+        block_on(pass(next, SECOND * 4));
+    }
+}
+
+/// What an unoptimized build takes for 15,000 leases on a busy machine.
+const RESTATING: Duration = Duration::from_secs(3);
+
+/// Lists copies of the only process, as if so many more had died.
+fn clone_process(server: &RedisServer, count: usize) {
+    let listed = server.command(&["ZRANGE", "lh:here", "0", "0", "WITHSCORES"]).list();
+    let [name, ends] = [0, 1].map(|word| listed[word].clone().text());
+    let note = server.command(&["HGET", "lh:notes", &name]).text();
+    let note = format!("{} 0 records1x0\n", note.rsplitn(3, ' ').last().unwrap());
+    for number in 0..count {
+        let name = format!("{number:016x} dead\t\t");
+        server.command(&["ZADD", "lh:here", &ends, &name]);
+        server.command(&["ZADD", "lh:noted", &ends, &name]);
+        server.command(&["HSET", "lh:notes", &name, &note]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn renewals_go_on_beside_any_number_of_absent_processes() {
+    for absent in [110, 1_100] {
+        let mut server = RedisServer::start();
+        let backend = config(&server).connect().await.unwrap();
+        let request = lease("k", 30);
+        granted(&backend, &request).await;
+        clone_process(&server, absent);
+        server.restart_with_data();
+        until("it is back", || server.calls("zadd") > 0);
+        let began = backend.runtime().now();
+        backend
+            .extend(request.key(), request.id(), request.ttl())
+            .await
+            .unwrap()
+            .or_lost()
+            .unwrap();
+        let took = backend.runtime().now().since(began);
+        assert!(took < Duration::from_millis(1_500), "{took:?} beside {absent}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_hundred_processes_return_in_few_commands() {
+    let mut server = RedisServer::start();
+    let all = processes(&server, 200).await;
+    for (number, backend) in all.iter().enumerate() {
+        granted(backend, &lease(&number.to_string(), 600)).await;
+    }
+    runtime().sleep(SECOND * 4).await;
+    server.restart_with_data();
+    until("all are back, and the server is open", || {
+        let life = server.command(&["MGET", "lh:life"]).list().remove(0).text();
+        let run = server.info("server", "run_id").unwrap();
+        life.starts_with(&run[..12]) && life.ends_with(" 0")
+    });
+    // Those that read the others' pieces later do so once, whether or not the server restarts.
+    let commands = stat(&server, "stats", "total_commands_processed");
+    assert!(commands < 60_000, "{commands}");
+}
+
+/// The operator's process is gone by then, and the witness has only read the list.
+#[test]
+fn a_revocation_outlives_an_empty_restart() {
+    let mut server = RedisServer::start();
+    let frozen = Process::start(config(&server));
+    let (revoked, kept) = (lease("revoked", 3_600), lease("kept", 3_600));
+    for request in [&revoked, &kept] {
+        frozen.run(granted(&*frozen.backend, request));
+    }
+    let witness = block_on(config(&server).connect()).unwrap();
+    let operator = Process::start(config(&server));
+    assert_eq!(operator.run(operator.backend.revoke(revoked.key())).unwrap().leases, 1);
+    drop(operator);
+    block_on(pass(&witness, SECOND * 7));
+    server.restart_empty();
+    assert!(block_on(opens(&witness)) < Duration::from_millis(6_500));
+    block_on(is_held(&witness, "kept"));
+    assert!(!block_on(witness.inspect(revoked.key())).unwrap().is_locked());
+
+    let extended = frozen.run(frozen.backend.extend(revoked.key(), revoked.id(), revoked.ttl()));
+    assert_eq!(extended.unwrap(), leasehold::Extension::Lost);
+    block_on(granted(&witness, &lease("revoked", 1)));
+}
