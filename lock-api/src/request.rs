@@ -19,6 +19,17 @@ pub struct AcquireRequest {
     ttl: Ttl,
     min_hold: Option<Duration>,
     holder: Holder,
+    single_use_id: Hint,
+}
+
+/// A promise of the sender. It does not change what is asked for, so comparisons ignore it.
+#[derive(Clone, Copy, Debug, Eq)]
+struct Hint(bool);
+
+impl PartialEq for Hint {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
 }
 
 /// Most requests are for one key, which needs no allocation.
@@ -71,6 +82,7 @@ impl AcquireRequest {
             ttl,
             min_hold: None,
             holder: Holder::anonymous(),
+            single_use_id: Hint(false),
         }
     }
 
@@ -126,6 +138,20 @@ impl AcquireRequest {
     pub fn with_holder(mut self, holder: Holder) -> Self {
         self.holder = holder;
         self
+    }
+
+    /// The same request, with the promise of [`has_single_use_id`](Self::has_single_use_id).
+    pub(crate) const fn with_single_use_id(mut self) -> Self {
+        self.single_use_id = Hint(true);
+        self
+    }
+
+    /// Whether the sender never asks under this id again once it was granted, as a
+    /// [`Locker`](crate::Locker) promises. A backend then need not remember the id after its
+    /// release, unless a call of its own is still on its way.
+    #[must_use]
+    pub const fn has_single_use_id(&self) -> bool {
+        self.single_use_id.0
     }
 
     /// The same request for other keys: for wrappers that rename keys.

@@ -1,118 +1,199 @@
 //! The arguments of the scripts.
 
-use std::{fmt::Write as _, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use leasehold::{AcquireRequest, LeaseId, Mode, ResumeRequest, Timestamp};
+use leasehold::{AcquireRequest, FencingToken, LeaseId, Mode, ResumeRequest, Timestamp};
 
 use crate::{key::Keyspace, scripts::MAX_FAST_TTL};
 
 /// A waiter's place in the queue. Unless it is renewed, it ends after `ttl`, and in any case at
 /// `until`. The waiter's process listens on `channel` for the grant.
-pub(crate) struct Ticket<'a> {
+#[derive(Clone, Debug)]
+pub(crate) struct Ticket {
     pub(crate) ttl: Duration,
     pub(crate) until: Timestamp,
-    pub(crate) channel: &'a str,
+    pub(crate) channel: Arc<str>,
+    /// If it renews all places that its process has for the key: the latest of their deadlines.
+    pub(crate) line_until: Option<Timestamp>,
 }
 
-impl Ticket<'_> {
-    /// The argument for a call at `now`. However late the call is, the ticket does not last beyond
-    /// `until`.
-    pub(crate) fn arg(&self, now: Timestamp) -> String {
-        let left = self.ttl.min(self.until.since(now));
-        let mut arg = String::with_capacity(21 + self.channel.len());
-        let _infallible = write!(arg, "{} ", left.as_micros().max(1));
-        arg + self.channel
+impl Ticket {
+    /// The µs for which a call at `now` keeps a place whose deadline is `until`.
+    pub(crate) fn left(&self, until: Timestamp, now: Timestamp) -> u64 {
+        micros(self.ttl.min(until.since(now))).max(1)
+    }
+
+    /// Appends the argument for a call at `now`.
+    pub(crate) fn push(&self, text: &mut String, now: Timestamp) {
+        push_number(text, self.left(self.until, now));
+        text.push(' ');
+        text.push_str(&self.channel);
     }
 }
 
-/// The arguments of `acquire.lua` that depend only on the request.
+/// A request, with the arguments of `acquire.lua` that depend on nothing else.
 #[derive(Debug)]
 pub(crate) struct AcquireArgs {
-    /// The names of the records.
-    pub(crate) keys: Vec<String>,
-    pub(crate) claim: String,
-    pub(crate) mode: String,
-    ttl: String,
-    /// Whether the fast path can decide this request.
-    pub(crate) fits_fast_path: bool,
-    /// The id of the lease to replace, if these are the arguments of `resume.lua`.
-    pub(crate) resumes: Option<String>,
+    pub(crate) request: AcquireRequest,
+    /// The name of each record with a line end, and then the claim.
+    text: String,
+    /// Where the first name ends, and where the claim begins.
+    ends: [usize; 2],
+    /// The lease to replace, if these are the arguments of `resume.lua`.
+    pub(crate) resumes: Option<LeaseId>,
 }
 
 impl AcquireArgs {
     pub(crate) fn new(request: &AcquireRequest, keyspace: &Keyspace) -> Self {
-        Self {
-            keys: request.keys().iter().map(|key| keyspace.record(key)).collect(),
-            claim: claim(request),
-            mode: mode(request),
-            fits_fast_path: request.mode().is_exclusive()
-                && request.keys().len() == 1
-                && request.ttl().get() <= MAX_FAST_TTL,
-            ttl: request.ttl().as_micros().to_string(),
-            resumes: None,
+        let (mut text, mut first) = (String::with_capacity(160), None);
+        for key in request.keys() {
+            keyspace.push_record(&mut text, key);
+            first.get_or_insert(text.len());
+            text.push('\n');
         }
+        let ends = [first.unwrap_or_default(), text.len()];
+        push_claim(&mut text, request);
+        Self { request: request.clone(), text, ends, resumes: None }
     }
 
     pub(crate) fn resuming(request: &ResumeRequest, keyspace: &Keyspace) -> Self {
-        let resumes = Some(request.from().expose_hex());
-        Self { fits_fast_path: false, resumes, ..Self::new(request.to(), keyspace) }
+        Self { resumes: Some(request.from()), ..Self::new(request.to(), keyspace) }
     }
 
-    /// The ttl, and the ticket if there is one.
-    pub(crate) fn terms(&self, ticket: &str) -> String {
-        if ticket.is_empty() { self.ttl.clone() } else { [&self.ttl, " ", ticket].concat() }
+    /// The name of the first record, which is the only one of most requests.
+    pub(crate) fn record(&self) -> &str {
+        &self.text[..self.ends[0]]
     }
 
-    /// All arguments of `acquire.lua`, in their order.
-    pub(crate) fn in_order<'a>(
-        &'a self,
-        record_head: &'a str,
-        ticket: &'a str,
-        quarantine: &'a str,
-    ) -> [&'a [u8]; 6] {
-        [
-            self.claim.as_bytes(),
-            self.ttl.as_bytes(),
-            record_head.as_bytes(),
-            self.resumes.as_deref().unwrap_or(ticket).as_bytes(),
-            self.mode.as_bytes(),
-            quarantine.as_bytes(),
-        ]
+    pub(crate) fn records(&self) -> impl Iterator<Item = &str> {
+        let others = &self.text[self.ends[0] + 1..self.ends[1]];
+        let others = (!others.is_empty()).then(|| others.lines());
+        std::iter::once(self.record()).chain(others.into_iter().flatten())
+    }
+
+    pub(crate) fn claim(&self) -> &str {
+        &self.text[self.ends[1]..]
+    }
+
+    /// Whether `group.lua` can decide this request.
+    pub(crate) fn fits_group(&self) -> bool {
+        let request = &self.request;
+        request.mode().is_exclusive()
+            && request.keys().len() == 1
+            && request.ttl().get() <= MAX_FAST_TTL
+            && self.resumes.is_none()
     }
 }
 
-/// The request as the record will have it: id, minimum hold in µs, `-` for no extras, holder.
-pub(crate) fn claim(request: &AcquireRequest) -> String {
-    let holder = request.holder().encode();
-    let mut claim = String::with_capacity(64 + holder.len());
-    push_id(&mut claim, request.id());
+/// How to release an id: this depends on who releases it, and on what the server has to remember.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReleaseKind {
+    /// The holder releases its lease.
+    Plain,
+    /// The holder releases its lease, but a duplicate of its acquire may still reach the server,
+    /// which must refuse it.
+    Tombstone,
+    /// The caller never received its lease. So the lease ends at once, even within its minimum
+    /// hold.
+    Abandon,
+}
+
+/// The release of one key.
+#[derive(Debug)]
+pub(crate) struct ReleaseArgs {
+    pub(crate) record: String,
+    pub(crate) id: LeaseId,
+    pub(crate) kind: ReleaseKind,
+    /// If nothing needs to be remembered of the lease.
+    pub(crate) deletes: Option<AsGranted>,
+}
+
+/// A lease whose token is the server's time of its grant, and that has not changed since.
+#[derive(Debug)]
+pub(crate) struct AsGranted {
+    pub(crate) args: Arc<AcquireArgs>,
+    pub(crate) token: FencingToken,
+}
+
+impl ReleaseArgs {
+    /// Appends the id, and how it is released.
+    pub(crate) fn push_id(&self, text: &mut String) {
+        push_id(text, self.id);
+        text.push_str(match self.kind {
+            ReleaseKind::Plain => " 0 ",
+            ReleaseKind::Tombstone => " good ",
+            ReleaseKind::Abandon => " leave ",
+        });
+    }
+}
+
+impl AsGranted {
+    /// Appends its end on the server's clock.
+    pub(crate) fn push_end(&self, text: &mut String) {
+        push_time(text, self.token.get() + micros(self.args.request.ttl().get()));
+    }
+
+    /// Appends the record that `group.lua` wrote for it, if the key had none.
+    pub(crate) fn push_record(&self, text: &mut String, head: &str) {
+        text.push_str(head);
+        text.push(' ');
+        let token = text.len();
+        push_time(text, self.token.get());
+        text.push(' ');
+        self.push_end(text);
+        text.push(' ');
+        text.extend_from_within(token..token + 16);
+        text.push_str(" ------------------------------------------------");
+        text.push_str(self.args.claim());
+    }
+}
+
+/// A duration in the unit of the scripts.
+pub(crate) fn micros(duration: Duration) -> u64 {
+    duration.as_secs().saturating_mul(1_000_000).saturating_add(duration.subsec_micros().into())
+}
+
+/// Appends the request as the record will have it: id, minimum hold in µs, `-` for no extras,
+/// holder.
+pub(crate) fn push_claim(text: &mut String, request: &AcquireRequest) {
+    push_id(text, request.id());
     match request.min_hold() {
-        None => claim.push_str(" 0 - "),
-        // Writing to a string does not fail.
+        None => text.push_str(" 0 - "),
         Some(hold) => {
-            let _infallible = write!(claim, " {} - ", hold.as_nanos().div_ceil(1_000));
+            text.push(' ');
+            push_number(text, micros(hold + Duration::from_nanos(999)));
+            text.push_str(" - ");
         }
     }
-    claim.push_str(&holder);
-    claim
+    request.holder().encode_to(text);
 }
 
-pub(crate) fn mode(request: &AcquireRequest) -> String {
-    match request.mode() {
+pub(crate) fn mode(mode: Mode, permits: u32) -> String {
+    match mode {
         Mode::Exclusive => "x".to_owned(),
-        Mode::Shared { limit } => {
-            format!("s{}.{}", request.permits(), limit.get().unwrap_or(0))
-        }
+        Mode::Shared { limit } => format!("s{permits}.{}", limit.get().unwrap_or(0)),
     }
+}
+
+pub(crate) fn push_number(text: &mut String, number: u64) {
+    text.push_str(itoa::Buffer::new().format(number));
+}
+
+/// Appends a time in the 16 digits that records have.
+fn push_time(text: &mut String, time: u64) {
+    let mut buffer = itoa::Buffer::new();
+    let digits = buffer.format(time);
+    text.push_str("0000000000000000".get(digits.len()..).unwrap_or_default());
+    text.push_str(digits);
 }
 
 /// Appends the id in hexadecimal digits. Every operation does this, so it must be faster than
 /// formatting each byte.
-pub(crate) fn push_id(text: &mut String, id: LeaseId) {
+fn push_id(text: &mut String, id: LeaseId) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    for byte in id.expose_bytes() {
-        for digit in [byte >> 4, byte & 15] {
-            text.push(char::from(DIGITS[usize::from(digit)]));
-        }
+    let mut digits = [0; 32];
+    for (two, byte) in digits.chunks_exact_mut(2).zip(id.expose_bytes()) {
+        two.copy_from_slice(&[byte >> 4, byte & 15].map(|digit| DIGITS[usize::from(digit)]));
     }
+    text.push_str(str::from_utf8(&digits).unwrap_or_default());
 }

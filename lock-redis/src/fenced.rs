@@ -80,7 +80,7 @@ impl FencedRedis {
             let args = &[token.as_bytes(), owner.as_bytes(), operation.as_bytes(), &value, shared];
             let record = &[record];
             let calling = nodes.call(&key, &record[0], resend, |link| async move {
-                let accessing = pin!(link.run(Op::Fenced, record, args));
+                let accessing = pin!(async { link.queue().script(Op::Fenced, record, args).await });
                 read(&link.run_if_fit(link.runtime().now(), accessing).await?, fence)
             });
             calling.await

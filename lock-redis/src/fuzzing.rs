@@ -22,7 +22,9 @@ impl Names {
 
 /// The arguments of the scripts for a request.
 pub fn words(request: &AcquireRequest) -> [String; 2] {
-    [args::claim(request), args::mode(request)]
+    let mut claim = String::with_capacity(96);
+    args::push_claim(&mut claim, request);
+    [claim, args::mode(request.mode(), request.permits())]
 }
 
 /// Whether an answer to an acquire is a grant.

@@ -144,20 +144,25 @@ impl Keyspace {
 
     /// The name of the set that says until when pieces of notes, and revocations, are kept.
     pub(crate) fn lasting(&self) -> String {
-        self.keyless_name("lasting")
+        self.keyless_name("notes:ends")
     }
 
     /// The name of the key's record.
     pub(crate) fn record(&self, key: &str) -> String {
-        if self.plain {
-            return key.to_owned();
-        }
         let mut name = String::with_capacity(self.prefix.len() + key.len() + 3);
-        name.push_str(&self.prefix);
-        name.push_str(":{");
-        name.extend(utf8_percent_encode(key, RESERVED));
-        name.push('}');
+        self.push_record(&mut name, key);
         name
+    }
+
+    /// Appends the name of the key's record.
+    pub(crate) fn push_record(&self, text: &mut String, key: &str) {
+        if self.plain {
+            return text.push_str(key);
+        }
+        text.push_str(&self.prefix);
+        text.push_str(":{");
+        text.extend(utf8_percent_encode(key, RESERVED));
+        text.push('}');
     }
 
     /// The names that `roll.lua` uses in this epoch of the server.
@@ -192,8 +197,8 @@ impl Keyspace {
     }
 
     /// The channel on which `roll.lua` notifies all processes of a new epoch.
-    pub(crate) fn all_processes(&self) -> String {
-        format!("{}:process:all", self.prefix)
+    pub(crate) fn epochs(&self) -> String {
+        format!("{}:epoch", self.prefix)
     }
 
     /// The channel for revocations.

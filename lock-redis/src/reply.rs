@@ -17,8 +17,16 @@ pub(crate) enum AcquireReply {
     Granted { now: u64, token: FencingToken, ttl: Ttl },
     /// Not granted.
     Held { now: u64, held: Held },
-    /// The request is in the queue, behind `ahead` others.
-    Waiting { now: u64, ahead: u64, held: Held },
+    /// The request is in the queue, behind `ahead` others. `is_new`: it had no place before.
+    Waiting { now: u64, ahead: u64, held: Held, is_new: bool },
+}
+
+impl AcquireReply {
+    /// The server's time of the answer.
+    pub(crate) const fn now(&self) -> u64 {
+        let (Self::Granted { now, .. } | Self::Held { now, .. } | Self::Waiting { now, .. }) = self;
+        *now
+    }
 }
 
 /// Reads the answer of `acquire.lua` to a request for `ttl`. `None`: the server has restarted or
@@ -37,7 +45,8 @@ pub(crate) fn acquired(answer: &Value, ttl: Ttl) -> Result<Option<AcquireReply>>
                 ttl: Ttl::new(micros(parts.get(3)?)?).ok()?,
             },
             2 => AcquireReply::Held { now: number(parts.get(1)?)?, held: held(parts.get(2..)?)? },
-            3 => AcquireReply::Waiting {
+            code @ (3 | 7) => AcquireReply::Waiting {
+                is_new: code == 3,
                 now: number(parts.get(1)?)?,
                 ahead: number(parts.get(2)?)?,
                 held: held(parts.get(3..)?)?,

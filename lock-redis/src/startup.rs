@@ -105,7 +105,7 @@ impl Startup {
 
     /// Waits for the connection: for the first attempt, and after a failed one until `until`, or
     /// for one `response_timeout` if that is `None`. A refusal is returned at once.
-    pub(crate) async fn wait(self: &Arc<Self>, until: Option<Timestamp>) -> Result<Arc<Queue>> {
+    pub(crate) async fn wait(self: &Arc<Self>, until: Option<Timestamp>) -> Result<&Arc<Queue>> {
         let (runtime, mut failure) = (&self.config.runtime, self.keep_trying());
         let until = until.unwrap_or_else(|| runtime.now() + self.config.response_timeout);
         // Both waits also end with the task.
@@ -114,7 +114,7 @@ impl Startup {
             |failure: &Option<Error>| failure.as_ref().is_some_and(|it| !it.is_retryable());
         let waiting = async { drop(failure.wait_for(refused).await) };
         timeout_at(runtime.clock(), until, waiting).await;
-        self.connected().cloned().ok_or_else(|| {
+        self.connected().ok_or_else(|| {
             let error = failure.borrow().clone().unwrap_or_else(|| {
                 let message = "not connected yet, and no executor runs the task that connects";
                 Error::new(ErrorKind::Unavailable, Effect::None, message)

@@ -13,7 +13,7 @@ use crate::{
         reaper::{Job, Reaper},
         record::Record,
     },
-    observe, time,
+    observe,
 };
 
 /// How often to yield, at the most, while a task still uses a mock backend. The test may keep the
@@ -84,16 +84,9 @@ impl<B: LockBackend + ?Sized> Core<B> {
         let until = self.runtime.now() + lease.longest_ttl() + timeout;
         let (backend, keys, id) = (Arc::clone(&self.backend), lease.keys().into(), lease.id());
         let errand = self.runtime.errand();
-        self.reaper.hand_over(Job {
-            backend,
-            keys,
-            id,
-            timeout,
-            until,
-            valid_until,
-            tried,
-            errand,
-        });
+        let job =
+            Job { backend, keys, id, timeout, until, valid_until, tried, errand, started: None };
+        self.reaper.hand_over(job, &self.runtime);
         self.resume();
     }
 
@@ -121,7 +114,7 @@ impl<B: LockBackend + ?Sized> Core<B> {
         if let Some(connecting) = self.backend.first_connection() {
             connecting.await;
         }
-        match time::timeout(self.runtime.clock(), timeout, future).await {
+        match self.runtime.timeout(timeout, future).await {
             Some(result) => result.map_err(|error| error.with_operation(operation)),
             None => Err(Error::no_answer(operation, timeout)),
         }

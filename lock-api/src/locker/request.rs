@@ -235,7 +235,8 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         let request = request(target, core.runtime().lease_id(), ttl)?
             .with_mode(options.mode, options.permits)?
             .with_min_hold(options.effective_min_hold())?
-            .with_holder(holder);
+            .with_holder(holder)
+            .with_single_use_id();
         let resumes = match &options.resumes {
             Some(handover) => Some(Box::new(ResumeRequest::new(handover.id(), request.clone())?)),
             None => None,

@@ -43,6 +43,7 @@ pub fn is_on_background_thread() -> bool {
 pub(super) struct Background {
     thread: OnceLock<Thread>,
     starting: Mutex<()>,
+    pub(super) brief: Arc<super::brief::Brief>,
 }
 
 #[derive(Debug)]

@@ -1,6 +1,7 @@
 //! Time, randomness and background tasks, in one handle.
 
 mod background;
+mod brief;
 mod call;
 mod entropy;
 mod errands;
@@ -212,6 +213,22 @@ impl Runtime {
                 None => task.await,
             }
         }
+    }
+
+    /// Whether its tasks and timers are on a [`background`](Self::background) thread, where nothing
+    /// that the program does can hold them up.
+    #[must_use]
+    pub const fn is_background(&self) -> bool {
+        self.background.is_some()
+    }
+
+    /// Runs `future` for `timeout` at the most, counted from when it first has to wait.
+    pub(crate) fn timeout<F: Future>(
+        &self,
+        timeout: Duration,
+        future: F,
+    ) -> impl Future<Output = Option<F::Output>> {
+        brief::timeout(self.background.as_deref(), self.clock(), timeout, future)
     }
 
     /// Whether this runtime's tasks are on a background thread, and the caller is one of the

@@ -123,17 +123,21 @@ impl Holder {
     /// [foreign](Self::is_foreign).
     #[must_use]
     pub fn encode(&self) -> String {
+        let mut line = String::with_capacity(64);
+        self.encode_to(&mut line);
+        line
+    }
+
+    /// Appends what [`encode`](Self::encode) returns.
+    pub fn encode_to(&self, text: &mut String) {
         // Built without `format!`, which is slower: every acquisition on a server sends this line.
-        let (label, host) = (self.label().unwrap_or(""), self.host().unwrap_or(""));
-        let mut line = String::with_capacity(label.len() + host.len() + 12);
-        line.extend([label, "\t", host, "\t"]);
+        text.extend([self.label().unwrap_or(""), "\t", self.host().unwrap_or(""), "\t"]);
         if let Some(pid) = self.pid() {
-            line.push_str(&pid.to_string());
+            text.push_str(itoa::Buffer::new().format(pid));
         }
         if self.is_foreign() {
-            line.push_str("\tforeign");
+            text.push_str("\tforeign");
         }
-        line
     }
 
     /// Reads what [`encode`](Self::encode) wrote. What can't be read is left out: no operation

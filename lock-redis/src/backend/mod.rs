@@ -77,8 +77,8 @@ impl RedisBackend {
         &self.startup.connected().unwrap().core
     }
 
-    /// Runs an operation where the runtime has its tasks, once the backend is connected. Every
-    /// operation goes through here: on a caller's thread, one that is blocked would hold up others.
+    /// Runs an operation where the runtime has its tasks, once the backend is connected. All but
+    /// acquires and releases go through here: they take mutexes, which a blocked caller would keep.
     pub(crate) async fn run<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
         &self,
         operation: impl FnOnce(Arc<Core>) -> F + Send,
@@ -88,9 +88,9 @@ impl RedisBackend {
     }
 
     /// The waiters of this backend, and the [`Core`] with everything else. See [`Startup::wait`].
-    pub(crate) async fn queue(&self, until: Option<Timestamp>) -> Result<Arc<Queue>> {
+    pub(crate) async fn queue(&self, until: Option<Timestamp>) -> Result<&Arc<Queue>> {
         match self.startup.connected() {
-            Some(queue) => Ok(Arc::clone(queue)),
+            Some(queue) => Ok(queue),
             None => Box::pin(self.startup.wait(until)).await,
         }
     }

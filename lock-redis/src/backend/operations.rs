@@ -8,19 +8,16 @@ use std::{
 use async_trait::async_trait;
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
-    Downgrade, DowngradeBackend, Effect, Error, ErrorKind, ExtendRequest, Extension, FencingToken,
-    Grant, HandoverBackend, HealthReport, KeyPage, KeyState, KeySummary, LeaseId, ListRequest,
-    LockBackend, LockKey, Raise, Release, Result, Resume, ResumeRequest, RevocationListener,
-    Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, poll_acquire,
+    Downgrade, DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, HandoverBackend,
+    HealthReport, KeyPage, KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise,
+    Release, Result, Resume, ResumeRequest, RevocationListener, Revoked, Runtime, Timestamp,
+    TryAcquire, Ttl, VotingBackend, poll_acquire,
 };
 
 use super::RedisBackend;
 use crate::{
-    args::AcquireArgs,
     node::Resend,
-    ops::{self, Core, Undelivered},
-    queue::Queue,
-    reply::AcquireReply,
+    ops::{self, Core},
 };
 
 impl RedisBackend {
@@ -33,29 +30,6 @@ impl RedisBackend {
     ) -> Result<T> {
         self.run(|core| operation(core, key.clone())).await.map_err(about(name, key))
     }
-
-    /// As [`run`](Self::run), for an operation that may grant a lease, and waits until `deadline`
-    /// if it has one. It returns the request with its answer.
-    async fn grant<T: Send + 'static, F>(
-        &self,
-        request: &AcquireRequest,
-        deadline: Option<Timestamp>,
-        operation: impl FnOnce(Arc<Queue>, AcquireRequest) -> F + Send + 'static,
-    ) -> Result<T>
-    where
-        F: Future<Output = (Result<T>, AcquireRequest)> + Send + 'static,
-    {
-        let (queue, request) = (self.queue(deadline).await?, request.clone());
-        let answering = self.runtime().run(async move {
-            let core = Arc::clone(&queue.core);
-            // Made in here: a future that is moved in takes its room twice.
-            let (answer, request) = operation(queue, request).await;
-            (answer, Undelivered::new(core, request, deadline.is_some()))
-        });
-        let (answer, undelivered) = answering.await;
-        undelivered.delivered();
-        answer
-    }
 }
 
 /// Adds the operation and the key to an error.
@@ -63,33 +37,11 @@ fn about<'a>(operation: &'static str, key: &'a LockKey) -> impl FnOnce(Error) ->
     move |error| error.with_operation(operation).with_key(key)
 }
 
-async fn try_acquire(core: &Core, request: &AcquireRequest) -> Result<TryAcquire> {
-    let args = Arc::new(AcquireArgs::new(request, &core.keyspace));
-    // Without a ticket, the request does not join the queue.
-    let no_ticket = None;
-    let answered = core.acquire(request, &args, no_ticket, Resend::UntilTimeout).await?;
-    match answered.acquired {
-        AcquireReply::Granted { token, ttl, .. } => {
-            // From here on, the release respects the minimum hold. That of a lease that never
-            // reached its caller does not.
-            core.sent_ids.remember_min_hold(request);
-            Ok(TryAcquire::Granted(Grant { token, ttl, since: answered.sent }))
-        }
-        AcquireReply::Held { held, .. } => Ok(TryAcquire::Held(held)),
-        AcquireReply::Waiting { .. } => {
-            let message = "the server put a request that does not wait into the queue";
-            Err(Error::new(ErrorKind::Internal, Effect::Unknown, message))
-        }
-    }
-}
-
 #[async_trait]
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for RedisBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        let trying = self.grant(request, None, |queue, request| async move {
-            (try_acquire(&queue.core, &request).await, request)
-        });
+        let trying = async { self.queue(None).await?.core.try_acquire(request).await };
         trying.await.map_err(about("try_acquire", request.key()))
     }
 
@@ -98,9 +50,7 @@ impl LockBackend for RedisBackend {
             // In a box, this does not make the future of every acquire larger.
             return Box::pin(poll_acquire(self, request, deadline)).await;
         }
-        let waiting = self.grant(request, Some(deadline), move |queue, request| async move {
-            (queue.acquire(&request, deadline).await, request)
-        });
+        let waiting = async { self.queue(Some(deadline)).await?.acquire(request, deadline).await };
         waiting.await.map_err(about("acquire", request.key()))
     }
 
@@ -110,13 +60,13 @@ impl LockBackend for RedisBackend {
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        let releasing = self.run_on("release", key, |core, key| async move {
+        let releasing = async {
+            let core = &self.queue(None).await?.core;
             // An acquire of this id that had no answer may reach the server after this release. The
             // server must then refuse it.
-            let how = core.sent_ids.release_kind(id);
-            core.release(&key, id, how, Resend::UntilTimeout).await
-        });
-        releasing.await
+            core.release(key, id, core.sent_ids.release_kind(id), Resend::UntilTimeout).await
+        };
+        releasing.await.map_err(about("release", key))
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
@@ -276,10 +226,7 @@ impl HandoverBackend for RedisBackend {
     }
 
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
-        let owned = request.clone();
-        let resuming = self.grant(request.to(), None, |queue, to| async move {
-            (ops::resume(&queue.core, &owned).await, to)
-        });
+        let resuming = async { ops::resume(&self.queue(None).await?.core, request).await };
         resuming.await.map_err(about("resume", request.to().key()))
     }
 }

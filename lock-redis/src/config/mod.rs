@@ -63,7 +63,7 @@ pub struct RedisConfig {
     pub(crate) connection_timeout: Duration,
     pub(crate) user_timeout: Duration,
     tombstone_ttl: Option<Duration>,
-    retention: Option<Duration>,
+    pub(crate) retention: Option<Duration>,
     pub(crate) ticket_ttl: Duration,
     max_ttl: Option<Duration>,
     quarantined: bool,
@@ -310,11 +310,9 @@ impl RedisConfig {
         self
     }
 
-    /// Makes every usual operation wait until it can be sent in a group, as under high load. For
-    /// tests: the answers must not change.
+    /// Changes nothing: every usual operation is sent in a group.
     #[doc(hidden)]
-    pub const fn always_grouped(mut self) -> Self {
-        self.script_path = ScriptPath::Grouped;
+    pub const fn always_grouped(self) -> Self {
         self
     }
 }
@@ -349,10 +347,8 @@ pub(crate) enum Stores {
 /// How to send an operation that the fast paths of the scripts can decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScriptPath {
-    /// By the fast paths; under high load in a group with others.
+    /// By the fast paths, in a group with those that wait at the same time.
     Usual,
-    /// By the fast paths, and always in a group.
-    Grouped,
     /// By the fast paths, and never in a group.
     Alone,
     /// By the general scripts, like every other operation.

@@ -114,7 +114,7 @@ impl RedisConfig {
     pub(crate) const fn script_path(&self, cluster: bool) -> ScriptPath {
         match self.script_path {
             _ if self.is_plain() => ScriptPath::General,
-            ScriptPath::Usual | ScriptPath::Grouped if cluster => ScriptPath::Alone,
+            ScriptPath::Usual if cluster => ScriptPath::Alone,
             script_path => script_path,
         }
     }

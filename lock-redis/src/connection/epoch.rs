@@ -16,6 +16,9 @@ use crate::{reply::Listed, scripts::GRACE};
 /// list.
 pub(crate) const BEAT: Duration = Duration::from_secs(3);
 
+/// How a new record begins: its format, and `-` since nothing is stored beside the lease yet.
+const HEAD: &str = "lh1 - ";
+
 /// The mark of a client without quarantine, which does not ask for epochs.
 const NO_MARK: &str = "------------------------";
 
@@ -23,7 +26,8 @@ const NO_MARK: &str = "------------------------";
 /// restart or a failover begins the next one, perhaps without some of the data.
 #[derive(Debug)]
 pub(crate) struct Epoch {
-    mark: String,
+    /// [`HEAD`], and its mark.
+    head: String,
     origin: EpochOrigin,
     /// When this process first connected in it.
     met: Timestamp,
@@ -80,6 +84,8 @@ pub(crate) struct LastAnswer {
     pub(crate) sent: Timestamp,
     /// The latest end of the quarantine. Zero if there is none.
     pub(crate) closed: u64,
+    /// Its earliest end, unless an operator ends it.
+    pub(crate) earliest_end: Timestamp,
     /// How many processes may hold leases and have not come back, and who some of them are.
     pub(crate) awaited: usize,
     pub(crate) names: Vec<Holder>,
@@ -99,6 +105,7 @@ impl LastAnswer {
             at: listed.now,
             sent,
             closed: if listed.closed == 0 { 0 } else { listed.closed.max(latest) },
+            earliest_end: sent + Duration::from_micros(listed.closed.saturating_sub(listed.now)),
             awaited: listed.awaited.len(),
             names: names.collect(),
             extends_from: (listed.extends_from != 0).then(|| now + not_yet),
@@ -126,7 +133,7 @@ pub(crate) fn who(name: &str) -> Holder {
 impl Epoch {
     pub(crate) fn new(mark: &str, origin: EpochOrigin, met: Timestamp) -> Self {
         Self {
-            mark: mark.to_owned(),
+            head: [HEAD, mark].concat(),
             origin,
             met,
             settled: AtomicBool::new(false),
@@ -149,17 +156,16 @@ impl Epoch {
     }
 
     pub(crate) fn mark(&self) -> &str {
-        &self.mark
+        &self.head[HEAD.len()..]
     }
 
-    /// The beginning of a new record: its format, `-` since nothing is stored beside the lease yet,
-    /// and the epoch's mark.
-    pub(crate) fn record_head(&self) -> String {
-        ["lh1 - ", &self.mark].concat()
+    /// The beginning of a new record, up to the epoch's mark.
+    pub(crate) fn record_head(&self) -> &str {
+        &self.head
     }
 
     pub(crate) fn is_tracked(&self) -> bool {
-        self.mark != NO_MARK
+        !self.mark().starts_with('-')
     }
 
     pub(crate) fn is_open(&self) -> bool {

@@ -14,8 +14,3 @@ pub(crate) use dialer::{Dialer, Messages};
 pub(crate) use epoch::{BEAT, Epoch, EpochOrigin, Grants, LastAnswer, who};
 pub(crate) use leasehold::ServerClock;
 pub(crate) use multiplexed::Connection;
-
-/// A duration in the unit of the scripts.
-pub(crate) fn micros(duration: std::time::Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
-}

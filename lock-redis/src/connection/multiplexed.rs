@@ -149,7 +149,7 @@ impl Connection {
     pub(crate) fn is_broken(&self) -> bool {
         self.0.ended.has_ended()
             || self.0.abandoned.load(Ordering::Acquire)
-            || self.epoch().is_over()
+            || self.0.epoch.lock().unwrap_or_else(PoisonError::into_inner).is_over()
     }
 
     /// Runs a script. The first call on a connection sends the whole text, later ones only the

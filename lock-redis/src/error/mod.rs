@@ -3,7 +3,7 @@
 mod refusal;
 mod tls;
 
-use std::{borrow::Cow, error::Error as _};
+use std::{borrow::Cow, error::Error as _, fmt};
 
 use leasehold::{Effect, Error, ErrorKind};
 use redis::RedisError;
@@ -17,6 +17,27 @@ const SHOWN: usize = 200;
 pub(crate) fn unavailable(message: impl Into<Cow<'static, str>>) -> Error {
     Error::new(ErrorKind::Unavailable, Effect::None, message)
 }
+
+/// The error for an operation that was still waiting to be sent when its connection failed.
+pub(crate) fn unsent() -> Error {
+    unavailable("the connection failed before this was sent").with_source(Unsent)
+}
+
+/// Whether that is the error. The operation can be sent as if for the first time.
+pub(crate) fn is_unsent(error: &Error) -> bool {
+    error.effect() == Effect::None && error.source().is_some_and(|cause| cause.is::<Unsent>())
+}
+
+#[derive(Debug)]
+struct Unsent;
+
+impl fmt::Display for Unsent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("it has ended, or does not answer")
+    }
+}
+
+impl std::error::Error for Unsent {}
 
 /// The error for a failure to connect: nothing of the operation was sent.
 pub(crate) fn connecting(error: RedisError) -> Error {

@@ -43,6 +43,7 @@ struct Known {
 #[derive(Clone, Copy, Debug, Default)]
 struct Tried {
     passed: bool,
+    bulk: bool,
     no_flags: bool,
     no_info: bool,
 }
@@ -99,7 +100,7 @@ impl Admission {
             }
             let mark = info.mark().filter(|_| self.scripts.has_quarantine && !dialect.stored_mark);
             match trial(&connection, keyspace, &mark.unwrap_or_default()).await? {
-                Trial::Passed => known.tried.passed = true,
+                Trial::Passed { bulk } => (known.tried.passed, known.tried.bulk) = (true, bulk),
                 Trial::NotNow => {}
                 Trial::NoFlags => {
                     known.tried.no_flags = true;
@@ -113,7 +114,8 @@ impl Admission {
             break connection;
         };
         known.process = Some(info.process().to_owned());
-        let settings = Settings::new(facts, self.policy, connection.runtime().now());
+        let now = connection.runtime().now();
+        let settings = Settings::new(facts, self.policy, known.tried.bulk, now);
         Ok((connection, settings))
     }
 

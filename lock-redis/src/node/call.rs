@@ -1,11 +1,13 @@
 //! Sends an operation until it is answered. If its connection ends first, it is sent again on the
 //! next one.
 
-use std::{future::poll_fn, pin::pin};
+use std::pin::Pin;
 
-use leasehold::{Effect, Error, ErrorKind, Result, Timestamp, timeout_at};
+use leasehold::{Effect, Error, ErrorKind, Result, Runtime, Timestamp, timeout_at};
+use tokio::task::unconstrained;
 
 use super::{link::Link, server::Node};
+use crate::error::is_unsent;
 
 /// For how long an operation without an answer is sent again. Every copy that was written, also the
 /// last one, has one `response_timeout` for its answer.
@@ -18,8 +20,7 @@ pub(crate) enum Resend {
     Never,
     /// Until this instant.
     Until(Timestamp),
-    /// Until this instant, for a waiter. The waiters of this process take turns, apart from all
-    /// other operations.
+    /// Until this instant, for a waiter, which also waits for a server that has long been away.
     AsWaiterUntil(Timestamp),
 }
 
@@ -56,34 +57,25 @@ impl Node {
         };
         let (mut repeated, mut written) = (false, now);
         loop {
-            let (turn, link, mut first) =
-                if let Some((turn, link)) = lane.try_turn_and_link(is_waiter) {
-                    (turn, link, None)
-                } else {
-                    // Waits for a turn for at least one `response_timeout`, even if `until` leaves
-                    // no time to connect: a server that answers soon frees a turn. In a box, this
-                    // rare case does not make the future of every operation larger.
-                    let ready =
-                        Box::pin(lane.turn_and_link(is_waiter, until.max(now + timeout), until));
-                    let ready = ready.await.map_err(|error| unsure(error, repeated))?;
+            let link = match lane.try_link() {
+                Some(link) => link,
+                // In a box, this rare case does not make the future of every operation larger.
+                // Under a `block_on` within a task, tokio's budget is never refilled.
+                None => {
+                    let link = Box::pin(unconstrained(lane.link(is_waiter, until))).await;
                     written = runtime.now();
-                    ready
-                };
-            let mut sending = pin!(send(link));
-            let sending = poll_fn(|context| {
-                // The first poll hands the operation to the connection. Then the next may follow.
-                let _first = first.take();
-                sending.as_mut().poll(context)
-            });
+                    link.map_err(|error| unsure(error, repeated))?
+                }
+            };
             let answer = if repeated {
-                let answer = Box::pin(timeout_at(runtime.clock(), until, sending)).await;
+                let answer = within(runtime, until, send(link)).await;
                 answer.unwrap_or_else(|| Err(silent()))
             } else {
-                sending.await
+                send(link).await
             };
-            lane.turns(is_waiter).end(turn, || runtime.now().since(written), timeout);
             match answer {
                 Ok(answer) => return Ok(Called { answer, repeated }),
+                Err(error) if is_unsent(&error) && runtime.now() < until => written = runtime.now(),
                 Err(error) if error.effect() == Effect::None || !error.is_retryable() => {
                     return Err(unsure(error, repeated));
                 }
@@ -100,6 +92,15 @@ impl Node {
             }
         }
     }
+}
+
+/// [`timeout_at`], in a box.
+fn within<F: Future>(
+    runtime: &Runtime,
+    until: Timestamp,
+    future: F,
+) -> Pin<Box<impl Future<Output = Option<F::Output>>>> {
+    Box::pin(timeout_at(runtime.clock(), until, future))
 }
 
 /// Marks the effect of an error as unknown if an earlier copy had no answer, since that copy may

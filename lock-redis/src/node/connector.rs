@@ -1,6 +1,10 @@
 //! Makes connections to one server, wherever it is now.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use leasehold::{Error, Result, Runtime};
 use redis::{
@@ -10,10 +14,7 @@ use redis::{
 use tokio::sync::mpsc;
 
 use super::{
-    admission::Admission,
-    group::Groups,
-    link::{Link, ServerState},
-    resolver::Resolver,
+    admission::Admission, link::Link, resolver::Resolver, send_queue::SendQueue, state::ServerState,
 };
 use crate::{
     config::{RedisConfig, ScriptPath, Stores},
@@ -61,7 +62,12 @@ impl Connector {
             resolver,
             admission: Admission::new(config, shard.is_some()),
             script_path: config.script_path(shard.is_some()),
-            server: Arc::new(ServerState { address, roll_call, clock }),
+            server: Arc::new(ServerState {
+                address,
+                roll_call,
+                clock,
+                wrote_in_bulk: false.into(),
+            }),
         })))
     }
 
@@ -81,8 +87,8 @@ impl Connector {
             Connection::new(socket, address, ended, scripts, declared.clone(), &dialer.runtime)
         };
         let (connection, settings) = self.0.admission.admit(&info, &keyspace, with).await?;
-        let groups = Groups::start(&connection, self.0.script_path, dialer);
-        let link = Link::new(connection, settings, groups, Arc::clone(server));
+        let queue = SendQueue::start(&connection, server, &settings, self.0.script_path, dialer);
+        let link = Link::new(connection, settings, queue, Arc::clone(server));
         link.enter_epoch(&info).await?;
         Ok(link)
     }
@@ -134,6 +140,11 @@ impl Connector {
 
     pub(crate) fn clock(&self) -> &ServerClock {
         &self.0.server.clock
+    }
+
+    /// Whether records were written in bulk since this was last called.
+    pub(super) fn take_wrote_in_bulk(&self) -> bool {
+        self.0.server.wrote_in_bulk.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {

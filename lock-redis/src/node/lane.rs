@@ -7,12 +7,11 @@ use std::{
 
 use futures::future::{Either, select};
 use leasehold::{Error, Result, Timestamp, observe, timeout_at};
-use tokio::sync::{SemaphorePermit, watch};
+use tokio::sync::watch;
 
 use super::{
     backoff::{LONGEST_PAUSE, ReconnectBackoff},
     connector::Connector,
-    in_flight::{FirstInLine, InFlightLimit},
     link::Link,
     outage::OutageLog,
 };
@@ -21,8 +20,7 @@ use crate::error::{has_moved, unavailable};
 /// How long an operation waits for a connection if all attempts to connect have failed for a while.
 const WAIT_WHILE_FAILING: Duration = Duration::from_millis(200);
 
-/// A connection on which commands are sent in the order in which callers pass them to it. Each
-/// command must first get a turn, so that not too many are in flight.
+/// One of the connections to a server.
 #[derive(Debug)]
 pub(super) struct Lane {
     attempt: Mutex<Attempt>,
@@ -31,10 +29,6 @@ pub(super) struct Lane {
     outage_log: Arc<OutageLog>,
     /// Its number among the connections to this server.
     number: usize,
-    /// The turns of waiters. They are separate, so that a crowd of waiters does not delay
-    /// operations that renew or release leases.
-    waiter_turns: InFlightLimit,
-    other_turns: InFlightLimit,
 }
 
 /// An attempt to connect, and then the connection. It runs in the background, for all operations
@@ -88,63 +82,12 @@ impl Lane {
             connector,
             outage_log,
             number,
-            waiter_turns: InFlightLimit::default(),
-            other_turns: InFlightLimit::default(),
         }
     }
 
-    /// The turns of waiters, or those of all other operations.
-    pub(super) const fn turns(&self, is_waiter: bool) -> &InFlightLimit {
-        if is_waiter { &self.waiter_turns } else { &self.other_turns }
-    }
-
-    /// A turn and the connection, if neither has to be waited for.
-    pub(super) fn try_turn_and_link(&self, is_waiter: bool) -> Option<(SemaphorePermit<'_>, Link)> {
-        Some((self.turns(is_waiter).try_turn()?, self.current().ok()?))
-    }
-
-    /// Waits for a turn until `turn_until`, and then for the connection until `until`. Later
-    /// operations stay behind the caller while it keeps the third value. They don't wait for
-    /// another's reconnect, since each has its own time for that.
-    pub(super) async fn turn_and_link(
-        &self,
-        is_waiter: bool,
-        turn_until: Timestamp,
-        until: Timestamp,
-    ) -> Result<(SemaphorePermit<'_>, Link, Option<FirstInLine<'_>>)> {
-        let (turn, first) = self.turn(is_waiter, turn_until).await?;
-        if let Ok(link) = self.current() {
-            return Ok((turn, link, Some(first)));
-        }
-        drop(first);
-        Ok((turn, self.link(is_waiter, until).await?, None))
-    }
-
-    /// Waits for a turn to send an operation, until `until`. Any but a waiter's goes on waiting for
-    /// as long as those ahead of it are answered in good time: it is in a crowd then, not in an
-    /// outage.
-    async fn turn(
-        &self,
-        is_waiter: bool,
-        mut until: Timestamp,
-    ) -> Result<(SemaphorePermit<'_>, FirstInLine<'_>)> {
-        let (turns, runtime) = (self.turns(is_waiter), self.connector.runtime());
-        let mut waiting = std::pin::pin!(turns.turn());
-        let turn = loop {
-            let answered = turns.answered();
-            let turn = timeout_at(runtime.clock(), until, waiting.as_mut()).await;
-            if turn.is_some() || is_waiter || turns.answered() == answered {
-                break turn;
-            }
-            until = runtime.now() + self.connector.response_timeout();
-        };
-        turn.flatten().ok_or_else(|| {
-            let message =
-                "too many commands were waiting for the connection: this one was not sent in time";
-            self.current()
-                .err()
-                .map_or_else(|| unavailable(message), |attempt| attempt.error_or(message))
-        })
+    /// The connection, if it need not be waited for.
+    pub(super) fn try_link(&self) -> Option<Link> {
+        self.current().ok()
     }
 
     /// Returns the connection, or waits for the next one, at most until `until`. If all attempts

@@ -2,29 +2,17 @@
 
 use std::{ops::Deref, pin::Pin, sync::Arc};
 
+use futures::future::BoxFuture;
 use leasehold::{Effect, Result, Timestamp};
 
 use super::{
-    group::Groups,
+    send_queue::SendQueue,
     settings::{Checked, Settings},
+    state::ServerState,
 };
 use crate::{
-    connection::{Address, Connection, ServerClock},
-    error::unavailable,
-    info::ServerInfo,
-    key::Keyspace,
-    recovery::RollCall,
+    connection::Connection, error::unavailable, info::ServerInfo, key::Keyspace, recovery::RollCall,
 };
-
-/// What all connections to a server know of it.
-#[derive(Debug)]
-pub(crate) struct ServerState {
-    pub(super) address: Arc<Address>,
-    /// The roll call at the server, which tells it which processes may hold leases.
-    pub(super) roll_call: RollCall,
-    /// The server's clock, as all its answers show it.
-    pub(super) clock: ServerClock,
-}
 
 /// A [`Connection`], with the operations that wait to be sent on it and with what is known of its
 /// server. Clones share all of it.
@@ -35,7 +23,7 @@ pub(crate) struct Link(Arc<Inner>);
 struct Inner {
     connection: Connection,
     settings: Settings,
-    groups: Groups,
+    queue: SendQueue,
     server: Arc<ServerState>,
 }
 
@@ -43,22 +31,33 @@ impl Link {
     pub(super) fn new(
         connection: Connection,
         settings: Settings,
-        groups: Groups,
+        queue: SendQueue,
         server: Arc<ServerState>,
     ) -> Self {
-        Self(Arc::new(Inner { connection, settings, groups, server }))
+        Self(Arc::new(Inner { connection, settings, queue, server }))
     }
 
-    pub(crate) fn groups(&self) -> &Groups {
-        &self.0.groups
+    /// Where operations on keys go. What is run on the connection itself passes them.
+    pub(crate) fn queue(&self) -> &SendQueue {
+        &self.0.queue
+    }
+
+    /// Runs a step of an operation where the runtime has its tasks. That is for all that takes a
+    /// mutex or serves other operations too: a caller that is blocked must hold up nobody.
+    pub(crate) fn in_background<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        step: impl FnOnce(Self) -> F,
+    ) -> BoxFuture<'_, T> {
+        Box::pin(self.runtime().run(step(self.clone())))
     }
 
     pub(crate) fn roll_call(&self) -> &RollCall {
         &self.0.server.roll_call
     }
 
-    pub(crate) fn clock(&self) -> &ServerClock {
-        &self.0.server.clock
+    /// See [`ServerState::compare_clocks`].
+    pub(crate) fn compare_clocks(&self, sent: Timestamp, server_time: u64) {
+        self.0.server.compare_clocks(sent, server_time);
     }
 
     /// The names that this backend uses on this server.
@@ -109,14 +108,15 @@ impl Link {
         now: Timestamp,
         run: Pin<&mut impl Future<Output = Result<T>>>,
     ) -> Result<T> {
+        let checking = self.in_background(|link| async move { link.check_settings(now).await });
         if let Some(refusal) = &self.0.settings.refusal {
-            return Err(match self.check_settings(now).await? {
+            return Err(match checking.await? {
                 Checked::Same => refusal.clone(),
                 Checked::Changed(Some(refusal)) => refusal,
                 Checked::Changed(None) => unavailable("the server is fit again: reconnecting"),
             });
         }
-        match futures::join!(self.check_settings(now), run) {
+        match futures::join!(checking, run) {
             (Ok(Checked::Changed(Some(error))) | Err(error), Ok(_)) => {
                 Err(error.with_effect(Effect::Unknown))
             }

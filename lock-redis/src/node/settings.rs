@@ -26,6 +26,8 @@ const LONGEST_CHECK: Duration = Duration::from_secs(10);
 pub(super) struct Settings {
     facts: Facts,
     policy: UnsafeSettings,
+    /// Whether this user may run the commands of [`Op::GroupInBulk`](crate::scripts::Op).
+    pub(super) allows_bulk: bool,
     /// Why they are not fit for new locks.
     pub(super) refusal: Option<Error>,
     /// Until when they count, in ns of the local clock.
@@ -42,12 +44,24 @@ pub(super) enum Checked {
 }
 
 impl Settings {
-    pub(super) fn new(facts: Facts, policy: UnsafeSettings, now: Timestamp) -> Self {
+    pub(super) fn new(
+        facts: Facts,
+        policy: UnsafeSettings,
+        allows_bulk: bool,
+        now: Timestamp,
+    ) -> Self {
         // What a server does not show is not asked for again.
         let until =
             if facts.maxmemory_policy.is_some() { (now + FRESH).as_nanos() } else { u64::MAX };
         let refusal = refusal(&facts, policy);
-        Self { facts, policy, refusal, fresh_until: until.into(), reading: Mutex::default() }
+        Self {
+            facts,
+            policy,
+            allows_bulk,
+            refusal,
+            fresh_until: until.into(),
+            reading: Mutex::default(),
+        }
     }
 
     pub(super) fn are_fresh(&self, now: Timestamp) -> bool {

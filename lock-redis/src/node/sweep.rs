@@ -1,5 +1,5 @@
-//! Removes what leases leave behind on a server where records in use have no time to live: the
-//! records of crashed holders, and of minimum holds that are over.
+//! Removes what leases leave behind in records without a time to live: those of crashed holders,
+//! and of minimum holds that are over. Such records are pinned, or were written in bulk.
 
 use std::{sync::Weak, time::Duration};
 
@@ -47,8 +47,8 @@ pub(super) async fn sweep(weak: Weak<Node>) -> Option<()> {
 
 /// Sweeps from `cursor` on, for as long as that finds something. Returns the next cursor.
 async fn round(node: &Node, mut cursor: u64) -> Result<u64> {
-    if !node.first_link().await?.dialect().pinned {
-        return Ok(0);
+    if !(node.connector.take_wrote_in_bulk() || node.first_link().await?.dialect().pinned) {
+        return Ok(cursor);
     }
     let (link, mut empty) = (node.pooled_link().await?, 0);
     while empty < EMPTY_STEPS {

@@ -8,7 +8,8 @@ use crate::{connection::Connection, error, key::Keyspace, reply, scripts::Op};
 
 /// What a server's scripts can do.
 pub(super) enum Trial {
-    Passed,
+    /// `bulk`: they may also read and write many records with one command, and sweep.
+    Passed { bulk: bool },
     /// The server can't be tried now.
     NotNow,
     /// It does not run a script with flags, whatever its version says.
@@ -34,7 +35,7 @@ pub(super) async fn trial(
             Err(error) => {
                 return match error.kind() {
                     ErrorKind::Unavailable => Ok(Trial::NotNow),
-                    ErrorKind::Denied => Ok(Trial::Passed),
+                    ErrorKind::Denied => Ok(Trial::Passed { bulk: false }),
                     ErrorKind::Internal if connection.dialect().flags => Ok(Trial::NoFlags),
                     _ => Err(error.with_context("it does not run the scripts that locks need")),
                 };
@@ -42,8 +43,10 @@ pub(super) async fn trial(
         };
     let Value::Array(words) = &answer else { return Err(error::unexpected_reply(&answer)) };
     let words: Vec<_> = words.iter().filter_map(reply::text).collect();
+    let mut bulk = true;
     for refused in words.chunks_exact(2) {
         match (refused[0], refused[1], error::caught(refused[1]).kind()) {
+            ("BULK", ..) => bulk = false,
             (_, _, ErrorKind::Unavailable) => return Ok(Trial::NotNow),
             ("INFO", ..) => return Ok(Trial::NoInfo),
             ("PROXY", ..) => return Err(Error::unsupported(PROXY)),
@@ -51,7 +54,7 @@ pub(super) async fn trial(
             (command, why, _) => return Err(refuses(command, why)),
         }
     }
-    Ok(Trial::Passed)
+    Ok(Trial::Passed { bulk })
 }
 
 const PROXY: &str = "its `INFO` names another server in scripts than elsewhere, as behind a proxy for several: connect to one server, or with `without_quarantine()` if none ever loses data";

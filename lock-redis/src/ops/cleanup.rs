@@ -2,52 +2,26 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::join_all;
-use leasehold::{AcquireRequest, Backoff, LeaseId, LockKey, Result, Ttl};
+use futures::{FutureExt as _, future::join_all};
+use leasehold::{Backoff, LeaseId, LockKey, Result, Ttl};
 
-use super::{core::Core, sent_ids::ReleaseKind};
-use crate::node::Resend;
+use super::core::Core;
+use crate::{args::ReleaseKind, node::Resend};
 
 /// The pauses between tries.
 const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
 
-/// The answer to an acquire, on its way from the background thread. If this is dropped, the caller
-/// is gone, and the acquire is treated as one that was cancelled before its answer.
-pub(crate) struct Undelivered {
-    core: Arc<Core>,
-    request: Option<AcquireRequest>,
-    /// Whether the acquire was a wait in a queue, which leaves nothing even without a release.
-    waited: bool,
-}
-
-impl Undelivered {
-    pub(crate) const fn new(core: Arc<Core>, request: AcquireRequest, waited: bool) -> Self {
-        Self { core, request: Some(request), waited }
-    }
-
-    pub(crate) fn delivered(mut self) {
-        self.request = None;
-    }
-}
-
-impl Drop for Undelivered {
-    fn drop(&mut self) {
-        let Some(request) = &self.request else { return };
-        self.core.sent_ids.add_undelivered(request.id());
-        if self.waited {
-            leave(&self.core, request.key().clone(), request.id(), request.ttl());
-        }
-    }
-}
-
 /// Removes an id from the queue, or ends the lease that it was just granted. Returns at once, since
-/// it is called from `Drop`: a task does the work.
+/// it is called from `Drop`: it only queues the release, and a task does the rest.
 pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
     // Without an executor nothing is sent. The place in the queue then ends after `ticket_ttl`, and
     // a lease after its ttl.
     if core.runtime.can_spawn() {
-        let core = Arc::clone(core);
-        core.runtime.clone().spawn(Box::pin(async move { until_left(&core, &key, id, ttl).await }));
+        let own = Arc::clone(core);
+        let mut leaving = Box::pin(async move { until_left(&own, &key, id, ttl).await });
+        if leaving.as_mut().now_or_never().is_none() {
+            core.runtime.spawn(leaving);
+        }
     }
 }
 

@@ -1,28 +1,22 @@
-//! Each operation as a call of a script: its arguments, and the connection that it uses.
+//! What all operations share, and those that run in the background as a whole.
 //!
 //! A restart or a failover begins a new epoch of a server, which is named by its mark. The server
 //! may then have lost leases, so it grants nothing new for a while: the quarantine. Meanwhile the
 //! processes on its list of possible holders store their leases there again: the roll call.
 
-use std::{fmt, pin::pin, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold::{
-    AcquireRequest, ContentionReason, Downgrade, Effect, Error, ErrorKind, ExtendRequest,
-    Extension, Grant, KeyState, LeaseId, LockKey, Release, Result, Revoked, Runtime, Timestamp,
-    Ttl,
+    Downgrade, Effect, Error, ErrorKind, ExtendRequest, Extension, KeyState, LeaseId, LockKey,
+    Result, Revoked, Runtime, Ttl,
 };
 
-use super::{
-    refusal_log::RefusalLog,
-    sent_ids::{ReleaseKind, SentIds},
-};
+use super::{refusal_log::RefusalLog, sent_ids::SentIds};
 use crate::{
-    args::{AcquireArgs, Ticket, push_id},
-    connection::Epoch,
     key::Keyspace,
-    node::{Link, Part, Resend},
+    node::{Link, Resend},
     recovery::{Process, SHORT_QUARANTINE},
-    reply::{self, AcquireReply, Freed},
+    reply,
     scripts::Op,
     topology::Nodes,
 };
@@ -49,16 +43,6 @@ pub(crate) struct Core {
     pub(crate) max_transit: Duration,
 }
 
-/// The answer to an acquire.
-pub(crate) struct Answered {
-    /// A local instant before the call was sent. If the call was granted a lease, this is when the
-    /// lease began.
-    pub(crate) sent: Timestamp,
-    /// The server's epoch when the call was sent.
-    pub(crate) epoch: Arc<Epoch>,
-    pub(crate) acquired: AcquireReply,
-}
-
 /// What became of a call to extend leases.
 enum ExtendAnswer {
     Extended(Vec<Result<Extension>>),
@@ -67,108 +51,6 @@ enum ExtendAnswer {
 }
 
 impl Core {
-    /// One call of `acquire.lua`. Without a ticket it tries once. With a ticket it joins the queue,
-    /// or renews its place there.
-    pub(crate) async fn acquire(
-        &self,
-        request: &AcquireRequest,
-        args: &Arc<AcquireArgs>,
-        ticket: Option<&Ticket<'_>>,
-        resend: Resend,
-    ) -> Result<Answered> {
-        self.check_ttl(request.ttl())
-            .inspect_err(|error| self.refusal_log.refused(request.key(), error))?;
-        if request.keys().len() > 1 && self.nodes.is_cluster() {
-            let message = "a Redis Cluster can't lock several keys in one request: lock them one after the other";
-            return Err(Error::unsupported(message));
-        }
-        let called = self.nodes.call(request.key(), &args.keys[0], resend, |link| async move {
-            let in_flight = self.sent_ids.sending(request.id());
-            let answered = self.acquire_on(&link, request, args, ticket).await;
-            self.refusal_log.answered(request.key(), answered.as_ref().map(|it| &it.acquired));
-            // Unless the effect is unknown, no copy of this acquire can reach the server later.
-            if !matches!(&answered, Err(error) if error.effect() == Effect::Unknown) {
-                in_flight.answered();
-            }
-            answered
-        });
-        let called = called.await?;
-        match &called.answer.acquired {
-            // An earlier copy of this call may have been granted. During a quarantine that can't be
-            // known.
-            AcquireReply::Held { held, .. }
-                if called.repeated && held.reason == ContentionReason::Quarantine =>
-            {
-                let message = "the server restarted before the answer came";
-                Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message))
-            }
-            _ => Ok(called.answer),
-        }
-    }
-
-    async fn acquire_on(
-        &self,
-        link: &Link,
-        request: &AcquireRequest,
-        args: &Arc<AcquireArgs>,
-        ticket: Option<&Ticket<'_>>,
-    ) -> Result<Answered> {
-        // The first round may find that the server has restarted, and the second that its
-        // quarantine has just ended. Only a server that restarts each time needs more than three.
-        for _ in 0..3 {
-            link.roll_call().ensure_usable(link).await?;
-            let sent = self.runtime.now();
-            let epoch = link.epoch();
-            let quarantine_or_check = link.quarantine_or_check(&epoch, sent);
-            let ticket = ticket.map(|ticket| ticket.arg(sent)).unwrap_or_default();
-            let run = pin!(async {
-                if args.fits_fast_path && quarantine_or_check.is_empty() {
-                    let part = Part::Acquire { args: Arc::clone(args), terms: args.terms(&ticket) };
-                    if let Some(answer) = link.groups().run_fast(part).await? {
-                        return Ok(answer);
-                    }
-                }
-                // Releases of this process go first: one of them may free the key.
-                link.groups().flush().await;
-                let record_head = epoch.record_head();
-                let args_in_order = args.in_order(&record_head, &ticket, &quarantine_or_check);
-                let op = if args.resumes.is_some() { Op::Resume } else { Op::Acquire };
-                link.run(op, &args.keys, &args_in_order).await
-            });
-            let answer = link.run_if_fit(sent, run).await?;
-            let Some(mut acquired) = reply::acquired(&answer, request.ttl())? else {
-                Box::pin(link.refresh_epoch()).await?;
-                continue;
-            };
-            match &mut acquired {
-                AcquireReply::Granted { now, token, ttl } => {
-                    let grant = Grant { token: *token, ttl: *ttl, since: sent };
-                    self.compare_clocks(link, sent, *now);
-                    self.refusal_log.check_token(*token, *now);
-                    link.roll_call().granted(link, &epoch, request, args, &grant).await?;
-                }
-                AcquireReply::Waiting { now, .. } => {
-                    self.compare_clocks(link, sent, *now);
-                    link.roll_call().list_waiter(link, sent, request.ttl()).await;
-                }
-                AcquireReply::Held { now, held } => {
-                    self.compare_clocks(link, sent, *now);
-                    if held.reason == ContentionReason::Quarantine {
-                        if Box::pin(link.roll_call().is_quarantine_over(link)).await {
-                            continue;
-                        }
-                        held.holders = epoch.missing_holders();
-                        // The end of the quarantine in this answer may be outdated.
-                        held.retry_after = Some(epoch.remaining_quarantine(self.runtime.now()));
-                    }
-                }
-            }
-            return Ok(Answered { sent, epoch: Arc::clone(&epoch), acquired });
-        }
-        let message = "the server has restarted each time it is asked";
-        Err(Error::new(ErrorKind::Unavailable, Effect::None, message))
-    }
-
     pub(crate) async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
         self.check_ttl(ttl)?;
         let leases = [ExtendRequest { key: key.clone(), id, ttl }];
@@ -205,9 +87,13 @@ impl Core {
                     return Ok(ExtendAnswer::NotYet(link));
                 }
                 let sent = self.runtime.now();
-                let answer = link.run(Op::Extend, records, args).await?;
+                let answer = link.queue().script(Op::Extend, records, args).await?;
                 let (now, mut extended) = reply::extended(&answer, records.len())?;
-                self.compare_clocks(&link, sent, now);
+                link.compare_clocks(sent, now);
+                let lost =
+                    extended.iter().zip(leases).filter(|it| matches!(it.0, Ok(Extension::Lost)));
+                let lost: Vec<_> = lost.map(|(_, lease)| lease.id).collect();
+                link.roll_call().check_loss(&link, &lost).await?;
                 let results = extended.iter_mut().zip(leases).filter_map(|(extended, lease)| {
                     Some((lease.id, lease.ttl, extended.as_mut().ok()?))
                 });
@@ -222,78 +108,6 @@ impl Core {
                 let message = "the server restarted, and extends no lease yet";
                 return Err(Error::new(ErrorKind::Unavailable, Effect::None, message));
             }
-        }
-    }
-
-    /// Compares the server's time in an answer with the local clock. The call was sent at `sent`.
-    /// If the server's clock stepped forward, leases end early, and their holders are notified. If
-    /// it stepped back, leases only end late.
-    fn compare_clocks(&self, link: &Link, sent: Timestamp, server_time: u64) {
-        link.clock().compare(sent, self.runtime.clock(), server_time, &self.process.revocations);
-    }
-
-    pub(crate) async fn release(
-        &self,
-        key: &LockKey,
-        id: LeaseId,
-        how: ReleaseKind,
-        resend: Resend,
-    ) -> Result<Release> {
-        if how == ReleaseKind::Abandon {
-            self.process.abandoned(id);
-        }
-        // The script gets the id and how to release it as one argument.
-        let mut id_and_how = String::with_capacity(40);
-        push_id(&mut id_and_how, id);
-        id_and_how.push_str(match how {
-            ReleaseKind::Plain => " 0 ",
-            ReleaseKind::Tombstone => " good ",
-            ReleaseKind::Abandon => " leave ",
-        });
-        let (id_and_how, record) = (&id_and_how, &self.keyspace.record(key));
-        let empties_note = self.process.releasing(id, record);
-        let releasing = self.nodes.call(key, record, resend, |link| async move {
-            let epoch = link.epoch();
-            let quarantine = epoch.quarantine_arg();
-            if how == ReleaseKind::Plain && quarantine.is_empty() {
-                let part = Part::Release { record: record.clone(), id: id_and_how.clone() };
-                if let Some(answer) = link.groups().run_fast(part).await? {
-                    return reply::released(&answer);
-                }
-            }
-            let mark_and_quarantine = [epoch.mark(), " ", &quarantine].concat();
-            let args = [id_and_how.as_bytes(), mark_and_quarantine.as_bytes()];
-            reply::released(&link.run(Op::Release, &[record], &args).await?)
-        });
-        let releasing = pin!(releasing);
-        let released = if empties_note {
-            Box::pin(futures::future::join(releasing, self.update_note(record))).await.0
-        } else {
-            releasing.await
-        };
-        if matches!(&released, Err(error) if error.effect() == Effect::Unknown) {
-            self.sent_ids.add_unanswered_release(id);
-        }
-        let released = released?;
-        // An earlier copy of this release, which had no answer, may have ended the lease.
-        if self.process.was_missed(id) {
-            self.process.released(id, record);
-            return Ok(Release::NotHeld);
-        }
-        let restated = self.process.released(id, record);
-        let sent_before =
-            self.sent_ids.take_unanswered_release(id) || released.repeated || restated;
-        Ok(match released.answer {
-            Freed::Now => Release::Released,
-            Freed::Before if sent_before => Release::Released,
-            Freed::Before | Freed::Not => Release::NotHeld,
-        })
-    }
-
-    /// Writes the note of this process at the server of a record.
-    pub(crate) async fn update_note(&self, record: &str) {
-        if let Some(node) = self.nodes.of(record) {
-            node.update_note().await;
         }
     }
 
@@ -320,9 +134,9 @@ impl Core {
                     kept.as_bytes(),
                 ];
                 let sent = self.runtime.now();
-                let answer = link.run(Op::Downgrade, record, &args).await?;
+                let answer = link.queue().script(Op::Downgrade, record, &args).await?;
                 let (now, downgraded) = reply::downgraded(&answer)?;
-                self.compare_clocks(&link, sent, now);
+                link.compare_clocks(sent, now);
                 downgraded
             });
         match downgrading.await {
@@ -341,8 +155,7 @@ impl Core {
         let record = &[self.keyspace.record(key)];
         let inspecting =
             self.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
-                link.groups().flush().await;
-                reply::inspected(&link.run(Op::Inspect, record, &[]).await?)
+                reply::inspected(&link.queue().script(Op::Inspect, record, &[]).await?)
             });
         Ok(inspecting.await?.answer)
     }
@@ -354,7 +167,8 @@ impl Core {
             let epoch = link.epoch();
             let quarantine = epoch.quarantine_arg();
             let args = [epoch.mark().as_bytes(), quarantine.as_bytes(), channel.as_bytes()];
-            let (ids, left) = reply::revoked(&link.run(Op::Revoke, record, &args).await?)?;
+            let (ids, left) =
+                reply::revoked(&link.queue().script(Op::Revoke, record, &args).await?)?;
             // Notifies the holders in this process. Others receive a message from the server.
             ids.iter().for_each(|id| self.process.revoked_on(*id, key));
             if let Err(error) = link.roll_call().list_revoked(&link, &ids, left).await {

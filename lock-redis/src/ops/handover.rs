@@ -7,8 +7,12 @@ use leasehold::{
     ResumeRequest, Ttl,
 };
 
-use super::core::{Answered, Core};
-use crate::{args::AcquireArgs, node::Resend, reply::AcquireReply};
+use super::{acquire::Answered, core::Core};
+use crate::{
+    args::AcquireArgs,
+    node::{Class, Resend},
+    reply::AcquireReply,
+};
 
 /// Extends a lease, and forgets it. Otherwise it would be restated after a restart, by this process
 /// or from its note, also when its next holder has released it.
@@ -24,7 +28,7 @@ pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resum
     let args = Arc::new(AcquireArgs::resuming(request, &core.keyspace));
     let no_ticket = None;
     let Answered { sent, acquired, .. } =
-        core.acquire(request.to(), &args, no_ticket, Resend::UntilTimeout).await?;
+        core.acquire(&args, no_ticket, Class::Holder, Resend::UntilTimeout).await?;
     match acquired {
         AcquireReply::Granted { token, ttl, .. } => {
             core.sent_ids.remember_min_hold(request.to());

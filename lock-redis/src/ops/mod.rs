@@ -1,21 +1,24 @@
 //! The operations of a backend, each as calls of scripts on the server that has its key.
 
+mod acquire;
 mod batch;
 mod cleanup;
 mod core;
 mod handover;
 mod list;
 mod refusal_log;
+mod release;
 mod sent_ids;
 mod summary;
 mod votes;
 
-pub(crate) use self::core::{Answered, Core};
+pub(crate) use self::core::Core;
+pub(crate) use acquire::Answered;
 pub(crate) use batch::extend_many;
-pub(crate) use cleanup::{Undelivered, leave, sign_off};
+pub(crate) use cleanup::{leave, sign_off};
 pub(crate) use handover::{detach, resume};
 pub(crate) use list::list;
 pub(crate) use refusal_log::RefusalLog;
-pub(crate) use sent_ids::{ReleaseKind, SentIds};
+pub(crate) use sent_ids::SentIds;
 pub(crate) use summary::summary;
 pub(crate) use votes::raise;

@@ -12,18 +12,7 @@ use std::{
 
 use leasehold::{AcquireRequest, LeaseId, Runtime, Timestamp};
 
-/// How to release an id: this depends on who releases it, and on what the server has to remember.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReleaseKind {
-    /// The holder releases its lease.
-    Plain,
-    /// The holder releases its lease, but a duplicate of its acquire may still reach the server,
-    /// which must refuse it.
-    Tombstone,
-    /// The caller never received its lease. So the lease ends at once, even within its minimum
-    /// hold.
-    Abandon,
-}
+use crate::args::ReleaseKind;
 
 /// The ids of acquires and releases that had no answer, also because their caller dropped them, and
 /// of leases with a minimum hold. If an id is released whose acquire had no answer, the server
@@ -89,12 +78,6 @@ impl SentIds {
         let mut ids = self.ids(now);
         ids.acquires.insert(id, now + self.max_transit);
         self.count(&ids);
-    }
-
-    /// Remembers that the caller of an acquire was gone before it had received the answer.
-    pub(crate) fn add_undelivered(&self, id: LeaseId) {
-        self.ids(self.runtime.now()).delivered.remove(&id);
-        self.add_unanswered_acquire(id);
     }
 
     /// Remembers that a release of `id` had no answer.

@@ -16,7 +16,7 @@ use crate::{
 pub(crate) async fn summary(core: &Core, key: &LockKey) -> Result<KeySummary> {
     let record = &[core.keyspace.record(key)];
     let looking = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
-        let looked = look(&link, record).await?.pop();
+        let looked = each(&link.queue().script(Op::Summary, record, &[]).await?, 1)?.pop();
         looked.unwrap_or_else(|| Ok(Totals::default()))
     });
     Ok(looking.await?.answer.summary())
@@ -24,9 +24,11 @@ pub(crate) async fn summary(core: &Core, key: &LockKey) -> Result<KeySummary> {
 
 /// Reads these records in one script. Returns a result for each.
 pub(crate) async fn look(link: &Link, records: &[String]) -> Result<Vec<Result<Totals>>> {
-    link.groups().flush().await;
-    let answer = link.run_on_each(Op::Summary, records).await?;
-    read(&answer).filter(|all| all.len() == records.len()).ok_or_else(|| unexpected_reply(&answer))
+    each(&link.run_on_each(Op::Summary, records).await?, records.len())
+}
+
+fn each(answer: &Value, records: usize) -> Result<Vec<Result<Totals>>> {
+    read(answer).filter(|all| all.len() == records).ok_or_else(|| unexpected_reply(answer))
 }
 
 /// What a record says of its key.

@@ -23,7 +23,10 @@ pub(crate) async fn raise(
     let raising = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
         link.roll_call().ensure_server_knows_leases(&link).await?;
         let epoch = link.epoch();
-        let answer = link.run(Op::RaiseToken, record, &[hex.as_bytes(), digits.as_bytes()]).await?;
+        let answer = link
+            .queue()
+            .script(Op::RaiseToken, record, &[hex.as_bytes(), digits.as_bytes()])
+            .await?;
         match number(&answer) {
             Some(0) => Ok(Raise::Lost),
             Some(1) => link.roll_call().raised(&epoch, id, token).map(|()| Raise::Raised),

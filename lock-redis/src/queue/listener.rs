@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::{
     push::Push,
-    waiters::{REMEMBERED, Waiters},
+    waiters::{Message, REMEMBERED, Waiters},
 };
 use crate::{
     node::{Link, Node},
@@ -29,8 +29,8 @@ const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::f
 /// The message with which a process tests its own subscription.
 const BEAT: &str = "beat";
 
-/// A handle to the listening task, which ends when the last clone is dropped.
-#[derive(Clone, Debug)]
+/// A handle to the listening task, which ends when this is dropped.
+#[derive(Debug)]
 pub(crate) struct Subscription(watch::Receiver<bool>);
 
 /// What the listening task works with.
@@ -65,14 +65,6 @@ impl Subscription {
     /// Whether the server has confirmed the subscription, and it has not ended.
     pub(crate) fn is_confirmed(&self) -> bool {
         *self.0.borrow() && !self.is_over()
-    }
-
-    /// Waits until the server has confirmed the subscription.
-    pub(crate) async fn confirmed(&self) {
-        if self.0.clone().wait_for(|listening| *listening).await.is_err() {
-            // The task has ended, so no confirmation will come.
-            std::future::pending::<()>().await;
-        }
     }
 }
 
@@ -112,7 +104,7 @@ impl Listener {
     async fn listen(&self, node: Arc<Node>, tell: &watch::Sender<bool>, again: bool) -> Result<()> {
         let Core { keyspace, nodes, .. } = &*self.core;
         let mut channels =
-            vec![self.channel.clone(), keyspace.all_processes(), keyspace.revocations_with_keys()];
+            vec![self.channel.clone(), keyspace.epochs(), keyspace.revocations_with_keys()];
         if !nodes.is_cluster() {
             // Older versions publish revocations without their key, on this channel. They do not
             // support a Cluster, where each subscription would receive every message.
@@ -205,13 +197,17 @@ impl Listener {
         match Push::read(&text, &self.core.keyspace) {
             Some(Push::Granted { id, key, grant }) => {
                 let (ttl, at) = (grant.ttl, grant.at);
-                if !self.waiters.grant(id, grant) && !self.is_long_ago(at) {
+                let message = Message::Granted(Box::new((grant, self.core.runtime.now())));
+                if !self.waiters.deliver(id, message) && !self.is_long_ago(at) {
                     // The waiter is gone. Unless its lease is ended here, the key stays taken for
                     // the whole ttl.
                     ops::leave(&self.core, key, id, ttl);
                 }
             }
-            Some(Push::AskAgain(id)) => self.waiters.ask_again(id),
+            Some(Push::AskAgain(id)) => {
+                // If the waiter is gone, an offer to it ends in a moment.
+                self.waiters.deliver(id, Message::Called);
+            }
             Some(Push::Revoked(id, Some(key))) => self.core.process.revoked_on(id, &key),
             Some(Push::Revoked(id, None)) => self.core.process.revoked(id),
             Some(Push::NewEpoch) => {

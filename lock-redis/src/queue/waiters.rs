@@ -1,13 +1,15 @@
-//! The waiters of this process.
+//! The waiters of this process, and the messages for them.
 
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    collections::{BTreeMap, HashMap},
+    future::poll_fn,
+    sync::{Mutex, MutexGuard, PoisonError},
+    task::{Poll, Waker},
     time::Duration,
 };
 
+use foldhash::fast::RandomState;
 use leasehold::{LeaseId, Timestamp};
-use tokio::sync::Notify;
 
 use super::push::Granted;
 
@@ -21,36 +23,52 @@ pub(crate) struct Waiters(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    waiting: BTreeMap<LeaseId, Arc<Mailbox>>,
+    waiting: HashMap<LeaseId, Mailbox, RandomState>,
+    arrivals: u64,
     granted: BTreeMap<LeaseId, Timestamp>,
     forget_next: Timestamp,
 }
 
-/// The messages for one waiter.
-#[derive(Debug, Default)]
-pub(crate) struct Mailbox {
-    inner: Mutex<Mail>,
-    arrived: Notify,
-}
-
-#[derive(Debug, Default)]
-struct Mail {
-    granted: Option<Granted>,
-    ask_again: bool,
-}
-
-/// What a waiter woke up for.
 #[derive(Debug)]
-pub(crate) enum Woken {
-    Granted(Granted),
-    AskAgain,
+struct Mailbox {
+    arrival: u64,
+    /// The most important message that its waiter has not read.
+    message: Option<Message>,
+    waker: Option<Waker>,
+}
+
+/// What a waiter is woken for.
+#[derive(Debug)]
+pub(crate) enum Message {
+    /// With the instant at which it was received.
+    Granted(Box<(Granted, Timestamp)>),
+    /// The server has called the waiter, as for an offer.
+    Called,
+    /// Messages may have been lost.
+    Missed,
+}
+
+impl Mailbox {
+    fn put(&mut self, message: Message) -> Option<Waker> {
+        let keeps = matches!(
+            (&self.message, &message),
+            (Some(Message::Granted(_)), Message::Called) | (Some(_), Message::Missed)
+        );
+        if !keeps {
+            self.message = Some(message);
+        }
+        self.waker.take()
+    }
 }
 
 impl Waiters {
     /// Registers a waiter. Call this before its first request is sent, since a message about a
     /// grant may overtake the answer.
-    pub(crate) fn enter(&self, id: LeaseId) -> Arc<Mailbox> {
-        Arc::clone(self.state().waiting.entry(id).or_default())
+    pub(crate) fn enter(&self, id: LeaseId) {
+        let mut state = self.state();
+        state.arrivals += 1;
+        let arrival = state.arrivals;
+        state.waiting.entry(id).or_insert(Mailbox { arrival, message: None, waker: None });
     }
 
     /// Removes a waiter.
@@ -58,10 +76,9 @@ impl Waiters {
         self.state().waiting.remove(&id);
     }
 
-    /// Removes a waiter that has taken its grant, and remembers the grant.
-    pub(crate) fn leave_granted(&self, id: LeaseId, now: Timestamp) {
+    /// Remembers that a waiter has taken its grant.
+    pub(crate) fn remember_grant(&self, id: LeaseId, now: Timestamp) {
         let mut state = self.state();
-        state.waiting.remove(&id);
         if now >= state.forget_next {
             state.granted.retain(|_, until| *until > now);
             state.forget_next = now + REMEMBERED / 4;
@@ -69,63 +86,38 @@ impl Waiters {
         state.granted.insert(id, now + REMEMBERED);
     }
 
-    /// Delivers a grant. False if no waiter here wants it, and none has taken it before.
-    pub(crate) fn grant(&self, id: LeaseId, grant: Granted) -> bool {
-        let state = self.state();
-        match state.waiting.get(&id) {
-            Some(mailbox) => {
-                mailbox.mail().granted = Some(grant);
-                mailbox.arrived.notify_one();
-                true
-            }
-            None => state.granted.contains_key(&id),
-        }
+    /// Delivers a message. False if no waiter here wants it, and none has taken a grant of this id.
+    pub(crate) fn deliver(&self, id: LeaseId, message: Message) -> bool {
+        let mut state = self.state();
+        let Some(mailbox) = state.waiting.get_mut(&id) else {
+            return state.granted.contains_key(&id);
+        };
+        let waker = mailbox.put(message);
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
+        true
     }
 
-    /// Makes one waiter ask again.
-    pub(crate) fn ask_again(&self, id: LeaseId) {
-        if let Some(mailbox) = self.state().waiting.get(&id) {
-            mailbox.ask_again();
-        }
-    }
-
-    /// Makes all waiters ask again, because messages may have been lost.
+    /// Makes all waiters ask again, in the order in which they came.
     pub(crate) fn ask_all_again(&self) {
-        for mailbox in self.state().waiting.values() {
-            mailbox.ask_again();
-        }
+        let mut state = self.state();
+        let all = state.waiting.values_mut();
+        let wakers: BTreeMap<_, _> = all.map(|it| (it.arrival, it.put(Message::Missed))).collect();
+        drop(state);
+        wakers.into_values().flatten().for_each(Waker::wake);
+    }
+
+    /// Waits for the next message to a waiter. Dropping the future loses none.
+    pub(crate) fn next(&self, id: LeaseId) -> impl Future<Output = Message> {
+        poll_fn(move |context| {
+            let mut state = self.state();
+            let Some(mailbox) = state.waiting.get_mut(&id) else { return Poll::Pending };
+            mailbox.waker = Some(context.waker().clone());
+            mailbox.message.take().map_or(Poll::Pending, Poll::Ready)
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Mailbox {
-    fn mail(&self) -> MutexGuard<'_, Mail> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn ask_again(&self) {
-        self.mail().ask_again = true;
-        self.arrived.notify_one();
-    }
-
-    /// Waits for the next message. A grant comes first. Cancel safe: dropping the future loses no
-    /// message.
-    pub(crate) async fn next(&self) -> Woken {
-        loop {
-            let arrived = self.arrived.notified();
-            {
-                let mut mail = self.mail();
-                if let Some(grant) = mail.granted.take() {
-                    return Woken::Granted(grant);
-                }
-                if std::mem::take(&mut mail.ask_again) {
-                    return Woken::AskAgain;
-                }
-            }
-            arrived.await;
-        }
     }
 }

@@ -15,7 +15,8 @@ use super::{
     trust::{Setup, Trust},
 };
 use crate::{
-    connection::{Connection, Epoch, LastAnswer, micros},
+    args::micros,
+    connection::{Connection, Epoch, LastAnswer},
     error::{is_migrating, unavailable},
     reply::{self, Entry, Listed, Rolled},
     scripts::Op,
@@ -66,6 +67,14 @@ impl RollCall {
             rolled.wanted.retain(|(name, last)| self.pieces(memory, name, *last).next().is_some());
             if call == Call::Restating || rolled.wanted.is_empty() {
                 break rolled;
+            }
+            // Renewals wait for a new connection, so a long note follows when that is in use.
+            let own = lacks.into_iter().flat_map(|last| memory.notebook.pieces.from(last + 1));
+            let is_long = own.map(|(_, text)| text.len()).sum::<usize>() > ROOM;
+            if is_long && !epoch.is_settled() && !matches!(call, Call::Grant(_)) {
+                self.process.leases.change().outdated.insert(self.number);
+                self.judge_primary(connection, epoch, &rolled, None, sent);
+                return Ok(());
             }
             if rolled.wanted == statement.brings {
                 return Err(unavailable("the server does not store the pieces of a note"));
@@ -168,6 +177,7 @@ impl RollCall {
             mem::take(&mut memory.restated_for),
             if *call == Call::Restating { "restating" } else { "" }.to_owned(),
             memory.revoked.arg(brings_all, now),
+            memory.copies.origin.clone(),
         ];
         let (mut pieces, mut bytes) = (Vec::new(), 0);
         for (name, last) in brings {
@@ -204,6 +214,8 @@ impl RollCall {
             let until = now + OLDER_VERSIONS_STAY;
             self.older_versions_until.store(until.as_nanos(), Ordering::Relaxed);
         }
+        let is_whole = all.iter().all(|(_, _, note)| !note.is_empty());
+        memory.copies.origin = if is_whole { memory.epoch_and_time(now) } else { String::new() };
         let all: Vec<_> =
             all.into_iter().map(|(name, ends, note)| (name, memory.local(ends), note)).collect();
         memory.copies.replace(all.into_iter(), now);

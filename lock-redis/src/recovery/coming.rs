@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use leasehold::{Effect, Result, Timestamp};
+use leasehold::{Effect, LeaseId, Result, Timestamp};
 
 use super::{
     memory::Memory,
@@ -58,11 +58,23 @@ impl RollCall {
     /// the epoch.
     pub(crate) async fn check_list(&self, connection: &Connection, since: Timestamp) -> Result<()> {
         let mut memory = self.lock_memory().await?;
-        if self.grace.is_none() || memory.last_listed() > since {
+        // A later call may have been made in the next epoch.
+        let is_checked = memory.last_listed() > since && !connection.epoch().is_over();
+        if self.grace.is_none() || is_checked {
             return Ok(());
         }
         let called = self.call_or_restate(connection, &mut memory, Call::Update).await;
         called.map_err(|error| error.with_effect(Effect::None))
+    }
+
+    /// Called when the server does not have these leases. If one should still be there, the server
+    /// may have been flushed. Then this fails, and the call is repeated once it is restated.
+    pub(crate) async fn check_loss(&self, connection: &Connection, ids: &[LeaseId]) -> Result<()> {
+        let now = self.runtime.now();
+        if !ids.iter().any(|id| self.process.leases.is_live(*id, now)) {
+            return Ok(());
+        }
+        self.check_list(connection, now).await.map_err(|error| error.with_effect(Effect::Unknown))
     }
 
     /// The mark of a server whose `INFO` shows none: a random value, stored by the first process

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, mem, time::Duration};
 use leasehold::{Timestamp, runtime::Entropy};
 
 use super::{note::Note, pieces::Pieces};
-use crate::connection::micros;
+use crate::args::micros;
 
 /// About how many processes read the whole list in each heartbeat.
 const REMEMBER: f64 = 32.0;
@@ -20,6 +20,8 @@ pub(super) struct Copies {
     all: BTreeMap<String, Copy>,
     /// When the list was read.
     read: Option<Timestamp>,
+    /// The same as an argument of `roll.lua`. Empty unless each process came with its note.
+    pub(super) origin: String,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +97,8 @@ impl Copies {
         self.all.get(name).map_or("", |copy| &copy.note)
     }
 
-    /// The piece after which the copy of a note goes on. Zero if it must be read from its beginning.
+    /// The piece after which the copy of a note goes on. Zero if it must be read from its
+    /// beginning.
     pub(super) fn last_piece(&self, name: &str) -> u64 {
         let Some(Copy { note, pieces, .. }) = self.all.get(name) else { return 0 };
         let numbers = Note::read(note).and_then(|note| note.pieces);

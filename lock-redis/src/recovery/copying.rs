@@ -18,14 +18,19 @@ use crate::{
 impl RollCall {
     /// Reads what the last heartbeat has shown to be new. Other calls get their turn in between.
     pub(super) async fn complete_copies(&self, connection: &Connection) -> Result<()> {
-        loop {
-            let mut memory = self.lock_memory().await?;
-            let names = memory.copies.incomplete();
-            let lacks = !names.is_empty() || memory.revoked.has_unread();
-            if !lacks || !self.copy(connection, &mut memory, &names).await? {
-                return Ok(());
-            }
-        }
+        while self.copy_what_is_new(connection, &mut *self.lock_memory().await?).await? {}
+        Ok(())
+    }
+
+    /// Reads some of it. Returns whether there may be more.
+    pub(super) async fn copy_what_is_new(
+        &self,
+        connection: &Connection,
+        memory: &mut Memory,
+    ) -> Result<bool> {
+        let names = memory.copies.incomplete();
+        let lacks = !names.is_empty() || memory.revoked.has_unread();
+        Ok(lacks && self.copy(connection, memory, &names).await?)
     }
 
     /// One call of `pieces.lua`, for the notes of these processes. Returns whether any piece came.

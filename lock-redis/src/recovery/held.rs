@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::{FencingToken, Timestamp};
+use leasehold::{FencingToken, Limit, Mode, Timestamp};
 
 use super::note::Claim;
-use crate::args::AcquireArgs;
+use crate::args::{AcquireArgs, AsGranted, mode};
 
 /// A lease that is held for less than this costs no note.
 const SHORT_HOLD: Duration = Duration::from_millis(50);
@@ -30,6 +30,10 @@ pub(super) struct OwnLease {
     /// Whether it came back after the server may have granted its key to another. It is stored
     /// until its holder has stopped, but counts as lost.
     pub(super) was_missed: bool,
+    /// Whether its release may leave nothing on the server: see [`RollCall::may_delete`].
+    ///
+    /// [`RollCall::may_delete`]: super::RollCall::may_delete
+    pub(super) may_delete: bool,
     pub(super) cover: NoteStatus,
 }
 
@@ -60,14 +64,14 @@ impl OwnLease {
     }
 
     /// The names of its records.
-    pub(super) fn records(&self) -> impl Iterator<Item = &String> {
-        let all = self.args.keys.iter().enumerate();
+    pub(super) fn records(&self) -> impl Iterator<Item = &str> {
+        let all = self.args.records().enumerate();
         all.filter(|(place, _)| self.keys & (1 << place) != 0).map(|(_, record)| record)
     }
 
     /// The bit of this record in `keys`; zero for another record.
     pub(super) fn bit(&self, record: &str) -> u64 {
-        self.args.keys.iter().position(|it| it == record).map_or(0, |place| 1 << place)
+        self.args.records().position(|it| it == record).map_or(0, |place| 1 << place)
     }
 
     /// The end of its minimum hold, if that is still to come.
@@ -78,8 +82,8 @@ impl OwnLease {
     /// What to restate on each of its keys, so that it lasts until `until`.
     pub(super) fn claims(&self, now: Timestamp, until: Timestamp) -> impl Iterator<Item = Claim> {
         self.records().map(move |key| Claim {
-            key: key.clone(),
-            holder: self.args.claim.clone(),
+            key: key.to_owned(),
+            holder: self.args.claim().to_owned(),
             token: self.token.get(),
             left: until.since(now),
             age: now.since(self.since),
@@ -87,11 +91,23 @@ impl OwnLease {
         })
     }
 
-    /// Its current mode, as in [`AcquireArgs`].
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.permits.is_none() && self.args.request.mode().is_exclusive()
+    }
+
+    /// What its release needs to delete its record, if it may.
+    pub(super) fn as_granted(&self) -> Option<AsGranted> {
+        self.may_delete.then(|| AsGranted { args: Arc::clone(&self.args), token: self.token })
+    }
+
+    /// Its current mode, as the scripts name it.
     fn mode(&self) -> String {
-        let asked = &self.args.mode;
-        let Some(permits) = self.permits else { return asked.clone() };
-        let limit = asked.split_once('.').map_or("0", |(_, limit)| limit);
-        format!("s{permits}.{limit}")
+        let request = &self.args.request;
+        match (request.mode(), self.permits) {
+            (Mode::Exclusive, Some(permits)) => {
+                mode(Mode::Shared { limit: Limit::UNLIMITED }, permits)
+            }
+            (asked, permits) => mode(asked, permits.unwrap_or_else(|| request.permits())),
+        }
     }
 }

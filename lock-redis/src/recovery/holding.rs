@@ -24,6 +24,22 @@ use crate::{
 const ON_ITS_WAY: Duration = Duration::from_secs(1);
 
 impl RollCall {
+    /// Whether [`ensure_usable`](Self::ensure_usable) has nothing to do.
+    pub(crate) fn is_usable(&self, epoch: &Epoch) -> bool {
+        epoch.is_settled() && !self.unvouched.load(Ordering::Relaxed)
+    }
+
+    /// Whether the release of a lease for this request may delete its record. Then nothing refuses
+    /// a later acquire of its id. Older versions need the record: for its token, or to see that a
+    /// key was granted while the server lacked their lease.
+    pub(crate) fn may_delete(&self, request: &AcquireRequest, now: Timestamp) -> bool {
+        request.has_single_use_id()
+            && request.min_hold().is_none()
+            && self.grace.is_some()
+            && !self.has_retention
+            && now.as_nanos() >= self.older_versions_until.load(Ordering::Relaxed)
+    }
+
     /// Called before a grant or an extension is asked for. An error if it would not count, so that
     /// nothing is sent.
     pub(crate) async fn ensure_usable(&self, connection: &Connection) -> Result<()> {
@@ -36,14 +52,15 @@ impl RollCall {
         vouching.await.map_err(|error| error.with_effect(Effect::None))
     }
 
-    /// Lists this process for a waiter with this ttl, so that a grant can be pushed to it. If that
-    /// fails, the waiter asks for its lease itself.
+    /// Whether a grant can be pushed to a waiter with this ttl, whose call was sent at `sent`.
+    pub(crate) fn lists_waiter(&self, sent: Timestamp, ttl: Ttl) -> bool {
+        self.grace.is_none() || (self.lists(sent + ttl.get() + ON_ITS_WAY) && self.is_trusted(sent))
+    }
+
+    /// Brings that about. If it fails, the waiter asks for its lease itself.
     pub(crate) async fn list_waiter(&self, connection: &Connection, sent: Timestamp, ttl: Ttl) {
         let lasts = ttl.get() + ON_ITS_WAY;
-        if self.grace.is_some() && !(self.lists(sent + lasts) && self.is_trusted(sent)) {
-            let _noticed_with_the_grant =
-                Box::pin(self.ensure_recoverable(connection, sent, lasts, &[])).await;
-        }
+        let _noticed_with_the_grant = self.ensure_recoverable(connection, sent, lasts, &[]).await;
     }
 
     /// Whether the answer to a write counts that was sent at `sent`.
@@ -105,54 +122,63 @@ impl RollCall {
         )))
     }
 
-    /// Records a lease that the server granted in this epoch. No caller may receive the lease if
-    /// this fails.
-    pub(crate) async fn granted(
+    /// Records a lease that the server granted in this epoch. `is_plain`: by a fast path, so that
+    /// its record is known. No caller may receive the lease if this fails.
+    pub(crate) fn granted(
         &self,
-        connection: &Connection,
         epoch: &Epoch,
-        request: &AcquireRequest,
         args: &Arc<AcquireArgs>,
         grant: &Grant,
+        is_plain: bool,
     ) -> Result<()> {
-        if self.grace.is_none() {
-            return Ok(());
+        let may_delete = is_plain && self.may_delete(&args.request, grant.since);
+        let leases = &self.process.leases;
+        match self.grace.is_none() || leases.granted(self.number, epoch, args, grant, may_delete) {
+            true => Ok(()),
+            false => Err(epoch_over()),
         }
-        if !self.process.leases.granted(self.number, epoch, request, args, grant) {
-            return Err(epoch_over());
-        }
-        if self.is_covered(grant.since, grant.ttl.get()) {
-            return Ok(());
-        }
-        let ids = [request.id()];
-        Box::pin(self.ensure_recoverable(connection, grant.since, grant.ttl.get(), &ids))
-            .await
-            .map_err(|error| {
-                self.process.leases.lost(request.id());
-                error.with_effect(Effect::Unknown)
-            })
+    }
+
+    /// Whether the caller may have a lease at once that was recorded in this epoch.
+    pub(crate) fn may_return(&self, epoch: &Epoch, grant: &Grant) -> bool {
+        self.grace.is_none() || (!epoch.is_over() && self.is_covered(grant.since, grant.ttl.get()))
+    }
+
+    /// Brings about that the caller may have it, or else forgets the lease.
+    pub(crate) async fn before_return(
+        &self,
+        connection: &Connection,
+        id: LeaseId,
+        grant: &Grant,
+    ) -> Result<()> {
+        let (leases, ttl) = (&self.process.leases, grant.ttl.get());
+        let covered = match self.is_covered(grant.since, ttl) {
+            true => Ok(()),
+            false => self.ensure_recoverable(connection, grant.since, ttl, &[id]).await,
+        };
+        // The next epoch may have begun while the caller was blocked, and refused the lease.
+        let covered =
+            covered.and_then(|()| leases.is_held(id).then_some(()).ok_or_else(epoch_over));
+        covered.map_err(|error| {
+            leases.lost(id);
+            error.with_effect(Effect::Unknown)
+        })
     }
 
     /// Records a lease that a waiter was granted, by a message from the epoch with this mark.
     /// Returns whether the waiter may have it.
-    pub(crate) fn accept_grant(
-        &self,
-        mark: &str,
-        request: &AcquireRequest,
-        args: &Arc<AcquireArgs>,
-        grant: &Grant,
-    ) -> bool {
+    pub(crate) fn accept_grant(&self, mark: &str, args: &Arc<AcquireArgs>, grant: &Grant) -> bool {
         if self.grace.is_none() {
             return true;
         }
         let epoch = self.epoch();
         let leases = &self.process.leases;
-        if epoch.mark() != mark || !leases.granted(self.number, &epoch, request, args, grant) {
+        if epoch.mark() != mark || !leases.granted(self.number, &epoch, args, grant, false) {
             return false;
         }
         let covered = self.is_covered(grant.since, grant.ttl.get());
         if !covered {
-            leases.lost(request.id());
+            leases.lost(args.request.id());
         }
         covered
     }
@@ -172,6 +198,10 @@ impl RollCall {
         let (mut ids, mut longest) = (Vec::new(), Duration::ZERO);
         for (id, ttl, extension) in leases {
             if *extension == Extension::Lost {
+                if epoch.is_over() {
+                    // It may have been restated since.
+                    return Err(epoch_over());
+                }
                 self.process.leases.lost(id);
             } else if self.process.leases.extended(id, sent, ttl) {
                 ids.push(id);

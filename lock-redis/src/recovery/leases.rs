@@ -12,13 +12,13 @@ use std::{
 };
 
 use foldhash::fast::RandomState;
-use leasehold::{AcquireRequest, FencingToken, Grant, LeaseId, Timestamp, Ttl};
+use leasehold::{FencingToken, Grant, LeaseId, Timestamp, Ttl};
 use tokio::sync::watch;
 
 use super::{
     held::{NoteStatus, OwnLease},
     note::{Claim, State},
-    releases::Releases,
+    releases::{Ending, Releases, Releasing},
 };
 use crate::{args::AcquireArgs, connection::Epoch, scripts::DOUBT};
 
@@ -131,9 +131,9 @@ impl Leases {
     ) -> BTreeSet<usize> {
         let mut table = self.change();
         let moved = table.all().filter_map(|held| {
-            let next = at(held.args.keys.first()?).filter(|next| *next != held.node)?;
+            let next = at(held.args.record()).filter(|next| *next != held.node)?;
             (held.node, held.on_server) = (next, false);
-            revise(&mut held.cover, now);
+            revise(held, now);
             Some(next)
         });
         let moved: BTreeSet<_> = moved.collect();
@@ -145,14 +145,13 @@ impl Leases {
         self.table().held.contains_key(&id)
     }
 
+    pub(super) fn is_live(&self, id: LeaseId, now: Timestamp) -> bool {
+        self.table().held.get(&id).is_some_and(|held| held.until > now)
+    }
+
     /// Marks a lease whose key may have been granted to another. False if it is not held.
     pub(super) fn missed(&self, id: LeaseId) -> bool {
         self.table().held.get_mut(&id).map(|held| held.was_missed = true).is_some()
-    }
-
-    /// Whether a lease that is being released was marked so.
-    pub(super) fn was_missed(&self, id: LeaseId) -> bool {
-        self.table().releases.open.get(&id).is_some_and(|open| open.lease.was_missed)
     }
 
     /// Whether this lease, or its minimum hold, should be on the server.
@@ -205,14 +204,15 @@ impl Leases {
         &self,
         at: usize,
         epoch: &Epoch,
-        request: &AcquireRequest,
         args: &Arc<AcquireArgs>,
         grant: &Grant,
+        may_delete: bool,
     ) -> bool {
+        let request = &args.request;
         let lease = OwnLease {
             node: at,
             args: Arc::clone(args),
-            keys: u64::MAX >> (64 - args.keys.len().clamp(1, 64)),
+            keys: u64::MAX >> (64 - request.keys().len().clamp(1, 64)),
             token: grant.token,
             ttl: grant.ttl.get(),
             hold: request.min_hold().unwrap_or_default(),
@@ -221,6 +221,7 @@ impl Leases {
             permits: None,
             on_server: true,
             was_missed: false,
+            may_delete,
             // No caller gets it unless its grant counts as contact.
             cover: NoteStatus { confirmed: grant.since + DOUBT, ..NoteStatus::default() },
         };
@@ -241,6 +242,7 @@ impl Leases {
         self.change().held.get_mut(&id).is_none_or(|held| {
             held.ttl = held.ttl.max(ttl.get());
             held.until = held.until.max(sent + ttl.get());
+            held.may_delete = false;
             !held.was_missed
         })
     }
@@ -248,7 +250,7 @@ impl Leases {
     pub(super) fn raised(&self, id: LeaseId, token: FencingToken, now: Timestamp) {
         if let Some(held) = self.change().held.get_mut(&id).filter(|held| held.token < token) {
             held.token = token;
-            revise(&mut held.cover, now);
+            revise(held, now);
         }
     }
 
@@ -261,33 +263,42 @@ impl Leases {
     ) -> Option<u32> {
         let mut table = self.change();
         let held = table.held.get_mut(&id)?;
-        revise(&mut held.cover, now);
+        revise(held, now);
         mem::replace(&mut held.permits, permits)
     }
 
-    /// Called before the release of one key is sent. Returns whether a note names this lease, and
-    /// nothing that is still held.
-    pub(super) fn releasing(&self, id: LeaseId, record: &str) -> bool {
+    /// Called before the release of one key is sent.
+    pub(super) fn releasing(&self, id: LeaseId, record: &str, now: Timestamp) -> Releasing {
         let mut table = self.change();
-        let Some(mut lease) = table.remove(id) else { return false };
+        let Some(mut lease) = table.remove(id) else {
+            // An earlier release had no answer, and may have deleted the record.
+            let open = table.releases.open.get(&id).filter(|open| open.lease.bit(record) != 0);
+            let deletes = open.and_then(|open| open.lease.as_granted());
+            return Releasing { empties_note: false, deletes };
+        };
         let (at, is_noted, bit) = (lease.node, lease.cover.sent, lease.bit(record) & lease.keys);
         if lease.keys != bit {
             table.held.insert(id, OwnLease { keys: lease.keys & !bit, ..lease.clone() });
         }
+        // Others could restate a noted lease after its release, if nothing remembered that.
+        lease.may_delete &= bit != 0 && !is_noted && now < lease.until;
+        let deletes = lease.as_granted();
         if bit != 0 {
             lease.keys = bit;
             table.releases.begin(id, lease);
         }
-        is_noted && !table.held.values().any(|held| held.node == at && held.cover.sent)
+        let mut others = table.held.values();
+        let empties_note = is_noted && !others.any(|held| held.node == at && held.cover.sent);
+        Releasing { empties_note, deletes }
     }
 
-    /// Called when that release is answered. Returns whether it was restated in the meantime.
+    /// Called when that release is answered.
     pub(super) fn released(
         &self,
         id: LeaseId,
         record: &str,
         now: impl FnOnce() -> Timestamp,
-    ) -> bool {
+    ) -> Ending {
         self.table().releases.end(id, record, now)
     }
 
@@ -359,8 +370,11 @@ impl Leases {
     }
 }
 
-/// Earlier notes no longer describe this lease. It gets the usual time for the next confirmation.
-fn revise(cover: &mut NoteStatus, now: Timestamp) {
+/// Neither its grant nor earlier notes describe this lease any more. It gets the usual time for the
+/// next confirmation.
+fn revise(held: &mut OwnLease, now: Timestamp) {
+    let cover = &mut held.cover;
+    held.may_delete = false;
     cover.revision = cover.revision.wrapping_add(1);
     cover.noted = Timestamp::ORIGIN;
     cover.confirmed = cover.confirmed.min(now + DOUBT);

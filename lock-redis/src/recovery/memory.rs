@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use leasehold::{LeaseId, Timestamp};
 
 use super::{copies::Copies, notebook::Notebook, revoked::Revoked};
-use crate::{connection::micros, reply::Listed};
+use crate::{args::micros, reply::Listed};
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
@@ -78,6 +78,11 @@ impl Memory {
         self.epoch_checked = sent;
         self.absent.extend(listed.absent.iter().cloned());
         self.revoked.answered(listed.last_revocation.clone());
+    }
+
+    /// Names the last epoch, and the server's time now.
+    pub(super) fn epoch_and_time(&self, now: Timestamp) -> String {
+        format!("{}{} {}", self.epoch.0, self.epoch.1, self.latest(now))
     }
 
     /// Whether this value of `:life` names the last epoch in which this process was listed.

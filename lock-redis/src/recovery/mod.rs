@@ -32,8 +32,8 @@ mod roll;
 mod trust;
 mod upkeep;
 
-pub(crate) use leases::Waiting;
 pub(crate) use process::Process;
+pub(crate) use releases::{Ending, Releasing};
 pub(crate) use roll::{RollCall, SHORT_QUARANTINE};
 pub(crate) use trust::{Majority, Setup};
 pub(crate) use upkeep::Upkeep;

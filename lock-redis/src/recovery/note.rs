@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
 use leasehold::{LeaseId, Timestamp};
 
-use crate::{config::Stores, connection::micros};
+use crate::{args::micros, config::Stores};
 
 /// A lease on one key, in the words of `restate.lua`.
 #[derive(Clone, Debug, PartialEq, Eq)]

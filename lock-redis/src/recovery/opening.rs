@@ -101,13 +101,15 @@ impl RollCall {
     /// How soon the server must be asked again whether its quarantine is over. `None` if it is.
     pub(crate) fn recheck_after(&self) -> Option<Duration> {
         let grants = *self.grants.borrow();
-        match grants {
-            Grants::All => None,
-            Grants::Awaits if self.remaining_quarantine().is_zero() => Some(WHILE_CLOSED),
+        let usual = match grants {
+            Grants::All => return None,
+            Grants::Awaits if self.remaining_quarantine().is_zero() => WHILE_CLOSED,
             Grants::Awaits | Grants::Soon => {
                 let left = self.remaining_quarantine() + Duration::from_millis(5);
-                Some(left.mul_f64(1.25).min(WHILE_CLOSED))
+                left.mul_f64(1.25).min(WHILE_CLOSED)
             }
-        }
+        };
+        let certain = self.epoch().last_answer().earliest_end.since(self.runtime.now());
+        Some(usual.max(certain.min(GRACE)))
     }
 }

@@ -11,7 +11,10 @@ use std::{
 
 use leasehold::{LeaseId, LockKey, RevocationListener, RevocationListeners, Runtime, Ttl};
 
-use super::leases::{Leases, Waiting};
+use super::{
+    leases::{Leases, Waiting},
+    releases::{Ending, Releasing},
+};
 use crate::config::RedisConfig;
 
 /// How many revocations are remembered at most, since their messages may never arrive.
@@ -28,7 +31,7 @@ pub(crate) struct Process {
     pub(super) votes: AtomicBool,
     announced: Announced,
     keeps_list: bool,
-    runtime: Runtime,
+    pub(crate) runtime: Runtime,
 }
 
 impl Process {
@@ -77,15 +80,20 @@ impl Process {
         }
     }
 
-    /// Called before a holder's release is sent. Returns whether the note should be written with
-    /// it: this was its last lease, and the process may end next.
-    pub(crate) fn releasing(&self, id: LeaseId, record: &str) -> bool {
-        self.keeps_list && self.leases.releasing(id, record)
+    /// Called before a holder's release is sent.
+    pub(crate) fn releasing(&self, id: LeaseId, record: &str) -> Releasing {
+        match self.keeps_list {
+            true => self.leases.releasing(id, record, self.runtime.now()),
+            false => Releasing::default(),
+        }
     }
 
-    /// Called when that release is answered. Returns whether it was restated in the meantime.
-    pub(crate) fn released(&self, id: LeaseId, record: &str) -> bool {
-        self.keeps_list && self.leases.released(id, record, || self.runtime.now())
+    /// Called when that release is answered.
+    pub(crate) fn released(&self, id: LeaseId, record: &str) -> Ending {
+        match self.keeps_list {
+            true => self.leases.released(id, record, || self.runtime.now()),
+            false => Ending::default(),
+        }
     }
 
     /// Called before a lease is released that no caller has received.
@@ -124,11 +132,6 @@ impl Process {
             );
             self.revocations.notify_revoked(id);
         }
-    }
-
-    /// Whether that has happened to a lease whose release has begun.
-    pub(crate) fn was_missed(&self, id: LeaseId) -> bool {
-        self.leases.was_missed(id)
     }
 
     /// Called when keys have moved to other servers. `at` says which server has a record now, by

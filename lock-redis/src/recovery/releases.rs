@@ -6,9 +6,28 @@ use foldhash::fast::RandomState;
 use leasehold::{LeaseId, Timestamp};
 
 use super::held::OwnLease;
+use crate::args::AsGranted;
 
 /// How many answered releases are restated at most.
 const MOST: usize = 4096;
+
+/// What a release must know before it is sent.
+#[derive(Debug, Default)]
+pub(crate) struct Releasing {
+    /// Whether the note should be written with it: this was its last lease, and the process may end
+    /// next.
+    pub(crate) empties_note: bool,
+    pub(crate) deletes: Option<AsGranted>,
+}
+
+/// What the answer to a release does not show.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Ending {
+    /// Whether the release may have taken effect by being restated.
+    pub(crate) was_restated: bool,
+    /// Whether the server has missed the lease for a time, so that it counts as lost.
+    pub(crate) was_missed: bool,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Releases {
@@ -37,16 +56,17 @@ impl Releases {
         open.unanswered |= keys;
     }
 
-    /// Called when the release of one key is answered. Returns whether it was restated before.
+    /// Called when the release of one key is answered.
     pub(super) fn end(
         &mut self,
         id: LeaseId,
         record: &str,
         now: impl FnOnce() -> Timestamp,
-    ) -> bool {
-        let Some(mut open) = self.open.remove(&id) else { return false };
+    ) -> Ending {
+        let Some(mut open) = self.open.remove(&id) else { return Ending::default() };
         let bit = open.lease.bit(record) & open.unanswered;
-        let restated = open.restated && bit != 0;
+        let ending =
+            Ending { was_restated: open.restated && bit != 0, was_missed: open.lease.was_missed };
         open.unanswered &= !bit;
         if bit == 0 || open.unanswered != 0 {
             self.open.insert(id, open);
@@ -59,7 +79,7 @@ impl Releases {
         } else {
             self.push(open.lease);
         }
-        restated
+        ending
     }
 
     /// Adds a lease that is over.
@@ -83,7 +103,7 @@ impl Releases {
             }
             *keep = lease.until > now && !lease.records().all(|key| covered.contains(key));
             count += usize::from(*keep);
-            if *keep && lease.permits.is_none() && lease.args.mode == "x" {
+            if *keep && lease.is_exclusive() {
                 covered.extend(lease.records());
             }
         }

@@ -51,6 +51,10 @@ impl RollCall {
         }
         self.call(connection, epoch, memory, call).await?;
         epoch.settle();
+        // This process may be the only witness of the next restart. Heartbeats read the rest.
+        if let Err(error) = self.copy_what_is_new(connection, memory).await {
+            tracing::debug!(%error, "the notes of others are read with the next heartbeat");
+        }
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Write as _};
 
 use leasehold::Timestamp;
 
-use crate::connection::micros;
+use crate::args::micros;
 
 /// The revocations at one server, as this process remembers them.
 #[derive(Debug, Default)]

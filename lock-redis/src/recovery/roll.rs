@@ -67,6 +67,8 @@ pub(crate) struct RollCall {
     pub(super) older: Duration,
     pub(super) takes_notes: bool,
     pub(super) stores: Stores,
+    /// Whether the user wants records to stay after their release.
+    pub(super) has_retention: bool,
     pub(super) majority: Arc<dyn Majority>,
     pub(super) address: Arc<Address>,
     /// Whether nobody has vouched for the primary when that was last needed.
@@ -121,6 +123,7 @@ impl RollCall {
             older: whole.unwrap_or_default(),
             takes_notes: whole.is_some() && !config.full_quarantine,
             stores: config.stores,
+            has_retention: config.retention.is_some(),
             majority,
             address,
             unvouched: AtomicBool::new(false),
@@ -137,6 +140,10 @@ impl RollCall {
             beat_is_due: Arc::default(),
             list_is_stuck: AtomicBool::new(false),
         })
+    }
+
+    pub(crate) fn process(&self) -> &Process {
+        &self.process
     }
 
     /// The names on this server.

@@ -1,9 +1,10 @@
 -- KEYS: the lock keys. ARGV: 1 claim (id, minimum hold, -, holder), 2 ttl, 3 `lh1 - ` and the epoch mark, as a record
 -- begins, 4 empty to try once, or `<µs> <channel>` to wait (one key only): the ticket's time, and where the waiter's process
--- listens; and unless `group.lua` asks: 5 mode (x, or s<permits>.<limit>), 6 trust.
+-- listens; and unless `group.lua` asks: 5 mode (x, or s<permits>.<limit>), 6 trust, 7 if given, for how many µs more all
+-- places of that process last.
 -- Answers: now, or {1, now, token, ttl} granted; {2, now, reason, retry after, holders…} held, reason 1 lease, 2 queue,
 -- 3 quarantine; {3, now, ahead, reason, retry after, holders…} waiting; {4} id reused; {5, limit} limit mismatch; {6}
--- another epoch than the client thinks.
+-- another epoch than the client thinks; {7, …} as 3, at the place that it had.
 local want = { ttl = tonumber(ARGV[2]), mark = string.sub(ARGV[3], 7) }
 want.id, want.hold, want.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
 local permits, limit = string.match(ARGV[5] or 'x', '^s(%d+)%.(%d+)$')
@@ -13,6 +14,7 @@ local ticket, channel = string.match(ARGV[4], '^(%d+) (%S+)$')
 local rs = {}
 for i, key in ipairs(KEYS) do rs[i] = load(key) end
 for _, r in ipairs(rs) do expire(r) end
+if ARGV[7] then bury(rs[1], {channel}, at + ARGV[7]) end
 
 local function finish(reply)
   for _, r in ipairs(rs) do
@@ -105,7 +107,7 @@ for _, each in ipairs(rs) do
   if mine then
     if #rs > 1 or not same_terms(mine) then return finish({4}) end
     if ticket then refresh(each, mine, ticket) end
-    if ticket or mine.ticket > at then place = mine.place else dequeue(each, mine) end
+    if ticket or waits(each, mine) then place = mine.place else dequeue(each, mine) end
   end
 end
 for _, each in ipairs(rs) do
@@ -115,6 +117,7 @@ for _, each in ipairs(rs) do
   end
 end
 
+local kept = place
 if not place then
   local open = nil
   for _, each in ipairs(rs) do
@@ -137,5 +140,5 @@ if not place then
   end
 end
 local ahead = math.min(place - r.head, r.count - 1)
-if ticket then return in_the_way(r, {3, now, ahead}, ahead) end
+if ticket then return in_the_way(r, {kept and 7 or 3, now, ahead}, ahead) end
 return in_the_way(r, {2, now}, ahead)

@@ -4,6 +4,7 @@ local reply = {now}
 for i, key in ipairs(KEYS) do
   local id, ttl = ARGV[2 * i - 1], tonumber(ARGV[2 * i])
   local ok, answer = pcall(function()
+    if not key then return 1 end
     local r = load(key)
     expire(r)
     local lease = find(r, id)

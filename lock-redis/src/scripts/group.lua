@@ -1,70 +1,120 @@
 -- Operations of several callers, each decided for itself: releases first, then requests for one key each, exclusively, in
 -- a known epoch. Free keys are granted and released here by comparing text: fixed columns (see `record.lua`) make that cheap.
 -- Any other case is left to `decide`, which is put in below: `release_fast.lua` and `acquire_fast.lua`, and behind them `release.lua` and `acquire.lua`.
--- KEYS: a lock key for each. ARGV: 1 `lh1 - ` and the epoch mark; for each release the id and ` 0 `; for each request its ttl,
--- with a space and its ticket if it may wait (see `acquire.lua`), and then its claim.
+-- KEYS: a lock key for each. ARGV: 1 `lh1 - ` and the epoch mark; for each release the id and ` 0 `, or, if the id need not be
+-- remembered, the record as this script grants it on a key without one; for each request its ttl, with a space and its ticket if it
+-- may wait (see `acquire.lua`), and then its claim.
 -- Answers now if all were done, each token being now; else now, and by turns the number of each other one and its own answer:
--- false if that failed, and is to be tried alone.
-local call, sub, byte, find = redis.pcall, string.sub, string.byte, string.find
-local head, released, reply, floor, greatest = ARGV[1], '0000000000000000', now, nil, nil
-local releases = 2 * #KEYS + 1 - #ARGV
-local word, terms, ttl, gap, granted, decide = releases + 2, nil, nil, nil, nil, nil
+-- false if that failed, and is to be tried alone. Now is 0 if all were releases that needed no clock.
+local call, KEYS, ARGV = redis.pcall, KEYS, ARGV
+local count, done = #KEYS, 0
+local releases = 2 * count + 1 - #ARGV
+local values = {{bulk}} and call('MGET', unpack(KEYS))
+if values and values.err then values = nil end
+
+-- A record that is still as it was granted is deleted: nobody waits, and the floor has its token. What is done leaves `KEYS`.
+if releases > 0 then
+  local names = {unpack(KEYS)}
+  for i = 1, releases do
+    local mine = ARGV[i + 1]
+    if #mine > 35 and mine == (values and values[i] or call('GET', KEYS[i])) then
+      done = done + 1
+      names[done], KEYS[i] = KEYS[i], false
+    end
+  end
+  if done > 0 then redis.call('DEL', unpack(names, 1, done)) end
+  if done == count then return 0 end
+end
+
+{{clock}}
+local head, reply, floor, terms, ttl, gap, granted, decide = ARGV[1], now
 
 -- The server has lost its data, behind a proxy that kept the connection.
-if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= sub(head, 7) then
+if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, 7) then
   reply = {now}
-  for i = 1, #KEYS do reply[2 * i], reply[2 * i + 1] = i, false end
+  for i = 1, count do
+    if KEYS[i] then reply[#reply + 1], reply[#reply + 2] = i, false end
+  end
   return reply
 end
 
-for i = 1, #KEYS do
+-- Keys without a record get theirs in one command, and without a time to live: the sweep finds what a crash leaves. Only the first
+-- operation on a key takes part.
+if values and count > releases + 1 then
+  local all, n, first = {unpack(ARGV)}, 0, {}
+  for i = 1, count do
+    local key, word = KEYS[i], 2 * i - releases
+    if key and not (values[i] or first[key]) then
+      first[key] = i
+      if i > releases then
+        if ARGV[word] ~= terms then
+          terms = ARGV[word]
+          granted = head .. ' ' .. now .. string.format(' %016d ', now + string.match(terms, '%d+')) .. now
+            .. ' ------------------------------------------------'
+        end
+        n = n + 2
+        all[n - 1], all[n] = key, granted .. ARGV[word + 1]
+      end
+    end
+  end
+  if n > 0 then
+    terms = nil
+    {{raise_floor}}
+    -- `MGET` shows a value of another type as none. Then this sets nothing.
+    if floor < now and call('MSETNX', unpack(all, 1, n)) == 1 then
+      if done + n / 2 == count then return now end
+      for j = 1, n, 2 do KEYS[first[all[j]]] = false end
+    end
+  end
+end
+
+local sub, find = string.sub, string.find
+for i = 1, count do
   local key, done, args = KEYS[i], nil, nil
-  local v = call('GET', key)
-  -- Text has no `err`.
-  if v and v.err then v = nil end
-  if i <= releases then
-    local id = ARGV[i + 1]
-    -- Nobody waits: expiry and time of grant become zero (see `save`), and the record stays for a moment as the tombstone of its id.
-    local token = v and find(v, id, 131, true) == 131 and sub(v, 49, 64) > now and byte(v, 5) == 45 and sub(v, 32, 47)
-    if token and token <= now then
-      done = call('SETRANGE', key, '48', '0000000000000000 0000000000000000') == #v and call('PEXPIRE', key, '{{linger}}')
-      if not greatest or token > greatest then greatest = token end
+  if key then
+    local v, id, mine = call('GET', key), i <= releases and ARGV[i + 1], nil
+    -- Text has no `err`.
+    if v and v.err then v = nil end
+    if id then
+      if #id > 35 then id, mine = sub(id, 131, 165), id end
+      -- Nobody waits.
+      done = v and string.byte(v, 5) == 45 and find(v, id, 131, true) == 131 and sub(v, 49, 64) > now and sub(v, 32, 47) < now
     end
-    args = done or {id, sub(head, 7) .. ' '}
-  else
-    local claim = ARGV[word + 1]
-    if ARGV[word] ~= terms then
-      terms, granted = ARGV[word], nil
-      gap = find(terms, ' ', 1, true)
-      ttl = gap and sub(terms, 1, gap - 1) or terms
+    if not floor and (done or v == false and not id) then
+      {{raise_floor}}
     end
-    word = word + 2
-    if v == false then floor = floor or redis.call('GET', FLOOR) or 'none' end
-    -- Free, and known to this epoch.
-    if v == false and floor < now or v and find(v, released, 49, true) == 49 and find(v, head, 1, true) == 1 and byte(v, 131) ~= 45
-      and sub(v, 32, 47) < now and not find(v, sub(claim, 1, 16), 83, true) then
-      granted = granted or head .. ' ' .. now .. string.format(' %016d ', now + ttl) .. now .. ' '
-      -- The id that was released moves up to those that are gone.
-      local gone = v and sub(v, 99, 146) or '------------------------------------------------'
-      done = call('SET', key, granted .. gone .. claim{{in_use}}).ok
+    if id then
+      -- By id, expiry and time of grant become zero (see `save`), and the record stays for a moment as the tombstone of its id.
+      done = done and (mine and floor ~= 'none' and call('DEL', key) == 1
+        or call('SETRANGE', key, '48', '0000000000000000 0000000000000000') == #v and call('PEXPIRE', key, '{{linger}}'))
+      args = done or {id, sub(head, 7) .. ' ', mine and sub(mine, 49, 64)}
+    else
+      local claim = ARGV[2 * i - releases + 1]
+      if ARGV[2 * i - releases] ~= terms then
+        terms, granted = ARGV[2 * i - releases], nil
+        gap = find(terms, ' ', 1, true)
+        ttl = gap and sub(terms, 1, gap - 1) or terms
+      end
+      -- Free, and known to this epoch.
+      if v == false and floor < now or v and find(v, '0000000000000000', 49, true) == 49 and find(v, head, 1, true) == 1
+        and string.byte(v, 131) ~= 45 and sub(v, 32, 47) < now and not find(v, sub(claim, 1, 16), 83, true) then
+        granted = granted or string.format(' %016d ', now + ttl)
+        -- The id that was released moves up to those that are gone.
+        local gone = v and sub(v, 99, 146) or '------------------------------------------------'
+        done = call('SET', key, head .. ' ' .. now .. granted .. now .. ' ' .. gone .. claim{{in_use}}).ok
+      end
+      args = done or {claim, ttl, head, gap and sub(terms, gap + 1) or ''}
     end
-    args = done or {claim, ttl, head, gap and sub(terms, gap + 1) or ''}
-  end
-  if not done then
-    -- Made only where it is needed: what a function shares with its surroundings is costly.
-    decide = decide or {{decide}}
-    local ok, answer = pcall(decide, {key}, args, v, i <= releases)
-    floor = nil
-    -- Released, by handing the key on.
-    if not (ok and answer == now) then
-      if reply == now then reply = {now} end
-      reply[#reply + 1], reply[#reply + 2] = i, ok and answer
+    if not done then
+      -- Made only where it is needed: what a function shares with its surroundings is costly.
+      decide = decide or {{decide}}
+      local ok, answer = pcall(decide, {key}, args, v, id)
+      -- Released, by handing the key on.
+      if not (ok and answer == now) then
+        if reply == now then reply = {now} end
+        reply[#reply + 1], reply[#reply + 2] = i, ok and answer
+      end
     end
-  end
-  -- The floor is raised once for all releases.
-  if i == releases and greatest then
-    floor = redis.call('SET', FLOOR, greatest, 'GET'{{if_there}}{{in_use}})
-    if floor and floor > greatest then redis.call('SET', FLOOR, floor{{in_use}}) else floor = floor and greatest end
   end
 end
 return reply

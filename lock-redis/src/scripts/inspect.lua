@@ -16,7 +16,7 @@ end
 if r.count > 0 then
   for place = r.head, r.tail do
     local w = waiter_at(r, place)
-    if w and w.ticket > at then
+    if w and waits(r, w) then
       waiters[#waiters + 1] = {w.permits or 0, w.limit, w.since, w.holder}
     end
   end

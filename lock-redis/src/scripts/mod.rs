@@ -52,6 +52,12 @@ pub(crate) const DOUBT: Duration = Duration::from_secs(4);
 /// each grant and renewal, before its holder relies on it.
 pub(crate) const NOTED_AHEAD: Duration = Duration::from_secs(60);
 
+/// A waiter that has waited for longer than this gets an offer, and no whole lease.
+const PROMPT: Duration = Duration::from_millis(250);
+
+/// How long an offer lasts, unless its waiter takes it up.
+const OFFER: Duration = Duration::from_secs(3);
+
 /// The text of the `.lua` files. First the shared parts, in the order in which they build on each
 /// other.
 mod part {
@@ -65,6 +71,7 @@ mod part {
     pub(super) const EPOCH: &str = include_str!("epoch.lua");
     pub(super) const ACQUIRE_FAST: &str = include_str!("acquire_fast.lua");
     pub(super) const ACQUIRE: &str = include_str!("acquire.lua");
+    pub(super) const EXTEND_FAST: &str = include_str!("extend_fast.lua");
     pub(super) const EXTEND: &str = include_str!("extend.lua");
     pub(super) const RELEASE_FAST: &str = include_str!("release_fast.lua");
     pub(super) const RELEASE: &str = include_str!("release.lua");
@@ -84,6 +91,7 @@ mod part {
     pub(super) const PIECES: &str = include_str!("pieces.lua");
     pub(super) const RESTATE: &str =
         concat!(include_str!("narrow.lua"), include_str!("restate.lua"));
+    pub(super) const RAISE_FLOOR: &str = include_str!("raise_floor.lua");
     pub(super) const GROUP: &str = include_str!("group.lua");
 }
 
@@ -124,11 +132,14 @@ pub(crate) enum Op {
     /// Any number of releases, and of exclusive acquires of one key each. Each is decided for
     /// itself: by a fast path, or else by the whole script.
     Group,
+    /// The same, but it reads and writes the records of free keys with one command each. That needs
+    /// more permissions, and a sweep.
+    GroupInBulk,
 }
 
 impl Op {
     /// How many operations there are.
-    pub(crate) const COUNT: usize = Self::Group as usize + 1;
+    pub(crate) const COUNT: usize = Self::GroupInBulk as usize + 1;
 
     /// Whether the script is called with the names of records, or with a name that it uses like
     /// one. In a Cluster, the call must then also declare the other names that belong to the same
@@ -222,23 +233,40 @@ impl Text {
     fn new(template: &str, settings: &Settings, dialect: Dialect) -> Self {
         let keep = settings.retention + EXTRA_RETENTION;
         let linger = if settings.keeps_idle_records { keep } else { settings.tombstone_ttl };
-        let source = template
-            .replace("{{in_use}}", if dialect.pinned { "" } else { ", 'PX', '{{keep}}'" })
-            .replace("{{if_there}}", if settings.has_quarantine { ", 'XX'" } else { "" })
-            .replace("{{pinned}}", &dialect.pinned.to_string())
-            .replace("{{stored_mark}}", &dialect.stored_mark.to_string())
-            .replace("{{linger}}", &linger.as_micros().div_ceil(1_000).to_string())
-            .replace("{{keep}}", &keep.as_millis().to_string())
-            .replace("{{tombstone}}", &settings.tombstone_ttl.as_micros().to_string())
-            .replace("{{ordinary}}", &MAX_FAST_TTL.as_micros().to_string())
-            .replace("{{grace}}", &GRACE.as_micros().to_string())
-            .replace("{{vouched}}", &VOUCHED_FOR.as_micros().to_string())
-            .replace("{{doubt}}", &DOUBT.as_micros().to_string())
-            .replace("{{ahead}}", &NOTED_AHEAD.as_micros().to_string())
-            .replace("{{grants}}", GRANTS_PER_SCRIPT)
-            .replace("{{dead}}", DEAD_PER_SCRIPT)
-            .replace("{{cluster}}", if settings.cluster { "true" } else { "false" })
-            .replace("{{prefix}}", &settings.prefix);
+        let value = |name: &str| {
+            let either = |is_so, yes: &str, no: &str| if is_so { yes } else { no }.to_owned();
+            Some(match name {
+                "in_use" => either(dialect.pinned, "", &format!(", 'PX', '{}'", keep.as_millis())),
+                "if_there" => either(settings.has_quarantine, ", 'XX'", ""),
+                "no_floor" => either(settings.has_quarantine, "'none'", "''"),
+                "pinned" => dialect.pinned.to_string(),
+                "stored_mark" => dialect.stored_mark.to_string(),
+                "cluster" => settings.cluster.to_string(),
+                "prefix" => settings.prefix.clone(),
+                "linger" => linger.as_micros().div_ceil(1_000).to_string(),
+                "keep" => keep.as_millis().to_string(),
+                "tombstone" => settings.tombstone_ttl.as_micros().to_string(),
+                "ordinary" => MAX_FAST_TTL.as_micros().to_string(),
+                "grace" => GRACE.as_micros().to_string(),
+                "vouched" => VOUCHED_FOR.as_micros().to_string(),
+                "doubt" => DOUBT.as_micros().to_string(),
+                "ahead" => NOTED_AHEAD.as_micros().to_string(),
+                "prompt" => PROMPT.as_micros().to_string(),
+                "offer" => OFFER.as_micros().to_string(),
+                "grants" => GRANTS_PER_SCRIPT.to_owned(),
+                "dead" => DEAD_PER_SCRIPT.to_owned(),
+                _ => return None,
+            })
+        };
+        let mut parts = template.split("{{");
+        let mut source = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            match part.split_once("}}").and_then(|(name, rest)| Some((value(name)?, rest))) {
+                Some((value, rest)) => source.extend([&value, rest]),
+                // A table within a table.
+                None => source.extend(["{{", part]),
+            }
+        }
         let sha = Hashed::new(&source).get_hash().to_owned();
         Self { source, sha }
     }
@@ -298,6 +326,7 @@ pub(crate) struct Scripts {
     read_pieces: Script,
     restate_leases: Script,
     group: Script,
+    group_in_bulk: Script,
 }
 
 impl Scripts {
@@ -331,7 +360,10 @@ impl Scripts {
             dialect,
             sweep: script(AllowOomAndCrossSlot, &[names, clock, RECORD, LEASE, part::SWEEP]),
             acquire: granting(&[clock, RECORD, LEASE, QUEUE, SERVER, EPOCH, part::ACQUIRE]),
-            extend: on_records(AllowOom, &[], part::EXTEND),
+            extend: script(
+                AllowOom,
+                &[names, clock, part::EXTEND_FAST, RECORD, LEASE, part::EXTEND],
+            ),
             release: on_records(AllowOom, &to_grant, part::RELEASE),
             inspect: on_records(AllowOom, &[QUEUE], part::INSPECT),
             summary: script(
@@ -342,7 +374,8 @@ impl Scripts {
             downgrade: on_records(DenyOom, &to_grant, part::DOWNGRADE),
             resume: granting(&[clock, RECORD, LEASE, QUEUE, SERVER, EPOCH, part::RESUME]),
             raise_token: script(AllowOom, &[names, clock, part::RAISE]),
-            group: granting(&[clock, &group()]),
+            group: granting(&[&group(clock, "false")]),
+            group_in_bulk: granting(&[&group(clock, "true")]),
             probe: script(DenyOom, &[clock, part::PROBE]),
             fenced: script(DenyOom, &[clock, part::FENCED]),
             try_commands: script(AllowOom, &[part::TRIAL]),
@@ -382,13 +415,14 @@ impl Scripts {
             Op::ReadPieces => &self.read_pieces,
             Op::RestateLeases => &self.restate_leases,
             Op::Group => &self.group,
+            Op::GroupInBulk => &self.group_in_bulk,
         }
     }
 }
 
 /// `group.lua`, with the text of the Lua function that decides a single acquire or release: by its
 /// fast path, or else by its whole script.
-fn group() -> String {
+fn group(clock: &str, bulk: &str) -> String {
     use part::{EPOCH, LEASE, QUEUE, RECORD, SERVER};
 
     let decide_one = [
@@ -408,5 +442,9 @@ fn group() -> String {
         part::ACQUIRE,
         "end\nend",
     ];
-    part::GROUP.replace("{{decide}}", &decide_one.concat())
+    part::GROUP
+        .replace("{{bulk}}", bulk)
+        .replace("{{clock}}", clock)
+        .replace("{{raise_floor}}", part::RAISE_FLOOR)
+        .replace("{{decide}}", &decide_one.concat())
 }

@@ -13,6 +13,14 @@ local function waiter_at(r, place)
   return w
 end
 
+-- A place lasts by its own ticket, or by that of its process for this key, which is a tombstone under the name of its channel.
+local function waits(r, w)
+  if w.ticket > at then return true end
+  r.tickets = r.tickets or {}
+  if r.tickets[w.channel] == nil then r.tickets[w.channel] = is_buried(r, w.channel) or false end
+  return r.tickets[w.channel]
+end
+
 -- Whoever waits under this id. A place from before the record was lost is nobody's.
 local function waiter_of(r, id)
   if r.count == 0 then return nil end
@@ -94,20 +102,20 @@ end
 
 -- Looks for a waiter with a limit, and takes out those who no longer wait on the way. Whoever left without a word is counted no more.
 local function sweep(r)
-  local waits = false
+  local any = false
   for place = r.head, math.min(r.tail, r.head + {{dead}}) do
     local w = waiter_at(r, place)
-    if w and w.ticket <= at then
+    if w and not waits(r, w) then
       dequeue(r, w)
     elseif w then
       if w.limit > 0 then return end
-      waits = true
+      any = true
     elseif place == r.head then
       r.head, r.dirty = r.head + 1, true
     end
     if place == r.tail then
       r.waiting_limit, r.waiting_finite, r.dirty = 0, 0, true
-      if not waits then drop_queue(r) end
+      if not any then drop_queue(r) end
     end
   end
 end
@@ -117,7 +125,7 @@ local function nudge(r)
   local deaf = {}
   for place = r.head, math.min(r.tail, r.head + {{dead}}) do
     local w = waiter_at(r, place)
-    if w and w.ticket > at and not deaf[w.channel] then
+    if w and waits(r, w) and not deaf[w.channel] then
       if tell(w.channel, 'look ' .. w.id) then return end
       deaf[w.channel] = true
     end
@@ -133,7 +141,7 @@ local function serve(r, mark, mine)
     local w = waiter_at(r, place)
     if w then
       steps = steps + 1
-      local over = w.ticket <= at
+      local over = not waits(r, w)
       if over then dequeue(r, w) end
       if not over and not fits(r, w) then
         break
@@ -154,8 +162,12 @@ local function serve(r, mark, mine)
         elseif not deaf[w.channel] then
           w.mark = mark
           local next_token = mint({r})
-          heard = tell(w.channel, string.format('grant %s %d %s %d %s %s', w.id, next_token, now, w.ttl, mark, r.key))
+          -- A waiter may have stopped since it came. It gets an offer: a short lease, which asking again makes whole.
+          local offer = w.ttl > {{ahead}} or at - w.since > {{prompt}}
+          heard = tell(w.channel, offer and 'look ' .. w.id
+            or string.format('grant %s %d %s %d %s %s', w.id, next_token, now, w.ttl, mark, r.key))
           if heard then
+            if offer then w.ttl = math.min(w.ttl, {{offer}}) end
             granted, last = granted + 1, place
             dequeue(r, w)
             grant(r, w, next_token)

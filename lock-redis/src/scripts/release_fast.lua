@@ -8,7 +8,7 @@ if v and sub(v, 131, 165) == ARGV[1] and sub(v, 49, 64) > now then
   if head and sub(v, 1, 6) == 'lh1 + ' and sub(v, 7, 31) == ARGV[2] then
     local queue = key .. ':w'
     local text = call('HGET', queue, head)
-    if text and sub(text, 1, 16) > now then
+    if text then
       -- Behind the ticket's end and the time since when it waits, both of 16 digits.
       local channel, ttl, id = string.find(text, ' 0 0 ', 35, true), nil, nil
       if channel then
@@ -22,15 +22,18 @@ if v and sub(v, 131, 165) == ARGV[1] and sub(v, 49, 64) > now then
       end
       local last, token = sub(v, 32, 47), now
       if last >= now then token = string.format('%016d', last + 1) end
-      -- The record must outlive the lease.
-      if holder and tonumber(ttl) <= {{ordinary}} then
+      -- As `waits` and `serve` in `queue.lua`.
+      if holder and (sub(text, 1, 16) > now or (call('ZSCORE', key .. ':t', channel) or 0) - now > 0) then
+        local message = 'grant ' .. id .. ' ' .. token .. ' ' .. now .. ' ' .. ttl .. ' ' .. ARGV[2] .. key
+        if tonumber(ttl) > {{ahead}} or now - sub(text, 18, 33) > {{prompt}} then
+          message, ttl = 'look ' .. id, math.min(ttl, {{offer}})
+        end
         -- As `tell` in `queue.lua`.
         local heard = select(2, pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)) == false
           and ({{cluster}} and 0 or 1) or redis.pcall('PUBSUB', 'NUMSUB', channel)[2]
         if heard ~= 0 then
           pcall(redis.set_repl, redis.REPL_NONE)
-          heard = redis.pcall('PUBLISH', channel,
-            'grant ' .. id .. ' ' .. token .. ' ' .. now .. ' ' .. ttl .. ' ' .. ARGV[2] .. key)
+          heard = redis.pcall('PUBLISH', channel, message)
           pcall(redis.set_repl, redis.REPL_ALL)
         end
         if type(heard) == 'number' and heard > 0 then

@@ -20,7 +20,8 @@
 -- 14 a line `<number of the note> <process>` for each absent process whose leases it has restated
 -- 15 `restating` if it is to be awaited until its next call
 -- 16 a line `<µs> <lease id>` for each revocation that it brings
--- 17 how many pieces of notes it brings, and three for each: process, number, text
+-- 17 `<epoch> <µs>`: where and when it has read the whole list that it remembers, if it has
+-- 18 how many pieces of notes it brings, and three for each: process, number, text
 -- and three for each process that it remembers: name, for how long that may hold something, note.
 -- Answers {0} if this is another epoch, {1} if it began again since the client came, else {2, now,
 -- since, closed, listed until, awaited, others, 1 if it grants and has no replica, from when leases
@@ -75,14 +76,16 @@ if not known or (knows == 'back' and closed == '0') then
   clear(here)
   since, closed = now, now
   -- After a flush no connection ends, so the others would notice it only with their next heartbeat.
-  redis.pcall('PUBLISH', '{{prefix}}:process:all', 'epoch')
+  pcall(redis.set_repl, redis.REPL_NONE)
+  redis.pcall('PUBLISH', '{{prefix}}:epoch', 'epoch')
+  pcall(redis.set_repl, redis.REPL_ALL)
 end
 
 local replicas = not string.find(replication, 'connected_slaves:0', 1, true)
 local own = read_note('n1 ' .. now .. ' ' .. ARGV[replicas and 13 or 12] .. ' ' .. ARGV[11])
 local absent, wanted, brought, was_open = {}, {}, {}, closed == '0'
-local remembered = 18 + 3 * ARGV[17]
-for i = 18, remembered - 1, 3 do
+local remembered = 19 + 3 * ARGV[18]
+for i = 19, remembered - 1, 3 do
   brought[ARGV[i]] = brought[ARGV[i]] or {}
   brought[ARGV[i]][tonumber(ARGV[i + 1])] = ARGV[i + 2]
 end
@@ -102,9 +105,17 @@ for left, id in string.gmatch(ARGV[16], '(%d+) (%x+)') do
 end
 if revoked > 0 then redis.call('HSET', notes, 'revoked', now) end
 
--- Whom the client remembers, and this epoch does not know. After a restart each process brings much the same.
+-- After a restart each process brings much the same list. One that was read earlier than a merged one has no news.
+local function has_news()
+  local from, read = string.match(ARGV[17], '^(%S+) (%d+)$')
+  if closed == '0' or not from then return closed ~= '0' or knows == 'new' end
+  local merged = string.match(redis.call('HGET', notes, 'merged') or '', '^' .. since .. ' ' .. from .. ' (%d+)$')
+  return not (merged and tonumber(merged) >= tonumber(read)) and redis.call('HSET', notes, 'merged', since .. ' ' .. ARGV[17])
+end
+
+-- Whom the client remembers, and this epoch does not know.
 local where = {}
-if not (closed ~= '0' or knows == 'new') then remembered = #ARGV + 1 end
+if ARGV[remembered] and has_news() then redis.call('HDEL', notes, 'extends') else remembered = #ARGV + 1 end
 for _, key in ipairs(ARGV[remembered] and {awaited, here} or {}) do
   for _, other in ipairs(redis.call('ZRANGE', key, 0, -1)) do where[other] = key end
 end
@@ -158,9 +169,13 @@ if KEYS[7] and redis.call('GET', KEYS[7]) then redis.call('ZADD', here, string.f
 
 redis.call('ZREMRANGEBYSCORE', here, '-inf', now)
 redis.call('ZREMRANGEBYSCORE', awaited, '-inf', now)
--- Most come back in the first second, and nothing is decided before it is over: a few stand for all.
+-- A few of the awaited stand for all while nothing is to be decided: in the first second, and then, once it is known from when leases
+-- may be extended, until the first of them can be due.
 local early = at < since + {{grace}}
-local missing = list(awaited, early and -5 or 0)
+local extends = closed ~= '0' and not early and at < since + {{grace}} + {{doubt}}
+  and tonumber(string.match(redis.call('HGET', notes, 'extends') or '', '^' .. since .. ' (%d+)$') or '')
+local few = early or extends
+local missing = list(awaited, few and -5 or 0)
 if #missing == 0 and at >= tonumber(closed) then closed = '0' end
 redis.call('SET', life, ARGV[1] .. ' ' .. since .. ' ' .. closed .. ({{cluster}} and ' ' .. now or ''){{in_use}})
 if {{stored_mark}} then redis.call('SET', '{{prefix}}:mark', ARGV[1]{{in_use}}) end
@@ -172,7 +187,7 @@ tidy_notes()
 local room = 512 * 1024
 
 -- Who has a note is awaited only until it can no longer rely on a lease that its note lacks.
-local extends = own and not (early and #missing == 10) and since + {{grace}}
+extends = own and (extends or not (early and #missing == 10) and since + {{grace}})
 for i = 1, own and closed ~= '0' and #missing or 0, 2 do
   local note = note_for(missing[i], missing[i + 1])
   local served = note and served_until(note, tonumber(since))
@@ -188,6 +203,7 @@ for i = 1, own and closed ~= '0' and #missing or 0, 2 do
     if at < due + {{doubt}} then missing[i + 1] = string.format('%d', math.min(due, missing[i + 1])) end
   end
 end
+if extends and not few and #missing > 10 then redis.call('HSET', notes, 'extends', string.format('%s %d', since, extends)) end
 for process in pairs(brought) do complete(process, stored_note(process)) end
 
 -- If not all notes fit, each caller gets other ones.

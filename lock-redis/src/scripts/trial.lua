@@ -1,6 +1,6 @@
 -- Does once what the scripts of locks do, with names under which nothing stands, and leaves nothing there.
 -- KEYS: as a record's. ARGV: 1 the mark of this life of the server's data, empty if no script is to look for it.
--- Answers what the server refuses: by turns a command, and why.
+-- Answers what the server refuses: by turns a command, and why. `BULK` stands for the commands that only groups in bulk need.
 local refused = {}
 local function try(...)
   local answer = redis.pcall(...)
@@ -33,4 +33,10 @@ try('ZSCORE', sorted, '-')
 try('ZRANGE', sorted, 0, 0)
 try('ZRANGEBYSCORE', sorted, 0, 0)
 try('ZREMRANGEBYSCORE', sorted, 0, 0)
+for _, command in ipairs({{'MGET', record}, {'MSETNX', record, ''}, {'SCAN', '0'}}) do
+  if select(2, pcall(redis.acl_check_cmd, unpack(command))) ~= true then
+    table.insert(refused, 'BULK')
+    table.insert(refused, command[1])
+  end
+end
 return refused

@@ -153,8 +153,11 @@ impl Cluster {
             // `MOVED` means that another server has the slot. Otherwise the slot is being migrated,
             // and parts of the key are on both servers, or no server has the slot yet.
             let follows = error.code() == Some("MOVED");
-            if follows {
-                self.follow(node.connector().address(), reads).await;
+            if follows && let Some(cluster) = self.me.upgrade() {
+                // It takes a mutex, which a caller that is blocked must not keep.
+                let following =
+                    async move { cluster.follow(node.connector().address(), reads).await };
+                self.runtime().run(following).await;
             }
             if !follows || tries > 0 {
                 self.runtime().sleep(PAUSES.delay(tries, self.runtime().entropy())).await;

@@ -1,14 +1,10 @@
 //! Operations in one group get the same answers as one after the other.
 
+use futures::future::join_all;
 use leasehold::Ttl;
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 
 use super::*;
-use crate::{
-    args::push_id,
-    node::{Part, decide},
-    reply,
-};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
@@ -53,75 +49,61 @@ impl Asked {
             .unwrap()
     }
 
-    fn ticket(&self) -> String {
-        match self.what {
-            What::Acquire { waits: true, .. } => format!("5000000 {CHANNEL}"),
-            _ => String::new(),
+    fn ticket(&self) -> Option<Ticket> {
+        matches!(self.what, What::Acquire { waits: true, .. })
+            .then(|| ticket(Duration::from_secs(5)))
+    }
+
+    /// Its answer. A token is compared with the state of its key.
+    async fn answer(&self, machine: &Scripted) -> String {
+        let (core, request) = (machine.backend.core(), self.request());
+        if matches!(self.what, What::Release) {
+            let released =
+                core.release(request.key(), request.id(), ReleaseKind::Plain, Resend::UntilTimeout);
+            return format!("{:?}", released.await);
+        }
+        match machine.call(&request, self.ticket().as_ref()).await {
+            Ok(AcquireReply::Granted { now, ttl, .. }) => format!("granted at {now} for {ttl:?}"),
+            other => format!("{other:?}"),
         }
     }
 }
 
-/// The answers to all operations in one script, with the releases first.
+/// The answers to all operations, which are one script: the sender runs on the caller's thread.
 async fn at_once(machine: &Scripted, all: &[Asked]) -> Vec<String> {
-    let keyspace = &machine.backend.core().keyspace;
-    let part = |asked: &Asked| {
-        let request = asked.request();
-        let args = AcquireArgs::new(&request, keyspace);
-        if matches!(asked.what, What::Release) {
-            let mut id = String::new();
-            push_id(&mut id, request.id());
-            return Part::Release { record: keyspace.record(request.key()), id: id + " 0 " };
-        }
-        Part::Acquire { terms: args.terms(&asked.ticket()), args: Arc::new(args) }
-    };
-    let parts: Vec<_> = all.iter().map(part).collect();
-    let link = machine.backend.core().nodes.all()[0].first_link().await.unwrap();
-    let answers = decide(&link, &parts).await.unwrap();
-    let read = |(asked, answer): (&Asked, Option<redis::Value>)| {
-        let answer = answer.expect("nothing fails here");
-        read(asked, &answer)
-    };
-    all.iter().zip(answers).map(read).collect()
+    let scripts = || machine.server.calls("eval") + machine.server.calls("evalsha");
+    let before = scripts();
+    let answers = join_all(all.iter().map(|asked| asked.answer(machine))).await;
+    assert_eq!(scripts(), before + 1);
+    answers
 }
 
 /// The answers if each operation has a script of its own.
 async fn in_turn(machine: &Scripted, all: &[Asked]) -> Vec<String> {
-    let core = machine.backend.core();
-    let link = core.nodes.all()[0].first_link().await.unwrap();
-    let epoch = link.epoch();
     let mut answers = Vec::new();
     for asked in all {
-        let request = asked.request();
-        let args = AcquireArgs::new(&request, &core.keyspace);
-        let answer = if matches!(asked.what, What::Release) {
-            let id = request.id().expose_hex() + " 0 ";
-            let mark = [epoch.mark(), " "].concat();
-            link.run(Op::Release, &args.keys, &[id.as_bytes(), mark.as_bytes()]).await
-        } else {
-            let (head, ticket) = (epoch.record_head(), asked.ticket());
-            link.run(Op::Acquire, &args.keys, &args.in_order(&head, &ticket, "")).await
-        };
-        answers.push(read(asked, &answer.unwrap()));
+        answers.push(asked.answer(machine).await);
     }
     answers
 }
 
-fn read(asked: &Asked, answer: &redis::Value) -> String {
-    match asked.what {
-        What::Release => format!("{:?}", reply::released(answer)),
-        What::Acquire { .. } => {
-            format!("{:?}", reply::acquired(answer, asked.request().ttl()))
-        }
-    }
+/// To whom each message goes, and of what kind it is.
+fn messages(machine: &mut Scripted) -> Vec<Vec<String>> {
+    let start = |text: String| text.split(' ').take(2).map(str::to_owned).collect();
+    machine.messages().into_iter().map(start).collect()
 }
 
-/// The states of the keys.
-async fn states(machine: &Scripted) -> Vec<KeyState> {
-    let mut states = Vec::new();
+/// The states of the keys, and apart from them their tokens.
+async fn states(machine: &Scripted) -> (Vec<KeyState>, Vec<u64>) {
+    let (mut states, mut tokens) = (Vec::new(), Vec::new());
     for key in KEYS {
-        states.push(machine.backend.inspect(&LockKey::new(key).unwrap()).await.unwrap());
+        let mut state = machine.backend.inspect(&LockKey::new(key).unwrap()).await.unwrap();
+        for lease in &mut state.leases {
+            tokens.push(std::mem::replace(&mut lease.token, FencingToken::new(1).unwrap()).get());
+        }
+        states.push(state);
     }
-    states
+    (states, tokens)
 }
 
 #[test]
@@ -152,9 +134,15 @@ fn a_group_is_answered_as_one_after_the_other() {
             let (at_once, in_turn) = executor
                 .block_on(async { (at_once(group, &all).await, in_turn(single, &all).await) });
             prop_assert_eq!(at_once, in_turn, "{:?}", all);
-            prop_assert_eq!(group.pushed(), single.pushed());
+            prop_assert_eq!(messages(group), messages(single));
             let states = executor.block_on(async { (states(group).await, states(single).await) });
-            prop_assert_eq!(states.0, states.1, "{:?}", all);
+            let ((at_once, tokens), (in_turn, other_tokens)) = states;
+            prop_assert_eq!(at_once, in_turn, "{:?}", all);
+            // A group raises the floor to the time, which stands still here. So a key's first token
+            // can be one above that time.
+            prop_assert!(
+                tokens.iter().zip(other_tokens).all(|(one, other)| one.abs_diff(other) <= 1)
+            );
         }
         Ok(())
     });

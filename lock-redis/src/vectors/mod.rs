@@ -1,6 +1,6 @@
 //! The outcome vectors, run against the scripts on a real server at the times that the vectors say.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use leasehold::{
@@ -11,13 +11,11 @@ use leasehold_test_servers::{RedisServer, resp::Client};
 use leasehold_testkit::vectors::{Answer, Event, Machine, Operation, Outcome, Vector, run};
 
 use crate::{
-    args::{AcquireArgs, Ticket},
+    args::{AcquireArgs, ReleaseKind, Ticket},
     backend::RedisBackend,
     config::ScriptPath,
-    node::Resend,
-    ops::ReleaseKind,
+    node::{Class, Resend},
     reply::AcquireReply,
-    scripts::Op,
 };
 
 mod clock_steps;
@@ -43,6 +41,7 @@ impl Scripted {
         let mut config = RedisBackend::builder(server.url())
             .response_timeout(Duration::from_secs(5))
             .without_quarantine()
+            .runtime(leasehold::Runtime::tokio())
             .script_clock("local now = redis.call('GET', 'now')\n");
         config.script_path = script_path;
         let backend = config.connect().await.unwrap();
@@ -61,38 +60,56 @@ impl Scripted {
     async fn ask(&self, request: &AcquireRequest, deadline: u64) -> Result<AcquireReply> {
         let left = Duration::from_micros(deadline.saturating_sub(self.now));
         let ttl = left.min(Duration::from_secs(3_600));
-        let ticket = Ticket { ttl, until: Timestamp::from_nanos(u64::MAX), channel: CHANNEL };
+        let ticket = ticket(ttl);
         self.call(request, Some(&ticket)).await
     }
 
     async fn call(
         &self,
         request: &AcquireRequest,
-        ticket: Option<&Ticket<'_>>,
+        ticket: Option<&Ticket>,
     ) -> Result<AcquireReply> {
         let core = self.backend.core();
         let args = Arc::new(AcquireArgs::new(request, &core.keyspace));
-        Ok(core.acquire(request, &args, ticket, Resend::UntilTimeout).await?.acquired)
+        Ok(core.acquire(&args, ticket, Class::Holder, Resend::UntilTimeout).await?.acquired)
     }
 
     /// The messages of all scripts that have answered. They arrive before the answer to a ping.
-    fn pushed(&mut self) -> Vec<Event> {
+    fn messages(&mut self) -> Vec<String> {
         self.pushes.send(&["PING"]).unwrap();
-        let mut events = Vec::new();
+        let mut messages = Vec::new();
         loop {
             let mut message = self.pushes.read().unwrap().list();
             let text = message.pop().unwrap().text();
             if message.pop().unwrap().text() == "pong" {
-                return events;
+                return messages;
             }
+            messages.push(text);
+        }
+    }
+
+    /// The grants that these messages bring. A waiter that is called asks, and so takes its offer.
+    async fn pushed(&mut self) -> Vec<Event> {
+        let (mut events, mut messages) = (Vec::new(), VecDeque::from(self.messages()));
+        while let Some(text) = messages.pop_front() {
             let words: Vec<_> = text.split(' ').collect();
-            if words[0] == "grant" {
-                let id = LeaseId::from_hex(words[1]).unwrap();
-                let token = FencingToken::new(words[2].parse().unwrap()).unwrap();
+            let id = LeaseId::from_hex(words[1]).unwrap();
+            let waiter = self.waiting.iter().find(|(request, _)| request.id() == id);
+            let token = match waiter {
+                _ if words[0] == "grant" => FencingToken::new(words[2].parse().unwrap()),
+                Some((request, deadline)) => match self.ask(request, *deadline).await {
+                    Ok(AcquireReply::Granted { token, .. }) => Some(token),
+                    _ => None,
+                },
+                None => None,
+            };
+            if let Some(token) = token {
                 self.waiting.retain(|(request, _)| request.id() != id);
                 events.push(Event::Granted { id, token });
             }
+            messages.extend(self.messages());
         }
+        events
     }
 
     /// Makes every waiter do what it does by itself at this instant: ask, or give up.
@@ -121,7 +138,7 @@ impl Scripted {
                     Err(_given_up) => self.waiting.retain(|(waiting, _)| waiting.id() != id),
                 }
             }
-            events.extend(self.pushed());
+            events.extend(self.pushed().await);
         }
         events
     }
@@ -195,6 +212,10 @@ impl Scripted {
     }
 }
 
+fn ticket(ttl: Duration) -> Ticket {
+    Ticket { ttl, until: Timestamp::MAX, channel: CHANNEL.into(), line_until: None }
+}
+
 fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
@@ -218,7 +239,7 @@ impl Machine for Scripted {
             events.extend(self.look().await);
         }
         let outcome = self.operate(operation).await.unwrap_or_else(|error| refused(&error));
-        events.extend(self.pushed());
+        events.extend(self.pushed().await);
         Answer { outcome, events }
     }
 
@@ -230,11 +251,6 @@ impl Machine for Scripted {
 #[tokio::test]
 async fn the_scripts_answer_every_outcome_vector() {
     answer_every_vector(ScriptPath::Usual).await;
-}
-
-#[tokio::test]
-async fn groups_answer_as_the_fast_paths_do() {
-    answer_every_vector(ScriptPath::Grouped).await;
 }
 
 #[tokio::test]
@@ -265,7 +281,7 @@ async fn an_operation_takes_little_room() {
     let ttl = Ttl::new(Duration::from_secs(1)).unwrap();
     let request = AcquireRequest::new(LockKey::new("a").unwrap(), id, ttl);
     let args = Arc::new(AcquireArgs::new(&request, &core.keyspace));
-    let acquiring = core.acquire(&request, &args, None, Resend::UntilTimeout);
+    let acquiring = core.acquire(&args, None, Class::Holder, Resend::UntilTimeout);
     assert!(size_of_val(&acquiring) < 1_600, "{}", size_of_val(&acquiring));
     let releasing = core.release(request.key(), id, ReleaseKind::Plain, Resend::UntilTimeout);
     assert!(size_of_val(&releasing) < 1_200, "{}", size_of_val(&releasing));

@@ -108,6 +108,8 @@ async fn answers(machine: &mut Scripted, steps: &[Step]) -> Vec<(Answer, Vec<Key
     for step in steps {
         now += step.after;
         let answer = machine.apply(Duration::from_micros(now), &step.operation(now)).await;
+        // The fast paths raise it sooner, which shows in tokens while the clock stands still.
+        machine.server.command(&["DEL", "lh:floor"]);
         let mut seen = Vec::new();
         for key in KEYS {
             seen.push(machine.backend.inspect(&LockKey::new(key).unwrap()).await.unwrap());

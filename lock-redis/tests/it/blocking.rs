@@ -154,3 +154,41 @@ fn a_provider_of_credentials_that_blocks_holds_up_no_other_backend() {
     done.store(true, SeqCst);
     block_on(held(&connecting.join().unwrap().unwrap(), &exclusive("k")));
 }
+
+#[test]
+fn a_grant_is_noted_while_its_caller_is_blocked() {
+    let server = RedisServer::start();
+    let backend = block_on(defaults(server.url()).connect()).unwrap();
+    block_on(granted(&backend, &exclusive("listed")));
+    let request = exclusive("unfetched");
+    server.pause();
+    let mut call = backend.try_acquire(&request);
+    assert!((&mut call).now_or_never().is_none());
+    server.resume();
+    until("a note names it", || {
+        let notes = server.command(&["HVALS", "lh:notes"]).list();
+        notes.into_iter().any(|note| note.text().contains("{unfetched}"))
+    });
+}
+
+/// The first release is answered before the second, but its caller takes the answer later.
+#[test]
+fn the_last_release_of_a_key_is_restated_though_an_earlier_caller_was_slow() {
+    let mut server = RedisServer::start();
+    let backend = block_on(defaults(server.url()).connect()).unwrap();
+    let (first, second) = (exclusive("k"), exclusive("k"));
+    block_on(granted(&backend, &first));
+    server.pause();
+    let mut slow = backend.release(first.key(), first.id());
+    assert!((&mut slow).now_or_never().is_none());
+    server.resume();
+    block_on(granted(&backend, &second));
+    server.command(&["SAVE"]);
+    block_on(backend.release(second.key(), second.id())).unwrap();
+    block_on(slow).unwrap();
+    server.kill();
+    server.start_again();
+    until("the key is free", || {
+        block_on(backend.inspect(second.key())).is_ok_and(|it| !it.is_locked())
+    });
+}

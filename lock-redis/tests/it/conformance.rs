@@ -28,5 +28,5 @@ leasehold_testkit::conformance! {
     mod by_value: OnARealServer(|config| config),
     // All that differs from it: behind a trait object, several operations in one script, no
     // quarantine.
-    mod erased: Erased(OnARealServer(|config| config.always_grouped().without_quarantine())),
+    mod erased: Erased(OnARealServer(|config| config.without_quarantine())),
 }

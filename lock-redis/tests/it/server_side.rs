@@ -201,7 +201,7 @@ async fn prefixes_are_apart() {
     let two = builder(&server).prefix("two").connect().await.unwrap();
     granted(&one, &exclusive("k")).await;
     granted(&two, &exclusive("k")).await;
-    assert_eq!(server.names(), ["one:{k}", "two:{k}"]);
+    assert_eq!(server.names(), ["one:floor", "one:{k}", "two:floor", "two:{k}"]);
 }
 
 #[tokio::test]

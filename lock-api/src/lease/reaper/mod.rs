@@ -7,16 +7,16 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt as _, StreamExt as _,
-    future::{BoxFuture, Either, join_all, select},
+    future::{BoxFuture, Either, join_all, ready, select},
     stream::FuturesUnordered,
 };
 use tokio::task::unconstrained;
 
 pub(crate) use self::{count::PendingRelease, releases::Job};
 
-use self::releases::{Releases, Sending};
+use self::releases::{Releases, Releasing, Sending};
 use super::worker::{Worker, alarm};
-use crate::{LeaseId, LockBackend, LockKey, Release, Result, Runtime, observe, time};
+use crate::{LeaseId, LockBackend, LockKey, Release, Result, Runtime, observe, runtime::Exclusive};
 
 /// How many releases are sent at once. There are so many that a part of the backend that does not
 /// answer does not delay releases to the other parts.
@@ -45,7 +45,17 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
     }
 
     /// Hands over an id; never blocks.
-    pub(crate) fn hand_over(&self, job: Job<B>) {
+    ///
+    /// With a background thread, the release is polled once here. That only queues it at a server's
+    /// backend, ahead of the caller's next operation, with which it may share a round trip.
+    pub(crate) fn hand_over(&self, mut job: Job<B>, runtime: &Runtime) {
+        if runtime.is_background() {
+            let mut releasing = release(&job);
+            if let Some(released) = releasing.as_mut().now_or_never() {
+                releasing = Box::pin(ready(released));
+            }
+            job.started = Some(Exclusive::new(releasing));
+        }
         self.releases.push(job);
     }
 
@@ -187,14 +197,11 @@ impl<B: ?Sized> Drop for Left<B> {
 }
 
 /// Sends a release once, and plans another try if that may help.
-async fn reap<B: LockBackend + ?Sized>(runtime: &Runtime, sending: Sending<'_, B>) {
-    let Some(Job { backend, keys, id, timeout, until, tried, .. }) = sending.job.as_ref() else {
-        return;
-    };
-    // The first poll must send it, also if the task has used up the budget that tokio gives it.
-    let releasing = unconstrained(release_all(&**backend, runtime, keys, *id, *timeout));
-    // A backend that panics costs one release, not those of everybody after it.
-    let mut released = AssertUnwindSafe(releasing).catch_unwind().await.ok();
+async fn reap<B: LockBackend + ?Sized>(runtime: &Runtime, mut sending: Sending<'_, B>) {
+    let Some(job) = sending.job.as_mut() else { return };
+    let mut releasing = job.started.take().unwrap_or_else(|| Exclusive::new(release(job)));
+    let mut released = releasing.get_mut().await;
+    let Job { keys, until, tried, .. } = &*job;
     if !tried {
         // Only the first try is reported here. `observe::reaped` reports the last.
         released = released.map(|it| observe::report_error("release", keys.first(), it));
@@ -230,6 +237,19 @@ pub(crate) async fn release_all<B: LockBackend + ?Sized>(
         let all_released = answers.iter().all(|answer| *answer == Release::Released);
         Ok(if all_released { Release::Released } else { Release::NotHeld })
     };
-    let released = time::timeout(runtime.clock(), timeout, releasing).await;
+    let released = runtime.timeout(timeout, releasing).await;
     released.unwrap_or_else(|| Err(crate::Error::no_answer("release", timeout)))
+}
+
+/// One try of a job.
+fn release<B: LockBackend + ?Sized>(job: &Job<B>) -> Releasing {
+    let (backend, keys, id, timeout) =
+        (Arc::clone(&job.backend), Arc::clone(&job.keys), job.id, job.timeout);
+    Box::pin(async move {
+        // The first poll must send it, also if the task has used up the budget that tokio gives it.
+        let releasing =
+            unconstrained(release_all(&*backend, backend.runtime(), &keys, id, timeout));
+        // A backend that panics costs one release, not those of everybody after it.
+        AssertUnwindSafe(releasing).catch_unwind().await.ok()
+    })
 }

@@ -10,11 +10,15 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use tokio::sync::Notify;
 
 use super::count::Count;
 use crate::{
-    LeaseId, LockKey, Release, Runtime, Timestamp, lease::retry::Retries, observe, runtime::Errand,
+    LeaseId, LockKey, Release, Result, Runtime, Timestamp,
+    lease::retry::Retries,
+    observe,
+    runtime::{Errand, Exclusive},
 };
 
 /// The releases that are to be sent, or wait for their answer.
@@ -54,7 +58,12 @@ pub(crate) struct Job<B: ?Sized> {
     pub(crate) tried: bool,
     /// Keeps the process from ending before the first try has.
     pub(crate) errand: Option<Errand>,
+    /// Its first try, if that was sent when it was handed over.
+    pub(crate) started: Option<Exclusive<Releasing>>,
 }
+
+/// One try of a release. `None` if the backend has panicked.
+pub(super) type Releasing = BoxFuture<'static, Option<Result<Release>>>;
 
 impl<B: ?Sized> Releases<B> {
     fn queue(&self) -> MutexGuard<'_, Queue<B>> {
@@ -81,7 +90,9 @@ impl<B: ?Sized> Releases<B> {
         let mut queue = self.queue();
         let Queue { jobs, retries, .. } = &mut *queue;
         let job = jobs.pop_front().or_else(|| retries.next(|| runtime.now()))?;
-        queue.starting.push((job.id, Arc::clone(&job.keys)));
+        if job.started.is_none() {
+            queue.starting.push((job.id, Arc::clone(&job.keys)));
+        }
         Some(self.send(&mut queue, job))
     }
 
@@ -89,7 +100,8 @@ impl<B: ?Sized> Releases<B> {
     pub(super) fn take_new(&self, keys: &[LockKey]) -> Vec<Sending<'_, B>> {
         let mut queue = self.queue();
         let new = std::mem::take(&mut queue.jobs).into_iter();
-        let (theirs, others): (Vec<_>, _) = new.partition(|job| overlap(&job.keys, keys));
+        let (theirs, others): (Vec<_>, _) =
+            new.partition(|job| job.started.is_none() && overlap(&job.keys, keys));
         queue.jobs = others.into();
         theirs.into_iter().map(|job| self.send(&mut queue, job)).collect()
     }
@@ -109,7 +121,7 @@ impl<B: ?Sized> Releases<B> {
     /// Whether every release was sent to the backend.
     pub(super) fn all_sent(&self) -> bool {
         let queue = self.queue();
-        queue.jobs.is_empty() && queue.starting.is_empty()
+        queue.jobs.iter().all(|job| job.started.is_some()) && queue.starting.is_empty()
     }
 
     /// Whether another thread is about to send a release for one of these keys.

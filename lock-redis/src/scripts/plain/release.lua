@@ -4,10 +4,15 @@ local gone = beside(key) .. ':gone:' .. id
 local seen = redis.call('MGET', key, gone)
 local mine, token, granted, hold, state, holder = string.match(seen[1] or '', LEASE)
 local live = mine == id and state == '-'
+-- The id need not be remembered, and the floor has the token.
+if live and ARGV[3] and token < now then
+  redis.call('DEL', key, beside(key) .. ':plain')
+  return now
+end
 -- The clock may have stepped back since the grant.
 local rest = live and how ~= 'leave' and math.max(millis(math.min(granted, at) + hold - at), 0) or 0
 redis.call('SET', gone, (live or seen[2] == 'r') and 'r' or '-', 'PX', rest + millis({{tombstone}}))
-if not live then return {seen[2] == 'r' and 2 or 0, now} end
+if not live then return {(seen[2] == 'r' or ARGV[3] and ARGV[3] > now) and 2 or 0, now} end
 keep_token(key, token, rest)
 if rest > 0 then
   redis.call('SET', key, table.concat({id, token, granted, hold, 'r', holder}, ' '), 'PX', rest)

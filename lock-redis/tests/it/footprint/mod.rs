@@ -1,5 +1,6 @@
 //! What Leasehold costs a server, and what it needs of one that is a cache too.
 
+mod deleted;
 mod eviction;
 mod idle;
 mod memory;

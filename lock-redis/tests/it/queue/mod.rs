@@ -2,6 +2,7 @@
 
 mod administering;
 mod connections;
+mod crowds;
 mod dead;
 mod ending;
 mod executors;

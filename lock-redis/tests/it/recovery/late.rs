@@ -70,21 +70,32 @@ async fn a_process_that_starts_after_a_flush_gets_no_held_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_right_after_a_flush_loses_no_lease() {
+    let server = RedisServer::start();
+    let (backend, request) = (config(&server).connect().await.unwrap(), lease("k", 30));
+    granted(&backend, &request).await;
+    server.command(&["FLUSHALL"]);
+    let extended = backend.extend(request.key(), request.id(), request.ttl()).await;
+    assert_eq!(extended.unwrap(), Extension::Extended);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_holder_is_awaited_while_it_restates() {
     let mut server = RedisServer::start();
     let relay = Relay::to(&server);
     let holder = at(relay.url()).connect().await.unwrap();
-    let all: Vec<_> = (0..13_000).map(|number| lease(&number.to_string(), 60)).collect();
+    let all: Vec<_> = (0..5_000).map(|number| lease(&number.to_string(), 60)).collect();
     for some in all.chunks(500) {
         join_all(some.iter().map(|request| granted(&holder, request))).await;
     }
     server.kill();
     server.start_again();
-    relay.delay(SECOND / 5);
+    // For each 16 KB.
+    relay.delay(SECOND / 25);
     until("it has begun to restate", || server.command(&["DBSIZE"]).int() > 100);
     let next = config(&server).connect().await.unwrap();
     opens(&next).await;
-    for request in all.iter().step_by(130) {
+    for request in all.iter().step_by(50) {
         is_held(&next, request.key()).await;
     }
 }

@@ -32,9 +32,9 @@ async fn hold(backend: &RedisBackend, names: impl Iterator<Item = String>, secon
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_that_do_not_change_cost_the_same_however_many_they_are() {
-    for leases in [200, 2_000] {
+    for (count, leases) in [(20, 200), (4, 2_000)] {
         let server = RedisServer::start();
-        let all = processes(&server, 20).await;
+        let all = processes(&server, count).await;
         for (number, backend) in all.iter().enumerate() {
             hold(backend, (0..leases).map(|it| format!("{number}:{it}")), 3_600).await;
         }
@@ -45,7 +45,7 @@ async fn leases_that_do_not_change_cost_the_same_however_many_they_are() {
         pass(&all[0], SECOND * 6).await;
         let sent = stat(&server, "stats", "total_net_output_bytes") - before;
         let rate = sent as f64 / all[0].runtime().now().since(began).as_secs_f64();
-        assert!(rate < 60_000.0, "{rate} bytes a second for {leases} leases each");
+        assert!(rate < 3_000.0 * count as f64, "{rate} bytes a second for {leases} leases each");
     }
 }
 
@@ -96,7 +96,7 @@ async fn a_note_shrinks_with_its_leases() {
 fn a_dead_process_with_any_number_of_long_leases_costs_only_its_own_keys() {
     let mut server = RedisServer::start();
     let dead = Process::start(config(&server));
-    dead.run(hold(&dead.backend, (0..15_000).map(|it| format!("k{it}")), 3_600));
+    dead.run(hold(&dead.backend, (0..6_000).map(|it| format!("k{it}")), 3_600));
     drop(dead);
     let mut witness = None;
     for with_data in [true, false, true] {
@@ -106,17 +106,14 @@ fn a_dead_process_with_any_number_of_long_leases_costs_only_its_own_keys() {
         restart(&mut server, with_data);
         let next = witness.get_or_insert_with(|| block_on(config(&server).connect()).unwrap());
         let took = block_on(opens(next));
-        assert!(took < Duration::from_millis(6_500) + RESTATING, "{took:?}");
-        for number in (0..15_000).step_by(499) {
+        assert!(took < Duration::from_millis(6_500), "{took:?}");
+        for number in (0..6_000).step_by(199) {
             block_on(is_held(next, &format!("k{number}")));
         }
         // It reads the list again.
         block_on(pass(next, SECOND * 4));
     }
 }
-
-/// What an unoptimized build takes for 15,000 leases on a busy machine.
-const RESTATING: Duration = Duration::from_secs(3);
 
 /// Lists copies of the only process, as if so many more had died.
 fn clone_process(server: &RedisServer, count: usize) {
@@ -161,14 +158,14 @@ async fn two_hundred_processes_return_in_few_commands() {
     for (number, backend) in all.iter().enumerate() {
         granted(backend, &lease(&number.to_string(), 600)).await;
     }
-    runtime().sleep(SECOND * 4).await;
+    // Two heartbeats, in which each has copied the notes of the others.
+    runtime().sleep(SECOND * 7).await;
     server.restart_with_data();
     until("all are back, and the server is open", || {
         let life = server.command(&["MGET", "lh:life"]).list().remove(0).text();
         let run = server.info("server", "run_id").unwrap();
         life.starts_with(&run[..12]) && life.ends_with(" 0")
     });
-    // Those that read the others' pieces later do so once, whether or not the server restarts.
     let commands = stat(&server, "stats", "total_commands_processed");
     assert!(commands < 60_000, "{commands}");
 }

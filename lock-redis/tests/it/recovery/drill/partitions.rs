@@ -1,6 +1,6 @@
 //! Partitions that outlast every margin, with processes that start during them.
 //!
-//! With Sentinels, each side logs in as a user of its own, which the other side then deletes.
+//! With Sentinels, each side logs in as a user of its own, whom the other side then allows nothing.
 
 use leasehold::TryAcquire;
 use leasehold_redis::Credentials;
@@ -68,10 +68,13 @@ impl Zones {
     fn split(&self) {
         // The near Sentinel learns nothing of the others.
         self.sentinels.command(0, &["ACL", "SETUSER", "default", "-publish"]);
-        self.far.command(&["ACL", "DELUSER", "near"]);
-        self.near.iter().for_each(|server| drop(server.command(&["ACL", "DELUSER", "far"])));
+        let near = self.near.iter().map(|server| (server, "far"));
+        for (server, other) in near.chain([(&self.far, "near")]) {
+            server.command(&["ACL", "SETUSER", other, "-@all"]);
+            server.command(&["CLIENT", "KILL", "USER", other]);
+        }
         for number in [1, 2] {
-            self.sentinels.command(number, &["ACL", "DELUSER", "near"]);
+            self.sentinels.command(number, &["ACL", "SETUSER", "near", "-@all"]);
             self.sentinels
                 .command(number, &["SENTINEL", "SET", NAME, "down-after-milliseconds", "1500"]);
         }
@@ -151,7 +154,8 @@ fn an_old_primary_that_restarts_during_its_failover_keeps_nobody_from_the_next()
     block_on(guard.finish()).unwrap();
 }
 
-/// The primary keeps its replica. All other nodes stand still, which it can't tell from a partition.
+/// The primary keeps its replica. All other nodes stand still, which it can't tell from a
+/// partition.
 #[test]
 fn cluster_partition_of_a_primary_with_its_replica() {
     let cluster = Cluster::start(3, true);

@@ -1,0 +1,131 @@
+//! Timeouts that set no timer for what ends within some milliseconds, as most operations do.
+//!
+//! For its first one or two ticks an operation only has an entry in a list. One task wakes those
+//! that are still there, and they then set their timers.
+
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Poll, Waker},
+    time::Duration,
+};
+
+use slab::Slab;
+
+use super::{Spawn as _, background::Background};
+use crate::Clock;
+
+const TICK: Duration = Duration::from_millis(10);
+
+/// The operations that have no timer yet.
+#[derive(Debug, Default)]
+pub(super) struct Brief(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// Each with the tick at which it came. Without a waker, its time here is over.
+    entries: Slab<(u64, Option<Waker>)>,
+    tick: u64,
+    /// The tick at which the last one came, if the task runs.
+    last_came: Option<u64>,
+}
+
+/// An entry in the list, until this is dropped.
+struct Listed<'a> {
+    background: &'a Background,
+    key: usize,
+}
+
+/// Runs `future` for `timeout` at the most, counted from when it first has to wait. Without a
+/// background thread, the timer is set then.
+pub(super) async fn timeout<F: Future>(
+    background: Option<&Background>,
+    clock: &dyn Clock,
+    timeout: Duration,
+    future: F,
+) -> Option<F::Output> {
+    let (mut future, mut deadline, mut listed, mut timer) = (pin!(future), None, None, None);
+    poll_fn(|context| {
+        if let Poll::Ready(output) = future.as_mut().poll(context) {
+            return Poll::Ready(Some(output));
+        }
+        let deadline = *deadline.get_or_insert_with(|| clock.now() + timeout);
+        if timer.is_none()
+            && timeout > TICK * 3
+            && let Some(background) = background.filter(|it| !it.is_parents())
+        {
+            match &listed {
+                None => {
+                    listed = Some(Listed::new(background, context.waker()));
+                    return Poll::Pending;
+                }
+                Some(listed) if listed.goes_on(context.waker()) => return Poll::Pending,
+                Some(_) => listed = None,
+            }
+        }
+        timer
+            .get_or_insert_with(|| clock.sleep_until(deadline))
+            .as_mut()
+            .poll(context)
+            .map(|()| None)
+    })
+    .await
+}
+
+impl Brief {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends when none has come for so long that all were woken.
+    async fn run(self: Arc<Self>) {
+        loop {
+            #[expect(clippy::disallowed_methods, reason = "no deadline depends on it")]
+            tokio::time::sleep(TICK).await;
+            let mut state = self.state();
+            state.tick += 1;
+            let tick = state.tick;
+            let old = state.entries.iter_mut().filter(|(_, (came, _))| came + 1 < tick);
+            let wakers: Vec<_> = old.filter_map(|(_, (_, waker))| waker.take()).collect();
+            let is_idle = state.last_came.take_if(|came| *came + 1 < tick).is_some();
+            if state.entries.is_empty() {
+                state.entries.shrink_to_fit();
+            }
+            drop(state);
+            wakers.into_iter().for_each(Waker::wake);
+            if is_idle {
+                return;
+            }
+        }
+    }
+}
+
+impl<'a> Listed<'a> {
+    fn new(background: &'a Background, waker: &Waker) -> Self {
+        let mut state = background.brief.state();
+        let tick = state.tick;
+        let key = state.entries.insert((tick, Some(waker.clone())));
+        let is_running = state.last_came.replace(tick).is_some();
+        drop(state);
+        if !is_running {
+            background.spawn(Box::pin(Arc::clone(&background.brief).run()));
+        }
+        Self { background, key }
+    }
+
+    /// Whether `waker` will be woken when the operation needs its timer. False if that is now.
+    fn goes_on(&self, waker: &Waker) -> bool {
+        let mut state = self.background.brief.state();
+        state.entries[self.key].1.as_mut().map(|known| known.clone_from(waker)).is_some()
+    }
+}
+
+impl Drop for Listed<'_> {
+    fn drop(&mut self) {
+        // After a fork, the parent's thread may have kept the lock.
+        if !self.background.is_parents() {
+            let _dropped_outside_the_lock = self.background.brief.state().entries.remove(self.key);
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! The operations that wait to be sent, and which of them go next.
+
+use std::{
+    collections::VecDeque,
+    mem,
+    sync::{Mutex, MutexGuard, PoisonError},
+    task::Waker,
+    time::Duration,
+};
+
+use super::operation::Operation;
+use crate::config::ScriptPath;
+
+/// How many operations one script takes at most, so that it does not block the server for long.
+const GROUP: usize = 64;
+
+/// How many operations may be in flight. It adapts, so that answers come in good time even if the
+/// server, the network or this process is slow.
+const WINDOW: std::ops::RangeInclusive<usize> = 16..=512;
+
+/// A server whose fastest answer took longer than this is distant.
+const NEAR: Duration = Duration::from_millis(1);
+
+/// Who goes first. Within a class, operations keep their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    Renewal,
+    /// Releases, tries, questions, and waiters that are offered their key.
+    Holder,
+    /// Requests that may wait, and that the server has not called.
+    Waiter,
+}
+
+/// An operation that is not answered yet.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) operation: Operation,
+    /// Whether it goes to `group.lua`, and not to a script of its own.
+    pub(super) grouped: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Backlog {
+    state: Mutex<State>,
+    /// How long an answer may take.
+    pub(super) timeout: Duration,
+    /// The greatest size of a group.
+    pub(super) group: usize,
+}
+
+#[derive(Debug)]
+struct State {
+    classes: [VecDeque<Entry>; 3],
+    /// Whether an operation waits that gains nothing by waiting for others.
+    is_urgent: bool,
+    in_flight: usize,
+    window: usize,
+    fastest: Duration,
+    /// How many scripts were answered, or have failed.
+    answered: u64,
+    /// Wakes the sender, if it has found nothing to send.
+    sender: Option<Waker>,
+    is_closed: bool,
+    /// Whether the sender is gone, as it is with its executor.
+    is_over: bool,
+}
+
+impl State {
+    fn waiting(&self) -> usize {
+        self.classes.iter().map(VecDeque::len).sum()
+    }
+
+    /// Whether to send. A group waits until it has as many callers as are in flight: the server
+    /// then works on one half of them while the other half prepares. Waiting for a distant server
+    /// costs more, so there a quarter is enough. No timer is needed, since an answer is on its way.
+    fn is_due(&self) -> bool {
+        let waiting = self.waiting();
+        let share = if self.fastest > NEAR { 4 } else { 1 };
+        waiting > 0
+            && self.in_flight < self.window
+            && (self.is_urgent || waiting >= GROUP || waiting * share >= self.in_flight)
+    }
+}
+
+impl Backlog {
+    pub(super) fn new(timeout: Duration, script_path: ScriptPath) -> Self {
+        let state = State {
+            classes: Default::default(),
+            is_urgent: false,
+            in_flight: 0,
+            window: 2 * GROUP,
+            fastest: Duration::MAX,
+            answered: 0,
+            sender: None,
+            is_closed: false,
+            is_over: false,
+        };
+        let group = if script_path == ScriptPath::Alone { 1 } else { GROUP };
+        Self { state: Mutex::new(state), timeout, group }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Without a sender, the operation is dropped, which its caller notices.
+    pub(super) fn add(&self, class: Class, operation: Operation, grouped: bool) {
+        let mut state = self.state();
+        if state.is_over {
+            return;
+        }
+        state.classes[class as usize].push_back(Entry { operation, grouped });
+        state.is_urgent |= !grouped || self.group == 1;
+        let sender = if state.is_due() { state.sender.take() } else { None };
+        drop(state);
+        sender.into_iter().for_each(Waker::wake);
+    }
+
+    /// Adds operations that their group could not decide. They go before all later ones.
+    pub(super) fn add_alone(&self, operations: Vec<Operation>) {
+        let mut state = self.state();
+        for operation in operations.into_iter().rev() {
+            state.classes[Class::Holder as usize].push_front(Entry { operation, grouped: false });
+            state.is_urgent = true;
+        }
+    }
+
+    /// Takes what is to be sent now, in that order. If that is nothing, `sender` is woken when it
+    /// is something. `None` when there will be nothing more to do.
+    pub(super) fn take(&self, sender: &Waker) -> Option<Vec<Entry>> {
+        let state = &mut *self.state();
+        let mut taken = Vec::new();
+        if state.is_due() {
+            let room = state.window - state.in_flight;
+            let [renewals, holders, waiters] = &mut state.classes;
+            // Waiters get a quarter in any case, and never fill more than half of the window.
+            let for_waiters = waiters.len().min(room / 4);
+            let urgent = renewals.len() + holders.len();
+            let others = urgent.min(room - for_waiters);
+            let spare = (state.window / 2).saturating_sub(state.in_flight + others);
+            let for_waiters =
+                waiters.len().min(spare.max(if urgent > 0 { for_waiters } else { 0 }));
+            let for_renewals = renewals.len().min(others);
+            taken.reserve_exact(others + for_waiters);
+            taken.extend(renewals.drain(..for_renewals));
+            taken.extend(holders.drain(..others - for_renewals));
+            taken.extend(waiters.drain(..for_waiters));
+            state.in_flight += taken.len();
+            state.is_urgent &= state.waiting() > 0;
+        }
+        if taken.is_empty() {
+            state.sender = Some(sender.clone());
+        }
+        (!state.is_closed || state.in_flight > 0).then_some(taken)
+    }
+
+    /// Takes all that waits.
+    pub(super) fn take_all(&self) -> impl Iterator<Item = Entry> + use<> {
+        mem::take(&mut self.state().classes).into_iter().flatten()
+    }
+
+    /// Takes note that so many operations are no longer in flight. `took`: the time of their
+    /// script, unless none was sent.
+    pub(super) fn ended(&self, count: usize, took: Option<Duration>) {
+        let mut state = self.state();
+        state.in_flight -= count;
+        state.answered += 1;
+        if let Some(took) = took {
+            state.fastest = state.fastest.min(took);
+            let window = match took < self.timeout / 3 {
+                true => state.window + count,
+                false => state.window.saturating_sub(count),
+            };
+            state.window = window.clamp(*WINDOW.start(), *WINDOW.end());
+        }
+    }
+
+    pub(super) fn answered(&self) -> u64 {
+        self.state().answered
+    }
+
+    /// Called when no caller can add anything any more.
+    pub(super) fn close(&self) {
+        let mut state = self.state();
+        state.is_closed = true;
+        let sender = state.sender.take();
+        drop(state);
+        sender.into_iter().for_each(Waker::wake);
+    }
+
+    /// Called when the sender is gone.
+    pub(super) fn end(&self) {
+        self.state().is_over = true;
+        self.take_all().for_each(drop);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::channel::oneshot;
+
+    use super::{super::operation::Script, *};
+    use crate::scripts::Op;
+
+    const TIMEOUT: Duration = Duration::from_millis(500);
+
+    fn add(backlog: &Backlog, class: Class, op: Op, count: usize) {
+        for _ in 0..count {
+            let script = Script { op, keys: Vec::new(), args: Vec::new() };
+            backlog.add(class, Operation::Script(script, oneshot::channel().0), true);
+        }
+    }
+
+    fn take(backlog: &Backlog) -> Vec<Op> {
+        let op = |entry: Entry| match entry.operation {
+            Operation::Script(script, _) => script.op,
+            _ => unreachable!(),
+        };
+        backlog.take(Waker::noop()).unwrap().into_iter().map(op).collect()
+    }
+
+    #[test]
+    fn a_crowd_of_waiters_leaves_room_for_holders_and_is_not_starved_by_them() {
+        let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
+        add(&backlog, Class::Waiter, Op::Acquire, 10_000);
+        assert_eq!(take(&backlog), [Op::Acquire; 64]);
+        assert_eq!(take(&backlog), []);
+        add(&backlog, Class::Holder, Op::Release, 1_000);
+        add(&backlog, Class::Renewal, Op::Extend, 1);
+        let next = [&[Op::Extend][..], &[Op::Release; 47], &[Op::Acquire; 16]].concat();
+        assert_eq!(take(&backlog), next);
+    }
+
+    #[test]
+    fn as_many_are_in_flight_as_are_answered_in_good_time() {
+        let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
+        add(&backlog, Class::Holder, Op::Release, 10_000);
+        let after = |took| {
+            let round = || {
+                let count = take(&backlog).len();
+                backlog.ended(count, Some(took));
+                count
+            };
+            std::iter::repeat_with(round).nth(8).unwrap()
+        };
+        assert_eq!(after(TIMEOUT), *WINDOW.start());
+        assert_eq!(after(TIMEOUT / 4), *WINDOW.end());
+    }
+}

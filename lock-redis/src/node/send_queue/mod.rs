@@ -1,0 +1,140 @@
+//! The operations on a connection, from their callers to the server and back.
+//!
+//! A caller adds its [`operation`] and awaits the answer, and holds nothing meanwhile. One task,
+//! the [`sender`], takes what the [`backlog`] lets through, sends it alone or in a [`group`], and
+//! records the answers in their order. So a caller that is blocked or gone holds up nobody.
+
+mod backlog;
+mod group;
+mod operation;
+mod sender;
+
+use std::sync::Arc;
+
+use futures::channel::oneshot;
+use leasehold::{Effect, Error, ErrorKind, Result};
+use redis::Value;
+
+pub(crate) use backlog::Class;
+pub(crate) use operation::{Acquiring, Decided, Released};
+
+use self::{
+    backlog::Backlog,
+    operation::{Operation, Script},
+    sender::Sender,
+};
+use super::{settings::Settings, state::ServerState};
+use crate::{
+    args::{ReleaseArgs, ReleaseKind},
+    config::ScriptPath,
+    connection::{Connection, Dialer},
+    scripts::Op,
+};
+
+/// Where callers add their operations. Its task ends when this is dropped and all are answered.
+#[derive(Debug)]
+pub(crate) struct SendQueue {
+    backlog: Arc<Backlog>,
+    connection: Connection,
+    script_path: ScriptPath,
+}
+
+impl SendQueue {
+    pub(super) fn start(
+        connection: &Connection,
+        server: &Arc<ServerState>,
+        settings: &Settings,
+        script_path: ScriptPath,
+        dialer: &Dialer,
+    ) -> Self {
+        let backlog = Arc::new(Backlog::new(dialer.response_timeout, script_path));
+        let sender = Sender {
+            backlog: Arc::clone(&backlog),
+            connection: connection.clone(),
+            server: Arc::clone(server),
+            allows_bulk: settings.allows_bulk,
+        };
+        dialer.runtime.spawn(Box::pin(sender.run()));
+        Self { backlog, connection: connection.clone(), script_path }
+    }
+
+    /// Adds an acquire. It is not sent if its caller is gone by then. The answer is `None` if the
+    /// server is in another epoch, and has done nothing.
+    pub(crate) fn acquire(
+        &self,
+        acquiring: Acquiring,
+        class: Class,
+    ) -> impl Future<Output = Result<Option<Decided>>> {
+        let grouped = acquiring.fits_group();
+        self.add(class, grouped, |caller| Operation::Acquire(acquiring, caller))
+    }
+
+    /// Adds a release, which is sent in any case.
+    pub(crate) fn release(&self, args: Arc<ReleaseArgs>) -> impl Future<Output = Result<Released>> {
+        let grouped = args.kind == ReleaseKind::Plain;
+        self.add(Class::Holder, grouped, |caller| Operation::Release(args, caller))
+    }
+
+    /// Adds any other script. It is not sent if its caller is gone by then.
+    pub(crate) fn script(
+        &self,
+        op: Op,
+        keys: &[String],
+        args: &[&[u8]],
+    ) -> impl Future<Output = Result<Value>> + use<'_> {
+        let args = args.iter().map(|arg| arg.to_vec()).collect();
+        let script = Script { op, keys: keys.to_vec(), args };
+        let class = if op == Op::Extend { Class::Renewal } else { Class::Holder };
+        self.add(class, false, |caller| Operation::Script(script, caller))
+    }
+
+    fn add<T, F: FnOnce(oneshot::Sender<Result<T>>) -> Operation>(
+        &self,
+        class: Class,
+        grouped: bool,
+        operation: F,
+    ) -> impl Future<Output = Result<T>> + use<'_, T, F> {
+        let (caller, mut answer) = oneshot::channel();
+        self.backlog.add(
+            class,
+            operation(caller),
+            grouped && self.script_path != ScriptPath::General,
+        );
+        async move {
+            if self.connection.runtime().is_background() {
+                return answer.await.unwrap_or_else(|_ended| Err(silent()));
+            }
+            Box::pin(self.watch_sender(&mut answer)).await
+        }
+    }
+
+    /// Awaits an answer where the sender is on an executor of the program, which may stand still.
+    /// It reports a silent server after one `response_timeout`, so this gives it two.
+    async fn watch_sender<T>(&self, answer: &mut oneshot::Receiver<Result<T>>) -> Result<T> {
+        let mut seen = [None; 2];
+        loop {
+            let answered = Some(self.backlog.answered());
+            if seen == [answered; 2] {
+                self.connection.abandon();
+                return Err(silent());
+            }
+            seen = [seen[1], answered];
+            #[allow(clippy::disallowed_methods, reason = "as `redis` itself times an answer")]
+            let waited = tokio::time::timeout(self.backlog.timeout, &mut *answer).await;
+            if let Ok(answer) = waited {
+                return answer.unwrap_or_else(|_ended| Err(silent()));
+            }
+        }
+    }
+}
+
+impl Drop for SendQueue {
+    fn drop(&mut self) {
+        self.backlog.close();
+    }
+}
+
+fn silent() -> Error {
+    let message = "the connection ended before the answer";
+    Error::new(ErrorKind::Unavailable, Effect::Unknown, message)
+}

@@ -1,0 +1,167 @@
+//! One operation: how it is sent by itself, and what its answer means for the books.
+
+use std::sync::Arc;
+
+use futures::channel::oneshot::Sender;
+use leasehold::{Error, Grant, Result, Timestamp};
+use redis::Value;
+
+use super::super::state::ServerState;
+use crate::{
+    args::{AcquireArgs, ReleaseArgs, ReleaseKind, Ticket, micros, mode},
+    connection::{Connection, Epoch},
+    recovery::Ending,
+    reply::{self, AcquireReply, Freed},
+    scripts::Op,
+};
+
+/// An operation, with the way back to its caller.
+#[derive(Debug)]
+pub(super) enum Operation {
+    Acquire(Acquiring, Sender<Result<Option<Decided>>>),
+    Release(Arc<ReleaseArgs>, Sender<Result<Released>>),
+    Script(Script, Sender<Result<Value>>),
+}
+
+/// One question for a lease.
+#[derive(Debug)]
+pub(crate) struct Acquiring {
+    pub(crate) args: Arc<AcquireArgs>,
+    /// Without a ticket it tries once.
+    pub(crate) ticket: Option<Ticket>,
+    /// The epoch in which this process has restated its leases.
+    pub(crate) epoch: Arc<Epoch>,
+    /// See [`Connection::quarantine_or_check`].
+    pub(crate) quarantine: String,
+}
+
+/// The answer to an acquire. If it is a grant, the lease is in the books.
+#[derive(Debug)]
+pub(crate) struct Decided {
+    /// A local instant before the call was sent. If it was granted a lease, this is when the lease
+    /// began.
+    pub(crate) sent: Timestamp,
+    pub(crate) reply: AcquireReply,
+}
+
+/// The answer to a release.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Released {
+    pub(crate) freed: Freed,
+    pub(crate) ending: Ending,
+}
+
+#[derive(Debug)]
+pub(super) struct Script {
+    pub(super) op: Op,
+    pub(super) keys: Vec<String>,
+    pub(super) args: Vec<Vec<u8>>,
+}
+
+impl Acquiring {
+    pub(super) fn fits_group(&self) -> bool {
+        self.args.fits_group()
+            && self.quarantine.is_empty()
+            && self.ticket.as_ref().is_none_or(|ticket| ticket.line_until.is_none())
+    }
+
+    async fn send(&self, connection: &Connection, now: Timestamp) -> Result<Value> {
+        let (request, resumes) = (&self.args.request, self.args.resumes);
+        let mut ticket = resumes.map(|id| id.expose_hex()).unwrap_or_default();
+        self.ticket.iter().for_each(|it| it.push(&mut ticket, now));
+        let line =
+            self.ticket.as_ref().and_then(|it| Some(it.left(it.line_until?, now).to_string()));
+        let (ttl, mode) =
+            (micros(request.ttl().get()).to_string(), mode(request.mode(), request.permits()));
+        let args =
+            [self.args.claim(), &ttl, self.epoch.record_head(), &ticket, &mode, &self.quarantine];
+        let args: Vec<_> = args.into_iter().chain(line.as_deref()).map(str::as_bytes).collect();
+        let op = if resumes.is_some() { Op::Resume } else { Op::Acquire };
+        connection.run(op, &self.args.records().collect::<Vec<_>>(), &args).await
+    }
+
+    fn record(
+        &self,
+        answer: &Value,
+        sent: Timestamp,
+        server: &ServerState,
+    ) -> Result<Option<Decided>> {
+        let Some(reply) = reply::acquired(answer, self.args.request.ttl())? else {
+            return Ok(None);
+        };
+        server.compare_clocks(sent, reply.now());
+        if let AcquireReply::Granted { token, ttl, .. } = reply {
+            // Only the fast paths answer with the time alone.
+            let is_plain = !matches!(answer, Value::Array(_));
+            let grant = Grant { token, ttl, since: sent };
+            server.roll_call.granted(&self.epoch, &self.args, &grant, is_plain)?;
+        }
+        Ok(Some(Decided { sent, reply }))
+    }
+}
+
+async fn send_release(release: &ReleaseArgs, connection: &Connection) -> Result<Value> {
+    let (epoch, mut id, mut end) = (connection.epoch(), String::new(), String::new());
+    release.push_id(&mut id);
+    release.deletes.iter().for_each(|lease| lease.push_end(&mut end));
+    let mark_and_quarantine = [epoch.mark(), " ", &epoch.quarantine_arg()].concat();
+    let args = [id.as_bytes(), mark_and_quarantine.as_bytes(), end.as_bytes()];
+    let args = if end.is_empty() { &args[..2] } else { &args };
+    connection.run(Op::Release, &[&release.record], args).await
+}
+
+impl Operation {
+    /// Whether there is no point in sending it.
+    pub(super) fn is_unwanted(&self) -> bool {
+        match self {
+            Self::Acquire(_, caller) => caller.is_canceled(),
+            Self::Release(..) => false,
+            Self::Script(_, caller) => caller.is_canceled(),
+        }
+    }
+
+    /// Sends it as a script of its own.
+    pub(super) async fn send(&self, connection: &Connection, now: Timestamp) -> Result<Value> {
+        match self {
+            Self::Acquire(acquiring, _) => acquiring.send(connection, now).await,
+            Self::Release(release, _) => send_release(release, connection).await,
+            Self::Script(Script { op, keys, args }, _) => {
+                let args: Vec<_> = args.iter().map(Vec::as_slice).collect();
+                connection.run(*op, keys, &args).await
+            }
+        }
+    }
+
+    /// Records its answer, and passes that on. So a lease is noted and restated even while its
+    /// caller is blocked.
+    pub(super) fn answer(self, answer: &Value, sent: Timestamp, server: &ServerState) {
+        match self {
+            // Its caller gives the id up.
+            Self::Acquire(_, caller) if caller.is_canceled() => {}
+            Self::Acquire(acquiring, caller) => {
+                drop(caller.send(acquiring.record(answer, sent, server)));
+            }
+            Self::Release(release, caller) => {
+                let process = server.roll_call.process();
+                if release.kind == ReleaseKind::Abandon {
+                    // Again, since its grant may have been recorded after its caller was gone.
+                    process.abandoned(release.id);
+                }
+                let released = reply::released(answer).map(|freed| Released {
+                    freed,
+                    ending: process.released(release.id, &release.record),
+                });
+                drop(caller.send(released));
+            }
+            Self::Script(_, caller) => drop(caller.send(Ok(answer.clone()))),
+        }
+    }
+
+    pub(super) fn fail(self, error: Error) {
+        match self {
+            Self::Acquire(_, caller) => drop(caller.send(Err(error))),
+            Self::Release(_, caller) => drop(caller.send(Err(error))),
+            Self::Script(_, caller) => drop(caller.send(Err(error))),
+        }
+    }
+}

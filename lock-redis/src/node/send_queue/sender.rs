@@ -1,0 +1,184 @@
+//! The task that sends the operations of a connection, and records their answers in order.
+
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    mem,
+    sync::{Arc, atomic::Ordering},
+    task::{Context, Poll},
+};
+
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, MaybeDone, maybe_done},
+};
+use leasehold::{Effect, Result, Timestamp};
+use redis::Value;
+use tokio::task::unconstrained;
+
+use super::super::state::ServerState;
+use super::{
+    backlog::{Backlog, Entry},
+    group::{self, Answers},
+    operation::Operation,
+};
+use crate::{
+    connection::Connection,
+    error::{is_no_answer, unsent},
+    scripts::Op,
+};
+
+pub(super) struct Sender {
+    pub(super) backlog: Arc<Backlog>,
+    pub(super) connection: Connection,
+    pub(super) server: Arc<ServerState>,
+    pub(super) allows_bulk: bool,
+}
+
+/// One script, with its answer.
+struct Answered {
+    operations: Vec<Operation>,
+    grouped: bool,
+    sent: Timestamp,
+    answer: Result<Value>,
+}
+
+/// The scripts in flight, the earliest first.
+type InFlight<'a> = VecDeque<MaybeDone<BoxFuture<'a, Answered>>>;
+
+impl Sender {
+    pub(super) async fn run(self) {
+        let mut in_flight = InFlight::new();
+        // The first poll of a script must send it, whatever is left of the task's budget.
+        unconstrained(poll_fn(|context| self.poll(&mut in_flight, context))).await;
+    }
+
+    fn poll<'a>(&'a self, in_flight: &mut InFlight<'a>, context: &mut Context<'_>) -> Poll<()> {
+        loop {
+            while in_flight.front_mut().is_some_and(|first| first.poll_unpin(context).is_ready()) {
+                if let Some(MaybeDone::Done(answered)) = in_flight.pop_front() {
+                    self.record(answered);
+                }
+            }
+            let Some(entries) = self.backlog.take(context.waker()) else { return Poll::Ready(()) };
+            if entries.is_empty() {
+                return Poll::Pending;
+            }
+            self.send_all(entries, |script| {
+                let mut script = maybe_done(script);
+                let _taken_in_its_turn = script.poll_unpin(context);
+                in_flight.push_back(script);
+            });
+        }
+    }
+
+    /// Makes scripts of these entries: a group of those that follow each other and fit one.
+    fn send_all<'a>(
+        &'a self,
+        mut entries: Vec<Entry>,
+        mut start: impl FnMut(BoxFuture<'a, Answered>),
+    ) {
+        let (now, is_open) = (self.connection.runtime().now(), self.connection.epoch().is_open());
+        if self.connection.is_broken() {
+            self.backlog.ended(entries.len(), None);
+            return entries.into_iter().for_each(|entry| entry.operation.fail(unsent()));
+        }
+        // What only has to come after the earlier operations splits no group.
+        entries.sort_by_key(
+            |it| matches!(&it.operation, Operation::Script(script, _) if script.op != Op::Extend),
+        );
+        let size = entries.len().div_ceil(entries.len().div_ceil(self.backlog.group));
+        let mut group = Vec::new();
+        for Entry { operation, grouped } in entries {
+            let grouped = grouped && is_open;
+            if !group.is_empty() && (!grouped || group.len() == size) {
+                start(self.send_group(mem::take(&mut group), now));
+            }
+            if operation.is_unwanted() {
+                self.backlog.ended(1, None);
+            } else if grouped {
+                group.reserve_exact(size - group.len());
+                group.push(operation);
+            } else {
+                start(Box::pin(async move {
+                    let answer = operation.send(&self.connection, now).await;
+                    Answered { operations: vec![operation], grouped, sent: now, answer }
+                }));
+            }
+        }
+        if !group.is_empty() {
+            start(self.send_group(group, now));
+        }
+    }
+
+    fn send_group(
+        &self,
+        mut operations: Vec<Operation>,
+        sent: Timestamp,
+    ) -> BoxFuture<'_, Answered> {
+        // An acquire in the same group then finds a released key free.
+        operations.sort_by_key(|operation| !matches!(operation, Operation::Release(..)));
+        // Records that stay after their release would make a script in bulk cost more, not less.
+        let leaves_nothing = |operation: &Operation| match operation {
+            Operation::Acquire(it, _) => self.server.roll_call.may_delete(&it.args.request, sent),
+            Operation::Release(it, _) => it.deletes.is_some(),
+            Operation::Script(..) => false,
+        };
+        let in_bulk = self.allows_bulk
+            && operations.len() > 1
+            && operations.iter().filter(|it| leaves_nothing(it)).count() * 2 > operations.len();
+        self.server.wrote_in_bulk.fetch_or(in_bulk, Ordering::Relaxed);
+        let op = if in_bulk { Op::GroupInBulk } else { Op::Group };
+        Box::pin(async move {
+            let answer = group::send(&operations, op, &self.connection, sent).await;
+            Answered { operations, grouped: true, sent, answer }
+        })
+    }
+
+    fn record(&self, Answered { operations, grouped, sent, answer }: Answered) {
+        let took = self.connection.runtime().now().since(sent);
+        self.backlog.ended(operations.len(), Some(took));
+        let error = match answer {
+            Ok(answer) if !grouped => {
+                return operations
+                    .into_iter()
+                    .for_each(|it| it.answer(&answer, sent, &self.server));
+            }
+            Ok(answer) => match Answers::read(&answer) {
+                Ok(answers) => return self.record_group(operations, answers, sent),
+                Err(error) => error,
+            },
+            // The server refused the group. Alone, each succeeds or gets its own error.
+            Err(error) if grouped && error.effect() == Effect::None => {
+                return self.backlog.add_alone(operations);
+            }
+            Err(error) => error,
+        };
+        // If the connection does not answer, those that still wait learn of it now.
+        if is_no_answer(&error) {
+            self.backlog.take_all().for_each(|entry| entry.operation.fail(unsent()));
+        }
+        operations.into_iter().for_each(|operation| operation.fail(error.clone()));
+    }
+
+    fn record_group(&self, operations: Vec<Operation>, mut answers: Answers<'_>, sent: Timestamp) {
+        let mut undecided = Vec::new();
+        for (number, operation) in (1..).zip(operations) {
+            match answers.of(number) {
+                Some(answer) => operation.answer(answer, sent, &self.server),
+                None => undecided.push(operation),
+            }
+        }
+        if !undecided.is_empty() {
+            self.backlog.add_alone(undecided);
+        }
+    }
+}
+
+/// Also when its executor ends. The next operation then makes another connection.
+impl Drop for Sender {
+    fn drop(&mut self) {
+        self.connection.abandon();
+        self.backlog.end();
+    }
+}

@@ -1,0 +1,31 @@
+//! What all connections to a server know of it.
+
+use std::sync::{Arc, atomic::AtomicBool};
+
+use leasehold::Timestamp;
+
+use crate::{
+    connection::{Address, ServerClock},
+    recovery::RollCall,
+};
+
+#[derive(Debug)]
+pub(super) struct ServerState {
+    pub(super) address: Arc<Address>,
+    /// The roll call at the server, which tells it which processes may hold leases.
+    pub(super) roll_call: RollCall,
+    /// The server's clock, as all its answers show it.
+    pub(super) clock: ServerClock,
+    /// Whether records without a time to live were written since the last sweep.
+    pub(super) wrote_in_bulk: AtomicBool,
+}
+
+impl ServerState {
+    /// Compares the server's time in an answer with the local clock. The call was sent at `sent`.
+    /// If the server's clock stepped forward, leases end early, and their holders are notified. If
+    /// it stepped back, leases only end late.
+    pub(super) fn compare_clocks(&self, sent: Timestamp, server_time: u64) {
+        let process = self.roll_call.process();
+        self.clock.compare(sent, process.runtime.clock(), server_time, &process.revocations);
+    }
+}

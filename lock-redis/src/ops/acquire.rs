@@ -1,0 +1,150 @@
+//! One question for a lease. It runs in its caller's future, which holds nothing while it waits.
+
+use std::{pin::pin, sync::Arc};
+
+use leasehold::{
+    AcquireRequest, ContentionReason, Effect, Error, ErrorKind, Grant, Result, Timestamp,
+    TryAcquire,
+};
+
+use super::core::Core;
+use crate::{
+    args::{AcquireArgs, Ticket},
+    connection::Epoch,
+    node::{Acquiring, Class, Decided, Link, Resend},
+    reply::AcquireReply,
+};
+
+/// The answer to an acquire.
+pub(crate) struct Answered {
+    /// A local instant before the call was sent. If the call was granted a lease, this is when the
+    /// lease began.
+    pub(crate) sent: Timestamp,
+    /// The server's epoch when the call was sent.
+    pub(crate) epoch: Arc<Epoch>,
+    pub(crate) acquired: AcquireReply,
+}
+
+impl Core {
+    pub(crate) async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
+        let (args, no_ticket) = (Arc::new(AcquireArgs::new(request, &self.keyspace)), None);
+        let answered = self.acquire(&args, no_ticket, Class::Holder, Resend::UntilTimeout).await?;
+        match answered.acquired {
+            AcquireReply::Granted { token, ttl, .. } => {
+                self.sent_ids.remember_min_hold(request);
+                Ok(TryAcquire::Granted(Grant { token, ttl, since: answered.sent }))
+            }
+            AcquireReply::Held { held, .. } => Ok(TryAcquire::Held(held)),
+            AcquireReply::Waiting { .. } => {
+                let message = "the server put a request that does not wait into the queue";
+                Err(Error::new(ErrorKind::Internal, Effect::Unknown, message))
+            }
+        }
+    }
+
+    /// One call of `acquire.lua`. Without a ticket it tries once. With a ticket it joins the queue,
+    /// or renews its place there.
+    pub(crate) async fn acquire(
+        &self,
+        args: &Arc<AcquireArgs>,
+        ticket: Option<&Ticket>,
+        class: Class,
+        resend: Resend,
+    ) -> Result<Answered> {
+        let request = &args.request;
+        self.check_ttl(request.ttl())
+            .inspect_err(|error| self.refusal_log.refused(request.key(), error))?;
+        if request.keys().len() > 1 && self.nodes.is_cluster() {
+            let message = "a Redis Cluster can't lock several keys in one request: lock them one after the other";
+            return Err(Error::unsupported(message));
+        }
+        let called = self.nodes.call(request.key(), args.record(), resend, |link| async move {
+            let in_flight = self.sent_ids.sending(request.id());
+            let answered = self.acquire_on(&link, args, ticket, class).await;
+            self.refusal_log.answered(request.key(), answered.as_ref().map(|it| &it.acquired));
+            // Unless the effect is unknown, no copy of this acquire can reach the server later.
+            if !matches!(&answered, Err(error) if error.effect() == Effect::Unknown) {
+                in_flight.answered();
+            }
+            answered
+        });
+        let called = called.await?;
+        match &called.answer.acquired {
+            // An earlier copy of this call may have been granted. During a quarantine that can't be
+            // known.
+            AcquireReply::Held { held, .. }
+                if called.repeated && held.reason == ContentionReason::Quarantine =>
+            {
+                let message = "the server restarted before the answer came";
+                Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message))
+            }
+            _ => Ok(called.answer),
+        }
+    }
+
+    async fn acquire_on(
+        &self,
+        link: &Link,
+        args: &Arc<AcquireArgs>,
+        ticket: Option<&Ticket>,
+        class: Class,
+    ) -> Result<Answered> {
+        let (id, ttl) = (args.request.id(), args.request.ttl());
+        // The first round may find that the server has restarted, and the second that its
+        // quarantine has just ended. Only a server that restarts each time needs more than three.
+        for _ in 0..3 {
+            let mut epoch = link.epoch();
+            if !link.roll_call().is_usable(&epoch) {
+                link.in_background(|it| async move { it.roll_call().ensure_usable(&it).await })
+                    .await?;
+                epoch = link.epoch();
+            }
+            let now = self.runtime.now();
+            let asking = pin!(async {
+                let quarantine = link.quarantine_or_check(&epoch, now);
+                let (args, epoch, ticket) = (Arc::clone(args), Arc::clone(&epoch), ticket.cloned());
+                link.queue().acquire(Acquiring { args, ticket, epoch, quarantine }, class).await
+            });
+            let Some(Decided { sent, mut reply }) = link.run_if_fit(now, asking).await? else {
+                link.in_background(|it| async move { it.refresh_epoch().await }).await?;
+                continue;
+            };
+            match &mut reply {
+                &mut AcquireReply::Granted { now, token, ttl } => {
+                    self.refusal_log.check_token(token, now);
+                    let grant = Grant { token, ttl, since: sent };
+                    if !link.roll_call().may_return(&epoch, &grant) {
+                        link.in_background(|it| async move {
+                            it.roll_call().before_return(&it, id, &grant).await
+                        })
+                        .await?;
+                    }
+                }
+                AcquireReply::Waiting { .. } if link.roll_call().lists_waiter(sent, ttl) => {}
+                AcquireReply::Waiting { .. } => {
+                    link.in_background(|it| async move {
+                        it.roll_call().list_waiter(&it, sent, ttl).await;
+                    })
+                    .await;
+                }
+                AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine => {
+                    if link
+                        .in_background(
+                            |it| async move { it.roll_call().is_quarantine_over(&it).await },
+                        )
+                        .await
+                    {
+                        continue;
+                    }
+                    held.holders = epoch.missing_holders();
+                    // The end of the quarantine in this answer may be outdated.
+                    held.retry_after = Some(epoch.remaining_quarantine(self.runtime.now()));
+                }
+                AcquireReply::Held { .. } => {}
+            }
+            return Ok(Answered { sent, epoch: Arc::clone(&epoch), acquired: reply });
+        }
+        let message = "the server has restarted each time it is asked";
+        Err(Error::new(ErrorKind::Unavailable, Effect::None, message))
+    }
+}

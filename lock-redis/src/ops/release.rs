@@ -1,0 +1,64 @@
+//! One release. It runs in its caller's future, whose first poll adds it to the connection's queue:
+//! no later operation of this process overtakes it.
+
+use std::{pin::pin, sync::Arc};
+
+use futures::future::{BoxFuture, join};
+use leasehold::{Effect, LeaseId, LockKey, Release, Result};
+
+use super::core::Core;
+use crate::{
+    args::{ReleaseArgs, ReleaseKind},
+    node::{Called, Resend},
+    recovery::Releasing,
+    reply::Freed,
+};
+
+impl Core {
+    pub(crate) async fn release(
+        &self,
+        key: &LockKey,
+        id: LeaseId,
+        kind: ReleaseKind,
+        resend: Resend,
+    ) -> Result<Release> {
+        if kind == ReleaseKind::Abandon {
+            self.process.abandoned(id);
+        }
+        let record = self.keyspace.record(key);
+        let Releasing { empties_note, deletes } = self.process.releasing(id, &record);
+        let deletes = deletes.filter(|_| kind == ReleaseKind::Plain);
+        let args = &Arc::new(ReleaseArgs { record, id, kind, deletes });
+        let releasing = pin!(self.nodes.call(key, &args.record, resend, |link| async move {
+            link.queue().release(Arc::clone(args)).await
+        }));
+        let released = if empties_note {
+            join(releasing, self.update_note(&args.record)).await.0
+        } else {
+            releasing.await
+        };
+        if matches!(&released, Err(error) if error.effect() == Effect::Unknown) {
+            self.sent_ids.add_unanswered_release(id);
+        }
+        let Called { answer, repeated } = released?;
+        // An earlier copy of this release, which had no answer, may have ended the lease.
+        let sent_before =
+            self.sent_ids.take_unanswered_release(id) || repeated || answer.ending.was_restated;
+        Ok(match answer.freed {
+            _ if answer.ending.was_missed => Release::NotHeld,
+            Freed::Now => Release::Released,
+            Freed::Before if sent_before => Release::Released,
+            Freed::Before | Freed::Not => Release::NotHeld,
+        })
+    }
+
+    /// Writes the note of this process at the server of a record.
+    pub(super) fn update_note(&self, record: &str) -> BoxFuture<'_, ()> {
+        let node = self.nodes.of(record);
+        Box::pin(self.runtime.run(async move {
+            if let Some(node) = node {
+                node.update_note().await;
+            }
+        }))
+    }
+}

@@ -1,0 +1,92 @@
+//! What the waiters of a backend share: their subscriptions, their messages and their lines.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use leasehold::Lines;
+
+use super::{
+    listener::{Listener, Repairs, Subscription},
+    waiters::Waiters,
+};
+use crate::{node::Node, ops::Core};
+
+/// What the waiters of a backend share.
+pub(crate) struct Queue {
+    pub(crate) core: Arc<Core>,
+    pub(super) waiters: Arc<Waiters>,
+    pub(super) lines: Lines,
+    /// The channel on which this process listens, the same at each server.
+    pub(super) channel: Arc<str>,
+    /// One subscription for each server.
+    subscriptions: Mutex<Vec<(Weak<Node>, Subscription)>>,
+    me: Weak<Self>,
+}
+
+impl Queue {
+    pub(crate) fn new(core: Arc<Core>) -> Arc<Self> {
+        Arc::new_cyclic(|me| Self {
+            waiters: Arc::default(),
+            lines: Lines::new(core.ticket_ttl),
+            channel: core.keyspace.process(&core.runtime.lease_id().expose_hex()).into(),
+            subscriptions: Mutex::default(),
+            core,
+            me: Weak::clone(me),
+        })
+    }
+
+    /// Makes sure that this process subscribes at this server. The first call subscribes at all
+    /// servers, since keys may move. A subscription that ended with its executor is started again.
+    pub(crate) fn ensure_subscribed(&self, node: &Arc<Node>) {
+        let mut subscriptions = self.subscriptions();
+        if of(&subscriptions, node).is_some() {
+            return;
+        }
+        subscriptions.retain(|(node, it)| node.strong_count() > 0 && !it.is_over());
+        for other in self.core.nodes.all() {
+            if !Arc::ptr_eq(&other, node) && of(&subscriptions, &other).is_none() {
+                subscriptions.push((Arc::downgrade(&other), self.listen(&other)));
+            }
+        }
+        subscriptions.push((Arc::downgrade(node), self.listen(node)));
+    }
+
+    fn listen(&self, node: &Arc<Node>) -> Subscription {
+        let queue = Weak::clone(&self.me);
+        Subscription::start(Listener {
+            core: Arc::clone(&self.core),
+            node: Arc::downgrade(node),
+            channel: self.channel.to_string(),
+            waiters: Arc::clone(&self.waiters),
+            repairs: Repairs::default(),
+            // The other servers still publish revocations.
+            on_server_gone: Box::new(move || {
+                if let Some(queue) = queue.upgrade() {
+                    queue.listen_for_revocations();
+                }
+            }),
+        })
+    }
+
+    /// Makes sure that revocations arrive, even if no waiter needs a subscription.
+    pub(crate) fn listen_for_revocations(&self) {
+        if let Some(node) = self.core.nodes.all().first() {
+            self.ensure_subscribed(node);
+        }
+    }
+
+    fn subscriptions(&self) -> MutexGuard<'_, Vec<(Weak<Node>, Subscription)>> {
+        self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn is_listening(&self, node: &Arc<Node>) -> bool {
+        of(&self.subscriptions(), node).is_some_and(|(_, it)| it.is_confirmed())
+    }
+}
+
+/// The subscription at this server, if it has not ended.
+fn of<'a>(
+    subscriptions: &'a [(Weak<Node>, Subscription)],
+    node: &Arc<Node>,
+) -> Option<&'a (Weak<Node>, Subscription)> {
+    subscriptions.iter().find(|(at, it)| at.as_ptr() == Arc::as_ptr(node) && !it.is_over())
+}

@@ -1,0 +1,150 @@
+//! The wait for a single key: what makes a waiter ask again.
+
+use std::{future::pending, pin::pin, sync::Arc, time::Duration};
+
+use futures::future::{BoxFuture, Either, select};
+use leasehold::{
+    Acquire, AcquireRequest, ContentionReason, Held, Line, Result, Standing, Timestamp, observe,
+    timeout_at,
+};
+
+use super::{
+    place::{Answer, Place},
+    subscriptions::Queue,
+    waiters::Message,
+};
+use crate::node::Class;
+
+/// The average pause before a line tries again after a failed call.
+const AFTER_FAILURE: Duration = Duration::from_millis(100);
+
+/// How often a waiter looks whether a quarantine will outlast its deadline.
+const IN_QUARANTINE: Duration = Duration::from_secs(1);
+
+/// What a waiter has waited for.
+enum Event {
+    Message(Message),
+    /// It polls for its line.
+    Turn,
+    /// The deadline has come, or the quarantine will outlast it.
+    Over,
+}
+
+impl Queue {
+    /// Waits for a single key, as [`LockBackend::acquire`](leasehold::LockBackend::acquire) says.
+    pub(crate) async fn acquire(
+        self: &Arc<Self>,
+        request: &AcquireRequest,
+        deadline: Timestamp,
+    ) -> Result<Acquire> {
+        let mut place = Place::new(self, request, deadline);
+        let (place, acquired) = match place.ask(Class::Waiter, None).await {
+            Ok(Answer::Granted(grant)) => (place, Acquire::Granted(grant)),
+            first => self.wait_in_background(place, first).await?,
+        };
+        if matches!(acquired, Acquire::Granted(_)) {
+            place.delivered();
+        }
+        Ok(acquired)
+    }
+
+    /// There the waiter keeps its place while its caller is blocked, and polls for its line.
+    fn wait_in_background(
+        &self,
+        mut place: Place,
+        first: Result<Answer>,
+    ) -> BoxFuture<'_, Result<(Place, Acquire)>> {
+        Box::pin(self.core.runtime.run(async move {
+            let acquired = wait(&mut place, first).await?;
+            Ok((place, acquired))
+        }))
+    }
+}
+
+async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> {
+    let (queue, args) = (Arc::clone(&place.queue), Arc::clone(&place.args));
+    let runtime = &queue.core.runtime;
+    // Keeps this process listed, since the waiter may be granted the key at any moment.
+    let _waiting = queue.core.process.wait(args.request.ttl());
+    let mut line = queue.lines.join(args.request.key(), place.deadline);
+    loop {
+        let (standing, ask_again) = match answer {
+            Ok(Answer::Granted(grant)) => return Ok(Acquire::Granted(grant)),
+            Ok(Answer::NotYet(standing, ask_again)) => (standing, ask_again),
+            Err(error) if error.is_retryable() => {
+                tracing::debug!(%error, "a waiter has to ask again");
+                // With jitter, so that processes do not all ask at once when the server is back.
+                let pause = AFTER_FAILURE.mul_f64(0.5 + runtime.entropy().unit());
+                (Standing::Failed(error), runtime.now() + pause)
+            }
+            Err(error) => return Err(error),
+        };
+        let in_quarantine = matches!(&standing, Standing::NoPlace(held) if held.reason == ContentionReason::Quarantine);
+        line.answered(standing, ask_again);
+        // No message cancels a question. A cancelled one could reach the server after the lease has
+        // ended, and join the queue again.
+        answer = match next_event(place, &mut line, in_quarantine).await {
+            Event::Over => {
+                let last = line.last_answer();
+                drop(line);
+                let last = last.unwrap_or_else(|| Ok(Held::because(ContentionReason::Lease)));
+                return place.leave(last).await.map(Acquire::TimedOut);
+            }
+            Event::Turn => match line.polls_until() {
+                // The places of many depend on it, so it does not wait behind those that join.
+                Some(until) => place.ask(Class::Holder, Some(until)).await,
+                None => place.ask(Class::Waiter, None).await,
+            },
+            Event::Message(Message::Missed) => place.ask(Class::Waiter, None).await,
+            Event::Message(message) => take_up(place, message).await,
+        };
+    }
+}
+
+/// Takes the grant or the offer that a message is about.
+async fn take_up(place: &mut Place, message: Message) -> Result<Answer> {
+    let accepted = match message {
+        Message::Granted(granted) => place.accept(&granted.0, granted.1),
+        Message::Called | Message::Missed => None,
+    };
+    let answer = match accepted {
+        Some(grant) => Answer::Granted(grant),
+        None => place.ask(Class::Holder, None).await?,
+    };
+    if let Answer::Granted(grant) = &answer {
+        observe::backend::handed_over(place.queue.core.runtime.now().since(grant.since));
+    }
+    Ok(answer)
+}
+
+async fn next_event(place: &Place, line: &mut Line<'_>, in_quarantine: bool) -> Event {
+    let (queue, id) = (&place.queue, place.args.request.id());
+    let runtime = &queue.core.runtime;
+    if runtime.now() < place.deadline {
+        place.node.iter().for_each(|node| queue.ensure_subscribed(node));
+    }
+    let quarantine = pin!(async {
+        let Some(node) = place.node.as_ref().filter(|_| in_quarantine) else {
+            return pending().await;
+        };
+        while !node.roll_call().quarantine_outlasts(place.deadline) {
+            if node.roll_call().wait_until_open(runtime.now() + IN_QUARANTINE).await {
+                return Event::Message(Message::Missed);
+            }
+        }
+        Event::Over
+    });
+    let (message, turn) = (pin!(queue.waiters.next(id)), pin!(line.turn(runtime)));
+    let next = async {
+        match select(message, select(quarantine, turn)).await {
+            Either::Left((message, _)) => Event::Message(message),
+            Either::Right((Either::Left((event, _)), _)) => event,
+            Either::Right((Either::Right(_), _)) => Event::Turn,
+        }
+    };
+    match timeout_at(runtime.clock(), place.deadline, next).await {
+        Some(Event::Message(granted @ Message::Granted(_))) => Event::Message(granted),
+        Some(event) if runtime.now() < place.deadline => event,
+        Some(_) | None => Event::Over,
+    }
+}

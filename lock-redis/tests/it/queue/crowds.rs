@@ -1,0 +1,108 @@
+//! What many waiters cost, and what waiters cost that have stopped. On the default settings.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures::{executor::block_on, future::join_all};
+use leasehold::{AcquireRequest, Limit, LockBackend as _, Locker, Mode};
+
+use crate::support::{
+    RedisServer, defaults, eventually, id, key, process::Process, server::until, ttl,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn connect(server: &RedisServer) -> Locker {
+    Locker::new(defaults(server.url()).connect().await.unwrap())
+}
+
+fn commands(server: &RedisServer) -> u64 {
+    server.info("stats", "total_commands_processed").unwrap().parse().unwrap()
+}
+
+fn queued(server: &RedisServer) -> usize {
+    usize::try_from(server.command(&["HLEN", "lh:{k}:w"]).int() / 2).unwrap()
+}
+
+/// Returns the numbers of the waiters in the order in which they were served.
+async fn crowd(count: usize, shared: bool) -> Vec<usize> {
+    let server = RedisServer::start();
+    let locker = connect(&server).await;
+    let kept = locker.lock("other").ttl(SECOND * 5).keep_alive().await.unwrap();
+    let first = locker.lock("k").ttl(SECOND * 600).await.unwrap();
+    until("it listens", || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty());
+    let served = Arc::new(Mutex::new(Vec::new()));
+    let mut waiters = Vec::new();
+    for number in 0..count {
+        let (locker, served) = (locker.clone(), Arc::clone(&served));
+        let mut waiter = Box::pin(async move {
+            let request = if shared { locker.read("k") } else { locker.lock("k") };
+            let guard = request.wait(SECOND * 600).await.unwrap();
+            served.lock().unwrap().push((guard.token(), number));
+            guard.finish().await.unwrap();
+        });
+        // The first poll puts it into the connection's queue.
+        assert!(futures::poll!(&mut waiter).is_pending());
+        waiters.push(tokio::spawn(waiter));
+    }
+    eventually("all are in the queue", async || queued(&server) == count).await;
+    // Longer than a ticket.
+    locker.runtime().sleep(SECOND * 4).await;
+    let (began, before) = (locker.runtime().now(), commands(&server));
+    locker.runtime().sleep(SECOND * 6).await;
+    let rate =
+        (commands(&server) - before) as f64 / locker.runtime().now().since(began).as_secs_f64();
+    assert!(rate < 50.0, "{count} waiters send {rate} commands a second");
+
+    first.finish().await.unwrap();
+    join_all(waiters).await.into_iter().for_each(Result::unwrap);
+    kept.finish().await.expect("the crowd has cost a lease");
+    let mut served = served.lock().unwrap().clone();
+    served.sort_unstable();
+    served.into_iter().map(|(_, number)| number).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn g6_a_thousand_waiters_cost_as_much_as_one_and_are_served_in_order() {
+    for shared in [false, true] {
+        assert_eq!(crowd(1_000, shared).await, (0..1_000).collect::<Vec<_>>());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ten_thousand_waiters_are_all_served_and_cost_no_lease() {
+    assert_eq!(crowd(10_000, false).await, (0..10_000).collect::<Vec<_>>());
+}
+
+#[test]
+fn g7_waiters_that_stand_still_delay_the_next_by_seconds_whatever_their_ttl() {
+    let permit = Mode::Shared { limit: Limit::new(1).unwrap() };
+    for (count, seconds, mode) in [
+        (1, 3_600, Mode::Exclusive),
+        (200, 3_600, Mode::Exclusive),
+        (1, 30, Mode::Exclusive),
+        (1, 3_600, permit),
+    ] {
+        let server = RedisServer::start();
+        let locker = block_on(connect(&server));
+        let first = block_on(locker.acquire("k")).unwrap();
+        let frozen = Process::start(defaults(server.url()));
+        for _ in 0..count {
+            let request = AcquireRequest::new(key("k"), id(), ttl(seconds * 1_000));
+            frozen.wait(&request.with_mode(mode, 1).unwrap(), SECOND * 600);
+        }
+        until("all are in the queue", || {
+            frozen.live(SECOND / 2);
+            queued(&server) == count
+        });
+        frozen.live(SECOND / 2);
+
+        block_on(first.finish()).unwrap();
+        let began = frozen.backend.runtime().now();
+        let _next = block_on(locker.lock("k").wait(SECOND * 20)).unwrap();
+        let took = frozen.backend.runtime().now().since(began);
+        assert!(took < Duration::from_millis(7_500), "{took:?} behind {count} with {seconds} s");
+    }
+}
