@@ -177,7 +177,7 @@ fn without_any_push_the_waiters_own_look_finds_the_key_free() {
 }
 
 #[test]
-fn a_word_lost_while_nobody_listened_is_made_up_for_by_listening_again() {
+fn resubscribing_recovers_a_lost_grant() {
     let (server, holder, waiter) = two(patient);
     let first = hold(&holder, "k");
     let waiting = waiter.queue(&exclusive("k"), 0);
