@@ -81,10 +81,6 @@ pub(crate) fn extends(number: u8, seconds: u64) -> Operation {
     Operation::Extend { id: id(number), ttl: ttl(seconds) }
 }
 
-pub(crate) fn downgrades(number: u8) -> Operation {
-    Operation::Downgrade { id: id(number) }
-}
-
 pub(crate) fn releases(number: u8) -> Operation {
     Operation::Release { id: id(number) }
 }
