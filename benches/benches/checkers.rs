@@ -1,26 +1,32 @@
-//! The lock checker on a history under load, and a step of a model.
+//! The lock checker on histories under load, a step of a model, and generated programs.
 
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use leasehold_memory::MemoryBackend;
 use leasehold_testkit::{
     check::lock,
+    generate::{Profile, generate, on_virtual_time},
     model::{Model as _, Register, RegisterOp, RegisterRet, Window},
     selftest::differential::{Shape, busy_history},
 };
 
-const OPERATIONS: usize = 1_000;
+/// Operations, clients, and how many answers of a thousand are lost.
+const HISTORIES: [(usize, usize, u32); 3] = [(1_000, 5, 0), (10_000, 20, 10), (100_000, 50, 0)];
 
 fn checkers(criterion: &mut Criterion) {
-    let shape = Shape { operations: OPERATIONS, clients: 5, ttl_ns: 3_000, lost: 0, waits: false };
-    let Ok(history) = busy_history(shape, 1) else {
-        return;
-    };
     let mut group = criterion.benchmark_group("checkers");
-    group.throughput(Throughput::Elements(OPERATIONS as u64));
-    group.bench_function("lock, 1,000 operations of 5 clients", |bench| {
-        bench.iter(|| assert!(lock::check(&history, &lock::Options::default()).verdict.is_ok()));
-    });
+    group.sample_size(10);
+    for (operations, clients, lost) in HISTORIES {
+        let shape = Shape { operations, clients, ttl_ns: 3_000, lost, waits: false };
+        let history = busy_history(shape, 1).unwrap_or_else(|error| panic!("{error}"));
+        group.throughput(Throughput::Elements(operations as u64));
+        let name = format!("lock, {operations} operations of {clients} clients, {lost} ‰ lost");
+        group.bench_function(name, |bench| {
+            bench
+                .iter(|| assert!(lock::check(&history, &lock::Options::default()).verdict.is_ok()));
+        });
+    }
     group.throughput(Throughput::Elements(1));
     group.bench_function("a step of the register model", |bench| {
         let model = Register { initial: 0 };
@@ -31,6 +37,14 @@ fn checkers(criterion: &mut Criterion) {
             let written = Some(&RegisterRet::Written);
             model.step(black_box(&state), &RegisterOp::Write(1), written, window, &mut next);
             black_box(&next);
+        });
+    });
+    group.bench_function("a generated program, recorded and checked", |bench| {
+        let mut seed = 0;
+        bench.iter(|| {
+            seed += 1;
+            let ran = on_virtual_time(&generate(Profile::Grid, seed), MemoryBackend::with_runtime);
+            assert!(ran.finding.is_none());
         });
     });
     group.finish();

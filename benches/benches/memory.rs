@@ -1,9 +1,10 @@
-//! What the façade costs: one uncontended acquire and release in memory, on the bare backend and
-//! through a locker.
+//! What the façade costs: one uncontended acquire and release in memory, in a bare map, on the
+//! backend and through a locker.
 
 use std::{hint::black_box, time::Duration};
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use dashmap::DashMap;
 use leasehold::{AcquireRequest, LockBackend, LockKey, Locker, Result, Ttl};
 use leasehold_memory::MemoryBackend;
 use tokio::runtime::Builder;
@@ -16,6 +17,10 @@ fn uncontended(criterion: &mut Criterion) {
     };
     let mut group = criterion.benchmark_group("memory/uncontended");
     group.throughput(Throughput::Elements(1));
+    group.bench_function("a bare DashMap", |bench| {
+        let map = DashMap::new();
+        bench.iter(|| (map.insert(black_box(KEY), 1), map.remove(KEY)));
+    });
     group.bench_function("backend", |bench| {
         let backend = MemoryBackend::new();
         bench.to_async(&runtime).iter(async || assert!(bare(&backend).await.is_ok()));

@@ -8,7 +8,10 @@ use crate::effort::Effort;
 
 /// Measures Leasehold as ratios in one run: against the bare commands, and against others.
 #[derive(Parser)]
-#[command(name = "leasehold-benches")]
+#[command(
+    name = "leasehold-benches",
+    after_help = "The memory backend and the checkers: cargo bench -p leasehold-benches"
+)]
 pub(crate) struct Arguments {
     /// What to measure.
     #[arg(value_enum, default_value_t = What::All)]
@@ -16,14 +19,14 @@ pub(crate) struct Arguments {
     /// Writes the rows to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Draws the rows, as bars around their targets.
+    /// Draws the rates of free keys.
     #[arg(long, value_name = "FILE")]
     pub(crate) svg: Option<PathBuf>,
     /// Puts the rows into this page, between its two marks.
     #[arg(long, value_name = "FILE")]
     pub(crate) markdown: Option<PathBuf>,
-    /// Writes performance.json, performance.svg and the figures of performance-rows.md into `docs`,
-    /// and those of the README.
+    /// Replaces the tables of the same titles in docs/performance.json, and writes the page, the
+    /// plot and the table in the README from that.
     #[arg(long, conflicts_with_all = ["json", "svg", "markdown", "quick"])]
     pub(crate) docs: bool,
     /// Measures nothing, and takes the rows that `--json` once wrote to this file.
@@ -38,7 +41,7 @@ pub(crate) struct Arguments {
     /// Small counts: shows that it runs, and the figures mean nothing.
     #[arg(long)]
     pub(crate) quick: bool,
-    /// With `instructions`: writes the counts down instead of comparing them.
+    /// With `instructions`: records and publishes the counts instead of comparing them.
     #[arg(long)]
     pub(crate) update: bool,
 }
@@ -47,27 +50,14 @@ pub(crate) struct Arguments {
 pub(crate) enum What {
     /// Everything but `instructions`.
     All,
-    /// Round trips, and acquire and release pairs on free keys.
+    /// Pairs of an acquire and a release on free keys.
     Acquire,
-    /// One key, many waiters in several processes.
+    /// One key, many waiters in two processes.
+    #[value(alias = "grants")]
     Handoff,
-    /// From a release to the next grant, and the connections of those who wait.
-    Grants,
     /// A hundred thousand leases kept alive.
     Keepalive,
-    /// The memory backend, and what a locker costs on top of it.
-    Memory,
-    /// The checkers of the testkit.
-    Checkers,
-    /// How late a holder is notified of a loss.
-    Loss,
-    /// What dropped acquisitions leave behind.
-    Orphans,
-    /// Programs on virtual time, recorded and checked.
-    Simulation,
-    /// The bytes of the futures that a program awaits.
-    Sizes,
-    /// Instructions per operation under valgrind, against the figures that were written down.
+    /// Instructions and allocations under Valgrind, against the recorded counts.
     Instructions,
 }
 
@@ -81,21 +71,6 @@ impl What {
 impl Arguments {
     pub(crate) const fn effort(&self) -> Effort {
         if self.quick { Effort::Quick } else { Effort::Full }
-    }
-
-    /// The directory of the pages.
-    pub(crate) fn docs() -> PathBuf {
-        PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs"))
-    }
-
-    /// With the files that `--docs` means.
-    pub(crate) fn with_docs(mut self) -> Self {
-        if self.docs {
-            self.json = Some(Self::docs().join("performance.json"));
-            self.svg = Some(Self::docs().join("performance.svg"));
-            self.markdown = Some(Self::docs().join("performance-rows.md"));
-        }
-        self
     }
 }
 

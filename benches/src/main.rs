@@ -2,55 +2,40 @@
 //! machine.
 //!
 //! `cargo run --release -p leasehold-benches -- --help` says what there is. It starts its own
-//! Redis, and prints a row a figure: `name ratio unit target met|missed|n/a`.
+//! Redis, and prints a table for each part.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program for people")]
 #![allow(clippy::disallowed_methods, reason = "measuring is reading the real clock")]
 #![allow(clippy::future_not_send, reason = "the main thread awaits them")]
 
 mod acquire;
 mod arguments;
-mod checkers;
+mod bare;
 mod effort;
-mod grants;
 mod handoff;
 mod instructions;
 mod keepalive;
-mod loss;
 mod measure;
-mod memory;
-mod orphans;
+#[cfg(feature = "peers")]
 mod peers;
 mod report;
-mod simulation;
-mod sizes;
-mod subject;
-
-#[allow(dead_code, reason = "shared with the tests of leasehold")]
-#[path = "../../lock-api/tests/it/everyday/measured.rs"]
-mod measured;
 
 use std::process::ExitCode;
 
 use arguments::{Arguments, What};
 use clap::Parser as _;
-use effort::Effort;
-use report::Report;
+use report::{Machine, Report};
 
 /// What a measurement of this program may fail with: it is printed and ends the run.
 type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let worked = |()| ExitCode::SUCCESS;
     let outcome = match arguments.first().map(String::as_str) {
-        Some(handoff::WORKER) => handoff::work(&arguments[1..]).map(|()| ExitCode::SUCCESS),
-        Some(keepalive::WORKER) => keepalive::work(&arguments[1..]).map(|()| ExitCode::SUCCESS),
-        Some(memory::WORKER) => memory::work(&arguments[1..]).map(|()| ExitCode::SUCCESS),
-        Some(instructions::WORKER) => {
-            instructions::work(&arguments[1..]).map(|()| ExitCode::SUCCESS)
-        }
-        #[cfg(feature = "peers")]
-        Some(checkers::WORKER) => checkers::work(&arguments[1..]).map(|()| ExitCode::SUCCESS),
-        _ => run(&Arguments::parse().with_docs()),
+        Some(handoff::WORKER) => handoff::work(&arguments[1..]).map(worked),
+        Some(keepalive::WORKER) => keepalive::work(&arguments[1..]).map(worked),
+        Some(instructions::WORKER) => instructions::work(&arguments[1..]).map(worked),
+        _ => run(&Arguments::parse()),
     };
     outcome.unwrap_or_else(|error| {
         eprintln!("{error}");
@@ -76,49 +61,27 @@ fn run(arguments: &Arguments) -> Outcome<ExitCode> {
         report.write_markdown(file)?;
     }
     if arguments.docs {
-        report::replace(&Arguments::docs().join("../README.md"), &acquire::headline(&report)?)?;
+        report.publish()?;
     }
     let missed = report.missed();
-    if arguments.strict && !missed.is_empty() {
-        eprintln!("missed: {}", missed.join(", "));
-        return Ok(ExitCode::FAILURE);
+    if !missed.is_empty() {
+        eprintln!("targets that were missed:\n  {}", missed.join("\n  "));
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(ExitCode::from(u8::from(arguments.strict && !missed.is_empty())))
 }
 
 fn bench(arguments: &Arguments) -> Outcome<Report> {
     let (what, effort) = (arguments.what, arguments.effort());
-    let mut report = Report::begin(effort == Effort::Quick);
+    let (mut report, machine) = (Report::default(), Machine::look());
     let runtime = measure::runtime()?;
     if what.has(What::Acquire) {
-        runtime.block_on(acquire::bench(&mut report, effort))?;
+        report.add(runtime.block_on(acquire::bench(&machine, effort))?);
     }
     if what.has(What::Handoff) {
-        runtime.block_on(handoff::bench(&mut report))?;
-    }
-    if what.has(What::Grants) {
-        runtime.block_on(grants::bench(&mut report, effort))?;
+        report.add(runtime.block_on(handoff::bench(&machine))?);
     }
     if what.has(What::Keepalive) {
-        keepalive::bench(&mut report, effort, arguments.leases)?;
-    }
-    if what.has(What::Memory) {
-        memory::bench(&mut report, effort)?;
-    }
-    if what.has(What::Loss) {
-        runtime.block_on(loss::bench(&mut report))?;
-    }
-    if what.has(What::Orphans) {
-        runtime.block_on(orphans::bench(&mut report))?;
-    }
-    if what.has(What::Simulation) {
-        simulation::bench(&mut report, effort)?;
-    }
-    if what.has(What::Sizes) {
-        sizes::bench(&mut report);
-    }
-    if what.has(What::Checkers) {
-        checkers::bench(&mut report, effort)?;
+        report.add(keepalive::bench(&machine, effort, arguments.leases)?);
     }
     Ok(report)
 }

@@ -1,137 +1,139 @@
 //! Uncontended: one acquire and one release, on keys that nobody else wants.
 
-mod cpu;
-mod crowd;
-mod headline;
-mod latency;
-mod pooled;
+mod delay;
 mod rate;
-mod trips;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use leasehold::Locker;
+use leasehold::{Locker, Runtime, async_trait};
 use leasehold_redis::RedisBackend;
 use leasehold_test_servers::RedisServer;
 
-pub(crate) use self::headline::headline;
-use self::rate::{Keys, Rates, interleaved};
+use self::rate::{Keys, interleaved};
 use crate::{
     Outcome,
+    bare::Bare,
     effort::Effort,
-    peers,
-    report::{Report, Target},
-    subject::{Bare, Connection, Pairs},
+    measure,
+    report::{Machine, Row, Table, Target},
 };
 
-/// How many tasks take locks at once, and the target for a locker over the bare commands.
-const TASKS: [(usize, f64); 4] = [(1, 0.75), (16, 1.0), (64, 1.1), (256, 0.9)];
+/// How the title of the table begins; the server follows.
+pub(crate) const TITLE: &str = "Free keys";
+/// The rows that the README and the plot show.
+pub(crate) const HEADLINE: [&str; 3] = ["`finish`", "`finish`, fresh keys", "guard dropped"];
+/// How many tasks take locks at once: a column each.
+pub(crate) const TASKS: [usize; 4] = [1, 16, 64, 256];
 
-/// The backend alone, and as users have it.
-const BACKEND: &str = "leasehold";
-const LOCKER: &str = "leasehold, through a locker";
-const RAW: &str = "raw";
-const FENCED: &str = "raw with a fence";
+/// The least rates over those of the bare commands, on reused keys.
+const FINISH: [f64; 4] = [0.45, 0.85, 1.0, 1.0];
+const DROPPED: [f64; 4] = [0.75, 1.0, 1.0, 1.0];
 
-pub(crate) async fn bench(report: &mut Report, effort: Effort) -> Outcome<()> {
+/// Takes a free key and gives it back.
+#[async_trait]
+pub(crate) trait Pairs: Send + Sync {
+    /// One acquire and one release.
+    async fn pair(&self, key: &str) -> Outcome<()>;
+
+    /// Waits for the releases that nobody has waited for, so that they count for their round.
+    async fn settle(&self) -> Outcome<()> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Pairs for Bare {
+    async fn pair(&self, key: &str) -> Outcome<()> {
+        let id = self.take(key).await?.ok_or("a key was not free")?;
+        self.release(key, &id).await
+    }
+}
+
+#[async_trait]
+impl Pairs for Locker {
+    async fn pair(&self, key: &str) -> Outcome<()> {
+        Ok(self.acquire(key).await?.finish().await?)
+    }
+}
+
+/// Drops each guard.
+struct Dropping(Locker);
+
+#[async_trait]
+impl Pairs for Dropping {
+    async fn pair(&self, key: &str) -> Outcome<()> {
+        drop(self.0.acquire(key).await?);
+        Ok(())
+    }
+
+    /// Its operations are sent behind those releases.
+    async fn settle(&self) -> Outcome<()> {
+        self.0.pair("last").await
+    }
+}
+
+/// The rates of one subject: for each number of tasks, one a round.
+type Rates = Vec<Vec<f64>>;
+
+pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     let server = RedisServer::start();
     let url = server.tcp_url();
-    trips::bench(report, &url, effort).await?;
-    latency::bench(report, &url, effort).await?;
-    crowd::bench(report, &url, effort).await?;
-    pooled::bench(report, &url, effort).await?;
-    connections(report, &url, effort).await?;
-    others(report, &url, &peers::ALL[..1], 16, effort).await?;
-    others(report, &url, peers::ALL, 64, effort).await?;
-    others(report, &url, &peers::ALL[..1], 256, effort).await?;
-    cpu::bench(report, &url, effort).await?;
+    let here = RedisBackend::builder(&url).runtime(Runtime::tokio()).connect().await?;
+    let mut all = subjects(&url).await?;
+    all.push(Arc::new(Locker::new(here)));
+    #[cfg(feature = "peers")]
+    {
+        all.push(Arc::new(crate::peers::rslock(&url)));
+        all.push(Arc::new(crate::peers::distributed_lock(&url).await?));
+    }
+    let near = rates(&all, Keys::Reused, effort).await?;
+    let far = subjects(&delay::before(server.listen(), Duration::from_micros(500))?).await?;
+    let far = rates(&far, Keys::Reused, effort).await?;
     // Last, since the records of fresh keys expire during whatever follows.
-    rates(report, &url, effort).await
-}
+    let fresh = rates(&all[..3], Keys::Fresh, effort).await?;
 
-/// Ours with its default settings, and the bare commands over one connection.
-async fn subjects(url: &str) -> Outcome<Vec<(String, Arc<dyn Pairs>)>> {
-    let connection = Connection::open(url).await?;
-    Ok(vec![
-        (RAW.into(), Arc::new(Bare::raw(connection.clone()))),
-        (FENCED.into(), Arc::new(Bare::fenced(connection))),
-        (BACKEND.into(), Arc::new(RedisBackend::connect(url).await?)),
-        (LOCKER.into(), Arc::new(Locker::new(RedisBackend::connect(url).await?))),
-    ])
-}
-
-/// The name of the row that compares a locker with the bare commands.
-fn over_raw(tasks: usize, keys: Keys) -> String {
-    format!("acquire/{tasks} tasks, {keys} keys/pairs a second, {LOCKER} over {RAW}")
-}
-
-async fn rates(report: &mut Report, url: &str, effort: Effort) -> Outcome<()> {
-    let all = subjects(url).await?;
-    // These two suffice for fresh keys, which fill the server.
-    let two: Vec<_> =
-        all.iter().filter(|(name, _)| name == RAW || name == LOCKER).cloned().collect();
-    for (keys, subjects) in [(Keys::Reused, &all), (Keys::Fresh, &two)] {
-        for (tasks, target) in TASKS {
-            let rates = interleaved(subjects, &mut [], tasks, keys, effort).await?;
-            let ratio = rates.ratio(LOCKER, RAW);
-            report.judged(over_raw(tasks, keys), ratio, "ratio", Target::AtLeast(target));
-            shown(report, &rates, &format!("acquire/{tasks} tasks, {keys} keys"));
-        }
+    let less = |by: f64, least: [f64; 4]| least.map(|least| Target::AtLeast(least - by));
+    let mut rows = vec![
+        over(HEADLINE[0], &near[1], &near[0]).targets(less(0.0, FINISH)),
+        over(HEADLINE[1], &fresh[1], &fresh[0]).targets(less(0.1, FINISH)),
+        over("`finish`, 0.5 ms added", &far[1], &far[0]),
+        over("`finish`, `Runtime::tokio()`", &near[3], &near[0]).targets([Target::AtLeast(0.7)]),
+        over(HEADLINE[2], &near[2], &near[0]).targets(less(0.0, DROPPED)),
+        over("guard dropped, fresh keys", &fresh[2], &fresh[0]).targets(less(0.1, DROPPED)),
+        over("guard dropped, 0.5 ms added", &far[2], &far[0]),
+    ];
+    if let [_, finish, _, _, rslock, distributed_lock] = &near[..] {
+        let least = less(0.0, [0.0, 0.0, 1.2, 1.2]);
+        rows.push(over("`finish` over rslock", finish, rslock).targets(least));
+        rows.push(over("`finish` over distributed-lock", finish, distributed_lock));
     }
-    Ok(())
+    rows.push(Row::new("bare pairs a second", near[0].iter().cloned().map(measure::median)));
+    let columns = TASKS.map(|tasks| format!("{tasks} task{}", if tasks == 1 { "" } else { "s" }));
+    Ok(Table::new(format!("{TITLE}, {}", machine.major_server()), machine, columns, rows))
 }
 
-fn shown(report: &mut Report, rates: &Rates, prefix: &str) {
-    for (name, rate) in rates.medians() {
-        report.shown(format!("{prefix}/{name}"), rate.round(), "pairs/s");
-    }
-}
-
-/// More connections isolate keys from each other, and make groups smaller.
-async fn connections(report: &mut Report, url: &str, effort: Effort) -> Outcome<()> {
-    let mut subjects: Vec<(String, Arc<dyn Pairs>)> = Vec::new();
-    for lanes in [1, 2, 4] {
-        let backend = RedisBackend::builder(url).lanes(lanes).connect().await?;
-        subjects.push((lanes.to_string(), Arc::new(Locker::new(backend))));
-    }
-    let rates = interleaved(&subjects, &mut [], 64, Keys::Reused, effort).await?;
-    for lanes in ["2", "4"] {
-        let name = format!("acquire/64 tasks/{lanes} connections over 1");
-        report.shown(name, rates.ratio(lanes, "1"), "ratio");
-    }
-    Ok(())
-}
-
-/// How many times as many pairs as other libraries.
-async fn others(
-    report: &mut Report,
-    url: &str,
-    peers: &[peers::Peer],
-    tasks: usize,
-    effort: Effort,
-) -> Outcome<()> {
+/// The bare commands, `finish` and a dropped guard, on the default settings.
+async fn subjects(url: &str) -> Outcome<Vec<Arc<dyn Pairs>>> {
     let locker = Locker::new(RedisBackend::connect(url).await?);
-    let mut here: Vec<(String, Arc<dyn Pairs>)> = vec![(LOCKER.into(), Arc::new(locker))];
-    let (mut programs, mut absent) = (Vec::new(), Vec::new());
-    for peer in peers {
-        match peer.start(url, tasks).await {
-            Ok(peers::Started::Here(pairs)) => here.push((peer.name.into(), pairs)),
-            Ok(peers::Started::Program(program)) => programs.push((peer.name.into(), *program)),
-            Err(error) => absent.push((peer, error.to_string())),
+    let bare = Bare::connect(url).await?;
+    Ok(vec![Arc::new(bare), Arc::new(locker.clone()), Arc::new(Dropping(locker))])
+}
+
+async fn rates(subjects: &[Arc<dyn Pairs>], keys: Keys, effort: Effort) -> Outcome<Vec<Rates>> {
+    let mut all = vec![Rates::new(); subjects.len()];
+    for tasks in TASKS {
+        for (rates, rounds) in all.iter_mut().zip(interleaved(subjects, tasks, keys, effort).await?)
+        {
+            rates.push(rounds);
         }
     }
-    let rates = interleaved(&here, &mut programs, tasks, Keys::Reused, effort).await?;
-    let name =
-        |peer: &peers::Peer| format!("acquire/{tasks} tasks/pairs a second over {}", peer.name);
-    for peer in peers {
-        match absent.iter().find(|(of, _)| of.name == peer.name) {
-            Some((_, why)) => report.absent_judged(name(peer), Target::AtLeast(peer.times), why),
-            None => {
-                let ratio = rates.ratio(LOCKER, peer.name);
-                report.judged(name(peer), ratio, "ratio", Target::AtLeast(peer.times));
-            }
-        }
-    }
-    shown(report, &rates, &format!("acquire/{tasks} tasks, beside the others"));
-    Ok(())
+    Ok(all)
+}
+
+/// For each number of tasks, the median of the rounds' ratios.
+fn over(name: &str, ours: &Rates, theirs: &Rates) -> Row {
+    let ratio = |(ours, theirs): (&Vec<f64>, &Vec<f64>)| {
+        measure::median(ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect())
+    };
+    Row::new(name, ours.iter().zip(theirs).map(ratio))
 }

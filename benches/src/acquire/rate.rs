@@ -1,8 +1,9 @@
 //! Pairs a second, of several in turns.
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use crate::{Outcome, effort::Effort, measure, peers::Program, subject::Pairs};
+use super::Pairs;
+use crate::{Outcome, effort::Effort, measure};
 
 const KEYS_PER_TASK: u64 = 16;
 
@@ -15,71 +16,29 @@ pub(super) enum Keys {
     Fresh,
 }
 
-impl fmt::Display for Keys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Reused => "reused",
-            Self::Fresh => "fresh",
-        })
-    }
-}
-
-/// The rates of each, a figure a round.
-#[derive(Default)]
-pub(super) struct Rates(BTreeMap<String, Vec<f64>>);
-
-impl Rates {
-    fn add(&mut self, name: &str, rate: f64) {
-        self.0.entry(name.to_owned()).or_default().push(rate);
-    }
-
-    pub(super) fn median(&self, name: &str) -> f64 {
-        measure::median(self.0.get(name).cloned().unwrap_or_default())
-    }
-
-    pub(super) fn ratio(&self, name: &str, over: &str) -> f64 {
-        self.median(name) / self.median(over)
-    }
-
-    pub(super) fn medians(&self) -> impl Iterator<Item = (&str, f64)> {
-        self.0.keys().map(|name| (name.as_str(), self.median(name)))
-    }
-}
-
-/// All of these in turns, so that whatever else the machine does falls on all of them.
+/// The rate of each in every round. They run in turns, so that whatever else the machine does
+/// affects all of them.
 pub(super) async fn interleaved(
-    here: &[(String, Arc<dyn Pairs>)],
-    programs: &mut [(String, Program)],
+    subjects: &[Arc<dyn Pairs>],
     tasks: usize,
     keys: Keys,
     effort: Effort,
-) -> Outcome<Rates> {
-    let mut rates = Rates::default();
-    for (_, subject) in here {
+) -> Outcome<Vec<Vec<f64>>> {
+    for subject in subjects {
         // Connections are made and code is warm before anything counts.
         rate(subject, tasks, keys, effort.round() / 10).await?;
     }
-    for (_, program) in programs.iter_mut() {
-        program.rate(effort.round() / 2).await?;
-    }
+    let mut rates = vec![Vec::new(); subjects.len()];
     for _ in 0..effort.rounds() {
-        for (name, subject) in here {
-            rates.add(name, rate(subject, tasks, keys, effort.round()).await?);
-        }
-        for (name, program) in programs.iter_mut() {
-            rates.add(name, program.rate(effort.round()).await?);
+        for (subject, rates) in subjects.iter().zip(&mut rates) {
+            rates.push(rate(subject, tasks, keys, effort.round()).await?);
         }
     }
     Ok(rates)
 }
 
 /// Pairs a second in one round, with other keys for each task.
-pub(super) async fn rate(
-    subject: &Arc<dyn Pairs>,
-    tasks: usize,
-    keys: Keys,
-    round: Duration,
-) -> Outcome<f64> {
+async fn rate(subject: &Arc<dyn Pairs>, tasks: usize, keys: Keys, round: Duration) -> Outcome<f64> {
     let start = measure::now_ns();
     let end = start + u64::try_from(round.as_nanos())?;
     let running: Vec<_> = (0..tasks)
@@ -104,6 +63,7 @@ pub(super) async fn rate(
     for task in running {
         pairs += task.await??;
     }
+    subject.settle().await?;
     let seconds = (measure::now_ns() - start) as f64 / 1e9;
     Ok(pairs as f64 / seconds)
 }

@@ -1,103 +1,97 @@
-//! Instructions per operation of the hot paths, counted by valgrind and compared with what was
-//! written down: they are the same on a busy machine, so a regression shows.
+//! Instructions and allocations of the hot paths, counted by Valgrind and compared with recorded
+//! counts. They are the same on a busy machine, so a regression shows.
 
+mod on_redis;
 mod paths;
-mod server;
-mod written;
+mod recorded;
+mod valgrind;
 
-use std::process::{Command, ExitCode, Output};
+use std::process::ExitCode;
 
-use paths::PATHS;
-pub(crate) use paths::work;
-use written::Written;
+use self::{
+    on_redis::{Work, of_client, of_server},
+    paths::PATHS,
+    recorded::{ALLOWED, Recorded},
+    valgrind::{Count, per_turn},
+};
+use crate::{
+    Outcome,
+    report::{Machine, Report, Row, Table},
+};
 
-use crate::Outcome;
-
-/// The hidden first argument of a process that runs one path.
+/// The hidden first argument of a process that is counted.
 pub(crate) const WORKER: &str = "instructions-worker";
 
-/// Counts every path; prints a row each, and compares or writes down. Fails if one differs by more
-/// than the tolerance, to either side: what became faster is written down too.
-pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
-    let written = Written::read()?;
-    let compiler = written::compiler();
-    let comparable = written.compiler == compiler;
-    if !comparable && !update {
-        println!(
-            "written down for `{}`, this is `{compiler}`: nothing to compare",
-            written.compiler
-        );
+/// A name, and how it is counted.
+type Counted = (&'static str, fn() -> Outcome<f64>);
+
+/// These are published.
+const ON_REDIS: [Counted; 9] = [
+    ("client instructions, 64 pairs at once", || of_client(Count::Instructions, Work::Pair, 64)),
+    ("client instructions, bare", || of_client(Count::Instructions, Work::BarePair, 64)),
+    ("allocations, 64 pairs at once", || of_client(Count::Allocations, Work::Pair, 64)),
+    ("allocations, bare", || of_client(Count::Allocations, Work::BarePair, 64)),
+    ("server instructions, a lone pair", || of_server(Work::PairInGroups, 1)),
+    ("server instructions, 16 pairs at once", || of_server(Work::PairInGroups, 16)),
+    ("server instructions, 64 pairs at once", || of_server(Work::PairInGroups, 64)),
+    ("server instructions, 64 renewals at once", || of_server(Work::Renewal, 64)),
+    ("server instructions, bare", || of_server(Work::BarePair, 1)),
+];
+
+/// The work of the process: `PATH TURNS`, or `URL WORK`.
+pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
+    let [what, how] = arguments else {
+        return Err("a worker takes a path and its turns, or a url and its work".into());
+    };
+    if let Some(path) = PATHS.iter().find(|path| path.name == what) {
+        return (path.run)(how.parse()?);
     }
-    let mut counted = Written::new(compiler);
+    let (work, at_once, turns) = serde_json::from_str(how)?;
+    on_redis::run(what, work, at_once, turns)
+}
+
+/// Counts everything once, and compares or records it. Status 1 if a count is out of its bounds, 3
+/// if the recorded ones are for another compiler or server.
+pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
+    let (machine, recorded) = (Machine::look(), Recorded::read()?);
+    let with = format!("{}; {}", machine.compiler, machine.server);
+    let mut counted = Recorded { with, counts: [].into() };
     let mut off = Vec::new();
-    println!("{:<40} {:>12} {:>12} {:>8}", "path", "instructions", "written", "ratio");
+    println!("{:<44} {:>10} {:>10} {:>7}", "for one operation", "count", "recorded", "ratio");
+    let mut note = |name: &'static str, count: f64| {
+        let count = if count < 100.0 { (count * 10.0).round() / 10.0 } else { count.round() };
+        let before = recorded.counts.get(name).copied().unwrap_or(f64::NAN);
+        println!("{name:<44} {count:>10} {before:>10} {:>7.3}", count / before);
+        if !ALLOWED.contains(&(count / before)) {
+            off.push(name);
+        }
+        counted.counts.insert(name.to_owned(), count);
+        Row::new(name, [count])
+    };
     for path in PATHS {
-        let per_operation = count(path)?;
-        counted.instructions.insert(path.name.to_owned(), per_operation);
-        let before = written.instructions.get(path.name).copied();
-        let ratio = before.map(|before| per_operation as f64 / before as f64);
-        let text = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
-        println!(
-            "{:<40} {per_operation:>12} {:>12} {:>8}",
-            path.name,
-            text(before.map(|before| before.to_string())),
-            text(ratio.map(|ratio| format!("{ratio:.3}"))),
-        );
-        let near = ratio.is_some_and(|ratio| (ratio - 1.0).abs() <= written::TOLERANCE);
-        if !near {
-            off.push(path.name);
+        let count = |turns: u64| Count::Instructions.of_worker(&[path.name, &turns.to_string()]);
+        note(path.name, per_turn(path.turns, count)? / path.each as f64);
+    }
+    let mut rows = Vec::new();
+    for (name, count) in ON_REDIS {
+        // The bare commands are published for comparison; no change of ours moves them.
+        if update || !name.ends_with("bare") {
+            rows.push(note(name, count()?));
         }
     }
-    let too_much = server::check()?;
-    if !too_much.is_empty() {
-        eprintln!("costs the server too much: {}", too_much.join(", "));
-        return Ok(ExitCode::FAILURE);
-    }
+
     if update {
         counted.write()?;
-    } else if comparable && !off.is_empty() {
-        eprintln!("off by more than {:.0} %: {}", written::TOLERANCE * 100.0, off.join(", "));
-        eprintln!(
-            "if that is as it should be: cargo run --release -p leasehold-benches -- instructions --update"
-        );
+        let mut report = Report::default();
+        report.add(Table::new("Instructions and allocations", &machine, ["for one"], rows));
+        report.publish()?;
+    } else if counted.with != recorded.with {
+        eprintln!("not compared: recorded with `{}`, this is `{}`", recorded.with, counted.with);
+        return Ok(ExitCode::from(3));
+    } else if !off.is_empty() {
+        eprintln!("not within {ALLOWED:?} times the recorded count: {}", off.join("; "));
+        eprintln!("if intended: cargo run --release -p leasehold-benches -- instructions --update");
         return Ok(ExitCode::FAILURE);
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Instructions of one operation: the difference that as many again make, so that starting counts
-/// for nothing.
-fn count(path: &paths::Path) -> Outcome<u64> {
-    let (once, twice) = (counted(path, 1)?, counted(path, 2)?);
-    Ok(twice.saturating_sub(once) / path.operations())
-}
-
-/// Instructions of a process that runs the path this many times its turns.
-fn counted(path: &paths::Path, times: u64) -> Outcome<u64> {
-    let turns = (path.turns * times).to_string();
-    let output = valgrind()
-        .arg(std::env::current_exe()?)
-        .args([WORKER, path.name, &turns])
-        .output()
-        .map_err(|error| {
-            format!("can't run `valgrind` (install it, or set LEASEHOLD_VALGRIND): {error}")
-        })?;
-    counted_by(&output)
-}
-
-/// What counts the instructions of the program that is added to it.
-fn valgrind() -> Command {
-    let valgrind = std::env::var_os("LEASEHOLD_VALGRIND").unwrap_or_else(|| "valgrind".into());
-    let mut valgrind = Command::new(valgrind);
-    valgrind.args(["--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"]);
-    valgrind
-}
-
-/// What it says at its end.
-fn counted_by(output: &Output) -> Outcome<u64> {
-    let said = String::from_utf8_lossy(&output.stderr);
-    let refs = said.lines().find_map(|line| line.split_once("refs:")).map(|(_, count)| count);
-    let count = refs.map(|count| count.trim().replace(',', ""));
-    let count = count.filter(|_| output.status.success());
-    Ok(count.ok_or_else(|| format!("valgrind failed: {said}"))?.parse()?)
 }

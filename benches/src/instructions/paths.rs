@@ -1,30 +1,27 @@
-//! The paths whose instructions are counted.
+//! The paths within one process whose instructions are counted.
 
 use std::{hint::black_box, time::Duration};
 
 use leasehold::{AcquireRequest, LeaseId, LockBackend as _, LockKey, Locker, Timestamp, Ttl};
 use leasehold_memory::{MemoryBackend, state::State};
-use leasehold_redis::fuzzing as pure;
 use leasehold_testkit::{
-    check::{Limits, linear, lock},
-    model::{Kv, KvOp, KvRet, Model as _, Register, Window},
+    check::{
+        Limits,
+        linear::{self, Moment, Recorded},
+        lock,
+    },
+    model::{Kv, KvOp, KvRet, Model as _, Register, RegisterOp, RegisterRet, Window},
     selftest::differential::{Shape, busy_history},
 };
 
-use crate::{Outcome, checkers, measure};
+use crate::{Outcome, measure};
 
 /// One path: its turns, and how many operations each of them is.
 pub(super) struct Path {
     pub(super) name: &'static str,
     pub(super) turns: u64,
-    each: u64,
-    run: fn(u64) -> Outcome<()>,
-}
-
-impl Path {
-    pub(super) const fn operations(&self) -> u64 {
-        self.turns * self.each
-    }
+    pub(super) each: u64,
+    pub(super) run: fn(u64) -> Outcome<()>,
 }
 
 const CHECKED: usize = 2_000;
@@ -33,22 +30,10 @@ pub(super) const PATHS: &[Path] = &[
     Path { name: "state: acquire and release", turns: 20_000, each: 1, run: state },
     Path { name: "memory: acquire and release", turns: 20_000, each: 1, run: memory },
     Path { name: "locker: acquire and release", turns: 5_000, each: 1, run: locker },
-    Path { name: "redis: name of a key", turns: 50_000, each: 1, run: key },
-    Path { name: "redis: words of a request", turns: 50_000, each: 1, run: request },
-    Path { name: "redis: reading a grant", turns: 50_000, each: 1, run: reply },
     Path { name: "lock checker: an operation", turns: 5, each: CHECKED as u64, run: lock_checker },
     Path { name: "general checker: an operation", turns: 5, each: CHECKED as u64, run: general },
     Path { name: "model: a step", turns: 50_000, each: 1, run: model },
 ];
-
-/// The work of the process: `PATH TURNS`.
-pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
-    let [name, turns] = arguments else {
-        return Err("PATH TURNS".into());
-    };
-    let path = PATHS.iter().find(|path| path.name == name).ok_or("no such path")?;
-    (path.run)(turns.parse()?)
-}
 
 fn request_by(key: &LockKey, number: u64) -> Outcome<AcquireRequest> {
     // Spread over all bytes, as random ids are.
@@ -93,34 +78,6 @@ fn locker(turns: u64) -> Outcome<()> {
     })
 }
 
-fn key(turns: u64) -> Outcome<()> {
-    let key = LockKey::new("payment:order-123")?;
-    let names = pure::Names::new("lh")?;
-    for _ in 0..turns {
-        black_box(names.record(black_box(&key)));
-    }
-    Ok(())
-}
-
-fn request(turns: u64) -> Outcome<()> {
-    let key = LockKey::new("payment:order-123")?;
-    for turn in 0..turns {
-        black_box(pure::words(&request_by(&key, turn)?));
-    }
-    Ok(())
-}
-
-fn reply(turns: u64) -> Outcome<()> {
-    let answer = redis::Value::BulkString(b"1700000000000000".to_vec());
-    let ttl = Ttl::new(Duration::from_secs(30))?;
-    for _ in 0..turns {
-        if !pure::is_grant(black_box(&answer), ttl) {
-            return Err("no grant".into());
-        }
-    }
-    Ok(())
-}
-
 fn lock_checker(turns: u64) -> Outcome<()> {
     let shape = Shape { operations: CHECKED, clients: 10, ttl_ns: 3_000, lost: 0, waits: false };
     let history = busy_history(shape, 1)?;
@@ -130,10 +87,29 @@ fn lock_checker(turns: u64) -> Outcome<()> {
     Ok(())
 }
 
+/// Each operation overlaps the four before it and the four after it; two of five are writes.
+fn register_history() -> Vec<Recorded<RegisterOp, RegisterRet>> {
+    let mut value = 0;
+    let operation = |number: u16| {
+        let (op, ret) = if number % 5 < 2 {
+            value = (number % 7).into();
+            (RegisterOp::Write(value), RegisterRet::Written)
+        } else {
+            (RegisterOp::Read, RegisterRet::Value(value))
+        };
+        let [invoked, closed] = [2 * number, 2 * number + 9].map(|at| Moment::event(at.into()));
+        Recorded { op, ret: Some(ret), invoked, closed: Some(closed) }
+    };
+    (0..).map(operation).take(CHECKED).collect()
+}
+
 fn general(turns: u64) -> Outcome<()> {
-    let history = checkers::some_registers(CHECKED);
+    let history = register_history();
     for _ in 0..turns {
-        black_box(linear::check(&Register { initial: 0 }, &history, Limits::default()));
+        let checked = linear::check(&Register { initial: 0 }, &history, Limits::default());
+        if !matches!(checked.verdict, linear::Verdict::Ok) {
+            return Err("the history of a correct register was not accepted".into());
+        }
     }
     Ok(())
 }

@@ -1,19 +1,18 @@
 //! Where and when it was measured.
 
-use std::process::Command;
+use std::{fmt, process::Command};
 
 use leasehold_test_servers::server::binary;
-use serde::{Deserialize, Serialize};
 
 /// What a figure may depend on.
-#[derive(Serialize, Deserialize)]
 pub(crate) struct Machine {
     date: String,
     cores: usize,
     processor: String,
-    kernel: String,
-    redis: String,
-    rust: String,
+    /// Such as `Redis 7.0.15`.
+    pub(crate) server: String,
+    /// Such as `rustc 1.95, x86_64 linux`.
+    pub(crate) compiler: String,
     /// Of the last minute, as the run began.
     load: f64,
 }
@@ -24,35 +23,37 @@ impl Machine {
         let processors = read("/proc/cpuinfo");
         let processor = processors.lines().find_map(|line| line.strip_prefix("model name"));
         let load = read("/proc/loadavg");
+        let rust = said(Command::new("rustc").arg("--version"));
+        let minor = rust.splitn(3, '.').take(2).collect::<Vec<_>>().join(".");
         Self {
             date: said(Command::new("date").args(["-u", "+%Y-%m-%d"])),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
             processor: processor.unwrap_or("unknown").trim_matches(['\t', ' ', ':']).to_owned(),
-            kernel: without_build(&said(Command::new("uname").arg("-sr"))),
-            redis: said(Command::new(binary()).arg("--version")),
-            rust: said(Command::new("rustc").arg("--version")),
+            server: server(&said(Command::new(binary()).arg("--version"))),
+            compiler: format!("{minor}, {} {}", std::env::consts::ARCH, std::env::consts::OS),
             load: load.split(' ').next().and_then(|load| load.parse().ok()).unwrap_or(0.0),
         }
     }
 
-    /// For people, a warning included if the machine is busy with something else.
-    pub(crate) fn lines(&self) -> Vec<String> {
-        let Self { date, cores, processor, kernel, redis, rust, load } = self;
-        let mut lines = vec![
-            format!("{date}, {cores} cores ({processor}), {kernel}, load {load}"),
-            format!("{redis}; {rust}"),
-            "ratios of medians; what is compared ran in turns, in this one run".to_owned(),
-        ];
-        if *load > *cores as f64 / 2.0 {
-            lines.push(format!("warning: busy (load {load}), ratios may be off"));
-        }
-        lines
+    /// The server with its major version alone, such as `Redis 7`.
+    pub(crate) fn major_server(&self) -> &str {
+        self.server.split('.').next().unwrap_or_default()
     }
 }
 
-/// `Linux 6.18.44-generic` is Linux 6.18.44 for everybody else.
-fn without_build(kernel: &str) -> String {
-    kernel.split('-').next().unwrap_or(kernel).to_owned()
+impl fmt::Display for Machine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { date, cores, processor, server, compiler, load } = self;
+        let busy = if *load > *cores as f64 / 2.0 { " (busy: rates may be off)" } else { "" };
+        write!(f, "{date}, {server}, {compiler}, {cores} cores ({processor}), load {load}{busy}")
+    }
+}
+
+/// `Redis server v=7.0.15 sha=…` is Redis 7.0.15.
+fn server(version: &str) -> String {
+    let mut words = version.split(' ');
+    let name = words.next().unwrap_or_default();
+    format!("{name} {}", words.find_map(|word| word.strip_prefix("v=")).unwrap_or("unknown"))
 }
 
 /// The first line that a program prints.

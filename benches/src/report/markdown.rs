@@ -1,19 +1,14 @@
-//! The rows as a table, between two marks of a page.
+//! Text between the two marks of a page.
 
 use std::path::Path;
 
-use super::{Machine, Row};
 use crate::Outcome;
 
 const BEGIN: &str = "<!-- figures: written by leasehold-benches, don't edit -->";
 const END: &str = "<!-- end of figures -->";
 
-pub(super) fn write(rows: &[Row], machine: &Machine, file: &Path) -> Outcome<()> {
-    replace(file, &table(rows, machine))
-}
-
 /// Puts this text between the marks of a page.
-pub(crate) fn replace(file: &Path, text: &str) -> Outcome<()> {
+pub(super) fn replace(file: &Path, text: &str) -> Outcome<()> {
     let page = std::fs::read_to_string(file)
         .map_err(|error| format!("can't read {}: {error}", file.display()))?;
     std::fs::write(file, put_into(&page, text)?)?;
@@ -28,29 +23,6 @@ fn put_into(page: &str, text: &str) -> Outcome<String> {
     });
     let (before, after) = parts.ok_or_else(|| format!("the page lacks `{BEGIN}` or `{END}`"))?;
     Ok(format!("{before}{BEGIN}\n\n{text}\n{END}{after}"))
-}
-
-fn table(rows: &[Row], machine: &Machine) -> String {
-    let mut text = machine.lines().join("  \n") + "\n";
-    let mut section = "";
-    for row in rows {
-        let (first, rest) = row.name.split_once('/').unwrap_or((&row.name, ""));
-        if first != section {
-            section = first;
-            text += &format!(
-                "\n### {first}\n\n| | figure | unit | target | |\n|---|---|---|---|---|\n"
-            );
-        }
-        let why = row.why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        text += &format!(
-            "| {rest} | {} | {} | {} | {}{why} |\n",
-            row.figure(),
-            row.unit,
-            row.target(),
-            row.verdict.word()
-        );
-    }
-    text
 }
 
 #[cfg(test)]

@@ -1,118 +1,32 @@
-//! The rows of a run.
+//! The tables of a run, and the pages that show them.
 
 mod draw;
 mod machine;
 mod markdown;
+mod table;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{machine::Machine, markdown::replace};
+pub(crate) use self::{
+    machine::Machine,
+    table::{Row, Table, Target},
+};
+use crate::{Outcome, acquire};
 
-use crate::Outcome;
+const FIGURES: &str = "docs/performance.json";
+const PAGE: &str = "docs/performance.md";
+const PLOT: &str = "docs/performance.svg";
+const README: &str = "README.md";
 
-/// Every figure of a run, printed as it comes.
-#[derive(Serialize, Deserialize)]
+/// Tables, in the order of their titles.
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Report {
-    machine: Machine,
-    /// Small counts: that it ran is all that it shows.
-    quick: bool,
-    rows: Vec<Row>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Row {
-    name: String,
-    /// None if it could not be measured here.
-    figure: Option<f64>,
-    unit: String,
-    target: Option<Target>,
-    verdict: Verdict,
-    /// Why there is no figure.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    why: Option<String>,
-}
-
-/// What a figure should reach.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(crate) enum Target {
-    AtMost(f64),
-    AtLeast(f64),
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Verdict {
-    #[serde(rename = "met")]
-    Met,
-    #[serde(rename = "missed")]
-    Missed,
-    #[serde(rename = "n/a")]
-    NotJudged,
-}
-
-impl Target {
-    fn judge(self, figure: f64) -> Verdict {
-        let met = match self {
-            Self::AtMost(bound) => figure <= bound,
-            Self::AtLeast(bound) => figure >= bound,
-        };
-        if met { Verdict::Met } else { Verdict::Missed }
-    }
-
-    const fn bound(self) -> f64 {
-        match self {
-            Self::AtMost(bound) | Self::AtLeast(bound) => bound,
-        }
-    }
-
-    fn text(self) -> String {
-        let sign = match self {
-            Self::AtMost(_) => "≤",
-            Self::AtLeast(_) => "≥",
-        };
-        format!("{sign} {}", self.bound())
-    }
-}
-
-impl Verdict {
-    const fn word(self) -> &'static str {
-        match self {
-            Self::Met => "met",
-            Self::Missed => "missed",
-            Self::NotJudged => "n/a",
-        }
-    }
-}
-
-impl Row {
-    fn target(&self) -> String {
-        self.target.map_or_else(|| "-".to_owned(), Target::text)
-    }
-
-    fn figure(&self) -> String {
-        match self.figure {
-            None => "-".to_owned(),
-            Some(figure) if figure.fract() == 0.0 || figure.abs() >= 1e4 => format!("{figure:.0}"),
-            Some(figure) => format!("{figure:.3}"),
-        }
-    }
+    tables: Vec<Table>,
 }
 
 impl Report {
-    /// An empty one, whose header is printed.
-    pub(crate) fn begin(quick: bool) -> Self {
-        let machine = Machine::look();
-        for line in machine.lines() {
-            println!("{line}");
-        }
-        if quick {
-            println!("quick: small counts, these figures mean nothing");
-        }
-        println!("\n{:<78} {:>10} {:<11} {:>9}  verdict", "name", "ratio", "unit", "target");
-        Self { machine, quick, rows: Vec::new() }
-    }
-
     /// What an earlier run wrote.
     pub(crate) fn read(file: &Path) -> Outcome<Self> {
         let text = std::fs::read_to_string(file)
@@ -120,81 +34,61 @@ impl Report {
         Ok(serde_json::from_str(&text)?)
     }
 
-    /// Adds a figure that has a target.
-    pub(crate) fn judged(
-        &mut self,
-        name: String,
-        figure: f64,
-        unit: impl Into<String>,
-        target: Target,
-    ) {
-        let verdict = target.judge(figure);
-        let (figure, target) = (Some(figure), Some(target));
-        self.add(Row { name, figure, unit: unit.into(), target, verdict, why: None });
+    /// Prints the table, and keeps it.
+    pub(crate) fn add(&mut self, table: Table) {
+        println!("{table}");
+        self.put(table);
     }
 
-    /// Adds a figure for comparison.
-    pub(crate) fn shown(&mut self, name: String, figure: f64, unit: impl Into<String>) {
-        let (figure, verdict) = (Some(figure), Verdict::NotJudged);
-        self.add(Row { name, figure, unit: unit.into(), target: None, verdict, why: None });
-    }
-
-    /// Adds a row without a figure, and why there is none.
-    pub(crate) fn absent(&mut self, name: String, why: &str) {
-        self.add(Row {
-            name,
-            figure: None,
-            unit: String::new(),
-            target: None,
-            verdict: Verdict::NotJudged,
-            why: Some(why.to_owned()),
-        });
-    }
-
-    /// As [`absent`](Self::absent), for a figure that has a target.
-    pub(crate) fn absent_judged(&mut self, name: String, target: Target, why: &str) {
-        self.absent(name, why);
-        if let Some(row) = self.rows.last_mut() {
-            row.target = Some(target);
+    fn put(&mut self, table: Table) {
+        match self.tables.binary_search_by(|other| other.title.cmp(&table.title)) {
+            Ok(at) => self.tables[at] = table,
+            Err(at) => self.tables.insert(at, table),
         }
     }
 
-    /// The figure of a row that was added before.
-    pub(crate) fn figure(&self, name: &str) -> Option<f64> {
-        self.rows.iter().find(|row| row.name == name)?.figure
+    /// A line for each figure that misses its target.
+    pub(crate) fn missed(&self) -> Vec<String> {
+        self.tables.iter().flat_map(Table::missed).collect()
     }
 
-    fn add(&mut self, row: Row) {
-        let why = row.why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        println!(
-            "{:<78} {:>10} {:<11} {:>9}  {}{why}",
-            row.name,
-            row.figure(),
-            row.unit,
-            row.target(),
-            row.verdict.word()
-        );
-        self.rows.push(row);
-    }
-
-    /// The names of the rows that miss their targets.
-    pub(crate) fn missed(&self) -> Vec<&str> {
-        let missed = self.rows.iter().filter(|row| row.verdict == Verdict::Missed);
-        missed.map(|row| row.name.as_str()).collect()
+    /// Replaces the published tables of the same titles; the others stay.
+    pub(crate) fn publish(&self) -> Outcome<()> {
+        let mut all = Self::read(&in_repository(FIGURES))?;
+        self.tables.iter().for_each(|table| all.put(table.clone()));
+        all.write_json(&in_repository(FIGURES))?;
+        all.write_markdown(&in_repository(PAGE))?;
+        all.write_svg(&in_repository(PLOT))?;
+        markdown::replace(&in_repository(README), &all.headline()?.grid())
     }
 
     pub(crate) fn write_json(&self, file: &Path) -> Outcome<()> {
-        std::fs::write(file, serde_json::to_string_pretty(self)? + "\n")?;
-        Ok(())
+        Ok(std::fs::write(file, serde_json::to_string_pretty(self)? + "\n")?)
     }
 
     pub(crate) fn write_svg(&self, file: &Path) -> Outcome<()> {
-        draw::draw(&self.rows, &self.machine.lines(), file)
+        draw::draw(&self.headline()?, file)
     }
 
     pub(crate) fn write_markdown(&self, file: &Path) -> Outcome<()> {
-        markdown::write(&self.rows, &self.machine, file)
+        markdown::replace(file, &self.markdown())
     }
+
+    fn markdown(&self) -> String {
+        self.tables.iter().map(Table::to_string).collect::<Vec<_>>().join("\n")
+    }
+
+    /// The main rows for free keys, on the oldest Redis.
+    fn headline(&self) -> Outcome<Table> {
+        let table = self.tables.iter().find(|table| table.title.starts_with(acquire::TITLE));
+        let mut table = table.ok_or("free keys were not measured: run `acquire`")?.clone();
+        table.rows.retain(|row| acquire::HEADLINE.contains(&row.name.as_str()));
+        Ok(table)
+    }
+}
+
+fn in_repository(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)
 }
 
 #[cfg(test)]
@@ -202,16 +96,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bound_itself_is_met_on_either_side() {
-        assert!(Target::AtMost(2.0).judge(2.0) == Verdict::Met);
-        assert!(Target::AtLeast(2.0).judge(2.0) == Verdict::Met);
-        assert!(Target::AtMost(2.0).judge(2.001) == Verdict::Missed);
-        assert!(Target::AtLeast(2.0).judge(1.999) == Verdict::Missed);
+    fn the_pages_show_the_figures_that_were_measured() -> Outcome<()> {
+        let report = Report::read(&in_repository(FIGURES))?;
+        for (page, text) in [(PAGE, report.markdown()), (README, report.headline()?.grid())] {
+            assert!(
+                std::fs::read_to_string(in_repository(page))?.contains(&text),
+                "{page} lacks this; `leasehold-benches --from {FIGURES} --docs` writes it:\n{text}"
+            );
+        }
+        Ok(())
     }
 
     #[test]
-    fn what_can_not_be_computed_meets_nothing() {
-        assert!(Target::AtMost(2.0).judge(f64::NAN) == Verdict::Missed);
-        assert!(Target::AtLeast(2.0).judge(f64::NAN) == Verdict::Missed);
+    fn the_plot_names_its_lines_and_columns() -> Outcome<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        Report::read(&in_repository(FIGURES))?.write_svg(file.path())?;
+        let plot = std::fs::read_to_string(file)?;
+        for words in ["finish, fresh keys", "bare commands", "256 tasks"] {
+            assert!(plot.contains(words), "{words} in {plot}");
+        }
+        Ok(())
     }
 }

@@ -1,0 +1,17 @@
+//! For examples whose measurement has moved into the benches.
+#![allow(clippy::print_stderr, reason = "a program for people")]
+
+use std::{
+    io,
+    process::{Command, ExitCode},
+};
+
+/// Runs cargo with these arguments in the workspace, and ends as that does.
+pub(crate) fn to_cargo(arguments: &str) -> io::Result<ExitCode> {
+    eprintln!("this is now measured by `cargo {arguments}`");
+    let mut cargo = Command::new(env!("CARGO"));
+    let status =
+        cargo.args(arguments.split(' ')).current_dir(env!("CARGO_MANIFEST_DIR")).status()?;
+    let code = status.code().and_then(|code| u8::try_from(code).ok());
+    Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
+}

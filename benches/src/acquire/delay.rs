@@ -1,0 +1,39 @@
+//! A network with latency. Unlike in the relay of the tests, no answer waits for an earlier delay.
+
+use std::{
+    io::{self, Read as _, Write as _},
+    net::{TcpListener, TcpStream},
+    sync::mpsc,
+    thread,
+    time::{Duration, Instant},
+};
+
+/// The url of a proxy before the Redis at this local port, whose answers come so much later.
+pub(super) fn before(port: u16, delay: Duration) -> io::Result<String> {
+    let listener = TcpListener::bind(("127.0.0.1", 0))?;
+    let url = format!("redis://{}", listener.local_addr()?);
+    thread::spawn(move || listener.incoming().try_for_each(|client| serve(client?, port, delay)));
+    Ok(url)
+}
+
+fn serve(mut client: TcpStream, port: u16, delay: Duration) -> io::Result<()> {
+    let mut server = TcpStream::connect(("127.0.0.1", port))?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let (mut from_client, mut to_server) = (client.try_clone()?, server.try_clone()?);
+    thread::spawn(move || io::copy(&mut from_client, &mut to_server));
+    let (line, under_way) = mpsc::channel();
+    thread::spawn(move || {
+        let mut buffer = vec![0; 65_536];
+        while let Ok(length @ 1..) = server.read(&mut buffer)
+            && line.send((Instant::now() + delay, buffer[..length].to_vec())).is_ok()
+        {}
+    });
+    thread::spawn(move || {
+        under_way.iter().try_for_each(|(due, bytes)| {
+            thread::sleep(due.saturating_duration_since(Instant::now()));
+            client.write_all(&bytes)
+        })
+    });
+    Ok(())
+}

@@ -1,0 +1,55 @@
+//! Counting with Valgrind.
+
+use std::process::{Command, Output};
+
+use crate::Outcome;
+
+#[derive(Clone, Copy)]
+pub(super) enum Count {
+    Instructions,
+    Allocations,
+}
+
+impl Count {
+    /// What counts in the program that is added to it.
+    pub(super) fn command(self) -> Command {
+        let valgrind = std::env::var_os("LEASEHOLD_VALGRIND").unwrap_or_else(|| "valgrind".into());
+        let mut valgrind = Command::new(valgrind);
+        valgrind.arg("--fair-sched=yes").args(match self {
+            Self::Instructions => {
+                ["--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=/dev/null"]
+            }
+            Self::Allocations => ["--tool=dhat", "--num-callers=1", "--dhat-out-file=/dev/null"],
+        });
+        valgrind
+    }
+
+    /// From what it prints at its end: `I refs: 1,234`, or `Total: 56 bytes in 7 blocks`.
+    pub(super) fn read(self, output: &Output) -> Outcome<f64> {
+        let before = match self {
+            Self::Instructions => "refs:",
+            Self::Allocations => "bytes in",
+        };
+        let said = String::from_utf8_lossy(&output.stderr);
+        let count = said.split_once(before).and_then(|(_, rest)| rest.split_whitespace().next());
+        let count = count.filter(|_| output.status.success());
+        Ok(count.ok_or_else(|| format!("valgrind failed: {said}"))?.replace(',', "").parse()?)
+    }
+
+    /// Of this program, as a worker with these arguments.
+    pub(super) fn of_worker(self, arguments: &[&str]) -> Outcome<f64> {
+        let mut valgrind = self.command();
+        valgrind.arg(std::env::current_exe()?).arg(super::WORKER).args(arguments);
+        self.read(&valgrind.output().map_err(|error| missing(&error))?)
+    }
+}
+
+pub(super) fn missing(error: &std::io::Error) -> String {
+    format!("can't run `valgrind` (install it, or set LEASEHOLD_VALGRIND): {error}")
+}
+
+/// The count for one turn: the difference that as many again make, so that starting counts for
+/// nothing.
+pub(super) fn per_turn(turns: u64, count: impl Fn(u64) -> Outcome<f64>) -> Outcome<f64> {
+    Ok((count(2 * turns)? - count(turns)?) / turns as f64)
+}

@@ -1,0 +1,47 @@
+//! Other lock crates, with their defaults but for the ttl.
+
+use std::time::Duration;
+
+use distributed_lock_core::traits::{DistributedLock as _, LockHandle as _, LockProvider as _};
+use distributed_lock_redis::RedisLockProvider;
+use leasehold::async_trait;
+use rslock::LockManager;
+
+use crate::{Outcome, acquire::Pairs, bare::TTL, handoff::Turns, measure};
+
+pub(crate) fn rslock(url: &str) -> LockManager {
+    LockManager::new(vec![url.to_owned()])
+}
+
+#[async_trait]
+impl Pairs for LockManager {
+    async fn pair(&self, key: &str) -> Outcome<()> {
+        self.lock(key, TTL).await?.release().await;
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Turns for LockManager {
+    async fn turn(&self, key: &str) -> Outcome<u64> {
+        let guard = self.acquire(key, TTL).await?;
+        let granted = measure::now_ns();
+        guard.release().await;
+        Ok(granted)
+    }
+}
+
+pub(crate) async fn distributed_lock(url: &str) -> Outcome<RedisLockProvider> {
+    let provider = RedisLockProvider::builder().url(url).expiry(TTL).build();
+    Ok(provider.await.map_err(|error| error.to_string())?)
+}
+
+#[async_trait]
+impl Pairs for RedisLockProvider {
+    async fn pair(&self, key: &str) -> Outcome<()> {
+        let lock = self.create_lock(key);
+        let taken = lock.acquire(Some(Duration::from_secs(5))).await;
+        let released = taken.map_err(|error| error.to_string())?.release().await;
+        Ok(released.map_err(|error| error.to_string())?)
+    }
+}

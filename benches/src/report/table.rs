@@ -1,0 +1,120 @@
+//! The figures of one part.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::Machine;
+
+/// Rows that were measured together.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Table {
+    pub(super) title: String,
+    /// When and where.
+    pub(super) measured: String,
+    pub(super) columns: Vec<String>,
+    pub(super) rows: Vec<Row>,
+}
+
+/// A figure for each column.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Row {
+    pub(super) name: String,
+    pub(super) figures: Vec<f64>,
+    /// Of the first columns. They belong to the program, and are not published.
+    #[serde(skip)]
+    targets: Vec<Target>,
+}
+
+/// What a figure should reach.
+#[derive(Clone, Copy)]
+pub(crate) enum Target {
+    AtMost(f64),
+    AtLeast(f64),
+}
+
+impl Row {
+    pub(crate) fn new(name: impl Into<String>, figures: impl IntoIterator<Item = f64>) -> Self {
+        let figures = figures.into_iter().map(|figure| (figure * 100.0).round() / 100.0).collect();
+        Self { name: name.into(), figures, targets: Vec::new() }
+    }
+
+    pub(crate) fn targets(self, targets: impl IntoIterator<Item = Target>) -> Self {
+        Self { targets: targets.into_iter().collect(), ..self }
+    }
+}
+
+impl Target {
+    /// The bound in words, unless the figure meets it.
+    fn missed_by(self, figure: f64) -> Option<String> {
+        match self {
+            Self::AtMost(bound) if figure <= bound => None,
+            Self::AtLeast(bound) if figure >= bound => None,
+            Self::AtMost(bound) => Some(format!("at most {bound:.2}")),
+            Self::AtLeast(bound) => Some(format!("at least {bound:.2}")),
+        }
+    }
+}
+
+impl Table {
+    pub(crate) fn new(
+        title: impl Into<String>,
+        machine: &Machine,
+        columns: impl IntoIterator<Item: Into<String>>,
+        rows: Vec<Row>,
+    ) -> Self {
+        let columns = columns.into_iter().map(Into::into).collect();
+        Self { title: title.into(), measured: machine.to_string(), columns, rows }
+    }
+
+    /// A line for each figure that misses its target.
+    pub(super) fn missed(&self) -> impl Iterator<Item = String> {
+        self.rows.iter().flat_map(move |row| {
+            let judged = row.targets.iter().zip(&row.figures).zip(&self.columns);
+            judged.filter_map(move |((target, figure), column)| {
+                let bound = target.missed_by(*figure)?;
+                Some(format!("{}: {}, {column}: {figure}, should be {bound}", self.title, row.name))
+            })
+        })
+    }
+
+    /// The columns and rows in Markdown.
+    pub(super) fn grid(&self) -> String {
+        let rule = "--:|".repeat(self.columns.len());
+        let mut text = format!("| | {} |\n|---|{rule}\n", self.columns.join(" | "));
+        for row in &self.rows {
+            let figures: Vec<_> = row.figures.iter().copied().map(number).collect();
+            text += &format!("| {} | {} |\n", row.name, figures.join(" | "));
+        }
+        text
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "### {}\n\n{}\n{}\n", self.title, self.grid(), self.measured)
+    }
+}
+
+fn number(figure: f64) -> String {
+    if figure == 0.0 || figure >= 10.0 { format!("{figure:.0}") } else { format!("{figure:.2}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bound_itself_is_met_on_either_side() {
+        assert!(Target::AtMost(2.0).missed_by(2.0).is_none());
+        assert!(Target::AtLeast(2.0).missed_by(2.0).is_none());
+        assert!(Target::AtMost(2.0).missed_by(2.001).is_some());
+        assert!(Target::AtLeast(2.0).missed_by(1.999).is_some());
+    }
+
+    #[test]
+    fn what_can_not_be_computed_meets_nothing() {
+        assert!(Target::AtMost(2.0).missed_by(f64::NAN).is_some());
+        assert!(Target::AtLeast(2.0).missed_by(f64::NAN).is_some());
+    }
+}
