@@ -1,6 +1,6 @@
 //! One connection. It has no task of its own, so dropping it closes its socket.
 
-use std::{pin::pin, time::Duration};
+use std::{net::SocketAddr, pin::pin, time::Duration};
 
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -8,7 +8,13 @@ use futures::{
 };
 use leasehold::{Result, Runtime, timeout_at};
 use serde::de::DeserializeOwned;
-use tokio_postgres::{AsyncMessage, Client, Config, types::Type};
+use tokio::{
+    io::{self, DuplexStream},
+    net::TcpStream,
+};
+use tokio_postgres::{
+    AsyncMessage, CancelToken, Client, Config, config::Host, tls::MakeTlsConnect, types::Type,
+};
 
 use super::tls::{Connector, Encryption};
 use crate::{
@@ -26,6 +32,8 @@ pub(crate) struct Link {
     client: Client,
     socket: Socket,
     tls: Connector,
+    /// The server's name and address, unless it is a Unix socket.
+    peer: Option<(String, SocketAddr)>,
     pub(crate) encryption: Encryption,
 }
 
@@ -34,7 +42,13 @@ impl Link {
     pub(super) async fn open(config: &Config, tls: Connector) -> Result<Self> {
         let (client, mut connection) = config.connect(tls.clone()).await.map_err(failed)?;
         let socket = stream::poll_fn(move |context| connection.poll_message(context)).boxed();
-        Ok(Self { client, socket, tls, encryption: Encryption::None })
+        let peer = match (config.get_hosts(), config.get_hostaddrs(), config.get_ports()) {
+            ([Host::Tcp(name)], [address], [port]) => {
+                Some((name.clone(), (*address, *port).into()))
+            }
+            _ => None,
+        };
+        Ok(Self { client, socket, tls, peer, encryption: Encryption::None })
     }
 
     /// Asks for one JSON text in one round trip. The statement has no name, so a pooler can pass it
@@ -61,14 +75,17 @@ impl Link {
     /// after `timeout`. A commit that waits for a synchronous standby would keep its locks and its
     /// session, and a pooler passes no cancellation on for a client that has gone.
     pub(crate) async fn abandon(self, runtime: Runtime, timeout: Duration) {
-        let Self { client, mut socket, tls, .. } = self;
+        let Self { client, mut socket, tls, peer, .. } = self;
         let statement = client.cancel_token();
         // Without its client, the connection ends after the last answer.
         drop(client);
         let ending = Box::pin(async {
             let cancel = async {
                 loop {
-                    let _tried_again = statement.cancel_query(tls.clone()).await;
+                    match &peer {
+                        Some(peer) => drop(cancel_and_wait(&statement, peer, tls.clone()).await),
+                        None => drop(statement.cancel_query(tls.clone()).await),
+                    }
                     runtime.sleep(CANCEL_EVERY).await;
                 }
             };
@@ -102,6 +119,29 @@ impl Link {
         drop(client);
         let _ended = socket.next().now_or_never();
     }
+}
+
+/// Sends a cancellation, and leaves it to the server to close that connection. The driver would
+/// close it at once, and PgBouncer then drops the request.
+async fn cancel_and_wait(
+    statement: &CancelToken,
+    (name, address): &(String, SocketAddr),
+    mut tls: Connector,
+) -> io::Result<()> {
+    let tls = MakeTlsConnect::<DuplexStream>::make_tls_connect(&mut tls, name);
+    let tls = tls.map_err(io::Error::other)?;
+    let (mut from_server, mut to_server) = TcpStream::connect(address).await?.into_split();
+    let (drivers, own) = io::duplex(4096);
+    let (mut from_driver, mut to_driver) = io::split(own);
+    let _nothing_is_answered = tokio::join!(
+        statement.cancel_query_raw(drivers, tls),
+        io::copy(&mut from_driver, &mut to_server),
+        async {
+            let _closed = io::copy(&mut from_server, &mut to_driver).await;
+            io::AsyncWriteExt::shutdown(&mut to_driver).await
+        },
+    );
+    Ok(())
 }
 
 async fn driven<T>(
