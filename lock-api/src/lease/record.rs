@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     AcquireRequest, FencingToken, Grant, LeaseId, LockKey, Mode, Timestamp, Ttl, observe::Holding,
+    runtime::is_on_background_thread,
 };
 
 /// A lease's life, with the notifications of its changes.
@@ -255,12 +256,20 @@ impl Record {
             End::Lost(loss) => Some(loss),
             End::Released => None,
         };
-        self.holding.end(self.lost_key(), loss, now);
+        // On a program's thread the report may block in the log, so there the holders come first.
+        let report = || self.holding.end(self.lost_key(), loss, now);
+        let never_blocks = is_on_background_thread();
+        if never_blocks {
+            report();
+        }
         if loss.is_some() {
             let tokens = [&self.lost, &self.any_lost].into_iter().filter_map(OnceLock::get);
             tokens.for_each(CancellationToken::cancel);
         }
         self.changed.notify_waiters();
+        if !never_blocks {
+            report();
+        }
     }
 
     pub(crate) fn next_event(&self) -> Option<Timestamp> {

@@ -66,7 +66,10 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         let end = (deadline + op).max(now + op / 2);
         self.drain(end).await;
         let soon = end.min(core.runtime().now() + op / 2);
-        timeout_at(core.runtime().clock(), soon, core.backend().sign_off()).await;
+        // After a fork, it is the parent's to sign off.
+        if core.runtime().ready().is_ok() {
+            timeout_at(core.runtime().clock(), soon, core.backend().sign_off()).await;
+        }
         let unconfirmed = core.reaper.pending() as u64 + core.reaper.unconfirmed() - before;
         ShutdownReport {
             taken_away: keys,

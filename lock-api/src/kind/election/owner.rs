@@ -3,7 +3,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tokio::sync;
+use tokio::{sync, task::unconstrained};
 
 use super::{Election, Leadership};
 use crate::{FencingToken, Holder, Lease, LockBackend, Release, Result, observe};
@@ -59,7 +59,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// # Cancellation safety
     /// Either the election is the owner, or nothing stays behind.
     pub async fn claim(&self) -> Result<bool> {
-        let _changing = self.owner.changing.lock().await;
+        let _changing = self.owner.change().await;
         if self.is_owner() {
             return Ok(true);
         }
@@ -131,7 +131,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// If this is dropped while it waits for a clone, nothing changes. If it is dropped after that,
     /// the release goes on in the background.
     pub async fn resign_ownership(&self) -> Result<bool> {
-        let _changing = self.owner.changing.lock().await;
+        let _changing = self.owner.change().await;
         let leadership = self.owner.leadership().take();
         match leadership {
             Some(leadership) => Ok(leadership.resign().await? == Release::Released),
@@ -153,6 +153,11 @@ impl<B: LockBackend + ?Sized> Election<B> {
 }
 
 impl<B: LockBackend + ?Sized> Owner<B> {
+    async fn change(&self) -> sync::MutexGuard<'_, ()> {
+        // Under a `block_on` within a task, tokio's budget is never refilled.
+        unconstrained(self.changing.lock()).await
+    }
+
     fn leadership(&self) -> MutexGuard<'_, Option<Leadership<B>>> {
         self.leadership.lock().unwrap_or_else(PoisonError::into_inner)
     }
