@@ -2,8 +2,6 @@
 
 use std::{
     fmt::Display,
-    fs::File,
-    io::Read as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -20,9 +18,6 @@ use crate::{
 /// The prefixes of the environment variables for the connection.
 const REDIS: &str = "LEASEHOLD_REDIS_";
 const POSTGRES: &str = "LEASEHOLD_POSTGRES_";
-
-/// The size of a file that is read, at most. All the roots of a system take a quarter of a MiB.
-const MOST_MIB: u64 = 16;
 
 /// How long the program waits for a last answer of the server.
 pub(crate) const LAST_WORDS: Duration = Duration::from_millis(500);
@@ -164,8 +159,7 @@ fn checked(validated: Result<(), Error>, refuse: impl Fn(Error) -> Failure) -> R
 /// The path of a file, which the library reads again when it is renewed, or the content of a pipe.
 fn path_or_content(file: &Path) -> Result<String, Failure> {
     if let Some(path) = file.to_str().filter(|_| file.is_file()) {
-        return check_size(file, file.metadata().map_or(0, |it| it.len()))
-            .map(|()| path.to_owned());
+        return read_bytes(file).map(|_| path.to_owned());
     }
     let content = read(file)?;
     if content.trim().is_empty() {
@@ -175,21 +169,11 @@ fn path_or_content(file: &Path) -> Result<String, Failure> {
 }
 
 fn read(file: &Path) -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    let read =
-        File::open(file).and_then(|it| it.take((MOST_MIB << 20) + 1).read_to_end(&mut bytes));
-    check_size(file, read.map_err(|error| unreadable(file, error))? as u64)?;
-    String::from_utf8(bytes).map_err(|_| unreadable(file, "it is not text in UTF-8"))
+    String::from_utf8(read_bytes(file)?).map_err(|_| unreadable(file, "it is not text in UTF-8"))
 }
 
-fn check_size(file: &Path, bytes: u64) -> Result<(), Failure> {
-    if bytes > MOST_MIB << 20 {
-        return Err(unreadable(
-            file,
-            format_args!("it is larger than the limit of {MOST_MIB} MiB"),
-        ));
-    }
-    Ok(())
+fn read_bytes(file: &Path) -> Result<Vec<u8>, Failure> {
+    setting::read_file(file).map_err(|error| unreadable(file, error))
 }
 
 fn unreadable(file: &Path, why: impl Display) -> Failure {

@@ -138,7 +138,7 @@ pub(crate) struct Program {
 #[derive(Debug, Args)]
 pub(crate) struct Lease {
     /// For how long KEY stays taken if this host dies [default: 30]
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = ttl)]
     pub(crate) ttl: Option<Duration>,
 
     /// When COMMAND is stopped: from TERM to KILL; at most a quarter of the ttl [default: 5, or a
@@ -199,8 +199,13 @@ Exit status:
 
 /// Seconds, as `flock` and `timeout` take them, or a time with its unit.
 fn time(text: &str) -> Result<Duration, String> {
-    let read = crate::log::with_warnings(|| leasehold::setting::parse(text));
-    read.map_err(|bound| format!("must be {bound}"))
+    leasehold::setting::parse(text).map_err(|bound| format!("must be {bound}"))
+}
+
+/// As [`time`], and warns of a number that may be meant as milliseconds. Other flags don't:
+/// `-w 86400` is usual in a line of cron, which would mail the warning.
+fn ttl(text: &str) -> Result<Duration, String> {
+    crate::log::with_warnings(|| time(text))
 }
 
 #[cfg(test)]

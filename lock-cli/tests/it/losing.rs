@@ -86,6 +86,7 @@ fn a_ttl_that_may_be_meant_as_milliseconds_gets_a_warning() {
         let warnings = ended.err.matches("`30000` has no unit, and is read as seconds (8h 20m)");
         assert_eq!((ended.status, warnings.count()), (0, 1), "{}", ended.err);
     }
+    assert_eq!(place.run(&["run", "-w", "86400", "k", "true"]).err, "");
 }
 
 #[test]

@@ -61,7 +61,9 @@ fn a_minimum_hold_makes_two_late_hosts_run_it_once() {
 #[test]
 fn what_runs_on_in_the_background_does_not_keep_the_key() {
     let place = Place::new();
-    let ended = place.run(&["run", "k", "-c", "sleep 60 & echo $! > pid"]);
+    // Until its `exec`, the child has the name of the shell.
+    let script = "sleep 60 & echo $! > pid; until grep -q sleep /proc/$!/comm; do :; done";
+    let ended = place.run(&["run", "k", "-c", script]);
     let pid = place.line("pid");
     assert!(runs(&pid));
     assert_eq!(ended.status, 0);
