@@ -6,6 +6,7 @@ use leasehold::{
     Acquire, AcquireRequest, Backoff, Contention, Effect, ErrorKind, Lines, Result, Standing,
     Timestamp, observe, timeout_at,
 };
+use tokio::task::unconstrained;
 
 use crate::{
     connect::{Pipeline, Priority},
@@ -107,7 +108,10 @@ async fn wait(
                 () = line.turn(runtime) => Cause::Turn,
             }
         };
-        cause = timeout_at(runtime.clock(), deadline, next).await.unwrap_or(Cause::Other);
+        // Under a `block_on` within a task, tokio's budget is never refilled.
+        cause = timeout_at(runtime.clock(), deadline, unconstrained(next))
+            .await
+            .unwrap_or(Cause::Other);
     }
 }
 

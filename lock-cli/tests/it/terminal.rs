@@ -97,7 +97,9 @@ fn ctrl_z_while_the_command_starts_does_not_hang() {
     let place = Place::new();
     let job = "trap '' TSTP; i=0; while [ $i -lt 2000 ]; do kill -TSTP 0; i=$((i + 1)); done";
     fs::write(place.file("job"), job).unwrap();
-    let rounds = "set -m; for _ in $(seq 20); do $L run k sh job || exit; done; echo > done";
+    let rounds = "set -m; for i in $(seq 20); do $L run k sh job || exit; echo > done$i; done";
     let _shell = place.script(true, rounds);
-    place.line("done");
+    for round in 1..=20 {
+        place.line(&format!("done{round}"));
+    }
 }

@@ -215,6 +215,7 @@ impl PostgresConfig {
     /// As [`validate`](Self::validate); or the server can't be reached, or refuses the login.
     pub async fn preflight(&self) -> Result<Vec<Finding>> {
         let settings = self.checked()?;
+        self.runtime.ready()?;
         self.runtime.run(async move { preflight::check(&settings).await }).await
     }
 

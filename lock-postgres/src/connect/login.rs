@@ -91,7 +91,7 @@ impl Login {
         let own = || ["LOGNAME", "USER", "USERNAME"].into_iter().find_map(|it| env::var(it).ok());
         let user = config.get_user().map(str::to_owned).or_else(own).unwrap_or_default();
         let (port, database) = (server.port.to_string(), config.get_dbname().unwrap_or(&user));
-        let text = fs::read(file).unwrap_or_default();
+        let text = leasehold::setting::read_file(file).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let find = |host| password_in(&text, [host, &port, database, &user]);
         let as_localhost = || find("localhost").filter(|_| server.is_socket());

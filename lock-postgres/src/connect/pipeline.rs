@@ -6,7 +6,10 @@ use std::sync::{
 };
 
 use leasehold::{Connecting, Error, LockKey, Result, Runtime};
-use tokio::sync::{OnceCell, mpsc, oneshot};
+use tokio::{
+    sync::{OnceCell, mpsc, oneshot},
+    task::unconstrained,
+};
 
 use super::{
     backlog::{Job, Priority},
@@ -54,7 +57,8 @@ impl Pipeline {
             return Ok(());
         }
         let mut listening = self.inbox().listening.subscribe();
-        let attempt = listening.wait_for(Option::is_some).await.map_err(|_| stopped())?;
+        let attempt =
+            unconstrained(listening.wait_for(Option::is_some)).await.map_err(|_| stopped())?;
         attempt.clone().unwrap_or(Ok(())).map_err(|error| error.with_context("listen_url"))
     }
 
@@ -64,7 +68,7 @@ impl Pipeline {
             return None;
         }
         let attempt = || async { drop(self.ask(Priority::Usual, &Op::named("health")).await) };
-        Some(Box::pin(async move { *self.first_attempt.get_or_init(attempt).await }))
+        Some(Box::pin(async move { *unconstrained(self.first_attempt.get_or_init(attempt)).await }))
     }
 
     /// Does an operation once. If the future is dropped before its turn, nothing is sent.
@@ -95,7 +99,8 @@ impl Pipeline {
     async fn ask(&self, priority: Priority, op: &Op<'_>) -> Result<Answer> {
         let (caller, answer) = oneshot::channel();
         self.push(priority, op, Some(caller))?;
-        answer.await.map_err(|_| stopped())?
+        // Under a `block_on` within a task, tokio's budget is never refilled.
+        unconstrained(answer).await.map_err(|_| stopped())?
     }
 
     fn push(
@@ -104,6 +109,7 @@ impl Pipeline {
         op: &Op<'_>,
         caller: Option<oneshot::Sender<Result<Answer>>>,
     ) -> Result<()> {
+        self.runtime().ready()?;
         let job = Job::new(priority, op, caller)?;
         let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
         // The task may have ended with its executor.

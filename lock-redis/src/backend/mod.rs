@@ -5,6 +5,7 @@ mod operations;
 use std::{fmt, sync::Arc};
 
 use leasehold::{Result, Timestamp};
+use tokio::task::unconstrained;
 
 use crate::{config::RedisConfig, ops::Core, queue::Queue, startup::Startup};
 
@@ -67,6 +68,7 @@ impl RedisBackend {
     /// As [`connect`](Self::connect) and [`RedisConfig::validate`].
     pub async fn connect_with(config: RedisConfig) -> Result<Self> {
         let startup = Startup::new(config)?;
+        startup.config.runtime.ready()?;
         let connecting = Arc::clone(&startup);
         startup.config.runtime.run(async move { connecting.connect().await }).await?;
         Ok(Self { startup })
@@ -89,9 +91,11 @@ impl RedisBackend {
 
     /// The waiters of this backend, and the [`Core`] with everything else. See [`Startup::wait`].
     pub(crate) async fn queue(&self, until: Option<Timestamp>) -> Result<&Arc<Queue>> {
+        self.startup.config.runtime.ready()?;
         match self.startup.connected() {
             Some(queue) => Ok(queue),
-            None => Box::pin(self.startup.wait(until)).await,
+            // Under a `block_on` within a task, tokio's budget is never refilled.
+            None => Box::pin(unconstrained(self.startup.wait(until))).await,
         }
     }
 }

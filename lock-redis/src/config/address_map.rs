@@ -1,8 +1,12 @@
 //! Translates the addresses that a Cluster or Sentinels announce.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use leasehold::{Effect, Error, ErrorKind, Result};
 use redis::ConnectionAddr;
+
+/// How long a translation may take. The heartbeat of a Cluster waits for it.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 type Translate = dyn Fn(&str, u16) -> (String, u16) + Send + Sync;
 
@@ -15,12 +19,45 @@ impl AddressMap {
         Self(Some(Arc::new(map)))
     }
 
-    /// The address of a server that the one at `by` has announced. It is reached with TLS if that
-    /// one is.
-    pub(crate) fn announced(&self, by: &ConnectionAddr, host: &str, port: u16) -> ConnectionAddr {
-        let (host, port) =
-            self.0.as_ref().map_or_else(|| (host.to_owned(), port), |map| map(host, port));
-        match by {
+    /// Whether it leaves every address as it is.
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Translates hosts and ports, on a thread for blocking work: if the program's function blocks,
+    /// leases are still renewed.
+    pub(crate) async fn translate(&self, named: Vec<(String, u16)>) -> Result<Vec<(String, u16)>> {
+        let Some(map) = self.0.clone() else { return Ok(named) };
+        let translating = tokio::task::spawn_blocking(move || {
+            // A Cluster names a server once for each of its ranges of slots.
+            let mut known = HashMap::new();
+            let each = named.into_iter().map(|address| {
+                known.entry(address).or_insert_with_key(|(host, port)| map(host, *port)).clone()
+            });
+            each.collect()
+        });
+        #[expect(clippy::disallowed_methods, reason = "another thread works in real time")]
+        match tokio::time::timeout(TIMEOUT, translating).await {
+            Ok(Ok(translated)) => Ok(translated),
+            Ok(Err(_)) => Err(failed("`address_map` panicked".to_owned())),
+            Err(_) => Err(failed(format!("`address_map` took longer than {TIMEOUT:?}"))),
+        }
+    }
+
+    /// The address of a server that the one at `by` has announced.
+    pub(crate) async fn announced(
+        &self,
+        by: &ConnectionAddr,
+        host: String,
+        port: u16,
+    ) -> Result<ConnectionAddr> {
+        let (host, port) = self.translate(vec![(host, port)]).await?.remove(0);
+        Ok(Self::reached_as(by, host, port))
+    }
+
+    /// The address of a host and port that is reached with TLS if `other` is.
+    pub(crate) fn reached_as(other: &ConnectionAddr, host: String, port: u16) -> ConnectionAddr {
+        match other {
             ConnectionAddr::TcpTls { insecure, tls_params, .. } => ConnectionAddr::TcpTls {
                 host,
                 port,
@@ -30,4 +67,8 @@ impl AddressMap {
             _ => ConnectionAddr::Tcp(host, port),
         }
     }
+}
+
+fn failed(message: String) -> Error {
+    Error::new(ErrorKind::Unavailable, Effect::None, message)
 }

@@ -128,7 +128,8 @@ impl RedisConfig {
     }
 
     /// Translates the addresses that a Cluster or Sentinels announce into addresses that this
-    /// process can reach. Needed behind NAT, and for containers with mapped ports.
+    /// process can reach. Needed behind NAT, and for containers with mapped ports. `map` runs on a
+    /// thread for blocking work, and has 2 s for all servers.
     ///
     /// ```no_run
     /// # async fn f() -> leasehold::Result<()> {

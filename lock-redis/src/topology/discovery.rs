@@ -42,7 +42,7 @@ impl Cluster {
     /// Reads the first map. If the server at `seed` does not know all slots, the host in the url
     /// that knows the most counts.
     pub(super) async fn discover(&self, seed: &ConnectionAddr) -> Result<()> {
-        let mut best = Report::ask(&self.dialer, seed).await?;
+        let mut best = self.ask(seed).await?;
         if !best.is_complete() {
             let mut others = self.ask_all(&self.seeds);
             while let Some(other) = others.next().await {
@@ -61,8 +61,7 @@ impl Cluster {
             return;
         }
         let address = moved.get();
-        if let Err(error) = Report::ask(&self.dialer, &address).await.and_then(|it| self.learn(&it))
-        {
+        if let Err(error) = self.ask(&address).await.and_then(|it| self.learn(&it)) {
             tracing::debug!(%error, "a server of the Cluster does not say who has a key");
             self.search(&mut searched, &address).await;
         }
@@ -74,13 +73,14 @@ impl Cluster {
         if self.runtime().now().since(self.state().updated) < OLD {
             return;
         }
-        let learned = Report::ask_on(connection).await.and_then(|report| {
-            if self.is_foreign(&report) {
-                // The node was reset. Connecting again begins a search.
-                connection.abandon();
-            }
-            self.learn(&report)
-        });
+        let learned =
+            Report::ask_on(connection, &self.config.address_map).await.and_then(|report| {
+                if self.is_foreign(&report) {
+                    // The node was reset. Connecting again begins a search.
+                    connection.abandon();
+                }
+                self.learn(&report)
+            });
         if let Err(error) = learned {
             tracing::debug!(%error, "a server of the Cluster does not say who has which keys");
         }
@@ -142,7 +142,7 @@ impl Cluster {
     /// known nodes may have new addresses.
     fn candidates(&self, suspect: &ConnectionAddr) -> (Vec<ConnectionAddr>, Vec<ConnectionAddr>) {
         let mut members: Vec<_> = (self.state().map.members())
-            .filter_map(|member| member.address(suspect, &self.config.address_map))
+            .filter_map(|member| member.address(suspect))
             .filter(|address| address != suspect && !self.seeds.contains(address))
             .collect();
         members.sort_by_cached_key(|_| self.runtime().entropy().unit().to_bits());
@@ -152,13 +152,17 @@ impl Cluster {
         (members, rest)
     }
 
+    async fn ask(&self, at: &ConnectionAddr) -> Result<Report> {
+        Report::ask(&self.dialer, at, &self.config.address_map).await
+    }
+
     /// The reports of those servers that answer, as they arrive.
     fn ask_all<'a>(
         &'a self,
         addresses: &'a [ConnectionAddr],
     ) -> impl futures::Stream<Item = Report> + Unpin + Send + 'a {
         let asking: FuturesUnordered<_> =
-            addresses.iter().map(|address| Report::ask(&self.dialer, address)).collect();
+            addresses.iter().map(|address| self.ask(address)).collect();
         asking.filter_map(|report| {
             let failed = |error: &Error| tracing::debug!(%error, "a Cluster node does not answer");
             std::future::ready(report.inspect_err(failed).ok())
@@ -189,7 +193,7 @@ impl Cluster {
         state.map.learn(&report.ranges, state.updated);
         let mut before = std::mem::take(&mut state.primaries);
         for shard in &state.map.shards {
-            let address = shard.primary.address(&report.from, &self.config.address_map);
+            let address = shard.primary.address(&report.from);
             let node = match (before.remove(&shard.number), address) {
                 (Some(node), address) => {
                     address.into_iter().for_each(|it| node.connector().address().set(it));
@@ -262,8 +266,10 @@ impl Majority for Shard {
             (id, state.map.shards.len() / 2 + 1)
         };
         let (asked, nodes) = (cluster.runtime().now(), cluster.nodes());
-        let each =
-            nodes.iter().map(|node| async { Report::ask_on(&*node.first_link().await?).await });
+        let map = &cluster.config.address_map;
+        let each = nodes
+            .iter()
+            .map(|node| async { Report::ask_on(&*node.first_link().await?, map).await });
         let mut reports: FuturesUnordered<_> = each.collect();
         while missing > 0 {
             let Ok(report) = reports.next().await? else { continue };

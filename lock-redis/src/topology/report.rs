@@ -5,6 +5,7 @@ use redis::{Cmd, ConnectionAddr, Value};
 
 use super::slots::{self, SlotRange};
 use crate::{
+    config::AddressMap,
     connection::{Connection, Dialer},
     error::{unavailable, unexpected_reply},
     info::field,
@@ -23,19 +24,25 @@ pub(super) struct Report {
 
 impl Report {
     /// Asks on a new connection.
-    pub(super) async fn ask(dialer: &Dialer, at: &ConnectionAddr) -> Result<Self> {
-        Self::read(&dialer.ask(at, &[command("INFO"), command("SLOTS")]).await?, at)
+    pub(super) async fn ask(
+        dialer: &Dialer,
+        at: &ConnectionAddr,
+        map: &AddressMap,
+    ) -> Result<Self> {
+        Self::read(&dialer.ask(at, &[command("INFO"), command("SLOTS")]).await?, at, map).await
     }
 
-    pub(super) async fn ask_on(connection: &Connection) -> Result<Self> {
+    pub(super) async fn ask_on(connection: &Connection, map: &AddressMap) -> Result<Self> {
         let info = connection.command(&command("INFO")).await?;
-        Self::read(&[info, connection.command(&command("SLOTS")).await?], connection.address())
+        let answers = [info, connection.command(&command("SLOTS")).await?];
+        Self::read(&answers, connection.address(), map).await
     }
 
-    fn read(answers: &[Value], from: &ConnectionAddr) -> Result<Self> {
+    async fn read(answers: &[Value], from: &ConnectionAddr, map: &AddressMap) -> Result<Self> {
         let [info, ranges] = answers else { return Err(unexpected_reply(&Value::Nil)) };
         let info = reply::text(info).ok_or_else(|| unexpected_reply(info))?;
-        let ranges = slots::read(ranges).ok_or_else(|| unexpected_reply(ranges))?;
+        let mut ranges = slots::read(ranges).ok_or_else(|| unexpected_reply(ranges))?;
+        slots::translate(&mut ranges, from, map).await?;
         let epoch = field(info, "cluster_current_epoch").and_then(|epoch| epoch.parse().ok());
         let is_up = !ranges.is_empty() && field(info, "cluster_state") == Some("ok");
         Ok(Self { from: from.clone(), ranges, epoch: epoch.unwrap_or_default(), is_up })

@@ -241,7 +241,8 @@ impl Sentinels {
         let (failover, (host, port)) =
             failover.zip(address).ok_or_else(|| unexpected_reply(fields))?;
         let replicas = number("num-slaves").and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX);
-        Ok(Answer { failover, primary: self.address_map.announced(at, &host, port), replicas })
+        let primary = self.address_map.announced(at, host, port).await?;
+        Ok(Answer { failover, primary, replicas })
     }
 }
 

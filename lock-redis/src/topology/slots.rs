@@ -43,7 +43,11 @@ enum Host {
 
 impl Member {
     /// Where to reach it, if that is known. The server at `by` has named it.
-    pub(super) fn address(&self, by: &ConnectionAddr, map: &AddressMap) -> Option<ConnectionAddr> {
+    pub(super) fn address(&self, by: &ConnectionAddr) -> Option<ConnectionAddr> {
+        self.named(by).map(|(host, port)| AddressMap::reached_as(by, host, port))
+    }
+
+    fn named(&self, by: &ConnectionAddr) -> Option<(String, u16)> {
         let host = match (&self.host, by) {
             (Host::Unknown, _) => return None,
             (Host::Named(host), _)
@@ -52,8 +56,33 @@ impl Member {
             }
             (Host::Same, _) => "127.0.0.1",
         };
-        (self.port != 0).then(|| map.announced(by, host, self.port))
+        (self.port != 0).then(|| (host.to_owned(), self.port))
     }
+}
+
+/// Gives each server in `ranges`, which the one at `by` has named, the address that `map` has for
+/// it.
+pub(super) async fn translate(
+    ranges: &mut [SlotRange],
+    by: &ConnectionAddr,
+    map: &AddressMap,
+) -> leasehold::Result<()> {
+    if map.is_empty() {
+        return Ok(());
+    }
+    let (mut members, mut named) = (Vec::new(), Vec::new());
+    for SlotRange { primary, replicas, .. } in ranges {
+        for member in iter::once(primary).chain(replicas) {
+            if let Some(address) = member.named(by) {
+                named.push(address);
+                members.push(member);
+            }
+        }
+    }
+    for (member, (host, port)) in members.into_iter().zip(map.translate(named).await?) {
+        (member.host, member.port) = (Host::Named(host), port);
+    }
+    Ok(())
 }
 
 /// A range of slots, and the servers that have it.
@@ -319,7 +348,7 @@ mod tests {
             let node =
                 super::member(&Value::Array(vec![host, Value::Int(port), text("id"), names]));
             let by = ConnectionAddr::Tcp("asked".to_owned(), 1);
-            node.unwrap().address(&by, &AddressMap::default()).map(|it| it.to_string())
+            node.unwrap().address(&by).map(|it| it.to_string())
         };
         assert_eq!(address(text("named"), 2, &[]).as_deref(), Some("named:2"));
         assert_eq!(address(Value::Nil, 2, &[]).as_deref(), Some("asked:2"));

@@ -12,7 +12,9 @@ use std::{
 };
 
 use futures::executor::block_on;
-use leasehold::{Effect, ErrorKind, Runtime, observe};
+use leasehold::{Effect, ErrorKind, Locker, Runtime, observe};
+use leasehold_redis::RedisBackend;
+use leasehold_test_servers::cluster::Cluster;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use tracing::{
     Event, Instrument as _, Subscriber,
@@ -170,5 +172,23 @@ fn what_a_blocked_log_and_recorder_miss_is_counted() {
         assert_eq!(Output::lines(&format!("too slow count={dropped}u64")).len(), 1);
         let counted = |kind| Output::count("leasehold_dropped_total", kind);
         assert_eq!(counted("event") + counted("metric"), dropped);
+    });
+}
+
+#[test]
+fn a_blocked_address_map_stops_no_renewal() {
+    alone(|| {
+        let (cluster, ttl) = (Cluster::start(2, false), Duration::from_secs(3));
+        let config = RedisBackend::builder(cluster.url()).address_map(|_, port| {
+            write();
+            ("localhost".to_owned(), port)
+        });
+        let holder = Locker::new(block_on(config.connect()).unwrap());
+        let guard = block_on(holder.lock("k").ttl(ttl).keep_alive()).unwrap();
+        let blocked = OUTPUT.write().unwrap();
+        let refused = block_on(locker(&cluster.url()).lock("k").wait(ttl * 3));
+        assert!(refused.unwrap_err().is_contended());
+        drop(blocked);
+        block_on(guard.finish()).unwrap();
     });
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test's helper fails by a panic")]
 
 mod blocked;
+mod process;
 
 use std::{env, process::Command, thread};
 
@@ -26,15 +27,18 @@ fn alone(test: impl FnOnce()) {
     assert!(output.status.success() && said.contains(" 1 passed"), "{said}");
 }
 
-/// Calls `test` with the url of each kind of server, and fails if it hangs.
+/// Calls `test` with the url of each kind of server.
 fn on_both(test: fn(&str)) {
-    let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
-    for url in [redis.url(), postgres.url()] {
-        let testing = thread::Builder::new().name("program".to_owned());
-        let testing = testing.spawn(move || test(&url)).unwrap();
-        until("the program ends", || testing.is_finished());
-        testing.join().unwrap();
-    }
+    on(RedisServer::start().url(), test);
+    on(PostgresServer::start().url(), test);
+}
+
+/// Calls `test` with this url, and fails if it hangs.
+fn on(url: String, test: fn(&str)) {
+    let testing = thread::Builder::new().name("program".to_owned());
+    let testing = testing.spawn(move || test(&url)).unwrap();
+    until("the program ends", || testing.is_finished());
+    testing.join().unwrap();
 }
 
 async fn connect(url: &str) -> Result<Locker> {

@@ -7,10 +7,7 @@ mod with;
 #[cfg(not(feature = "tls"))]
 mod without;
 
-use std::{
-    fs,
-    sync::{Arc, OnceLock},
-};
+use std::sync::{Arc, OnceLock};
 
 use leasehold::{Error, Result};
 #[cfg(feature = "tls")]
@@ -63,7 +60,7 @@ impl Pem {
     }
 
     pub(crate) fn read(field: &'static str, file: &str) -> Result<Self> {
-        let content = fs::read(file).map_err(|error| {
+        let content = leasehold::setting::read_file(file).map_err(|error| {
             let bound = format!("a file that can be read ({error})");
             match field {
                 // It may be the key itself, in another form.
