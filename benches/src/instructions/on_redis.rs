@@ -1,22 +1,25 @@
 //! What an operation on Redis costs the client and the server.
 //!
-//! One thread sends the operations of a turn together, and waits for all of them. So they form the
-//! same groups in every run, however busy the machine is.
+//! All tasks run on one thread. So their operations form the same groups in every run, however busy
+//! the machine is.
 
 use std::{
     os::unix::net::UnixStream,
     process::Stdio,
-    sync::atomic::{AtomicU32, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
-use futures::future::try_join_all;
 use leasehold::{
-    AcquireRequest, Config, ExtendRequest, Extension, Guard, LockBackend as _, LockKey, Locker,
+    AcquireRequest, Config, ExtendRequest, Extension, LockBackend as _, LockKey, Locker,
     Runtime, Ttl,
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_test_servers::{RedisServer, server::binary};
+use tokio::task::JoinSet;
 
 use super::valgrind::{self, Count, per_turn};
 use crate::{
@@ -55,49 +58,69 @@ pub(super) fn of_server(work: Work, at_once: u64) -> Outcome<f64> {
 }
 
 pub(super) fn run(url: &str, work: Work, at_once: u64, turns: u64) -> Outcome<()> {
-    let keys = |turn| (0..at_once).map(|task| format!("order:{task}:{turn}")).collect::<Vec<_>>();
-    let keys: Vec<_> = (0..KEYS_PER_TASK).map(keys).collect();
-    let turns = keys.iter().cycle().take(turns.try_into()?);
+    let turns = turns.try_into()?;
     measure::one_thread()?.block_on(async {
         match work {
-            Work::BarePair => bare_pairs(url, turns).await,
-            Work::Pair => pairs(patient(url), turns).await,
-            Work::PairInGroups => pairs(patient(url).runtime(Runtime::tokio()), turns).await,
-            Work::Renewal => renewals(url, &keys[0], turns.count()).await,
+            Work::BarePair => bare_pairs(url, at_once, turns).await,
+            Work::Pair => pairs(patient(url), at_once, turns).await,
+            Work::PairInGroups => {
+                pairs(patient(url).runtime(Runtime::tokio()), at_once, turns).await
+            }
+            Work::Renewal => renewals(url, at_once, turns).await,
         }
     })
 }
 
-async fn bare_pairs(url: &str, turns: impl Iterator<Item = &Vec<String>>) -> Outcome<()> {
-    let bare = Bare::connect(url).await?;
-    for keys in turns {
-        let ids = try_join_all(keys.iter().map(|key| bare.take(key))).await?;
-        let ids = ids.into_iter().collect::<Option<Vec<_>>>().ok_or("a key was not free")?;
-        try_join_all(keys.iter().zip(&ids).map(|(key, id)| bare.release(key, id))).await?;
-    }
-    Ok(())
+/// Runs so many tasks, each with keys of its own.
+async fn in_tasks<F>(tasks: u64, work: impl Fn(Vec<String>) -> F) -> Outcome<()>
+where
+    F: Future<Output = Outcome<()>> + Send + 'static,
+{
+    let keys = |task| (0..KEYS_PER_TASK).map(|key| format!("order:{task}:{key}")).collect();
+    let running: JoinSet<_> = (0..tasks).map(|task| work(keys(task))).collect();
+    running.join_all().await.into_iter().collect()
+}
+
+async fn bare_pairs(url: &str, tasks: u64, turns: usize) -> Outcome<()> {
+    let bare = Arc::new(Bare::connect(url).await?);
+    in_tasks(tasks, |keys| {
+        let bare = Arc::clone(&bare);
+        async move {
+            for key in keys.iter().cycle().take(turns) {
+                let id = bare.take(key).await?.ok_or("a key was not free")?;
+                bare.release(key, &id).await?;
+            }
+            Ok(())
+        }
+    })
+    .await
 }
 
 fn patient(url: &str) -> RedisConfig {
     RedisBackend::builder(url).response_timeout(TIMEOUT).connection_timeout(TIMEOUT)
 }
 
-async fn pairs(config: RedisConfig, turns: impl Iterator<Item = &Vec<String>>) -> Outcome<()> {
+async fn pairs(config: RedisConfig, tasks: u64, turns: usize) -> Outcome<()> {
     let patient = Config::builder().op_timeout(Duration::from_secs(20)).build()?;
     let locker = Locker::with_config(config.connect().await?, patient);
-    for keys in turns {
-        let guards = try_join_all(keys.iter().map(|key| locker.acquire(key))).await?;
-        try_join_all(guards.into_iter().map(Guard::finish)).await?;
-    }
-    Ok(())
+    in_tasks(tasks, |keys| {
+        let locker = locker.clone();
+        async move {
+            for key in keys.iter().cycle().take(turns) {
+                locker.acquire(key).await?.finish().await?;
+            }
+            Ok(())
+        }
+    })
+    .await
 }
 
 /// In batches, as a locker's keep-alive sends them.
-async fn renewals(url: &str, keys: &[String], turns: usize) -> Outcome<()> {
+async fn renewals(url: &str, count: u64, turns: usize) -> Outcome<()> {
     let (backend, ttl) = (patient(url).connect().await?, Ttl::new(crate::bare::TTL)?);
     let (runtime, mut leases) = (backend.runtime(), Vec::new());
-    for key in keys {
-        let (key, id) = (LockKey::new(key)?, runtime.lease_id());
+    for number in 0..count {
+        let (key, id) = (LockKey::new(format!("order:{number}:0"))?, runtime.lease_id());
         backend
             .acquire(&AcquireRequest::new(key.clone(), id, ttl), runtime.now() + TIMEOUT)
             .await?;

@@ -27,6 +27,9 @@ pub(crate) fn check_text(
     bytes: RangeInclusive<usize>,
 ) -> Result<()> {
     check_length(field, text, bytes)?;
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return Ok(());
+    }
     match text.char_indices().find(|(_, character)| character.is_control()) {
         Some((at, character)) => {
             let value = format!("{character:?} at byte {at}");

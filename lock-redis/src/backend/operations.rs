@@ -50,8 +50,8 @@ impl LockBackend for RedisBackend {
             // In a box, this does not make the future of every acquire larger.
             return Box::pin(poll_acquire(self, request, deadline)).await;
         }
-        let waiting = async { self.queue(Some(deadline)).await?.acquire(request, deadline).await };
-        waiting.await.map_err(about("acquire", request.key()))
+        let queue = self.queue(Some(deadline)).await.map_err(about("acquire", request.key()))?;
+        queue.acquire(request, deadline).await.map_err(about("acquire", request.key()))
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
@@ -60,13 +60,11 @@ impl LockBackend for RedisBackend {
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        let releasing = async {
-            let core = &self.queue(None).await?.core;
-            // An acquire of this id that had no answer may reach the server after this release. The
-            // server must then refuse it.
-            core.release(key, id, core.sent_ids.release_kind(id), Resend::UntilTimeout).await
-        };
-        releasing.await.map_err(about("release", key))
+        let core = &self.queue(None).await.map_err(about("release", key))?.core;
+        // An acquire of this id that had no answer may reach the server after this release. The
+        // server must then refuse it.
+        let kind = core.sent_ids.release_kind(id);
+        core.release(key, id, kind, Resend::UntilTimeout).await.map_err(about("release", key))
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
