@@ -8,7 +8,7 @@ use leasehold::{
 
 /// A call to a backend, with its arguments.
 #[derive(Clone, Debug)]
-pub(crate) enum Ask {
+pub(crate) enum Request {
     TryAcquire(AcquireRequest),
     Acquire { request: AcquireRequest, deadline: Timestamp },
     Extend(ExtendRequest),
@@ -24,24 +24,24 @@ pub(crate) enum Ask {
 
 macro_rules! answers {
     ($($name:ident($outcome:ty),)*) => {
-        /// What a backend answers to an [`Ask`], unless the call failed.
+        /// What a backend answers to a [`Request`], unless the call failed.
         #[derive(Clone, Debug)]
-        pub(crate) enum Answer {
+        pub(crate) enum Response {
             $($name($outcome),)*
         }
 
-        $(impl From<$outcome> for Answer {
+        $(impl From<$outcome> for Response {
             fn from(outcome: $outcome) -> Self {
                 Self::$name(outcome)
             }
         }
 
-        impl TryFrom<Answer> for $outcome {
+        impl TryFrom<Response> for $outcome {
             type Error = Error;
 
-            fn try_from(answer: Answer) -> Result<Self> {
+            fn try_from(answer: Response) -> Result<Self> {
                 match answer {
-                    Answer::$name(outcome) => Ok(outcome),
+                    Response::$name(outcome) => Ok(outcome),
                     other => Err(mismatched_answer(&other)),
                 }
             }
@@ -62,7 +62,7 @@ answers! {
     List(KeyPage),
 }
 
-fn mismatched_answer(answer: &Answer) -> Error {
+fn mismatched_answer(answer: &Response) -> Error {
     let message = format!("the answer belongs to another call: {answer:?}");
     Error::new(ErrorKind::Internal, leasehold::Effect::Unknown, message)
 }
@@ -72,9 +72,9 @@ pub(crate) fn unsupported() -> Error {
     Error::unsupported("the backend can't do this")
 }
 
-impl Ask {
+impl Request {
     /// Makes this call to `backend`.
-    pub(crate) async fn send_to<B: LockBackend + ?Sized>(&self, backend: &B) -> Result<Answer> {
+    pub(crate) async fn send_to<B: LockBackend + ?Sized>(&self, backend: &B) -> Result<Response> {
         Ok(match self {
             Self::TryAcquire(request) => backend.try_acquire(request).await?.into(),
             Self::Acquire { request, deadline } => {
@@ -106,7 +106,7 @@ impl Ask {
     }
 }
 
-/// Implements the traits of a backend by its `async fn call(&self, ask: Ask) -> Result<Answer>`.
+/// Implements the traits of a backend by its `async fn call(&self, ask: Request) -> Result<Response>`.
 macro_rules! backend_by_call {
     // A wrapper: its calls go through `call`, and everything else comes from the backend in its
     // field `inner`.
@@ -141,7 +141,7 @@ macro_rules! backend_by_call {
                     self.inner.voter()
                 }
 
-                // An `Ask` has no handover, and one past `call` would be missing from a history.
+                // A `Request` has no handover, and one past `call` would be missing from a history.
                 fn handover(&self) -> Option<&dyn HandoverBackend> {
                     None
                 }
@@ -173,7 +173,7 @@ macro_rules! backend_by_call {
                 Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, async_trait,
             };
 
-            use $crate::call::Ask;
+            use $crate::call::Request;
 
             #[async_trait]
             #[deny(clippy::missing_trait_methods)]
@@ -181,7 +181,7 @@ macro_rules! backend_by_call {
                 $($accessors)*
 
                 async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-                    self.call(Ask::TryAcquire(request.clone())).await?.try_into()
+                    self.call(Request::TryAcquire(request.clone())).await?.try_into()
                 }
 
                 async fn acquire(
@@ -189,24 +189,24 @@ macro_rules! backend_by_call {
                     request: &AcquireRequest,
                     deadline: Timestamp,
                 ) -> Result<Acquire> {
-                    self.call(Ask::Acquire { request: request.clone(), deadline }).await?.try_into()
+                    self.call(Request::Acquire { request: request.clone(), deadline }).await?.try_into()
                 }
 
                 async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
                     let lease = ExtendRequest { key: key.clone(), id, ttl };
-                    self.call(Ask::Extend(lease)).await?.try_into()
+                    self.call(Request::Extend(lease)).await?.try_into()
                 }
 
                 async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-                    self.call(Ask::Release { key: key.clone(), id }).await?.try_into()
+                    self.call(Request::Release { key: key.clone(), id }).await?.try_into()
                 }
 
                 async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-                    self.call(Ask::Inspect(key.clone())).await?.try_into()
+                    self.call(Request::Inspect(key.clone())).await?.try_into()
                 }
 
                 async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
-                    self.call(Ask::Summary(key.clone())).await?.try_into()
+                    self.call(Request::Summary(key.clone())).await?.try_into()
                 }
 
                 async fn check_health(&self) -> Result<leasehold::HealthReport> {
@@ -226,7 +226,7 @@ macro_rules! backend_by_call {
                     leases: &[ExtendRequest],
                     deadline: Timestamp,
                 ) -> Vec<Result<Extension>> {
-                    let ask = Ask::ExtendMany { leases: leases.to_vec(), deadline };
+                    let ask = Request::ExtendMany { leases: leases.to_vec(), deadline };
                     let answers = self.call(ask).await.and_then(TryInto::try_into);
                     answers.unwrap_or_else(|error| vec![Err(error); leases.len()])
                 }
@@ -236,11 +236,11 @@ macro_rules! backend_by_call {
             #[deny(clippy::missing_trait_methods)]
             impl $(<$inner: LockBackend $(+ ?$sized)?>)? AdminBackend for $backend {
                 async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
-                    self.call(Ask::Revoke(key.clone())).await?.try_into()
+                    self.call(Request::Revoke(key.clone())).await?.try_into()
                 }
 
                 async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
-                    self.call(Ask::List(request.clone())).await?.try_into()
+                    self.call(Request::List(request.clone())).await?.try_into()
                 }
 
                 $($watch_revocations)*
@@ -250,7 +250,7 @@ macro_rules! backend_by_call {
             #[deny(clippy::missing_trait_methods)]
             impl $(<$inner: LockBackend $(+ ?$sized)?>)? DowngradeBackend for $backend {
                 async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
-                    self.call(Ask::Downgrade { key: key.clone(), id }).await?.try_into()
+                    self.call(Request::Downgrade { key: key.clone(), id }).await?.try_into()
                 }
 
                 async fn keep_permits(
@@ -259,7 +259,7 @@ macro_rules! backend_by_call {
                     id: LeaseId,
                     permits: u32,
                 ) -> Result<Downgrade> {
-                    let ask = Ask::KeepPermits { key: key.clone(), id, permits };
+                    let ask = Request::KeepPermits { key: key.clone(), id, permits };
                     self.call(ask).await?.try_into()
                 }
             }

@@ -8,7 +8,7 @@ use std::{
 use leasehold::{Effect, Error, ErrorKind, LockBackend, Result};
 
 use super::program::Link;
-use crate::call::{Answer, Ask, backend_by_call};
+use crate::call::{Request, Response, backend_by_call};
 
 /// A connection to a backend that delays and loses requests and replies.
 ///
@@ -50,7 +50,7 @@ impl<B: LockBackend> Network<B> {
         mix(state) % bound.max(1)
     }
 
-    async fn call(&self, ask: Ask) -> Result<Answer> {
+    async fn call(&self, ask: Request) -> Result<Response> {
         self.message().await?;
         let answer = ask.send_to(&self.inner).await;
         self.message().await?;

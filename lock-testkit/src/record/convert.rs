@@ -9,7 +9,7 @@ use leasehold::{
 use smallvec::{SmallVec, smallvec};
 
 use crate::{
-    call::Answer,
+    call::Response,
     history::{self, Effect, LeaseRequest, LeaseView, Outcome},
 };
 
@@ -72,30 +72,31 @@ fn seen(state: &KeyState) -> Outcome {
 
 /// The outcomes that record an answer in a history: one for each lease of a batch, none for a
 /// summary or a listing, else one.
-pub(super) fn outcomes(answer: &Result<Answer>) -> SmallVec<[Outcome; 1]> {
+pub(super) fn outcomes(answer: &Result<Response>) -> SmallVec<[Outcome; 1]> {
     smallvec![match answer {
         Err(error) => failed(error),
-        Ok(Answer::TryAcquire(TryAcquire::Granted(grant)))
-        | Ok(Answer::Acquire(Acquire::Granted(grant))) => granted(grant),
-        Ok(Answer::TryAcquire(TryAcquire::Held(held))) => {
+        Ok(Response::TryAcquire(TryAcquire::Granted(grant)))
+        | Ok(Response::Acquire(Acquire::Granted(grant))) => granted(grant),
+        Ok(Response::TryAcquire(TryAcquire::Held(held))) => {
             Outcome::Held { reason: reason(held.reason) }
         }
-        Ok(Answer::Acquire(Acquire::TimedOut(held))) => match held.reason {
+        Ok(Response::Acquire(Acquire::TimedOut(held))) => match held.reason {
             ContentionReason::Quarantine => Outcome::Quarantined,
             _ => Outcome::TimedOut,
         },
-        Ok(Answer::Extend(Extension::Extended)) => Outcome::Extended,
-        Ok(Answer::Extend(Extension::Lost) | Answer::Downgrade(Downgrade::Lost)) => Outcome::Lost,
-        Ok(Answer::ExtendMany(each)) => {
-            let one = |extension: &Result<_>| outcomes(&extension.clone().map(Answer::Extend));
+        Ok(Response::Extend(Extension::Extended)) => Outcome::Extended,
+        Ok(Response::Extend(Extension::Lost) | Response::Downgrade(Downgrade::Lost)) =>
+            Outcome::Lost,
+        Ok(Response::ExtendMany(each)) => {
+            let one = |extension: &Result<_>| outcomes(&extension.clone().map(Response::Extend));
             return each.iter().flat_map(one).collect();
         }
-        Ok(Answer::Downgrade(Downgrade::Downgraded)) => Outcome::Downgraded,
-        Ok(Answer::Release(Release::Released)) => Outcome::Released,
-        Ok(Answer::Release(Release::NotHeld)) => Outcome::NotHeld,
-        Ok(Answer::Inspect(state)) => seen(state),
-        Ok(Answer::Revoke(revoked)) => Outcome::Revoked { leases: revoked.leases },
+        Ok(Response::Downgrade(Downgrade::Downgraded)) => Outcome::Downgraded,
+        Ok(Response::Release(Release::Released)) => Outcome::Released,
+        Ok(Response::Release(Release::NotHeld)) => Outcome::NotHeld,
+        Ok(Response::Inspect(state)) => seen(state),
+        Ok(Response::Revoke(revoked)) => Outcome::Revoked { leases: revoked.leases },
         // A history has no operation for either.
-        Ok(Answer::Summary(_) | Answer::List(_)) => return SmallVec::new(),
+        Ok(Response::Summary(_) | Response::List(_)) => return SmallVec::new(),
     }]
 }

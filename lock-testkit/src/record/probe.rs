@@ -5,7 +5,7 @@ use std::{future::poll_fn, pin::pin};
 use leasehold::{Capability, LockBackend, Result};
 
 use super::Recording;
-use crate::call::{Answer, Ask, backend_by_call};
+use crate::call::{Request, Response, backend_by_call};
 
 /// Wraps a backend of this process and notes in a [`Recording`] when a waiting
 /// acquire is certainly in the queue: when the backend's own future has been polled and waits.
@@ -26,9 +26,9 @@ impl<B: LockBackend> QueueProbe<B> {
         Self { inner, recording }
     }
 
-    async fn call(&self, ask: Ask) -> Result<Answer> {
+    async fn call(&self, ask: Request) -> Result<Response> {
         let mut unnoted = match &ask {
-            Ask::Acquire { request, .. } if request.keys().len() == 1 => {
+            Request::Acquire { request, .. } if request.keys().len() == 1 => {
                 self.capabilities().has(Capability::Queue).then_some(request.id())
             }
             _ => None,

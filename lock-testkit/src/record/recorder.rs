@@ -7,7 +7,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{Recording, convert, pending::Pending, probe::QueueProbe};
 use crate::{
-    call::{Answer, Ask, backend_by_call, unsupported},
+    call::{Request, Response, backend_by_call, unsupported},
     history::{Call, History},
 };
 
@@ -81,13 +81,13 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
         Arc::clone(&self.inner)
     }
 
-    async fn call(&self, ask: Ask) -> Result<Answer> {
+    async fn call(&self, ask: Request) -> Result<Response> {
         match &ask {
             // A history has no operation for this, and could not explain the permits that are free
             // afterwards.
-            Ask::KeepPermits { .. } => return Err(unsupported()),
+            Request::KeepPermits { .. } => return Err(unsupported()),
             // A history has no operation for a summary, so this inspects the whole state instead.
-            Ask::Summary(key) => return Ok(KeySummary::from(&self.inspect(key).await?).into()),
+            Request::Summary(key) => return Ok(KeySummary::from(&self.inspect(key).await?).into()),
             _ => {}
         }
         let calls = self.begin(&ask);
@@ -99,7 +99,7 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
     }
 
     /// Opens an operation in the history: one for each lease of a batch, and none for a listing.
-    fn begin(&self, ask: &Ask) -> SmallVec<[Pending<'_>; 1]> {
+    fn begin(&self, ask: &Request) -> SmallVec<[Pending<'_>; 1]> {
         let name = |id| self.recording.name(&self.client, id);
         let extend = |lease: &ExtendRequest| Call::Extend {
             lease: name(lease.id),
@@ -107,7 +107,7 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
             ttl_ns: convert::nanos(lease.ttl.get()),
         };
         let waiting_id = match ask {
-            Ask::Acquire { request, .. } => Some(request.id()),
+            Request::Acquire { request, .. } => Some(request.id()),
             _ => None,
         };
         let open = |call| {
@@ -115,10 +115,10 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
             Pending::new(&self.recording, op, waiting_id)
         };
         let call = match ask {
-            Ask::TryAcquire(request) => {
+            Request::TryAcquire(request) => {
                 Call::TryAcquire(convert::request(name(request.id()), request))
             }
-            Ask::Acquire { request, deadline } => {
+            Request::Acquire { request, deadline } => {
                 // The recording's clock may differ from the backend's.
                 let now = self.recording.clock();
                 let deadline_ns = (now + deadline.since(self.runtime().now())).as_nanos();
@@ -127,17 +127,21 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
                     deadline_ns,
                 }
             }
-            Ask::Extend(lease) => extend(lease),
-            Ask::ExtendMany { leases, .. } => {
+            Request::Extend(lease) => extend(lease),
+            Request::ExtendMany { leases, .. } => {
                 return leases.iter().map(|lease| open(extend(lease))).collect();
             }
-            Ask::Downgrade { key, id } => {
+            Request::Downgrade { key, id } => {
                 Call::Downgrade { lease: name(*id), key: convert::key(key) }
             }
-            Ask::Release { key, id } => Call::Release { lease: name(*id), key: convert::key(key) },
-            Ask::Inspect(key) => Call::Inspect { key: convert::key(key) },
-            Ask::Revoke(key) => Call::Revoke { key: convert::key(key) },
-            Ask::KeepPermits { .. } | Ask::Summary(_) | Ask::List(_) => return SmallVec::new(),
+            Request::Release { key, id } => {
+                Call::Release { lease: name(*id), key: convert::key(key) }
+            }
+            Request::Inspect(key) => Call::Inspect { key: convert::key(key) },
+            Request::Revoke(key) => Call::Revoke { key: convert::key(key) },
+            Request::KeepPermits { .. } | Request::Summary(_) | Request::List(_) => {
+                return SmallVec::new();
+            }
         };
         smallvec![open(call)]
     }

@@ -8,7 +8,7 @@ use leasehold::{
 };
 
 use super::{clock::LocalClock, message::Reply, world::World};
-use crate::call::{Answer, Ask, backend_by_call};
+use crate::call::{Request, Response, backend_by_call};
 
 /// A client's connection to the lock server.
 ///
@@ -32,10 +32,10 @@ pub(super) struct SimBackend {
 const DRIFT_PPM: u32 = 10_000;
 
 impl SimBackend {
-    async fn call(&self, ask: Ask) -> Result<Answer> {
+    async fn call(&self, ask: Request) -> Result<Response> {
         let sent = self.clock.now();
         let within = match &ask {
-            Ask::Acquire { deadline, .. } => deadline.since(sent),
+            Request::Acquire { deadline, .. } => deadline.since(sent),
             _ => Duration::ZERO,
         };
         let timeout = within.saturating_add(self.world.settings.op_timeout());
@@ -52,19 +52,19 @@ impl SimBackend {
         if let Some(request) = ask.acquire_request() {
             let granted = matches!(
                 answer,
-                Ok(Answer::TryAcquire(TryAcquire::Granted(_))
-                    | Answer::Acquire(Acquire::Granted(_)))
+                Ok(Response::TryAcquire(TryAcquire::Granted(_))
+                    | Response::Acquire(Acquire::Granted(_)))
             );
             self.world.state().wait_ends(request.id(), granted, self.world.now());
         }
         let mut answer = answer?;
         match (&ask, &mut answer) {
-            (Ask::TryAcquire(request), Answer::TryAcquire(TryAcquire::Granted(grant)))
-            | (Ask::Acquire { request, .. }, Answer::Acquire(Acquire::Granted(grant))) => {
+            (Request::TryAcquire(request), Response::TryAcquire(TryAcquire::Granted(grant)))
+            | (Request::Acquire { request, .. }, Response::Acquire(Acquire::Granted(grant))) => {
                 *grant = dated(*grant, sent, came);
                 self.believe(request.id(), grant.since + grant.ttl.get());
             }
-            (Ask::Extend(lease), Answer::Extend(Extension::Extended)) => {
+            (Request::Extend(lease), Response::Extend(Extension::Extended)) => {
                 self.believe(lease.id, sent + lease.ttl.get());
             }
             _ => {}

@@ -5,9 +5,9 @@ use leasehold::{
 };
 
 use super::plan::Operation;
-use crate::call::{Answer, Ask};
+use crate::call::{Request, Response};
 
-impl Ask {
+impl Request {
     pub(super) const fn operation(&self) -> Operation {
         match self {
             Self::TryAcquire(_) | Self::Acquire { .. } => Operation::Acquire,
@@ -59,7 +59,7 @@ impl Ask {
 /// A reply to a client, with what the client needs to date a grant on its own clock.
 #[derive(Debug)]
 pub(super) struct Reply {
-    pub(super) answer: Result<Answer>,
+    pub(super) answer: Result<Response>,
     /// When the request reached the server, on the server's clock.
     pub(super) came: Timestamp,
 }
@@ -68,8 +68,8 @@ impl Reply {
     pub(super) const fn grant(&self) -> Option<&Grant> {
         match &self.answer {
             Ok(
-                Answer::TryAcquire(TryAcquire::Granted(grant))
-                | Answer::Acquire(Acquire::Granted(grant)),
+                Response::TryAcquire(TryAcquire::Granted(grant))
+                | Response::Acquire(Acquire::Granted(grant)),
             ) => Some(grant),
             _ => None,
         }

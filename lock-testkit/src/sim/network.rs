@@ -14,7 +14,7 @@ use super::{
     way::Way,
     world::{Event, GrantNote, Letter, Open, State, World},
 };
-use crate::call::Ask;
+use crate::call::Request;
 
 impl World {
     /// Sends a request of a client; `within` is how long the client waits for a key.
@@ -22,7 +22,7 @@ impl World {
         self: &Arc<Self>,
         client: u32,
         life: u32,
-        ask: Ask,
+        ask: Request,
         within: Duration,
     ) -> Call {
         let mut state = self.state();
@@ -39,7 +39,7 @@ impl World {
         let now = self.now();
         state.trace.add(now.as_nanos(), Step::Sends { client, call: number, operation });
         let ends = match &ask {
-            Ask::Release { id, .. } => Some(*id),
+            Request::Release { id, .. } => Some(*id),
             _ => None,
         };
         if let Some(request) = ask.acquire_request() {
@@ -65,7 +65,12 @@ impl World {
 
     /// Carries out the faults that wait for this request. Returns the changes to the request, and
     /// those to its reply.
-    fn strike_call(&self, state: &mut State, client: u32, ask: &Ask) -> (Vec<Change>, Vec<Change>) {
+    fn strike_call(
+        &self,
+        state: &mut State,
+        client: u32,
+        ask: &Request,
+    ) -> (Vec<Change>, Vec<Change>) {
         let changes = self.occur(state, Occasion::Message(ask.operation()), client);
         let (mut there, mut back) = (Vec::new(), Vec::new());
         for (leg, change) in changes {

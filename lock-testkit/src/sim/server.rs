@@ -15,7 +15,7 @@ use leasehold::{
 use leasehold_memory::MemoryBackend;
 
 use crate::{
-    call::{Answer, Ask},
+    call::{Request, Response},
     history::History,
     record::{QueueProbe, Recorder, Recording},
 };
@@ -165,9 +165,9 @@ impl Server {
     pub(super) fn handle(
         &self,
         client: usize,
-        ask: Ask,
+        ask: Request,
         within: Duration,
-    ) -> BoxFuture<'static, Result<Answer>> {
+    ) -> BoxFuture<'static, Result<Response>> {
         let mut state = self.state();
         for key in ask.keys() {
             if !state.keys.contains(key) {
@@ -274,16 +274,16 @@ fn backends(made: &Made, recording: &Recording, clients: usize) -> Vec<Arc<dyn L
 
 async fn answer(
     backend: Arc<dyn LockBackend>,
-    mut ask: Ask,
+    mut ask: Request,
     within: Duration,
     closed_until: Timestamp,
-) -> Result<Answer> {
+) -> Result<Response> {
     let now = backend.runtime().now();
     match &mut ask {
-        Ask::TryAcquire(_) if now < closed_until => {
+        Request::TryAcquire(_) if now < closed_until => {
             return Ok(TryAcquire::Held(quarantined(now, closed_until)).into());
         }
-        Ask::Acquire { deadline, .. } => {
+        Request::Acquire { deadline, .. } => {
             *deadline = now + within;
             if now < closed_until {
                 backend.runtime().sleep_until(closed_until.min(*deadline)).await;
@@ -293,7 +293,7 @@ async fn answer(
                 return Ok(Acquire::TimedOut(quarantined(now, closed_until)).into());
             }
         }
-        Ask::ExtendMany { deadline, .. } => *deadline = Timestamp::MAX,
+        Request::ExtendMany { deadline, .. } => *deadline = Timestamp::MAX,
         _ => {}
     }
     ask.send_to(&*backend).await

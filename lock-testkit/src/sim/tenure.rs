@@ -8,7 +8,7 @@ use super::{
     trace::{Ended, KeyList, Step},
     world::{Letter, State, World},
 };
-use crate::call::{Answer, Ask};
+use crate::call::{Request, Response};
 
 impl State {
     /// Updates the leases after the server's answer to a request.
@@ -17,14 +17,14 @@ impl State {
             self.granted(letter, request, grant, now);
         }
         match (&letter.ask, &reply.answer) {
-            (Ask::Extend(lease), _) => self.extended(lease.id, lease.ttl, now),
-            (Ask::ExtendMany { leases, .. }, _) => {
+            (Request::Extend(lease), _) => self.extended(lease.id, lease.ttl, now),
+            (Request::ExtendMany { leases, .. }, _) => {
                 leases.iter().for_each(|lease| self.extended(lease.id, lease.ttl, now));
             }
-            (Ask::Release { id, .. }, Ok(Answer::Release(Release::Released))) => {
+            (Request::Release { id, .. }, Ok(Response::Release(Release::Released))) => {
                 self.end_leases(now, Ended::Released, |its, _| its == *id);
             }
-            (Ask::Revoke(key), Ok(Answer::Revoke(_))) => {
+            (Request::Revoke(key), Ok(Response::Revoke(_))) => {
                 self.end_leases(now, Ended::Revoked, |_, tenure| tenure.keys.contains(key));
             }
             _ => {}

@@ -24,7 +24,7 @@ use super::{
     settings::Settings,
     trace::{Step, Trace},
 };
-use crate::{call::Ask, execute::Incoming};
+use crate::{call::Request, execute::Incoming};
 
 /// What the driver, the nodes and the network share. The mutex of the state is never locked while
 /// the user's code runs.
@@ -117,7 +117,7 @@ pub(super) struct Letter {
     pub(super) client: u32,
     /// How often the client had crashed when it sent the request.
     pub(super) life: u32,
-    pub(super) ask: Ask,
+    pub(super) ask: Request,
     /// How long the caller waits for a key. The server computes the deadline on its own clock.
     pub(super) within: Duration,
     /// How faults will change the reply.

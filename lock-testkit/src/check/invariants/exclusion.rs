@@ -1,6 +1,6 @@
 //! G1: two leases that exclude each other are never live on a key together.
 
-use super::facts::{Facts, Session};
+use super::facts::{Facts, GrantedLease};
 use super::{Broken, Guarantee, Invariant};
 use crate::history::Mode;
 
@@ -12,48 +12,48 @@ pub(super) const INVARIANT: Invariant = Invariant {
 };
 
 fn find(facts: &Facts<'_>) -> Vec<Broken> {
-    facts.sessions.values().flat_map(|sessions| on_key(sessions)).collect()
+    facts.granted_leases.values().flat_map(|granted_leases| on_key(granted_leases)).collect()
 }
 
-fn on_key(sessions: &[Session<'_>]) -> Vec<Broken> {
-    let certain = |session: &&Session<'_>| session.since.1 < session.taken_until;
-    let mut starts: Vec<&Session<'_>> = sessions.iter().filter(certain).collect();
-    starts.sort_by_key(|session| session.since);
-    let mut live: Vec<&Session<'_>> = Vec::new();
+fn on_key(granted_leases: &[GrantedLease<'_>]) -> Vec<Broken> {
+    let certain = |granted: &&GrantedLease<'_>| granted.since.1 < granted.taken_until;
+    let mut starts: Vec<&GrantedLease<'_>> = granted_leases.iter().filter(certain).collect();
+    starts.sort_by_key(|granted| granted.since);
+    let mut live: Vec<&GrantedLease<'_>> = Vec::new();
     let mut broken = Vec::new();
-    for session in starts {
-        live.retain(|other| other.taken_until > session.since.1 && other.lease != session.lease);
-        let excludes = |other: &&&Session<'_>| {
-            session.request.mode == Mode::Exclusive || other.request.mode == Mode::Exclusive
+    for granted in starts {
+        live.retain(|other| other.taken_until > granted.since.1 && other.lease != granted.lease);
+        let excludes = |other: &&&GrantedLease<'_>| {
+            granted.request.mode == Mode::Exclusive || other.request.mode == Mode::Exclusive
         };
         if let Some(other) = live.iter().find(excludes) {
-            broken.push(told("mutual exclusion", session, &[other]));
-        } else if permits(&live, session) > limit(&live, session) {
-            broken.push(told("permit limit", session, &live));
+            broken.push(told("mutual exclusion", granted, &[other]));
+        } else if permits(&live, granted) > limit(&live, granted) {
+            broken.push(told("permit limit", granted, &live));
         }
-        live.push(session);
+        live.push(granted);
     }
     broken
 }
 
-fn permits(live: &[&Session<'_>], session: &Session<'_>) -> u64 {
-    live.iter().chain([&session]).map(|session| u64::from(session.request.permits)).sum()
+fn permits(live: &[&GrantedLease<'_>], granted: &GrantedLease<'_>) -> u64 {
+    live.iter().chain([&granted]).map(|granted| u64::from(granted.request.permits)).sum()
 }
 
-fn limit(live: &[&Session<'_>], session: &Session<'_>) -> u64 {
-    let limit = |session: &&&Session<'_>| match session.request.mode {
+fn limit(live: &[&GrantedLease<'_>], granted: &GrantedLease<'_>) -> u64 {
+    let limit = |granted: &&&GrantedLease<'_>| match granted.request.mode {
         Mode::Exclusive => None,
         Mode::Shared { limit } => limit.map(u64::from),
     };
-    live.iter().chain([&session]).filter_map(|session| limit(&session)).min().unwrap_or(u64::MAX)
+    live.iter().chain([&granted]).filter_map(|granted| limit(&granted)).min().unwrap_or(u64::MAX)
 }
 
-fn told(what: &str, session: &Session<'_>, others: &[&Session<'_>]) -> Broken {
-    let until = others.iter().chain([&session]).map(|session| session.taken_until).min();
-    let until = until.unwrap_or(session.taken_until);
-    let name = |session: &&Session<'_>| format!("{} (token {})", session.lease, session.token);
-    let names: Vec<String> = others.iter().chain([&session]).map(name).collect();
-    let (key, from) = (session.key, session.since.1);
+fn told(what: &str, granted: &GrantedLease<'_>, others: &[&GrantedLease<'_>]) -> Broken {
+    let until = others.iter().chain([&granted]).map(|granted| granted.taken_until).min();
+    let until = until.unwrap_or(granted.taken_until);
+    let name = |granted: &&GrantedLease<'_>| format!("{} (token {})", granted.lease, granted.token);
+    let names: Vec<String> = others.iter().chain([&granted]).map(name).collect();
+    let (key, from) = (granted.key, granted.since.1);
     let names = names.join(" and ");
     Broken {
         guarantee: Guarantee::G1,
@@ -61,6 +61,6 @@ fn told(what: &str, session: &Session<'_>, others: &[&Session<'_>]) -> Broken {
             "{what}: {names} certainly held {key:?} together in [{from} ns, {until} ns)"
         ),
         key: key.to_string(),
-        operations: others.iter().chain([&session]).map(|session| session.grant.id).collect(),
+        operations: others.iter().chain([&granted]).map(|granted| granted.grant.id).collect(),
     }
 }

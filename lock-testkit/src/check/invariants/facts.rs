@@ -13,7 +13,7 @@ pub(super) const NEVER: u64 = u64::MAX;
 
 /// A lease that was certainly granted on a key, under one token.
 #[derive(Debug)]
-pub(super) struct Session<'a> {
+pub(super) struct GrantedLease<'a> {
     pub(super) key: &'a Arc<str>,
     pub(super) lease: &'a Arc<str>,
     pub(super) token: u64,
@@ -53,7 +53,7 @@ pub(super) struct Facts<'a> {
     pub(super) options: &'a Options,
     pub(super) bounds: Bounds,
     /// Certain grants by key, in order of token.
-    pub(super) sessions: BTreeMap<&'a Arc<str>, Vec<Session<'a>>>,
+    pub(super) granted_leases: BTreeMap<&'a Arc<str>, Vec<GrantedLease<'a>>>,
     /// When a key may be taken, by key, sorted by start.
     pub(super) taken: BTreeMap<&'a Arc<str>, Vec<Stretch>>,
     /// The operations that name a lease on a key.
@@ -70,7 +70,7 @@ impl<'a> Facts<'a> {
             history,
             options,
             bounds,
-            sessions: BTreeMap::new(),
+            granted_leases: BTreeMap::new(),
             taken: BTreeMap::new(),
             by_lease: BTreeMap::new(),
             revokes: BTreeMap::new(),
@@ -83,8 +83,8 @@ impl<'a> Facts<'a> {
         for (key, lease) in names {
             facts.add_sessions(key, lease);
         }
-        for sessions in facts.sessions.values_mut() {
-            sessions.sort_by_key(|session| session.token);
+        for granted_leases in facts.granted_leases.values_mut() {
+            granted_leases.sort_by_key(|granted| granted.token);
         }
         for taken in facts.taken.values_mut() {
             taken.sort_by_key(|stretch| stretch.from);
@@ -155,13 +155,13 @@ impl<'a> Facts<'a> {
         let unseen = ops.iter().any(|op| op.call.request().is_some() && unseen(op));
         let alone = by_token.len() == 1 && !unseen;
         for (token, grants) in by_token {
-            let Some(session) = self.session(key, lease, token, &grants, &ops, alone) else {
+            let Some(granted) = self.granted(key, lease, token, &grants, &ops, alone) else {
                 continue;
             };
-            let (from, until) = (session.possible_from, session.possible_until);
-            let (op, token) = (session.grant.id, Some(session.token));
+            let (from, until) = (granted.possible_from, granted.possible_until);
+            let (op, token) = (granted.grant.id, Some(granted.token));
             self.taken.entry(key).or_default().push(Stretch { from, until, op, token });
-            self.sessions.entry(key).or_default().push(session);
+            self.granted_leases.entry(key).or_default().push(granted);
         }
     }
 
@@ -193,7 +193,7 @@ impl<'a> Facts<'a> {
 
     /// What the answers prove about the lease with this token. `alone`: whether its id can't have
     /// had any other lease on the key.
-    fn session(
+    fn granted(
         &self,
         key: &'a Arc<str>,
         lease: &'a Arc<str>,
@@ -201,7 +201,7 @@ impl<'a> Facts<'a> {
         grants: &[&'a Operation],
         ops: &[&'a Operation],
         alone: bool,
-    ) -> Option<Session<'a>> {
+    ) -> Option<GrantedLease<'a>> {
         let grant = *grants.first()?;
         let request = grant.call.request()?;
         let acquires = ops.iter().filter(|op| op.call.request().is_some()).count();
@@ -246,7 +246,7 @@ impl<'a> Facts<'a> {
         let taken_until = taken_until.max(certain_until);
         let possible_until = self.possible_until(latest, request, since.1, ops, alone);
         let asked = ops.iter().filter(|op| may_grant(op)).map(|op| op.invoked).min()?;
-        Some(Session {
+        Some(GrantedLease {
             key,
             lease,
             token,

@@ -1,6 +1,6 @@
 //! G2: tokens of a key are unique and grow in grant order.
 
-use super::facts::{Facts, Session};
+use super::facts::{Facts, GrantedLease};
 use super::{Broken, Guarantee, Invariant};
 
 pub(super) const INVARIANT: Invariant = Invariant {
@@ -11,33 +11,33 @@ pub(super) const INVARIANT: Invariant = Invariant {
 };
 
 fn find(facts: &Facts<'_>) -> Vec<Broken> {
-    facts.sessions.values().flat_map(|sessions| on_key(sessions)).collect()
+    facts.granted_leases.values().flat_map(|granted_leases| on_key(granted_leases)).collect()
 }
 
 /// Finds tokens that were granted twice, and leases that were asked for after the grant of a
-/// greater token was answered. Expects the sessions in order of token.
-fn on_key(sessions: &[Session<'_>]) -> Vec<Broken> {
+/// greater token was answered. Expects the leases in order of token.
+fn on_key(granted_leases: &[GrantedLease<'_>]) -> Vec<Broken> {
     let mut broken = Vec::new();
-    for pair in sessions.windows(2).filter(|pair| pair[0].token == pair[1].token) {
+    for pair in granted_leases.windows(2).filter(|pair| pair[0].token == pair[1].token) {
         broken.push(told("one token for two leases", &pair[0], &pair[1]));
     }
-    let mut earliest: Option<&Session<'_>> = None;
-    for session in sessions.iter().rev() {
+    let mut earliest: Option<&GrantedLease<'_>> = None;
+    for granted in granted_leases.iter().rev() {
         if let Some(later) = earliest
-            && later.token > session.token
-            && later.since.0 < session.asked
+            && later.token > granted.token
+            && later.since.0 < granted.asked
         {
-            broken.push(told("a token that does not grow", later, session));
+            broken.push(told("a token that does not grow", later, granted));
         }
-        if earliest.is_none_or(|other| session.since.0 < other.since.0) {
-            earliest = Some(session);
+        if earliest.is_none_or(|other| granted.since.0 < other.since.0) {
+            earliest = Some(granted);
         }
     }
     broken
 }
 
-fn told(what: &str, first: &Session<'_>, second: &Session<'_>) -> Broken {
-    let name = |session: &Session<'_>| format!("{} got {}", session.lease, session.token);
+fn told(what: &str, first: &GrantedLease<'_>, second: &GrantedLease<'_>) -> Broken {
+    let name = |granted: &GrantedLease<'_>| format!("{} got {}", granted.lease, granted.token);
     let (key, first_name, second_name) = (first.key, name(first), name(second));
     Broken {
         guarantee: Guarantee::G2,

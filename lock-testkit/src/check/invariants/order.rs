@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::facts::{Facts, Session, timed_out};
+use super::facts::{Facts, GrantedLease, timed_out};
 use super::{Broken, Guarantee, Invariant};
 use crate::history::{Call, Mode, Operation, Stamp};
 
@@ -18,9 +18,10 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
     if !facts.options.policy.fifo {
         return Vec::new();
     }
-    let sessions = facts.sessions.iter();
-    let mut broken: Vec<Broken> =
-        sessions.flat_map(|(key, sessions)| barging(facts, key, sessions)).collect();
+    let granted_leases = facts.granted_leases.iter();
+    let mut broken: Vec<Broken> = granted_leases
+        .flat_map(|(key, granted_leases)| barging(facts, key, granted_leases))
+        .collect();
     // Only under exact time does a waiter certainly keep its place.
     if facts.options.slack.is_exact() {
         broken.extend(passed_over(facts));
@@ -29,19 +30,19 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
 }
 
 /// Finds grants that came too early: they were asked for when a waiter that got a greater token was
-/// already in the queue. Expects the sessions in order of token.
-fn barging(facts: &Facts<'_>, key: &Arc<str>, sessions: &[Session<'_>]) -> Vec<Broken> {
+/// already in the queue. Expects the leases in order of token.
+fn barging(facts: &Facts<'_>, key: &Arc<str>, granted_leases: &[GrantedLease<'_>]) -> Vec<Broken> {
     let mut broken = Vec::new();
     let mut waiting: Option<(Stamp, &Operation)> = None;
-    for session in sessions.iter().rev() {
-        let op = session.grant;
+    for granted in granted_leases.iter().rev() {
+        let op = granted.grant;
         if let Some((enqueued, other)) = waiting
-            && enqueued.index < session.asked
-            && other.returned_at().is_some_and(|at| at.index > session.asked)
+            && enqueued.index < granted.asked
+            && other.returned_at().is_some_and(|at| at.index > granted.asked)
         {
             broken.push(overtaken(key, other, op));
         }
-        let alone = facts.of(key, session.lease).iter().filter(|op| op.call.request().is_some());
+        let alone = facts.of(key, granted.lease).iter().filter(|op| op.call.request().is_some());
         let keeps_its_place = alone.count() == 1 && !facts.may_queue_again(op);
         let enqueued = op.enqueued.filter(|_| keeps_its_place);
         if let Some(stamp) = enqueued
@@ -55,7 +56,10 @@ fn barging(facts: &Facts<'_>, key: &Arc<str>, sessions: &[Session<'_>]) -> Vec<B
 
 /// Waiters that timed out although a request that was made later was granted while they waited.
 fn passed_over(facts: &Facts<'_>) -> Vec<Broken> {
-    let served = facts.sessions.iter().map(|(key, sessions)| (*key, Served::new(sessions)));
+    let served = facts
+        .granted_leases
+        .iter()
+        .map(|(key, granted_leases)| (*key, Served::new(granted_leases)));
     let served: BTreeMap<&Arc<str>, Served<'_>> = served.collect();
     let mut broken = Vec::new();
     for ((key, _), ops) in &facts.by_lease {
@@ -77,9 +81,9 @@ fn passed_over(facts: &Facts<'_>) -> Vec<Broken> {
             let other = other.call.request().map(|request| request.mode);
             request.mode != Mode::Exclusive && other.is_some_and(|mode| mode != Mode::Exclusive)
         };
-        let first = first.filter(|session| session.since.1 < until && !beside(session.grant));
-        if let Some(session) = first {
-            broken.push(overtaken(key, op, session.grant));
+        let first = first.filter(|granted| granted.since.1 < until && !beside(granted.grant));
+        if let Some(granted) = first {
+            broken.push(overtaken(key, op, granted.grant));
         }
     }
     broken
@@ -87,11 +91,12 @@ fn passed_over(facts: &Facts<'_>) -> Vec<Broken> {
 
 /// The grants of a key in the order in which they were asked for. Each place has the event of the
 /// request, and the grant that was answered first among this one and all after it.
-struct Served<'a>(Vec<(usize, &'a Session<'a>)>);
+struct Served<'a>(Vec<(usize, &'a GrantedLease<'a>)>);
 
 impl<'a> Served<'a> {
-    fn new(sessions: &'a [Session<'a>]) -> Self {
-        let mut served: Vec<_> = sessions.iter().map(|session| (session.asked, session)).collect();
+    fn new(granted_leases: &'a [GrantedLease<'a>]) -> Self {
+        let mut served: Vec<_> =
+            granted_leases.iter().map(|granted| (granted.asked, granted)).collect();
         served.sort_by_key(|(asked, _)| *asked);
         for place in (1..served.len()).rev() {
             if served[place].1.since < served[place - 1].1.since {
@@ -101,9 +106,9 @@ impl<'a> Served<'a> {
         Self(served)
     }
 
-    fn first_asked_after(&self, stamp: Stamp) -> Option<&'a Session<'a>> {
+    fn first_asked_after(&self, stamp: Stamp) -> Option<&'a GrantedLease<'a>> {
         let place = self.0.partition_point(|(asked, _)| *asked < stamp.index);
-        self.0.get(place).map(|(_, session)| *session)
+        self.0.get(place).map(|(_, granted)| *granted)
     }
 }
 

@@ -79,18 +79,18 @@ fn stale_reading(facts: &Facts<'_>, op: &Operation) -> Option<Broken> {
         return None;
     };
     let key = op.call.keys().first()?;
-    let sessions = facts.sessions.get(key)?;
+    let granted_leases = facts.granted_leases.get(key)?;
     for view in leases {
-        let place = sessions.partition_point(|session| session.token < view.token);
-        let session = sessions.get(place).filter(|session| session.token == view.token)?;
-        let until = session.possible_until;
+        let place = granted_leases.partition_point(|granted| granted.token < view.token);
+        let granted = granted_leases.get(place).filter(|granted| granted.token == view.token)?;
+        let until = granted.possible_until;
         if op.invoked.at_ns >= until {
-            let lease = session.lease;
+            let lease = granted.lease;
             return Some(Broken {
                 guarantee: Guarantee::G5,
                 sentence: format!("stale reading: {lease} on {key:?} had ended by {until} ns"),
                 key: key.to_string(),
-                operations: vec![session.grant.id, op.id],
+                operations: vec![granted.grant.id, op.id],
             });
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::facts::{Facts, Session, may_grant};
+use super::facts::{Facts, GrantedLease, may_grant};
 use super::{Broken, Guarantee, Invariant};
 use crate::history::{Operation, Outcome};
 
@@ -15,11 +15,11 @@ pub(super) const INVARIANT: Invariant = Invariant {
 
 fn find(facts: &Facts<'_>) -> Vec<Broken> {
     let mut broken = Vec::new();
-    let mut latest: BTreeMap<(&Arc<str>, &Arc<str>), &Session<'_>> = BTreeMap::new();
-    for session in facts.sessions.values().flatten() {
-        let last = latest.entry((session.key, session.lease)).or_insert(session);
-        if session.possible_until >= last.possible_until {
-            *last = session;
+    let mut latest: BTreeMap<(&Arc<str>, &Arc<str>), &GrantedLease<'_>> = BTreeMap::new();
+    for granted in facts.granted_leases.values().flatten() {
+        let last = latest.entry((granted.key, granted.lease)).or_insert(granted);
+        if granted.possible_until >= last.possible_until {
+            *last = granted;
         }
     }
     for ((key, lease), ops) in &facts.by_lease {
@@ -34,13 +34,13 @@ fn find(facts: &Facts<'_>) -> Vec<Broken> {
             let unseen =
                 ops.iter().any(|other| other.is_unknown() || super::facts::timed_out(other));
             let ended = |until: u64| op.invoked.at_ns >= until;
-            if let (false, Some(session)) = (unseen, latest.get(&(*key, *lease)))
-                && ended(session.possible_until)
+            if let (false, Some(granted)) = (unseen, latest.get(&(*key, *lease)))
+                && ended(granted.possible_until)
             {
-                let until = session.possible_until;
+                let until = granted.possible_until;
                 let sentence =
                     format!("late {}: {lease} on {key:?} had ended by {until} ns", op.call.name());
-                broken.push(told(sentence, key, vec![session.grant.id, op.id]));
+                broken.push(told(sentence, key, vec![granted.grant.id, op.id]));
             }
         }
     }

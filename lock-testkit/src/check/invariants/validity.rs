@@ -1,6 +1,6 @@
 //! G3: a lease is not lost while it certainly lives.
 
-use super::facts::{Facts, Session};
+use super::facts::{Facts, GrantedLease};
 use super::{Broken, Guarantee, Invariant};
 use crate::history::{Operation, Outcome};
 
@@ -13,40 +13,40 @@ pub(super) const INVARIANT: Invariant = Invariant {
 
 fn find(facts: &Facts<'_>) -> Vec<Broken> {
     let mut broken = Vec::new();
-    for session in facts.sessions.values().flatten() {
+    for granted in facts.granted_leases.values().flatten() {
         let lost = |op: &&&Operation| {
-            matches!(op.outcome(), Some(Outcome::Lost | Outcome::NotHeld)) && inside(session, op)
+            matches!(op.outcome(), Some(Outcome::Lost | Outcome::NotHeld)) && inside(granted, op)
         };
-        let named = facts.of(session.key, session.lease).iter().find(lost);
-        let readings = facts.readings.get(session.key).map_or(&[][..], Vec::as_slice);
+        let named = facts.of(granted.key, granted.lease).iter().find(lost);
+        let readings = facts.readings.get(granted.key).map_or(&[][..], Vec::as_slice);
         // Calls of `inspect` are in order of invocation. One made before the grant was answered
         // proves nothing.
-        let from = readings.partition_point(|op| op.invoked.index < session.since.0);
+        let from = readings.partition_point(|op| op.invoked.index < granted.since.0);
         let during = readings[from..].iter();
         let read = during
-            .take_while(|op| op.invoked.at_ns < session.certain_until)
-            .find(|op| hides(session, op) && inside(session, op));
-        broken.extend(named.or(read).map(|op| told(session, op)));
+            .take_while(|op| op.invoked.at_ns < granted.certain_until)
+            .find(|op| hides(granted, op) && inside(granted, op));
+        broken.extend(named.or(read).map(|op| told(granted, op)));
     }
     broken
 }
 
 /// Whether the operation took place while the lease certainly lived.
-fn inside(session: &Session<'_>, op: &Operation) -> bool {
-    let returned = op.returned_at().is_some_and(|stamp| stamp.at_ns < session.certain_until);
-    returned && op.invoked.index > session.since.0
+fn inside(granted: &GrantedLease<'_>, op: &Operation) -> bool {
+    let returned = op.returned_at().is_some_and(|stamp| stamp.at_ns < granted.certain_until);
+    returned && op.invoked.index > granted.since.0
 }
 
 /// Whether an `inspect` does not show the lease.
-fn hides(session: &Session<'_>, op: &Operation) -> bool {
+fn hides(granted: &GrantedLease<'_>, op: &Operation) -> bool {
     let Some(Outcome::State { leases, .. }) = op.outcome() else {
         return false;
     };
-    leases.iter().all(|view| view.token != session.token)
+    leases.iter().all(|view| view.token != granted.token)
 }
 
-fn told(session: &Session<'_>, op: &Operation) -> Broken {
-    let Session { key, lease, certain_until, .. } = session;
+fn told(granted: &GrantedLease<'_>, op: &Operation) -> Broken {
+    let GrantedLease { key, lease, certain_until, .. } = granted;
     let (name, client) = (op.call.name(), &op.client);
     Broken {
         guarantee: Guarantee::G3,
@@ -54,6 +54,6 @@ fn told(session: &Session<'_>, op: &Operation) -> Broken {
             "lost lease: {lease} certainly held {key:?} until {certain_until} ns, but {name} by {client} did not find it"
         ),
         key: key.to_string(),
-        operations: vec![session.grant.id, op.id],
+        operations: vec![granted.grant.id, op.id],
     }
 }

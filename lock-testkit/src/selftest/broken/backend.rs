@@ -15,7 +15,7 @@ use leasehold::{
 };
 
 use super::{bug::Bug, machine::Machine, seat::Seat};
-use crate::call::{Answer, Ask, backend_by_call, unsupported};
+use crate::call::{Request, Response, backend_by_call, unsupported};
 
 /// A backend of this process with one bug, or none.
 ///
@@ -177,23 +177,23 @@ impl BrokenBackend {
         }
     }
 
-    async fn call(&self, ask: Ask) -> Result<Answer> {
+    async fn call(&self, ask: Request) -> Result<Response> {
         let extend = |ExtendRequest { key, id, ttl }: &ExtendRequest| {
             self.operate(|machine, now| machine.extend(now, key, *id, *ttl))
         };
         Ok(match &ask {
-            Ask::TryAcquire(request) => match self.try_in_steps(request).await {
+            Request::TryAcquire(request) => match self.try_in_steps(request).await {
                 Some(outcome) => outcome?.into(),
                 None => self.operate(|machine, now| machine.try_acquire(now, request))?.into(),
             },
-            Ask::Acquire { request, deadline }
+            Request::Acquire { request, deadline }
                 if self.has(Bug::LocksOneByOne) && request.keys().len() > 1 =>
             {
                 self.lock_one_by_one(request, *deadline).await?.into()
             }
-            Ask::Acquire { request, deadline } => self.wait(request, *deadline).await?.into(),
-            Ask::Extend(lease) => extend(lease).into(),
-            Ask::ExtendMany { leases, .. } => {
+            Request::Acquire { request, deadline } => self.wait(request, *deadline).await?.into(),
+            Request::Extend(lease) => extend(lease).into(),
+            Request::ExtendMany { leases, .. } => {
                 let mut outcomes: Vec<Result<Extension>> = Vec::with_capacity(leases.len());
                 for lease in leases {
                     let first_only = self.has(Bug::BatchExtendsFirstOnly);
@@ -202,21 +202,23 @@ impl BrokenBackend {
                 }
                 outcomes.into()
             }
-            Ask::Downgrade { key, id } => {
+            Request::Downgrade { key, id } => {
                 self.operate(|machine, now| machine.downgrade(now, key, *id))?.into()
             }
-            Ask::KeepPermits { .. } => return Err(unsupported()),
-            Ask::Release { key, id } => {
+            Request::KeepPermits { .. } => return Err(unsupported()),
+            Request::Release { key, id } => {
                 self.operate(|machine, now| machine.release(now, key, *id)).into()
             }
-            Ask::Inspect(key) => self.operate(|machine, now| machine.inspect(now, key)).into(),
-            Ask::Summary(key) => {
+            Request::Inspect(key) => self.operate(|machine, now| machine.inspect(now, key)).into(),
+            Request::Summary(key) => {
                 KeySummary::from(&self.operate(|machine, now| machine.inspect(now, key))).into()
             }
-            Ask::Revoke(key) => {
+            Request::Revoke(key) => {
                 Revoked { leases: self.operate(|machine, now| machine.revoke(now, key)) }.into()
             }
-            Ask::List(request) => self.operate(|machine, now| machine.list(now, request)).into(),
+            Request::List(request) => {
+                self.operate(|machine, now| machine.list(now, request)).into()
+            }
         })
     }
 

@@ -13,7 +13,7 @@ use super::{
     step::{Dice, KEYS, Step, Verb},
 };
 use crate::{
-    call::{Answer, Ask, unsupported},
+    call::{Request, Response, unsupported},
     suite::trial::{Trial, expect_ok, holding, in_mode, ttl},
 };
 
@@ -30,7 +30,7 @@ pub(super) struct Player<'a> {
 
 /// A call that does not wait.
 enum Call {
-    Ask(Ask),
+    Request(Request),
     /// With the token for the backend, and the one for the reference.
     Raise(LockKey, LeaseId, [FencingToken; 2]),
     Detach(ExtendRequest),
@@ -87,7 +87,8 @@ impl<'a> Player<'a> {
     ) -> Result<(), String> {
         let backend = &*self.trial.backend;
         // A late copy of a try or of a revocation could hit a later state of the key.
-        let repeatable = !matches!(call, Call::Ask(Ask::TryAcquire(_) | Ask::Revoke(_)));
+        let repeatable =
+            !matches!(call, Call::Request(Request::TryAcquire(_) | Request::Revoke(_)));
         let dropped = repeatable && dice.one_in(5);
         if dropped {
             let polls = dice.below(3);
@@ -101,13 +102,13 @@ impl<'a> Player<'a> {
             }
         }
         self.calls.push(words);
-        if let Call::Ask(Ask::Revoke(key)) = call {
+        if let Call::Request(Request::Revoke(key)) = call {
             let revoked = self.live().into_iter().filter(|(of, _)| of == key);
             let revoked: Vec<_> = revoked.map(|(_, request)| request.id()).collect();
             self.both.revoked.extend(revoked);
         }
         let answer = words_of(call.send_to(backend, 0).await);
-        if answer == "Unsupported" && matches!(call, Call::Ask(Ask::KeepPermits { .. })) {
+        if answer == "Unsupported" && matches!(call, Call::Request(Request::KeepPermits { .. })) {
             return Ok(());
         }
         let expected = words_of(call.send_to(&*self.both.reference, 1).await);
@@ -127,12 +128,12 @@ impl<'a> Player<'a> {
     /// The call for this verb, and its words. `None` if the backend lacks it.
     fn call(&mut self, verb: Verb, dice: &mut Dice) -> Option<(Call, String)> {
         let backend = &*self.trial.backend;
-        let ask = |ask, words| Some((Call::Ask(ask), words));
+        let ask = |ask, words| Some((Call::Request(ask), words));
         if verb == Verb::Try {
             let (several, hold) = (dice.one_in(5), dice.one_in(6));
             let request = self.request(dice, several, hold);
             let words = format!("try_acquire {}", self.terms(&request));
-            return ask(Ask::TryAcquire(request), words);
+            return ask(Request::TryAcquire(request), words);
         }
         let (lease, request, name) = self.lease(dice, verb)?;
         let ExtendRequest { key, id, ttl } = lease.clone();
@@ -141,9 +142,9 @@ impl<'a> Player<'a> {
             Verb::Again if self.live().iter().any(|(_, live)| *live == request) => {
                 let words = format!("try_acquire {} again", self.terms(&request));
                 (request.keys().len() == 1).then_some(())?;
-                ask(Ask::TryAcquire(request), words)
+                ask(Request::TryAcquire(request), words)
             }
-            Verb::Extend => ask(Ask::Extend(lease), format!("extend {name} by {ttl}")),
+            Verb::Extend => ask(Request::Extend(lease), format!("extend {name} by {ttl}")),
             Verb::ExtendMany if backend.batch().is_some() => {
                 let batch: Vec<_> =
                     (0..=dice.below(5)).filter_map(|_| self.lease(dice, verb)).collect();
@@ -151,15 +152,15 @@ impl<'a> Player<'a> {
                 let words = format!("extend_many {}", words.collect::<Vec<_>>().join(", "));
                 let leases = batch.into_iter().map(|(lease, ..)| lease).collect();
                 let deadline = dice.among([Timestamp::MAX, self.trial.far()]);
-                ask(Ask::ExtendMany { leases, deadline }, words)
+                ask(Request::ExtendMany { leases, deadline }, words)
             }
             Verb::Downgrade if backend.downgrader().is_some() => {
-                ask(Ask::Downgrade { key, id }, format!("downgrade {name}"))
+                ask(Request::Downgrade { key, id }, format!("downgrade {name}"))
             }
             Verb::KeepPermits if backend.downgrader().is_some() => {
                 let permits = dice.among([1, 1, 2, 3]);
                 ask(
-                    Ask::KeepPermits { key, id, permits },
+                    Request::KeepPermits { key, id, permits },
                     format!("keep_permits {permits} of {name}"),
                 )
             }
@@ -178,10 +179,10 @@ impl<'a> Player<'a> {
                 let words = format!("resume {name} as {}", self.terms(&to));
                 Some((Call::Resume(expect_ok(ResumeRequest::new(id, to))), words))
             }
-            Verb::Release => ask(Ask::Release { key, id }, format!("release {name}")),
+            Verb::Release => ask(Request::Release { key, id }, format!("release {name}")),
             Verb::Revoke if backend.admin().is_some() => {
                 let words = format!("revoke {}", self.both.name(&key));
-                ask(Ask::Revoke(key), words)
+                ask(Request::Revoke(key), words)
             }
             _ => None,
         }
@@ -280,9 +281,9 @@ impl Call {
     async fn send_to(&self, backend: &dyn LockBackend, side: usize) -> LockResult<String> {
         let handover = || backend.handover().ok_or_else(unsupported);
         Ok(match self {
-            Self::Ask(ask) => match ask.send_to(backend).boxed().await? {
-                Answer::TryAcquire(leasehold::TryAcquire::Granted(_)) => "Granted".to_owned(),
-                Answer::TryAcquire(leasehold::TryAcquire::Held(_)) => "Held".to_owned(),
+            Self::Request(ask) => match ask.send_to(backend).boxed().await? {
+                Response::TryAcquire(leasehold::TryAcquire::Granted(_)) => "Granted".to_owned(),
+                Response::TryAcquire(leasehold::TryAcquire::Held(_)) => "Held".to_owned(),
                 other => format!("{other:?}"),
             },
             Self::Raise(key, id, tokens) => {

@@ -10,7 +10,7 @@ use leasehold::{
     Result, Resume, ResumeRequest, Timestamp, TryAcquire, Ttl, VotingBackend, async_trait,
 };
 
-use crate::call::{Answer, Ask, backend_by_call, unsupported};
+use crate::call::{Request, Response, backend_by_call, unsupported};
 
 /// Lease ids belong to the two clients in turn, in the order of their first use. A call that names
 /// no id goes to the client that was used last, so that it comes after that client's requests.
@@ -69,22 +69,24 @@ impl TwoClients {
         Routed { client, ahead: if routes.last == 0 { 0 } else { its - ours } }
     }
 
-    async fn call(&self, mut ask: Ask) -> Result<Answer> {
+    async fn call(&self, mut ask: Request) -> Result<Response> {
         let routed = self.route(match &ask {
-            Ask::TryAcquire(request) | Ask::Acquire { request, .. } => Some(request.id()),
-            Ask::Extend(lease) => Some(lease.id),
-            Ask::ExtendMany { leases, .. } => leases.first().map(|lease| lease.id),
-            Ask::Downgrade { id, .. } | Ask::KeepPermits { id, .. } | Ask::Release { id, .. } => {
-                Some(*id)
+            Request::TryAcquire(request) | Request::Acquire { request, .. } => Some(request.id()),
+            Request::Extend(lease) => Some(lease.id),
+            Request::ExtendMany { leases, .. } => leases.first().map(|lease| lease.id),
+            Request::Downgrade { id, .. }
+            | Request::KeepPermits { id, .. }
+            | Request::Release { id, .. } => Some(*id),
+            Request::Inspect(_) | Request::Summary(_) | Request::Revoke(_) | Request::List(_) => {
+                None
             }
-            Ask::Inspect(_) | Ask::Summary(_) | Ask::Revoke(_) | Ask::List(_) => None,
         });
-        if let Ask::Acquire { deadline, .. } | Ask::ExtendMany { deadline, .. } = &mut ask {
+        if let Request::Acquire { deadline, .. } | Request::ExtendMany { deadline, .. } = &mut ask {
             routed.to_its_clock(deadline);
         }
         let mut answer = ask.send_to(routed.client).await?;
-        if let Answer::TryAcquire(TryAcquire::Granted(grant))
-        | Answer::Acquire(Acquire::Granted(grant)) = &mut answer
+        if let Response::TryAcquire(TryAcquire::Granted(grant))
+        | Response::Acquire(Acquire::Granted(grant)) = &mut answer
         {
             routed.to_our_clock(&mut grant.since);
         }
