@@ -2,6 +2,7 @@
 
 use std::{
     fmt,
+    pin::Pin,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -9,16 +10,18 @@ use std::{
 use async_trait::async_trait;
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
-    Downgrade, DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, HandoverBackend,
-    HealthReport, KeyPage, KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise,
-    Release, Result, Resume, ResumeRequest, RevocationListener, RevocationListeners, Revoked,
-    Runtime, Timestamp, TryAcquire, Ttl, VirtualClock, VotingBackend, poll_acquire,
+    Downgrade, DowngradeBackend, Effect, Error, ExtendRequest, Extension, FencingToken,
+    HandoverBackend, HealthReport, IntoLockKey, KeyPage, KeyState, KeySummary, LeaseId,
+    ListRequest, LockBackend, LockKey, Raise, Release, Result, Resume, ResumeRequest,
+    RevocationListener, RevocationListeners, Revoked, Runtime, Timestamp, TryAcquire, Ttl,
+    VirtualClock, VotingBackend, poll_acquire,
 };
 
 use crate::{
     keys::Keys,
     list,
     state::{self, Refusal, Retention, State, WakeUp},
+    switches::{Call, Switches},
     wait::Wait,
     waiters::Wakers,
 };
@@ -43,15 +46,30 @@ use crate::{
 /// A dropped [`acquire`](LockBackend::acquire) leaves its queue before the drop returns. If it had
 /// just been granted the key, it releases the lease, whatever its minimum hold, and the next waiter
 /// gets the key. The id of a dropped acquire can't be used again. Every other operation is done in
-/// one poll.
+/// one poll, unless a [latency](Self::set_latency) is set.
 #[derive(Clone)]
-pub struct MemoryBackend(Arc<Shared>);
+pub struct MemoryBackend {
+    shared: Arc<Shared>,
+    /// Whether this handle does the work of a call that has passed the switches.
+    behind_switches: bool,
+}
 
 /// What the clones of a backend share.
 struct Shared {
     runtime: Runtime,
     keys: Keys,
     revocation_listeners: RevocationListeners,
+    switches: Switches,
+}
+
+/// If a switch is in use, returns from the method with what the switches make of this call.
+macro_rules! switched {
+    ($self:ident.$operation:ident($($argument:expr),*), $keys:expr) => {
+        if $self.is_switched() {
+            let work = |_| async { $self.behind_switches().$operation($($argument),*).await };
+            return $self.switched(stringify!($operation), $keys, work).await;
+        }
+    };
 }
 
 impl MemoryBackend {
@@ -74,9 +92,13 @@ impl MemoryBackend {
     /// given-up requests are remembered.
     #[must_use]
     pub fn with_retention(runtime: Runtime, retention: Retention) -> Self {
-        let keys = Keys::new(retention);
-        let revocation_listeners = RevocationListeners::default();
-        Self(Arc::new(Shared { runtime, keys, revocation_listeners }))
+        Self::with_keys(runtime, Keys::new(retention))
+    }
+
+    fn with_keys(runtime: Runtime, keys: Keys) -> Self {
+        let (revocation_listeners, switches) = Default::default();
+        let shared = Arc::new(Shared { runtime, keys, revocation_listeners, switches });
+        Self { shared, behind_switches: false }
     }
 
     /// A backend and its clock, which moves only when you advance it. Two runs with the same seed
@@ -107,14 +129,13 @@ impl MemoryBackend {
     }
 
     /// Another backend with a copy of this one's state: the same leases, tokens and given-up ids,
-    /// but no waiters. Later operations on one backend do not affect the other.
+    /// but no waiters or switches. Later operations on one backend do not affect the other.
     ///
     /// For tests of a failover to a replica that lacks the last writes.
     #[must_use]
     pub fn fork(&self) -> Self {
-        let Shared { runtime, keys, .. } = &*self.0;
-        let revocation_listeners = RevocationListeners::default();
-        Self(Arc::new(Shared { runtime: runtime.clone(), keys: keys.copy(), revocation_listeners }))
+        let Shared { runtime, keys, .. } = &*self.shared;
+        Self::with_keys(runtime.clone(), keys.copy())
     }
 
     /// The former name of [`fork`](Self::fork): unlike a clone, a copy shares nothing.
@@ -128,7 +149,50 @@ impl MemoryBackend {
     /// long ago. For tests and gauges.
     #[must_use]
     pub fn keys(&self) -> usize {
-        self.0.keys.len()
+        self.shared.keys.len()
+    }
+
+    /// For tests: ends the leases of this key now, as if they had run out, and returns how many
+    /// there were. Unlike a revocation it notifies nobody: a holder learns of its loss at its next
+    /// renewal or release.
+    ///
+    /// # Errors
+    /// [`Invalid`](leasehold::ErrorKind::Invalid) if `key` is no valid key.
+    pub fn expire(&self, key: impl IntoLockKey) -> Result<usize> {
+        Ok(self.end_leases(&key.into_lock_key()?).len())
+    }
+
+    fn end_leases(&self, key: &LockKey) -> Vec<LeaseId> {
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let ended = keys.with_existing(runtime.clock(), key, |entry, now| {
+            let (ended, wake_ups) = entry.state.revoke(now);
+            (ended, entry.waiters.wakers(&entry.state, &wake_ups))
+        });
+        ended.unwrap_or_default()
+    }
+
+    pub(crate) fn switches(&self) -> &Switches {
+        &self.shared.switches
+    }
+
+    fn is_switched(&self) -> bool {
+        self.switches().are_used() && !self.behind_switches
+    }
+
+    fn behind_switches(&self) -> Self {
+        Self { behind_switches: true, ..self.clone() }
+    }
+
+    /// Boxed, so that the future of a call without switches stays small.
+    #[cold]
+    fn switched<'a, 'k, T: Send + 'a, F: Future<Output = Result<T>> + Send + 'a>(
+        &'a self,
+        operation: &'static str,
+        keys: impl IntoIterator<Item = &'k LockKey>,
+        work: impl FnOnce(bool) -> F + Send + 'a,
+    ) -> Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>> {
+        let call = Call { operation, keys: keys.into_iter().cloned().collect() };
+        Box::pin(self.switches().pass(&self.shared.runtime, call, work))
     }
 }
 
@@ -141,7 +205,7 @@ impl Default for MemoryBackend {
 impl fmt::Debug for MemoryBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MemoryBackend")
-            .field("runtime", &self.0.runtime)
+            .field("runtime", &self.shared.runtime)
             .field("keys", &self.keys())
             .finish_non_exhaustive()
     }
@@ -151,7 +215,8 @@ impl fmt::Debug for MemoryBackend {
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for MemoryBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        let Shared { runtime, keys, .. } = &*self.0;
+        switched!(self.try_acquire(request), request.keys());
+        let Shared { runtime, keys, .. } = &*self.shared;
         let outcome = if request.keys().len() > 1 {
             keys.with_all(runtime.clock(), request.keys(), |states, now| {
                 state::try_acquire_all(now, request, states)
@@ -169,15 +234,30 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
+        if self.is_switched() {
+            let work = |fails| async move {
+                let deadline = if fails { Timestamp::ORIGIN } else { deadline };
+                self.behind_switches().acquire(request, deadline).await
+            };
+            return self.switched("acquire", request.keys(), work).await;
+        }
         if request.keys().len() > 1 {
             return poll_acquire(self, request, deadline).await;
         }
-        let Shared { runtime, keys, .. } = &*self.0;
-        Wait::new(keys, runtime.clock(), request, deadline).await
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let answer = Wait::new(keys, runtime.clock(), request, deadline).await;
+        // The first switch may have been set during the wait.
+        if self.is_switched()
+            && let Some(error) = self.switches().outage(Effect::Unknown)
+        {
+            return Err(error.with_operation("acquire").with_key(request.key()));
+        }
+        answer
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        let Shared { runtime, keys, .. } = &*self.0;
+        switched!(self.extend(key, id, ttl), [key]);
+        let Shared { runtime, keys, .. } = &*self.shared;
         let extension = keys.with_existing(runtime.clock(), key, |entry, now| {
             let (extension, wake_ups) = entry.state.extend(now, id, ttl);
             (extension, entry.waiters.wakers(&entry.state, &wake_ups))
@@ -186,7 +266,8 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        let Shared { runtime, keys, .. } = &*self.0;
+        switched!(self.release(key, id), [key]);
+        let Shared { runtime, keys, .. } = &*self.shared;
         Ok(keys.with(runtime.clock(), key, |entry, now| {
             let (outcome, wake_ups) = entry.state.release(now, id);
             let mut wakers = entry.waiters.wakers(&entry.state, &wake_ups);
@@ -196,7 +277,8 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        let Shared { runtime, keys, .. } = &*self.0;
+        switched!(self.inspect(key), [key]);
+        let Shared { runtime, keys, .. } = &*self.shared;
         let state = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.inspect(now), Wakers::default())
         });
@@ -204,7 +286,8 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
-        let Shared { runtime, keys, .. } = &*self.0;
+        switched!(self.summary(key), [key]);
+        let Shared { runtime, keys, .. } = &*self.shared;
         let summary = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.summary(now), Wakers::default())
         });
@@ -225,7 +308,7 @@ impl LockBackend for MemoryBackend {
     }
 
     fn runtime(&self) -> &Runtime {
-        &self.0.runtime
+        &self.shared.runtime
     }
 
     fn batch(&self) -> Option<&dyn BatchBackend> {
@@ -241,6 +324,7 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn check_health(&self) -> Result<HealthReport> {
+        switched!(self.check_health(), []);
         Ok(HealthReport::new(Duration::ZERO, Duration::ZERO))
     }
 
@@ -269,8 +353,14 @@ impl BatchBackend for MemoryBackend {
     async fn extend_many(
         &self,
         leases: &[ExtendRequest],
-        _deadline: Timestamp,
+        deadline: Timestamp,
     ) -> Vec<Result<Extension>> {
+        if self.is_switched() {
+            let work = |_| async { Ok(self.behind_switches().extend_many(leases, deadline).await) };
+            let keys = leases.iter().map(|lease| &lease.key);
+            let answers = self.switched("extend_many", keys, work).await;
+            return answers.unwrap_or_else(|error| vec![Err(error); leases.len()]);
+        }
         let mut outcomes = Vec::with_capacity(leases.len());
         for lease in leases {
             outcomes.push(self.extend(&lease.key, lease.id, lease.ttl).await);
@@ -282,14 +372,10 @@ impl BatchBackend for MemoryBackend {
 #[async_trait]
 impl AdminBackend for MemoryBackend {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
-        let Shared { runtime, keys, .. } = &*self.0;
-        let revoked = keys.with_existing(runtime.clock(), key, |entry, now| {
-            let (revoked, wake_ups) = entry.state.revoke(now);
-            (revoked, entry.waiters.wakers(&entry.state, &wake_ups))
-        });
-        let revoked = revoked.unwrap_or_default();
+        switched!(self.revoke(key), [key]);
+        let revoked = self.end_leases(key);
         for id in &revoked {
-            self.0.revocation_listeners.notify_revoked_on(*id, key);
+            self.shared.revocation_listeners.notify_revoked_on(*id, key);
         }
         Ok(Revoked { leases: revoked.len() })
     }
@@ -297,22 +383,25 @@ impl AdminBackend for MemoryBackend {
     /// Lists the keys in order, each once. Every page but the last has as many keys as the request
     /// asks for.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
-        let Shared { runtime, keys, .. } = &*self.0;
+        switched!(self.list(request), []);
+        let Shared { runtime, keys, .. } = &*self.shared;
         Ok(list::list(keys, runtime.clock(), request))
     }
 
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
-        self.0.revocation_listeners.add(listener);
+        self.shared.revocation_listeners.add(listener);
     }
 }
 
 #[async_trait]
 impl DowngradeBackend for MemoryBackend {
     async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
+        switched!(self.downgrade(key, id), [key]);
         self.reduce_lease(key, |state, now| state.downgrade(now, id))
     }
 
     async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
+        switched!(self.keep_permits(key, id, permits), [key]);
         self.reduce_lease(key, |state, now| state.keep_permits(now, id, permits))
     }
 }
@@ -325,7 +414,7 @@ impl MemoryBackend {
         key: &LockKey,
         change: impl FnOnce(&mut State, Timestamp) -> (Result<Downgrade, Refusal>, Vec<WakeUp>),
     ) -> Result<Downgrade> {
-        let Shared { runtime, keys, .. } = &*self.0;
+        let Shared { runtime, keys, .. } = &*self.shared;
         let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
             let (outcome, wake_ups) = change(&mut entry.state, now);
             (outcome, entry.waiters.wakers(&entry.state, &wake_ups))
@@ -340,7 +429,8 @@ impl MemoryBackend {
 impl VotingBackend for MemoryBackend {
     /// Raises the fencing token of a lease.
     async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
-        let Shared { runtime, keys, .. } = &*self.0;
+        switched!(self.raise(key, id, token), [key]);
+        let Shared { runtime, keys, .. } = &*self.shared;
         let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.raise(now, id, token), Wakers::default())
         });
@@ -351,11 +441,13 @@ impl VotingBackend for MemoryBackend {
 #[async_trait]
 impl HandoverBackend for MemoryBackend {
     async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        switched!(self.detach(key, id, ttl), [key]);
         self.extend(key, id, ttl).await
     }
 
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
-        let (Shared { runtime, keys, .. }, key) = (&*self.0, request.to().key());
+        switched!(self.resume(request), request.to().keys());
+        let (Shared { runtime, keys, .. }, key) = (&*self.shared, request.to().key());
         let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.take_over(now, request), entry.waiters.wakers(&entry.state, &[]))
         });

@@ -5,9 +5,11 @@ mod fenced;
 mod keys;
 mod list;
 pub mod state;
+mod switches;
 mod wait;
 mod waiters;
 
 pub use backend::MemoryBackend;
 pub use fenced::FencedMemory;
 pub use leasehold::VirtualClock;
+pub use switches::Call;

@@ -31,6 +31,7 @@ mod simulation;
 mod strict_mocks;
 mod suite_list;
 mod suite_mutants;
+mod switches;
 mod third_party;
 mod two_clients;
 mod vectors;
