@@ -7,7 +7,8 @@
 //! | expectations on arguments and numbers of calls | [`MockLockBackend`], by mockall |
 //!
 //! Neither keeps the promises of [`LockBackend`](leasehold::LockBackend). To test what your code
-//! does with *locks*, use `leasehold_memory::MemoryBackend`.
+//! does with *locks*, use [`MemoryBackend`](leasehold_memory::MemoryBackend). It can also fail a
+//! call, be down, let a key expire, add latency and list its calls.
 
 mod mockall;
 mod scripted;

@@ -18,7 +18,8 @@ use leasehold::{
 /// A backend that takes its answers from a list.
 ///
 /// Each call gets the first answer left in the list that fits its operation. So the order matters
-/// only among the answers to one operation, and a renewal in between does not upset the rest. A
+/// only among the answers to one operation, and a renewal in between does not upset the rest. If
+/// no answer to a `try_acquire` is left, it takes one to an `acquire`, and the other way round. A
 /// call without an answer left fails with [`ErrorKind::Internal`]. The backend keeps every call,
 /// see [`calls`](Self::calls). It declares no capabilities, unless you
 /// [set some](Self::with_capabilities).
@@ -110,7 +111,7 @@ pub enum Call {
 }
 
 impl Answer {
-    /// To a `try_acquire`: somebody holds the key.
+    /// Somebody holds the key: a `try_acquire` is refused, an `acquire` times out at once.
     #[must_use]
     pub const fn held() -> Self {
         Self::TryAcquire(Ok(TryAcquire::Held(Held::because(ContentionReason::Lease))))
@@ -223,6 +224,32 @@ impl ScriptedBackend {
         script.answers.remove(at)
     }
 
+    /// The answer to either way to ask for a lease.
+    async fn acquisition(
+        &self,
+        call: Call,
+        request: &AcquireRequest,
+        operation: &'static str,
+    ) -> Result<Acquire> {
+        let tries = |it: &Answer| {
+            matches!(it, Answer::TryAcquire(_) | Answer::Grant | Answer::TryAcquireNever)
+        };
+        let waits =
+            |it: &Answer| matches!(it, Answer::Acquire(_) | Answer::Grant | Answer::AcquireNever);
+        let own = if matches!(call, Call::TryAcquire(_)) { tries } else { waits };
+        let has_own = self.script().answers.iter().any(own);
+        match self.next(call, |it| if has_own { own(it) } else { tries(it) || waits(it) }) {
+            Some(Answer::Acquire(answer)) => answer,
+            Some(Answer::TryAcquire(answer)) => Ok(match answer? {
+                TryAcquire::Granted(grant) => Acquire::Granted(grant),
+                TryAcquire::Held(held) => Acquire::TimedOut(held),
+            }),
+            Some(Answer::Grant) => self.grant(request.ttl()).map(Acquire::Granted),
+            Some(_never) => std::future::pending().await,
+            None => Err(used_up(operation)),
+        }
+    }
+
     fn grant(&self, ttl: Ttl) -> Result<Grant> {
         let mut script = self.script();
         script.last_token += 1;
@@ -241,27 +268,15 @@ fn used_up(operation: &'static str) -> Error {
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for ScriptedBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        let is_for = |answer: &Answer| {
-            matches!(answer, Answer::TryAcquire(_) | Answer::Grant | Answer::TryAcquireNever)
-        };
-        match self.next(Call::TryAcquire(request.clone()), is_for) {
-            Some(Answer::TryAcquire(answer)) => answer,
-            Some(Answer::Grant) => self.grant(request.ttl()).map(TryAcquire::Granted),
-            Some(_never) => std::future::pending().await,
-            None => Err(used_up("try_acquire")),
-        }
+        let call = Call::TryAcquire(request.clone());
+        Ok(match self.acquisition(call, request, "try_acquire").await? {
+            Acquire::Granted(grant) => TryAcquire::Granted(grant),
+            Acquire::TimedOut(held) => TryAcquire::Held(held),
+        })
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        let is_for = |answer: &Answer| {
-            matches!(answer, Answer::Acquire(_) | Answer::Grant | Answer::AcquireNever)
-        };
-        match self.next(Call::Acquire(request.clone(), deadline), is_for) {
-            Some(Answer::Acquire(answer)) => answer,
-            Some(Answer::Grant) => self.grant(request.ttl()).map(Acquire::Granted),
-            Some(_never) => std::future::pending().await,
-            None => Err(used_up("acquire")),
-        }
+        self.acquisition(Call::Acquire(request.clone(), deadline), request, "acquire").await
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {

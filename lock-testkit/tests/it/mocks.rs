@@ -110,3 +110,19 @@ async fn a_polled_wait_that_can_not_be_given_up_may_still_be_granted() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_answer_fits_both_ways_to_ask_for_a_lease() {
+    let answers = [Answer::held(), Answer::held()];
+    let locker = Locker::new(ScriptedBackend::new(Runtime::manual(7).0, answers));
+    assert!(locker.acquire("job").await.unwrap_err().is_contended());
+    assert!(locker.try_acquire("job").await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_mock_that_expects_only_operations_can_be_given_to_a_locker() {
+    let held = leasehold::Held::because(leasehold::ContentionReason::Lease);
+    let mut mock = MockLockBackend::new();
+    mock.expect_try_acquire().times(1).return_once(|_| Ok(TryAcquire::Held(held)));
+    assert!(Locker::new(mock).try_acquire("job").await.unwrap().is_none());
+}

@@ -50,7 +50,10 @@ pub use expectations::MockLockBackend as Expectations;
 /// handles (clones and guards), so no task may still have one when the test ends.
 #[derive(Debug, Default)]
 pub struct MockLockBackend {
-    expectations: Expectations,
+    /// The expectations while the test sets them.
+    draft: Mutex<Expectations>,
+    /// The same from their first use on, with defaults behind them.
+    expectations: OnceLock<Expectations>,
     /// The runtime from the expectations, adapted for mocks.
     runtime: OnceLock<Runtime>,
     /// The panic message of the first unexpected call.
@@ -58,7 +61,8 @@ pub struct MockLockBackend {
 }
 
 impl MockLockBackend {
-    /// A mock that expects nothing yet.
+    /// A mock that expects nothing yet. Unless you set expectations for its runtime and
+    /// capabilities, it is as [`on`](Self::on) makes it for tokio's runtime.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -68,22 +72,22 @@ impl MockLockBackend {
     /// operations expect nothing yet.
     #[must_use]
     pub fn on(runtime: Runtime) -> Self {
-        let all = Capabilities::new(Duration::ZERO).with_all(Capability::ALL.iter().copied());
-        let capabilities = all
-            .without(Capability::Admin)
-            .without(Capability::Batch)
-            .without(Capability::Downgrade);
         let mut mock = Self::new();
-        mock.expect_capabilities().return_const(capabilities);
-        mock.expect_runtime().return_const(runtime);
-        mock.expect_batch().returning(|| None);
-        mock.expect_admin().returning(|| None);
-        mock.expect_downgrader().returning(|| None);
+        expect_accessors(&mut mock, runtime);
         mock
     }
 
+    /// Mockall takes the first expectation that matches, so the defaults are added last.
+    fn expectations(&self) -> &Expectations {
+        self.expectations.get_or_init(|| {
+            let mut draft = self.draft.lock().unwrap_or_else(PoisonError::into_inner);
+            expect_accessors(&mut draft, Runtime::tokio());
+            std::mem::take(&mut draft)
+        })
+    }
+
     fn call<'a, T>(&'a self, call: impl FnOnce(&'a Expectations) -> T) -> T {
-        self.noting(catch_unwind(AssertUnwindSafe(|| call(&self.expectations))))
+        self.noting(catch_unwind(AssertUnwindSafe(|| call(self.expectations()))))
     }
 
     async fn answer<T>(&self, answer: impl Future<Output = T> + Send) -> T {
@@ -105,6 +109,17 @@ impl MockLockBackend {
     }
 }
 
+fn expect_accessors(mock: &mut Expectations, runtime: Runtime) {
+    let all = Capabilities::new(Duration::ZERO).with_all(Capability::ALL.iter().copied());
+    let capabilities =
+        all.without(Capability::Admin).without(Capability::Batch).without(Capability::Downgrade);
+    mock.expect_capabilities().return_const(capabilities);
+    mock.expect_runtime().return_const(runtime);
+    mock.expect_batch().returning(|| None);
+    mock.expect_admin().returning(|| None);
+    mock.expect_downgrader().returning(|| None);
+}
+
 impl Drop for MockLockBackend {
     /// Panics if a call was unexpected. Mockall itself checks whether the expected calls came.
     fn drop(&mut self) {
@@ -119,13 +134,14 @@ impl Deref for MockLockBackend {
     type Target = Expectations;
 
     fn deref(&self) -> &Expectations {
-        &self.expectations
+        self.expectations()
     }
 }
 
 impl DerefMut for MockLockBackend {
     fn deref_mut(&mut self) -> &mut Expectations {
-        &mut self.expectations
+        let draft = self.draft.get_mut().unwrap_or_else(PoisonError::into_inner);
+        self.expectations.get_mut().unwrap_or(draft)
     }
 }
 
@@ -133,23 +149,23 @@ impl DerefMut for MockLockBackend {
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for MockLockBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        self.answer(self.expectations.try_acquire(request)).await
+        self.answer(self.expectations().try_acquire(request)).await
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        self.answer(self.expectations.acquire(request, deadline)).await
+        self.answer(self.expectations().acquire(request, deadline)).await
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        self.answer(self.expectations.extend(key, id, ttl)).await
+        self.answer(self.expectations().extend(key, id, ttl)).await
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        self.answer(self.expectations.release(key, id)).await
+        self.answer(self.expectations().release(key, id)).await
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        self.answer(self.expectations.inspect(key)).await
+        self.answer(self.expectations().inspect(key)).await
     }
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
