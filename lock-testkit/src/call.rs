@@ -1,9 +1,9 @@
 //! Calls to a backend as values, for backends that handle every call in one function.
 
 use leasehold::{
-    Acquire, AcquireRequest, Downgrade, Error, ErrorKind, ExtendRequest, Extension, KeyPage,
-    KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Release, Result, Revoked,
-    Timestamp, TryAcquire,
+    Acquire, AcquireRequest, Downgrade, Error, ErrorKind, ExtendRequest, Extension, FencingToken,
+    Grant, KeyPage, KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise,
+    Release, Result, Resume, ResumeRequest, Revoked, Timestamp, TryAcquire,
 };
 
 /// A call to a backend, with its arguments.
@@ -15,6 +15,9 @@ pub(crate) enum Request {
     ExtendMany { leases: Vec<ExtendRequest>, deadline: Timestamp },
     Downgrade { key: LockKey, id: LeaseId },
     KeepPermits { key: LockKey, id: LeaseId, permits: u32 },
+    Detach(ExtendRequest),
+    Resume(ResumeRequest),
+    Raise { key: LockKey, id: LeaseId, token: FencingToken },
     Release { key: LockKey, id: LeaseId },
     Inspect(LockKey),
     Summary(LockKey),
@@ -55,6 +58,8 @@ answers! {
     Extend(Extension),
     ExtendMany(Vec<Result<Extension>>),
     Downgrade(Downgrade),
+    Resume(Resume),
+    Raise(Raise),
     Release(Release),
     Inspect(KeyState),
     Summary(KeySummary),
@@ -72,7 +77,34 @@ pub(crate) fn unsupported() -> Error {
     Error::unsupported("the backend can't do this")
 }
 
+impl Response {
+    /// The grant, if a lease was granted.
+    pub(crate) const fn grant(&self) -> Option<&Grant> {
+        match self {
+            Self::TryAcquire(TryAcquire::Granted(grant))
+            | Self::Acquire(Acquire::Granted(grant))
+            | Self::Resume(Resume::Granted(grant)) => Some(grant),
+            _ => None,
+        }
+    }
+
+    /// As [`grant`](Self::grant), to date it on another clock.
+    pub(crate) const fn grant_mut(&mut self) -> Option<&mut Grant> {
+        match self {
+            Self::TryAcquire(TryAcquire::Granted(grant))
+            | Self::Acquire(Acquire::Granted(grant))
+            | Self::Resume(Resume::Granted(grant)) => Some(grant),
+            _ => None,
+        }
+    }
+}
+
 impl Request {
+    /// Whether a history has an operation for this call, or needs none.
+    pub(crate) const fn fits_a_history(&self) -> bool {
+        !matches!(self, Self::KeepPermits { .. } | Self::Resume(_) | Self::Raise { .. })
+    }
+
     /// Makes this call to `backend`.
     pub(crate) async fn send_to<B: LockBackend + ?Sized>(&self, backend: &B) -> Result<Response> {
         Ok(match self {
@@ -95,6 +127,15 @@ impl Request {
                 let downgrader = backend.downgrader().ok_or_else(unsupported)?;
                 downgrader.keep_permits(key, *id, *permits).await?.into()
             }
+            Self::Detach(ExtendRequest { key, id, ttl }) => {
+                backend.handover().ok_or_else(unsupported)?.detach(key, *id, *ttl).await?.into()
+            }
+            Self::Resume(request) => {
+                backend.handover().ok_or_else(unsupported)?.resume(request).await?.into()
+            }
+            Self::Raise { key, id, token } => {
+                backend.voter().ok_or_else(unsupported)?.raise(key, *id, *token).await?.into()
+            }
             Self::Release { key, id } => backend.release(key, *id).await?.into(),
             Self::Inspect(key) => backend.inspect(key).await?.into(),
             Self::Summary(key) => backend.summary(key).await?.into(),
@@ -106,11 +147,14 @@ impl Request {
     }
 }
 
-/// Implements the traits of a backend by its `async fn call(&self, ask: Request) -> Result<Response>`.
+/// Implements the traits of a backend by its `async fn call(&self, Request) -> Result<Response>`.
 macro_rules! backend_by_call {
     // A wrapper: its calls go through `call`, and everything else comes from the backend in its
-    // field `inner`.
-    (impl<B: LockBackend $(+ ?$sized:ident)?> LockBackend for $wrapper:ty as inner) => {
+    // field `inner`. `$hands_over` names a field that must be true for handovers.
+    (
+        impl<B: LockBackend $(+ ?$sized:ident)?> LockBackend for $wrapper:ty as inner
+        $(, handover if $hands_over:ident)?
+    ) => {
         $crate::call::backend_by_call! {
             impl<B: LockBackend $(+ ?$sized)?> LockBackend for $wrapper {
                 fn capabilities(&self) -> Capabilities {
@@ -141,9 +185,9 @@ macro_rules! backend_by_call {
                     self.inner.voter()
                 }
 
-                // A `Request` has no handover, and one past `call` would be missing from a history.
                 fn handover(&self) -> Option<&dyn HandoverBackend> {
-                    None
+                    $(self.$hands_over.then_some(())?;)?
+                    self.inner.handover().map(|_| self as &dyn HandoverBackend)
                 }
 
                 fn inner_backend(&self) -> Option<&dyn LockBackend> {
@@ -168,9 +212,10 @@ macro_rules! backend_by_call {
 
             use leasehold::{
                 Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Downgrade,
-                DowngradeBackend, ExtendRequest, Extension, HandoverBackend, KeyPage, KeyState, KeySummary,
-                LeaseId, ListRequest, LockBackend, LockKey, Release, Result, RevocationListener,
-                Revoked, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, async_trait,
+                DowngradeBackend, ExtendRequest, Extension, FencingToken, HandoverBackend, KeyPage,
+                KeyState, KeySummary, LeaseId, ListRequest, LockBackend, LockKey, Raise, Release,
+                Result, Resume, ResumeRequest, RevocationListener, Revoked, Runtime, Timestamp,
+                TryAcquire, Ttl, VotingBackend, async_trait,
             };
 
             use $crate::call::Request;
@@ -261,6 +306,30 @@ macro_rules! backend_by_call {
                 ) -> Result<Downgrade> {
                     let ask = Request::KeepPermits { key: key.clone(), id, permits };
                     self.call(ask).await?.try_into()
+                }
+            }
+
+            #[async_trait]
+            impl $(<$inner: LockBackend $(+ ?$sized)?>)? HandoverBackend for $backend {
+                async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+                    let lease = ExtendRequest { key: key.clone(), id, ttl };
+                    self.call(Request::Detach(lease)).await?.try_into()
+                }
+
+                async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
+                    self.call(Request::Resume(request.clone())).await?.try_into()
+                }
+            }
+
+            #[async_trait]
+            impl $(<$inner: LockBackend $(+ ?$sized)?>)? VotingBackend for $backend {
+                async fn raise(
+                    &self,
+                    key: &LockKey,
+                    id: LeaseId,
+                    token: FencingToken,
+                ) -> Result<Raise> {
+                    self.call(Request::Raise { key: key.clone(), id, token }).await?.try_into()
                 }
             }
         };

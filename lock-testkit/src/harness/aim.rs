@@ -55,7 +55,7 @@ fn at(name: &str, nth: u32) -> Trigger {
 }
 
 /// A fault that slows down one access to the store, or loses a message of it.
-fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Fault> {
+pub(super) fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Fault> {
     let legs = select(vec![Leg::Request, Leg::Reply]);
     let lost = legs.prop_map(|leg| Action::Message { leg, change: Change::Lose });
     let slow = select(vec![250, 500, 1_250, 2_000]).prop_flat_map(slowly);

@@ -16,11 +16,15 @@ pub(super) fn traffic(clients: u32, overlaps: usize) -> impl Strategy<Value = Ve
     let gap = select(vec![0, 10, 20]).prop_map(|millis| Span::Time(Duration::from_millis(millis)));
     let overlap = (gap, 1..=clients, 1_u32..=2)
         .prop_map(|(gap, client, nth)| of_reply(ASK, Change::Reorder(gap), nth, Some(client)));
-    let latency = of_reply(EVERY_ACCESS, Change::Delay(Span::Time(LATENCY)), 1, None);
     vec(overlap, 0..=overlaps).prop_map(move |mut faults| {
-        faults.insert(0, latency.clone());
+        faults.insert(0, latency());
         faults
     })
+}
+
+/// The line of a plan by which every access takes a little time.
+pub(super) fn latency() -> Fault {
+    of_reply(EVERY_ACCESS, Change::Delay(Span::Time(LATENCY)), 1, None)
 }
 
 /// Plans in which up to `most` requests are dropped.
@@ -30,7 +34,7 @@ pub(super) fn cancellations(clients: u32, most: usize) -> impl Strategy<Value = 
     vec(cancel, 1..=most.max(1)).prop_map(|faults| FaultPlan { faults })
 }
 
-fn of_reply(name: &str, change: Change, nth: u32, client: Option<u32>) -> Fault {
+pub(super) fn of_reply(name: &str, change: Change, nth: u32, client: Option<u32>) -> Fault {
     let when = Trigger::Point { name: name.to_owned(), nth, client };
     Fault { action: Action::Message { leg: Leg::Reply, change }, when }
 }
@@ -41,7 +45,7 @@ pub(super) fn is_everyday(fault: &Fault) -> bool {
     else {
         return false;
     };
-    *change != Change::Lose && (name == ASK || name == EVERY_ACCESS)
+    !matches!(change, Change::Lose | Change::Duplicate(_)) && (name == ASK || name == EVERY_ACCESS)
 }
 
 /// The faults of a run that happened.

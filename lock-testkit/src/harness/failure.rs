@@ -8,7 +8,7 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Case, CaseResult, story, table::table};
+use super::{Case, CaseResult, fold::folded, story, table::table};
 use crate::{
     check::lock::{Checked, Options, Verdict, check},
     report::{FaultBand, Replay, Report, html},
@@ -95,10 +95,21 @@ impl<Op: fmt::Debug, Out: fmt::Debug> Failure<Op, Out> {
     }
 }
 
-impl<Op, Out> CaseResult<Op, Out> {
-    /// Whether the subject or the service reported the failure, not a check of the simulation.
+impl<Op: fmt::Debug, Out> CaseResult<Op, Out> {
+    /// Whether the service is at fault, not the lock or the setup of the simulation.
     fn is_about_the_service(&self) -> bool {
-        matches!(self.run.finding(), Some(Finding::Failed(_) | Finding::Deadlock { .. }))
+        use Finding::{Deadlock, Failed, Foreign, Orphan, Panicked, Stuck};
+        matches!(
+            self.run.finding(),
+            Some(
+                Failed(_)
+                    | Deadlock { .. }
+                    | Stuck { .. }
+                    | Foreign { .. }
+                    | Orphan { .. }
+                    | Panicked { client: 1.., .. }
+            )
+        )
     }
 
     /// The run as a page, with `text` beside it.
@@ -160,7 +171,7 @@ impl<Op: fmt::Debug, Out> fmt::Display for Failure<Op, Out> {
         }
         writeln!(f, "{}\n", self.case)?;
         writeln!(f, "what happened:")?;
-        for line in self.ran.run.trace.to_string().lines() {
+        for line in folded(&self.ran.run.trace) {
             writeln!(f, "  {line}")?;
         }
         writeln!(f, "\nas a test:\n{}", self.case.test())?;

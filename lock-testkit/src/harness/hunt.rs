@@ -1,32 +1,37 @@
 //! Looks for a plan that breaks the subject.
 
+use std::sync::Arc;
+
 use proptest::{
     collection::vec,
     prop_oneof,
-    strategy::{BoxedStrategy, Just, Strategy, ValueTree},
+    strategy::{BoxedStrategy, Just, Strategy, Union, ValueTree},
+    tuple::TupleValueTree,
 };
 
 use super::{
     Case, Failure, Harness, Subject,
-    aim::{aimed_plans, slow_plans},
+    aim::{aimed_plans, slow, slow_plans},
+    drawn::{self, Drawing},
     everyday::{cancellations, traffic},
+    runner::TriedOf,
     shrink::{Generated, shrink},
+    survey::Survey,
     tally::Tally,
     unfenced::brief,
 };
 use crate::{
     generate::mix,
     seeded,
-    sim::{ASK, FaultPlan, Kinds},
+    sim::{ASK, Action, Fault, FaultPlan, Kinds, Who, is_point},
 };
 
 /// The result of [`Harness::hunt`].
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct SearchResult<Op, Out> {
-    /// How many seeds were run, including the one that failed. Each seed has three plans: one of
-    /// aimed faults; one in which users think, the store is slow and answers get lost; and one in
-    /// which requests overlap and are dropped.
+    /// How many seeds were run, including the one that failed. Each seed has six plans: three of
+    /// faults early in a run, one without faults, and two that are drawn from what that one did.
     pub plans: u64,
     /// In how many runs a check gave up without a verdict.
     pub undecided: u64,
@@ -53,21 +58,9 @@ impl<S: Subject> Harness<S> {
         let mut failure = None;
         for number in 0..plans {
             let seed = first.wrapping_add(number);
-            let trees = [
-                self.tree(seed, self.aimed()),
-                self.tree(mix(seed), self.slow()),
-                self.tree(mix(mix(seed)), self.busy()),
-            ];
-            if trees.iter().all(Option::is_none) {
-                tally.refused += 1;
-                continue;
-            }
-            tally.plans += 1;
-            failure = trees.into_iter().flatten().find_map(|tree| {
-                let tried = self.run(&case(seed, Some(tree.current())));
-                tally.add(&tried.run);
-                (!tried.run.is_ok()).then(|| Box::new(shrink(self, seed, tree, tried)))
-            });
+            let runs = tally.runs;
+            failure = self.early(seed, &mut tally).or_else(|| self.anywhere(seed, &mut tally));
+            *(if tally.runs == runs { &mut tally.refused } else { &mut tally.plans }) += 1;
             if failure.is_some() {
                 break;
             }
@@ -86,8 +79,9 @@ impl<S: Subject> Harness<S> {
     /// # Panics
     /// With the report if a plan breaks the subject; its last line is the path of the report as a
     /// web page, in the folder for temporary files. Otherwise with what was never tried: if no
-    /// lease was granted, no lease ran out while a client had it, no client reached one of
-    /// [`Subject::POINTS`], or a check gave up without a verdict.
+    /// lease was granted, no lease ran out while a client had it, no request had an answer,
+    /// the simulation refused a call, no client reached one of [`Subject::POINTS`], or a check gave
+    /// up without a verdict.
     pub fn check(&self, plans: u64) {
         let SearchResult { plans, gaps, failure, .. } = self.hunt(0, plans);
         if let Some(failure) = failure {
@@ -130,23 +124,101 @@ impl<S: Subject> Harness<S> {
             .boxed()
     }
 
+    /// Runs the plans of a seed that need to know nothing of the service. They strike early in a
+    /// run, and also at what only a fault leads to.
+    fn early(&self, seed: u64, tally: &mut Tally) -> Found<S> {
+        [(seed, self.aimed()), (mix(seed), self.slow()), (mix(mix(seed)), self.busy())]
+            .into_iter()
+            .find_map(|(of_tree, plans)| {
+                self.attempt(seed, self.tree(of_tree, plans)?, tally).err()
+            })
+    }
+
+    /// Runs the operations of a seed without faults, then under plans that are drawn from that run.
+    fn anywhere(&self, seed: u64, tally: &mut Tally) -> Found<S> {
+        if self.faults == 0 {
+            return None;
+        }
+        let tree = |of_plan, plans: BoxedStrategy<FaultPlan>| {
+            let programs = seeded::tree(&self.programs(), !seed)?;
+            Some(TupleValueTree::new((seeded::tree(&plans, mix(of_plan))?, programs)))
+        };
+        let calm = match self.attempt(seed, tree(seed, Just(drawn::plan([])).boxed())?, tally) {
+            Ok(calm) => calm,
+            Err(failure) => return Some(failure),
+        };
+        let (stormy, rest) = self.sim.phase_lengths();
+        let aims_at = |name: &str| self.points.contains(&name) || self.all_points && is_point(name);
+        let asks = !self.points.contains(&ASK);
+        let drawing = Arc::new(Drawing {
+            survey: Survey::of(&calm, stormy, |name| aims_at(name) && !(asks && name == ASK)),
+            ttl: self.sim.lease_ttl(),
+            deadline: stormy + rest / 2,
+            asks,
+        });
+        let of = || Arc::clone(&drawing);
+        let moved = |plans| self.allowed(of().moved(plans));
+        let mut others = vec![self.allowed(of().failed_acquires()), moved(self.aimed())];
+        if !self.points.is_empty() {
+            others.push(moved(
+                slow(self.points).prop_map(|it| FaultPlan { faults: vec![it] }).boxed(),
+            ));
+        }
+        if asks && self.cancellations {
+            others.push(of().cancellations().boxed());
+        }
+        let late = self.allowed(of().late_holders(self.unfenced, self.faults));
+        [(!seed, late), (mix(!seed), Union::new(others).boxed())]
+            .into_iter()
+            .find_map(|(of_plan, plans)| self.attempt(seed, tree(of_plan, plans)?, tally).err())
+    }
+
+    /// Runs the case of this tree, and shrinks it if it fails.
+    fn attempt(
+        &self,
+        seed: u64,
+        tree: impl ValueTree<Value = Generated<S::Op>>,
+        tally: &mut Tally,
+    ) -> Result<TriedOf<S>, FailureOf<S>> {
+        let tried = self.run(&case(seed, Some(tree.current())));
+        tally.add(&tried);
+        if tried.run.is_ok() { Ok(tried) } else { Err(Box::new(shrink(self, seed, tree, tried))) }
+    }
+
+    /// These plans without what the settings leave out.
+    fn allowed(
+        &self,
+        plans: impl Strategy<Value = FaultPlan> + 'static,
+    ) -> BoxedStrategy<FaultPlan> {
+        let (ttl, unfenced) = (self.sim.lease_ttl(), self.unfenced);
+        let keeps_clocks = self.sim.has_clock_offset();
+        let sets_a_clock =
+            |fault: &Fault| matches!(fault.action, Action::Step { who, .. } if who != Who::Server);
+        let allowed = move |mut plan: FaultPlan| {
+            plan.faults.retain(|fault| !(keeps_clocks && sets_a_clock(fault)));
+            if unfenced { brief(plan, ttl) } else { plan }
+        };
+        plans.prop_map(allowed).boxed()
+    }
+
+    /// The operations of each client.
+    fn programs(&self) -> impl Strategy<Value = Vec<Vec<S::Op>>> {
+        let clients = usize::try_from(self.clients).unwrap_or(1);
+        vec(vec(self.subject.operations(), 1..=self.operations), clients)
+    }
+
     fn tree(
         &self,
         seed: u64,
         plans: BoxedStrategy<FaultPlan>,
     ) -> Option<impl ValueTree<Value = Generated<S::Op>>> {
-        let ttl = self.sim.lease_ttl();
-        let plans = if self.unfenced {
-            plans.prop_map(move |plan| brief(plan, ttl)).boxed()
-        } else {
-            plans
-        };
-        let clients = usize::try_from(self.clients).unwrap_or(1);
-        let programs = vec(vec(self.subject.operations(), 1..=self.operations), clients);
         // Only a filter of the user's strategy can reject every value. Then this seed has no plan.
-        seeded::tree(&(plans, programs), seed)
+        seeded::tree(&(self.allowed(plans), self.programs()), seed)
     }
 }
+
+type FailureOf<S> = Box<Failure<<S as Subject>::Op, <S as Subject>::Out>>;
+type Found<S> = Option<FailureOf<S>>;
 
 fn case<Op>(seed: u64, generated: Option<(FaultPlan, Vec<Vec<Op>>)>) -> Case<Op> {
     let (plan, programs) = generated.unwrap_or_default();

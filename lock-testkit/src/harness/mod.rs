@@ -2,13 +2,15 @@
 //!
 //! A [`Subject`] describes the service, the operations that it is asked for, and what must hold; a
 //! [`Scenario`] is one made of closures. A [`Harness`] runs many clients of the service in the
-//! [simulator](crate::sim), under one generated fault plan after another. It shrinks the first case
+//! [simulator](Sim), under one generated fault plan after another. It shrinks the first case
 //! that breaks the service, until no fault and no operation can be left out.
 
 mod aim;
+mod drawn;
 mod end;
 mod everyday;
 mod failure;
+mod fold;
 mod hunt;
 mod ledger;
 mod runner;
@@ -19,6 +21,7 @@ mod steps;
 mod store;
 mod story;
 mod subject;
+mod survey;
 mod table;
 mod tally;
 mod unfenced;
@@ -32,6 +35,9 @@ pub use runner::{Case, CaseResult, Harness};
 pub use scenario::{Scenario, ScenarioService};
 pub use store::SimStore;
 pub use subject::Subject;
+
+#[doc(inline)]
+pub use crate::sim::{Choices, FaultPlan, Finding, Kinds, Node, Run, Sim, SimReplay, Storm};
 
 /// The former name of [`CaseResult`].
 #[deprecated(note = "renamed to `CaseResult`")]

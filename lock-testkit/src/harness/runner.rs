@@ -13,6 +13,7 @@ use super::{
     everyday::{had_faults, is_everyday},
     ledger::Ledger,
     serve::serve,
+    subject::DEFAULT_POINTS,
 };
 use crate::{
     execute::panic_words,
@@ -25,11 +26,8 @@ use crate::{
 /// The seed of a run decides everything about it.
 ///
 /// ```
-/// use leasehold::Locker;
-/// use leasehold_testkit::{
-///     harness::{End, Harness, SimStore, Subject},
-///     sim::Node,
-/// };
+/// use leasehold::{Config, Locker};
+/// use leasehold_testkit::harness::{End, Harness, Node, SimStore, Subject};
 /// use leasehold_testkit::proptest::strategy::{Just, Strategy};
 ///
 /// /// The service: gives every number out once.
@@ -54,7 +52,7 @@ use crate::{
 ///
 ///     fn store(&self) -> u32 { 1 }
 ///     fn service(&self, node: &Node, next: SimStore<u32>) -> Tickets {
-///         Tickets { locker: node.locker(), next }
+///         Tickets { locker: node.locker_with(Config::default()), next }
 ///     }
 ///     fn operations(&self) -> impl Strategy<Value = ()> { Just(()) }
 ///     async fn call(tickets: &Tickets, (): ()) -> Option<u32> { tickets.draw().await }
@@ -65,8 +63,9 @@ use crate::{
 ///     }
 /// }
 ///
-/// let failure = Harness::new(Drawing).hunt(0, 1_000).failure.expect("the lease can end before the write");
-/// assert_eq!((failure.after.faults, failure.after.operations), (1, 2));
+/// let harness = Harness::new(Drawing).ttl(Config::default().ttl().get());
+/// let failure = harness.hunt(0, 200).failure.expect("the lease can end before the write");
+/// assert_eq!(failure.after.operations, 2);
 /// println!("{failure}");
 /// ```
 #[derive(Debug)]
@@ -78,6 +77,8 @@ pub struct Harness<S> {
     pub(super) kinds: Kinds,
     pub(super) faults: usize,
     pub(super) points: &'static [&'static str],
+    /// Whether plans also aim at points that are not listed, since nobody chose the list.
+    pub(super) all_points: bool,
     pub(super) unfenced: bool,
     pub(super) overlaps: bool,
     pub(super) cancellations: bool,
@@ -127,12 +128,13 @@ impl<S: Subject> Harness<S> {
             kinds: Kinds::All,
             faults: 3,
             points: &[],
+            all_points: false,
             unfenced: false,
             overlaps: true,
             cancellations: true,
             command: "harness.hunt({seed}, 1)".to_owned(),
         };
-        harness.points(S::POINTS)
+        Self { all_points: S::POINTS == DEFAULT_POINTS, ..harness.points(S::POINTS) }
     }
 
     /// The names of the points that plans aim at, in place of [`Subject::POINTS`]. A real database
@@ -148,7 +150,7 @@ impl<S: Subject> Harness<S> {
                 "`{point}` can't name a point: small letters, digits, `_` and `-`, a letter first, and no operation of locks"
             );
         }
-        self.points = points;
+        (self.points, self.all_points) = (points, false);
         self
     }
 
@@ -157,6 +159,15 @@ impl<S: Subject> Harness<S> {
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.sim = self.sim.ttl(ttl);
+        self
+    }
+
+    /// How far apart the wall clocks of clients are at most: [`Sim::clock_offset`]. Plans then set
+    /// no client's clock. By default they do, and the clocks start up to three ttls apart. Call it
+    /// after [`simulation`](Self::simulation), which replaces it.
+    #[must_use]
+    pub fn clock_offset(mut self, most: Duration) -> Self {
+        self.sim = self.sim.clock_offset(most);
         self
     }
 

@@ -14,7 +14,7 @@ use crate::sim::Node;
 /// A [`Subject`] in a few lines: the data, the service, its operations, and what must hold.
 ///
 /// ```
-/// use leasehold::Locker;
+/// use leasehold::{Config, Locker};
 /// use leasehold_testkit::{
 ///     harness::{Harness, Scenario, SimStore},
 ///     proptest::strategy::Just,
@@ -30,7 +30,7 @@ use crate::sim::Node;
 ///
 /// let tickets = Scenario::new(
 ///     Vec::new,
-///     |node, store| async move { (node.locker(), store) },
+///     |node, store| async move { (node.locker_with(Config::default()), store) },
 ///     Just(()),
 ///     |service, ()| async move { draw(&service.0, &service.1).await },
 /// )
@@ -38,7 +38,7 @@ use crate::sim::Node;
 ///     true => Ok(()),
 ///     false => Err(format!("drawn twice: {:?}", end.store)),
 /// });
-/// Harness::new(tickets).unfenced().check(100);
+/// Harness::new(tickets).ttl(Config::default().ttl().get()).unfenced().check(100);
 /// ```
 pub struct Scenario<Store, Service, Op, Out>
 where

@@ -125,22 +125,30 @@ impl<T> fmt::Debug for SimStore<T> {
 impl<S: FencedStore> FencedStore for SimStore<Arc<S>> {
     async fn read(&self, name: &str, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
         let name = name.to_owned();
-        self.try_access("read", move |store| at_once(store.read(&name, fence))).await?
+        self.at_once("read", move |store| store.read(&name, fence).now_or_never()).await
     }
 
     async fn write(&self, name: &str, fence: Fence, value: &[u8]) -> Result<FencedAccess<()>> {
         let (name, value) = (name.to_owned(), value.to_vec());
-        self.try_access("write", move |store| at_once(store.write(&name, fence, &value))).await?
+        self.at_once("write", move |store| store.write(&name, fence, &value).now_or_never()).await
     }
 
     async fn remove(&self, name: &str, fence: Fence) -> Result<FencedAccess<()>> {
         let name = name.to_owned();
-        self.try_access("remove", move |store| at_once(store.remove(&name, fence))).await?
+        self.at_once("remove", move |store| store.remove(&name, fence).now_or_never()).await
     }
 }
 
-/// The answer of a store that never waits, as one in memory. An error if the store waits.
-fn at_once<T>(answer: impl Future<Output = Result<T>>) -> Result<T> {
-    let waits = || Err(Error::unsupported("a store of the simulation that waits"));
-    answer.now_or_never().unwrap_or_else(waits)
+impl<S: FencedStore> SimStore<Arc<S>> {
+    /// An access to a store that must not wait. `touch` returns `None` if it does.
+    async fn at_once<R: Send + 'static>(
+        &self,
+        point: &str,
+        touch: impl FnOnce(&mut Arc<S>) -> Option<Result<R>> + Send + 'static,
+    ) -> Result<R> {
+        self.try_access(point, touch).await?.unwrap_or_else(|| {
+            self.node.unsupported("a fenced store that waits");
+            Err(Error::unsupported("a store of the simulation that waits"))
+        })
+    }
 }

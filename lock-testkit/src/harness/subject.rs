@@ -7,6 +7,8 @@ use proptest::strategy::Strategy;
 use super::{End, SimStore};
 use crate::sim::Node;
 
+pub(super) const DEFAULT_POINTS: &[&str] = &["read", "write"];
+
 /// A service that uses locks, the operations that it is asked for, and what must hold.
 ///
 /// The service is your own code, unchanged. It takes its locks from a [`Locker`](leasehold::Locker)
@@ -25,8 +27,8 @@ pub trait Subject: Send + Sync + 'static {
 
     /// The names of the points that plans may aim at: those of the store's accesses, and of every
     /// [`Node::point`] in the service. [`Harness::check`](super::Harness::check) fails if no client
-    /// reaches one of them.
-    const POINTS: &'static [&'static str] = &["read", "write"];
+    /// reaches one of them. With the default, `read` and `write`, plans aim at other points too.
+    const POINTS: &'static [&'static str] = DEFAULT_POINTS;
 
     /// The data at the start. Called once for each run.
     fn store(&self) -> Self::Store;
@@ -62,8 +64,8 @@ pub trait Subject: Send + Sync + 'static {
     /// Ends the service of a client that has no more operations, as your program does at its
     /// shutdown. By default the service is dropped.
     ///
-    /// Implement this if the service works in the background. A leader that has not resigned, for
-    /// example, looks like a lease that nobody released.
+    /// Tasks of tokio that hold leases of their own, as a leader does, are ended when all clients
+    /// have finished. Implement this for any other work in the background that holds a lease.
     fn stop(service: Self::Service) -> impl Future<Output = ()> + Send {
         drop(service);
         future::ready(())

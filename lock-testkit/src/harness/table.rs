@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Write as _, sync::Arc, time::Duration};
 
 use crate::{
     report::escape,
-    sim::{FaultNote, Operation, Run, Step},
+    sim::{FaultNote, Operation, Run, Said, Step},
 };
 
 /// How many steps are shown at most. The report as text has them all.
@@ -72,7 +72,7 @@ pub(super) fn table(run: &Run) -> String {
 impl Table {
     fn add_step(&mut self, at_ns: u64, step: &Step, faults: &mut std::slice::Iter<'_, FaultNote>) {
         match step {
-            Step::Granted { lease, client, keys, token } => {
+            Step::Granted { lease, client, keys, token, .. } => {
                 self.live.push(*lease);
                 let words = format!("lease {lease} on {keys} to client {client}, token {token}");
                 self.row(at_ns, Column::Server, &words);
@@ -90,11 +90,22 @@ impl Table {
                     &format!("has lease {lease} until {until:?}"),
                 );
             }
-            Step::Sends { client, call, operation } => {
+            Step::Sends { client, call, operation, .. } => {
                 self.calls.insert(*call, (*client, *operation));
                 if *operation == Operation::Release && self.client(*client).lease.take().is_some() {
                     self.row(at_ns, Column::Client(*client), "gives its lease back");
                 }
+            }
+            Step::Hears {
+                client,
+                about,
+                said: said @ (Said::Refused { .. } | Said::Failed(_)),
+                ..
+            } => {
+                self.row(at_ns, Column::Client(*client), &format!("{about}: {said}"));
+            }
+            Step::GivesUp { client, about, .. } => {
+                self.row(at_ns, Column::Client(*client), &format!("gives up on its {about}"));
             }
             Step::Lost { call } => {
                 if let Some((client, operation)) = self.calls.get(call).copied() {
@@ -122,8 +133,8 @@ impl Table {
                 self.row(at_ns, Column::Client(*client), "drops a request: its caller hangs up");
             }
             Step::Words { client, words } => self.row(at_ns, Column::Client(*client), words),
-            Step::Begins { client, life } if *life > 0 => {
-                self.row(at_ns, Column::Client(*client), "begins anew");
+            Step::Begins { client, life, .. } if *life > 0 => {
+                self.row(at_ns, Column::Client(*client), "begins again");
             }
             Step::Fault(words) => {
                 // `faults` has a note for each of these steps, in the same order.

@@ -1,13 +1,15 @@
 //! Counts what a hunt has tried. A service that was never in danger passes, which proves nothing.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use crate::sim::{Coverage, Run};
+use super::{CaseResult, drawn::LONGEST};
+use crate::sim::{Coverage, Step};
 
 /// The sum over the runs of a hunt.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pub(super) plans: u64,
+    pub(super) runs: u64,
     /// Seeds that have no plan, because the user's strategy refused to make operations.
     pub(super) refused: u64,
     pub(super) undecided: u64,
@@ -16,10 +18,26 @@ pub(super) struct Tally {
     coverage: Coverage,
     /// The shortest ttl that a client asked for.
     shortest_ttl: Option<Duration>,
+    longest_ttl: Duration,
+    /// Whether a request to the service was made, and whether one had an answer.
+    asked: bool,
+    answered: bool,
+    /// What clients asked for and the simulation can't do.
+    unsupported: BTreeSet<&'static str>,
 }
 
 impl Tally {
-    pub(super) fn add(&mut self, run: &Run) {
+    pub(super) fn add<Op, Out>(&mut self, CaseResult { run, calls }: &CaseResult<Op, Out>) {
+        self.runs += 1;
+        self.asked |= !calls.is_empty();
+        self.answered |= calls.iter().any(|call| call.out.is_some());
+        for (_, step) in run.trace.steps() {
+            match step {
+                Step::Unsupported { what, .. } => drop(self.unsupported.insert(what)),
+                Step::Granted { ttl, .. } => self.longest_ttl = self.longest_ttl.max(*ttl),
+                _ => {}
+            }
+        }
         if let Some(limit) = &run.undecided {
             self.undecided += 1;
             self.limit = Some(limit.clone());
@@ -36,9 +54,7 @@ impl Tally {
         let Coverage { granted, outlived, points: reached } = &self.coverage;
         let mut gaps = Vec::new();
         if *granted == 0 {
-            gaps.push(format!(
-                "no lease was ever granted: does the service ask for more than {ttl:?}? Give `Sim::ttl` the ttl of its leases"
-            ));
+            gaps.push("no lease was ever granted: does the service use the locker of its `Node`, and does that accept its requests?".to_owned());
         } else if let Some(shortest) = self.shortest_ttl.filter(|it| !expiries && *it > ttl * 2) {
             gaps.push(format!(
                 "plans are made for leases of {ttl:?}, and the service's last {shortest:?} or more: give `Harness::ttl` their ttl"
@@ -47,6 +63,20 @@ impl Tally {
             gaps.push(format!(
                 "no lease ever ran out under its holder: pauses are made for leases of {ttl:?}. Give `Sim::ttl` the ttl of the \
                  service's"
+            ));
+        } else if self.longest_ttl > ttl * LONGEST && expiries {
+            gaps.push(format!(
+                "no pause outlasts the service's leases of {:?}: plans are made for leases of {ttl:?}. Give `Harness::ttl` the \
+                 longest ttl",
+                self.longest_ttl
+            ));
+        }
+        if self.asked && !self.answered {
+            gaps.push("no request to the service ever had an answer: look at the error that its call turns into `None`".to_owned());
+        }
+        for what in &self.unsupported {
+            gaps.push(format!(
+                "the simulation refused `{what}`, so the code behind that call never ran"
             ));
         }
         for point in points.iter().filter(|point| !reached.contains(**point)) {

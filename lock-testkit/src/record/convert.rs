@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use leasehold::{
     Acquire, AcquireRequest, ContentionReason, Downgrade, Error, Extension, Grant, KeyState,
-    LockKey, Mode, Release, Result, TryAcquire,
+    LockKey, Mode, Release, Result, Resume, TryAcquire,
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -76,7 +76,10 @@ pub(super) fn outcomes(answer: &Result<Response>) -> SmallVec<[Outcome; 1]> {
     smallvec![match answer {
         Err(error) => failed(error),
         Ok(Response::TryAcquire(TryAcquire::Granted(grant)))
+        | Ok(Response::Resume(Resume::Granted(grant)))
         | Ok(Response::Acquire(Acquire::Granted(grant))) => granted(grant),
+        Ok(Response::Resume(Resume::Lost)) =>
+            Outcome::Held { reason: history::ContentionReason::Lease },
         Ok(Response::TryAcquire(TryAcquire::Held(held))) => {
             Outcome::Held { reason: reason(held.reason) }
         }
@@ -96,7 +99,8 @@ pub(super) fn outcomes(answer: &Result<Response>) -> SmallVec<[Outcome; 1]> {
         Ok(Response::Release(Release::NotHeld)) => Outcome::NotHeld,
         Ok(Response::Inspect(state)) => seen(state),
         Ok(Response::Revoke(revoked)) => Outcome::Revoked { leases: revoked.leases },
-        // A history has no operation for either.
-        Ok(Response::Summary(_) | Response::List(_)) => return SmallVec::new(),
+        // A history has no operation for these.
+        Ok(Response::Raise(_) | Response::Summary(_) | Response::List(_)) =>
+            return SmallVec::new(),
     }]
 }

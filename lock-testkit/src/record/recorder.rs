@@ -27,6 +27,8 @@ pub struct Recorder<B: ?Sized> {
     recording: Recording,
     client: Arc<str>,
     inner: Arc<B>,
+    /// Whether calls are forwarded for which a history has no operation.
+    forwards_all: bool,
 }
 
 impl<B: LockBackend> Recorder<B> {
@@ -41,7 +43,14 @@ impl<B: LockBackend> Recorder<B> {
     /// Records another client of the same locks, such as a second connection, into `recording`.
     #[must_use]
     pub fn over(backend: B, recording: Recording, client: impl Into<Arc<str>>) -> Self {
-        Self { recording, client: client.into(), inner: Arc::new(backend) }
+        Self { recording, client: client.into(), inner: Arc::new(backend), forwards_all: false }
+    }
+
+    /// Forwards handovers and `keep_permits` too. The history can't be checked beyond the first
+    /// call that does not [fit](Request::fits_a_history).
+    pub(crate) const fn forwarding_all(mut self) -> Self {
+        self.forwards_all = true;
+        self
     }
 }
 
@@ -83,9 +92,8 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
 
     async fn call(&self, ask: Request) -> Result<Response> {
         match &ask {
-            // A history has no operation for this, and could not explain the permits that are free
-            // afterwards.
-            Request::KeepPermits { .. } => return Err(unsupported()),
+            // A history could not explain what the key shows afterwards.
+            _ if !self.forwards_all && !ask.fits_a_history() => return Err(unsupported()),
             // A history has no operation for a summary, so this inspects the whole state instead.
             Request::Summary(key) => return Ok(KeySummary::from(&self.inspect(key).await?).into()),
             _ => {}
@@ -127,7 +135,10 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
                     deadline_ns,
                 }
             }
-            Request::Extend(lease) => extend(lease),
+            Request::Resume(request) => {
+                Call::TryAcquire(convert::request(name(request.to().id()), request.to()))
+            }
+            Request::Extend(lease) | Request::Detach(lease) => extend(lease),
             Request::ExtendMany { leases, .. } => {
                 return leases.iter().map(|lease| open(extend(lease))).collect();
             }
@@ -139,7 +150,10 @@ impl<B: LockBackend + ?Sized> Recorder<B> {
             }
             Request::Inspect(key) => Call::Inspect { key: convert::key(key) },
             Request::Revoke(key) => Call::Revoke { key: convert::key(key) },
-            Request::KeepPermits { .. } | Request::Summary(_) | Request::List(_) => {
+            Request::KeepPermits { .. }
+            | Request::Raise { .. }
+            | Request::Summary(_)
+            | Request::List(_) => {
                 return SmallVec::new();
             }
         };
@@ -153,8 +167,9 @@ impl<B: ?Sized> Clone for Recorder<B> {
             recording: self.recording.clone(),
             client: Arc::clone(&self.client),
             inner: Arc::clone(&self.inner),
+            forwards_all: self.forwards_all,
         }
     }
 }
 
-backend_by_call!(impl<B: LockBackend + ?Sized> LockBackend for Recorder<B> as inner);
+backend_by_call!(impl<B: LockBackend + ?Sized> LockBackend for Recorder<B> as inner, handover if forwards_all);

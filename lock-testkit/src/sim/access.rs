@@ -19,6 +19,14 @@ fn way(leg: Leg, changes: &[(Leg, Change)], ttl: Duration) -> Way {
     Way::of(changes.iter().filter(|(of, _)| *of == leg).map(|(_, change)| change), ttl)
 }
 
+/// How the messages of an access travel.
+struct Ways {
+    there: Way,
+    back: Way,
+    /// Whether a fault struck while the request was sent.
+    struck: bool,
+}
+
 impl Node {
     /// Stops at the [point](Self::point) of this name, then has a store do `work`, and waits for
     /// the answer. If the future is dropped at the point, nothing is sent. If it is dropped later,
@@ -53,8 +61,8 @@ impl Node {
         name: &str,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> (R, Duration) {
-        let [there, back] = self.ways(name, Sends::Surely).await;
-        (self.deliver(name, there.delay, work).await, back.delay)
+        let Ways { there, back, struck } = self.ways(name, Sends::Surely).await;
+        (self.deliver(name, there.delay, struck, work).await, back.delay)
     }
 
     async fn reach<R: Send + 'static>(
@@ -63,14 +71,14 @@ impl Node {
         sends: Sends,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> Option<R> {
-        let [there, back] = self.ways(name, sends).await;
+        let Ways { there, back, struck } = self.ways(name, sends).await;
         let timeout = self.world.settings.op_timeout();
         if there.lost {
             self.runtime.sleep(timeout).await;
             return None;
         }
         let mut sent = Sent { node: self, name, waits: true };
-        let answer = self.deliver(name, there.delay, work).await;
+        let answer = self.deliver(name, there.delay, struck, work).await;
         if back.lost {
             self.runtime.sleep(timeout).await;
             self.world.step(Step::Unheard { client: self.client, name: name.into() });
@@ -82,7 +90,7 @@ impl Node {
     }
 
     /// Stops at the point. Returns how the request and the answer travel.
-    async fn ways(&self, name: &str, sends: Sends) -> [Way; 2] {
+    async fn ways(&self, name: &str, sends: Sends) -> Ways {
         let (changes, ttl) = (self.arrive_at(name, sends), self.world.settings.ttl);
         let latency = {
             let (mut state, every) = (self.world.state(), EVERY_ACCESS);
@@ -92,10 +100,23 @@ impl Node {
             state.store_latency = longest;
             state.latency(longest)
         };
-        self.let_others_run().await;
+        let struck = self.is_struck_while_sending(name);
+        if !struck {
+            self.let_others_run().await;
+        }
         let [there, mut back] = [Leg::Request, Leg::Reply].map(|leg| way(leg, &changes, ttl));
         back.delay += latency;
-        [there, back]
+        Ways { there, back, struck }
+    }
+
+    /// Carries out the faults that wait for this access to be sent. Returns whether there was one.
+    fn is_struck_while_sending(&self, name: &str) -> bool {
+        let mut state = self.world.state();
+        let before = state.notes.len();
+        if state.lives(self.client, self.life) {
+            let _no_message = self.world.occur(&mut state, Occasion::Sending(name), self.client);
+        }
+        state.notes.len() > before
     }
 
     /// Has the store do `work` after this delay. The trace shows when it was done, and under which
@@ -104,6 +125,7 @@ impl Node {
         &self,
         name: &str,
         delay: Duration,
+        struck: bool,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> R {
         let (world, client, point) = (Arc::clone(&self.world), self.client, Arc::from(name));
@@ -116,7 +138,11 @@ impl Node {
             state.trace.add(now.as_nanos(), Step::Does { client, name, held, lease, live, shows });
             answer
         };
-        if delay.is_zero() { noted() } else { self.send(name, delay, noted).await }
+        if delay.is_zero() && !struck {
+            noted()
+        } else {
+            self.send(name, delay, struck, noted).await
+        }
     }
 
     /// Sends a request that takes this long to arrive, and waits for the answer.
@@ -124,13 +150,20 @@ impl Node {
         &self,
         name: &str,
         delay: Duration,
+        struck: bool,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> R {
         let (answer, answered) = oneshot::channel();
         // A caller that dropped its call receives no answer.
         let work = Box::new(move || drop(answer.send(work())));
         let errand = Errand { client: self.client, name: name.into(), work };
-        self.world.state().events.put(self.world.now() + delay, Event::Errand(errand));
+        {
+            let mut state = self.world.state();
+            match state.link(self.client).filter(|link| struck && link.pauses > 0) {
+                Some(link) => link.unsent.push((delay, errand)),
+                None => state.events.put(self.world.now() + delay, Event::Errand(errand)),
+            }
+        }
         match answered.await {
             Ok(answer) => answer,
             // The store panicked: the run has failed.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Action, Change, Fault, FaultPlan, Leg, Operation, Trigger};
+use super::plan::{Action, Change, Fault, FaultPlan, Leg, Operation, SENDING, Trigger};
 
 /// A fault plan, with the number of occasions that each fault still waits for.
 #[derive(Debug)]
@@ -27,7 +27,12 @@ struct Aimed {
 pub(super) enum Occasion<'a> {
     Grant,
     Message(Operation),
-    Point { name: &'a str, sends: Sends },
+    Point {
+        name: &'a str,
+        sends: Sends,
+    },
+    /// A client is about to send the access of this name.
+    Sending(&'a str),
 }
 
 /// What a client sends from a point, and whether it can get lost.
@@ -117,13 +122,16 @@ impl Aimed {
                     Action::Message { change: Change::Delay(_), .. } => sends >= Sends::Surely,
                     Action::Message {
                         leg: Leg::Reply,
-                        change: Change::Lose | Change::Reorder(_),
+                        change: Change::Lose | Change::Reorder(_) | Change::Duplicate(_),
                     } if sends == Sends::ToTheService => true,
                     Action::Message { change: Change::Lose, .. } => sends == Sends::Unsurely,
                     Action::Message { .. } => false,
                     _ => true,
                 };
                 (client, name == at && fits)
+            }
+            (Trigger::Point { name, client, .. }, Occasion::Sending(access)) => {
+                (client, name.strip_prefix(SENDING) == Some(access) && !self.is_of_message())
             }
             _ => return false,
         };

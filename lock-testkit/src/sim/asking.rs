@@ -19,6 +19,8 @@ pub(crate) struct Asking {
     pub(crate) overlap: Option<Duration>,
     /// At which of its suspensions the request is dropped, from 0: `cancel ask`.
     cancel_at: Option<u32>,
+    /// How long after its beginning the request is dropped: `cancel ask … after`.
+    cancel_after: Option<Duration>,
 }
 
 impl Node {
@@ -36,6 +38,7 @@ impl Node {
                     let most = if state.chooser.below(3) == 2 { 24 } else { 6 };
                     asking.cancel_at = Some(state.chooser.below(most));
                 }
+                (Leg::Reply, Change::Duplicate(span)) => asking.cancel_after = Some(span.of(ttl)),
                 _ => {}
             }
         }
@@ -51,11 +54,13 @@ impl Node {
         request: F,
     ) -> Option<F::Output> {
         let (mut request, mut suspended) = (pin!(request), 0);
+        let mut timeout = asking.cancel_after.map(|after| Box::pin(self.runtime.sleep(after)));
         poll_fn(|context| {
             self.world.state().waits.request = Some(number);
             let poll = request.as_mut().poll(context);
             self.world.state().waits.request = None;
-            if poll.is_pending() && asking.cancel_at == Some(suspended) {
+            let is_late = timeout.as_mut().is_some_and(|it| it.as_mut().poll(context).is_ready());
+            if poll.is_pending() && (is_late || asking.cancel_at == Some(suspended)) {
                 self.world.step(Step::HangsUp { client: self.client });
                 return Poll::Ready(None);
             }

@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
-    Acquire, Capabilities, Capability, Clock as _, Effect, Error, ErrorKind, Extension, Grant,
-    LeaseId, Result, RevocationListeners, Runtime, Timestamp, TryAcquire, timeout_at,
+    Capabilities, Capability, Clock as _, Effect, Error, ErrorKind, Extension, Grant, LeaseId,
+    Result, RevocationListeners, Runtime, Timestamp, timeout_at,
 };
 
-use super::{clock::LocalClock, message::Reply, world::World};
+use super::{clock::LocalClock, message::Reply, trace::Step, world::World};
 use crate::call::{Request, Response, backend_by_call};
 
 /// A client's connection to the lock server.
@@ -24,6 +24,9 @@ pub(super) struct SimBackend {
     pub(super) clock: LocalClock,
     pub(super) runtime: Runtime,
     pub(super) capabilities: Capabilities,
+    /// Whether the server's backend has a `voter`, and a `handover`.
+    pub(super) votes: bool,
+    pub(super) hands_over: bool,
     pub(super) listeners: Arc<RevocationListeners>,
 }
 
@@ -44,30 +47,26 @@ impl SimBackend {
                 .with_operation(ask.operation().word())
         };
         let call = self.world.send(self.client, self.life, ask.clone(), within);
-        let Reply { answer, came } = match timeout_at(&self.clock, sent + timeout, call).await {
+        let Reply { answer, came, .. } = match timeout_at(&self.clock, sent + timeout, call).await {
             Some(Some(reply)) => reply,
             Some(None) => return Err(failed("the connection was lost".to_owned())),
             None => return Err(failed(format!("no answer within {timeout:?}"))),
         };
         if let Some(request) = ask.acquire_request() {
-            let granted = matches!(
-                answer,
-                Ok(Response::TryAcquire(TryAcquire::Granted(_))
-                    | Response::Acquire(Acquire::Granted(_)))
-            );
+            let granted = answer.as_ref().is_ok_and(|answer| answer.grant().is_some());
             self.world.state().wait_ends(request.id(), granted, self.world.now());
         }
-        let mut answer = answer?;
-        match (&ask, &mut answer) {
-            (Request::TryAcquire(request), Response::TryAcquire(TryAcquire::Granted(grant)))
-            | (Request::Acquire { request, .. }, Response::Acquire(Acquire::Granted(grant))) => {
-                *grant = dated(*grant, sent, came);
-                self.believe(request.id(), grant.since + grant.ttl.get());
+        let mut answer = answer.inspect_err(|error| {
+            if error.kind() == ErrorKind::Unsupported {
+                self.world.step(Step::Unsupported { client: self.client, what: ask.verb() });
             }
-            (Request::Extend(lease), Response::Extend(Extension::Extended)) => {
-                self.believe(lease.id, sent + lease.ttl.get());
-            }
-            _ => {}
+        })?;
+        if let (Some(request), Some(grant)) = (ask.acquire_request(), answer.grant_mut()) {
+            *grant = dated(*grant, sent, came);
+            self.believe(request.id(), grant.since + grant.ttl.get());
+        }
+        if let (Request::Extend(lease), Response::Extend(Extension::Extended)) = (&ask, &answer) {
+            self.believe(lease.id, sent + lease.ttl.get());
         }
         Ok(answer)
     }
@@ -90,7 +89,7 @@ fn dated(grant: Grant, sent: Timestamp, came: Timestamp) -> Grant {
 backend_by_call! {
     impl LockBackend for SimBackend {
         fn capabilities(&self) -> Capabilities {
-            self.capabilities.clone().without(Capability::Downgrade)
+            self.capabilities.clone()
         }
 
         fn runtime(&self) -> &Runtime {
@@ -105,19 +104,21 @@ backend_by_call! {
             self.capabilities.has(Capability::Admin).then_some(self as &dyn AdminBackend)
         }
 
-        /// `None`, because the simulator can't judge yet what clients believe of shared leases.
         fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
-            None
+            self.capabilities.has(Capability::Downgrade).then_some(self as &dyn DowngradeBackend)
         }
 
         async fn sign_off(&self) {}
 
         fn voter(&self) -> Option<&dyn VotingBackend> {
-            None
+            self.votes.then_some(self as &dyn VotingBackend)
         }
 
         fn handover(&self) -> Option<&dyn HandoverBackend> {
-            None
+            if !self.hands_over {
+                self.world.step(Step::Unsupported { client: self.client, what: "handover" });
+            }
+            self.hands_over.then_some(self as &dyn HandoverBackend)
         }
 
         fn inner_backend(&self) -> Option<&dyn LockBackend> {

@@ -146,9 +146,10 @@ impl World {
         let state = self.state();
         let (step, loss) = (state.host.last_step, state.host.last_data_loss);
         let revoked = state.claims.revoked.get(key).copied();
+        let longest = state.host.longest_ttl;
         drop(state);
         let settings = &self.settings;
-        let waits = settings.quarantine() >= settings.ttl;
+        let waits = settings.quarantine() >= settings.ttl.max(longest);
         let last = step.max(revoked).max(loss.filter(|_| !waits));
         self.was_granted_before(key, token, last)
     }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-use leasehold::{AcquireRequest, FencingToken, LeaseId, LockKey, Timestamp};
+use leasehold::{AcquireRequest, FencingToken, LeaseId, LockKey, Mode, Timestamp};
 
 /// Everything that clients claim to hold.
 #[derive(Debug, Default)]
@@ -121,6 +121,15 @@ pub(super) struct Waits {
 impl Waits {
     pub(super) const fn new(least: Option<Duration>) -> Self {
         Self { least, request: None, asked: BTreeMap::new() }
+    }
+
+    /// Records that the lease of this id is a read lock from now on.
+    pub(super) fn downgraded(&mut self, id: LeaseId) {
+        if let Some(asked) = self.asked.get_mut(&id)
+            && let Ok(read) = asked.request.clone().with_mode(Mode::READ, 1)
+        {
+            asked.request = read;
+        }
     }
 
     /// Records that a client asks for a lease, perhaps once more.

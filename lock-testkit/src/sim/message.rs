@@ -1,8 +1,6 @@
 //! What travels between a client and the server.
 
-use leasehold::{
-    Acquire, AcquireRequest, FencingToken, Grant, LockKey, Result, Timestamp, TryAcquire,
-};
+use leasehold::{AcquireRequest, FencingToken, Grant, LeaseId, LockKey, Result, Timestamp};
 
 use super::plan::Operation;
 use crate::call::{Request, Response};
@@ -10,9 +8,11 @@ use crate::call::{Request, Response};
 impl Request {
     pub(super) const fn operation(&self) -> Operation {
         match self {
-            Self::TryAcquire(_) | Self::Acquire { .. } => Operation::Acquire,
+            Self::TryAcquire(_) | Self::Acquire { .. } | Self::Resume(_) => Operation::Acquire,
             Self::Extend(_)
             | Self::ExtendMany { .. }
+            | Self::Detach(_)
+            | Self::Raise { .. }
             | Self::Downgrade { .. }
             | Self::KeepPermits { .. } => Operation::Renewal,
             Self::Release { .. } => Operation::Release,
@@ -34,6 +34,16 @@ impl Request {
     pub(super) const fn acquire_request(&self) -> Option<&AcquireRequest> {
         match self {
             Self::TryAcquire(request) | Self::Acquire { request, .. } => Some(request),
+            Self::Resume(request) => Some(request.to()),
+            _ => None,
+        }
+    }
+
+    /// The lease that its client no longer holds once it has sent this.
+    pub(super) const fn gives_back(&self) -> Option<LeaseId> {
+        match self {
+            Self::Release { id, .. } => Some(*id),
+            Self::Detach(lease) => Some(lease.id),
             _ => None,
         }
     }
@@ -44,9 +54,11 @@ impl Request {
                 request.keys().iter().collect()
             }
             Self::ExtendMany { leases, .. } => leases.iter().map(|lease| &lease.key).collect(),
-            Self::Extend(lease) => vec![&lease.key],
+            Self::Resume(request) => vec![request.to().key()],
+            Self::Extend(lease) | Self::Detach(lease) => vec![&lease.key],
             Self::Downgrade { key, .. }
             | Self::KeepPermits { key, .. }
+            | Self::Raise { key, .. }
             | Self::Release { key, .. }
             | Self::Inspect(key)
             | Self::Summary(key)
@@ -62,16 +74,15 @@ pub(super) struct Reply {
     pub(super) answer: Result<Response>,
     /// When the request reached the server, on the server's clock.
     pub(super) came: Timestamp,
+    /// The clients that had the keys of a request that was refused, for reports.
+    pub(super) holders: Vec<u32>,
 }
 
 impl Reply {
     pub(super) const fn grant(&self) -> Option<&Grant> {
         match &self.answer {
-            Ok(
-                Response::TryAcquire(TryAcquire::Granted(grant))
-                | Response::Acquire(Acquire::Granted(grant)),
-            ) => Some(grant),
-            _ => None,
+            Ok(answer) => answer.grant(),
+            Err(_) => None,
         }
     }
 

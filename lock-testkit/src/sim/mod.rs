@@ -7,8 +7,7 @@
 //! byte for byte. A [`SimReplay`] describes a run in one line of text.
 //!
 //! A [`FaultPlan`] says what goes wrong and when: for example a pause of the holder of a lease, at
-//! a renewal or before a write. [`plans`] makes plans at random. [`hunt_plans`] looks for one that
-//! breaks something, and shrinks it.
+//! a renewal or before a write. [`plans`] makes plans at random.
 //!
 //! A run has a stormy phase with faults, and then a calm one without, in which every client must
 //! finish. Four checks judge the run ([`Run::findings`]). The lock checker checks the answers of
@@ -28,6 +27,7 @@ mod claims;
 mod clock;
 mod coverage;
 mod driver;
+mod exchange;
 mod hunt;
 mod ledger;
 mod machine;
@@ -50,10 +50,11 @@ mod world;
 pub(crate) use asking::Asking;
 pub use choices::{Choices, ParseChoicesError};
 pub use coverage::Coverage;
+pub(crate) use exchange::{About, Said};
 pub use hunt::{Attempt, PlanFailure, PlanHunt, PlanSearchResult, generate_plan, hunt_plans};
 pub use node::Node;
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};
-pub(crate) use plan::{ASK, EVERY_ACCESS, is_point};
+pub(crate) use plan::{ASK, EVERY_ACCESS, SENDING, is_point};
 pub use plan::{
     Action, Change, Fault, FaultPlan, Kinds, Leg, Operation, ParsePlanError, Span, Trigger, Who,
     plans,

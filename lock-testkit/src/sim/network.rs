@@ -8,6 +8,7 @@ use leasehold::{LeaseId, RevocationListener, Timestamp};
 use super::{
     armed::Occasion,
     call::Call,
+    exchange::{About, Said},
     message::Reply,
     plan::{Change, Leg},
     trace::Step,
@@ -37,14 +38,14 @@ impl World {
         }
         let operation = ask.operation();
         let now = self.now();
-        state.trace.add(now.as_nanos(), Step::Sends { client, call: number, operation });
-        let ends = match &ask {
-            Request::Release { id, .. } => Some(*id),
-            _ => None,
-        };
+        let about = Arc::new(About::of(&ask, within));
+        let sends = Step::Sends { client, call: number, operation, about: Arc::clone(&about) };
+        state.trace.add(now.as_nanos(), sends);
+        let ends = ask.gives_back();
         if let Some(request) = ask.acquire_request() {
             let asked = state.host.shortest_ttl.into_iter().chain([request.ttl().get()]);
             state.host.shortest_ttl = asked.min();
+            state.host.longest_ttl = state.host.longest_ttl.max(request.ttl().get());
             state.waits.asks(client, request, now);
         }
         if let Some(id) = ends {
@@ -55,10 +56,13 @@ impl World {
         // message was lost.
         let (horizon, calm) = self.settings.phases();
         let notices_after = (within > horizon + calm).then(|| self.settings.op_timeout());
-        state.calls.insert(number, Open { client, answer, lost: false, ends, notices_after });
+        state
+            .calls
+            .insert(number, Open { client, about, answer, lost: false, ends, notices_after });
         let (request, reply) = self.strike_call(&mut state, client, &ask);
-        let epoch = state.host.epoch;
-        let letter = Letter { call: number, client, life, ask, within, reply, epoch, copy: false };
+        let (epoch, in_task) = (state.host.epoch, tokio::task::try_id().is_some());
+        let letter =
+            Letter { call: number, client, life, ask, within, reply, epoch, copy: false, in_task };
         self.post(&mut state, letter, &request);
         call
     }
@@ -109,17 +113,23 @@ impl World {
 
     /// Sends the server's answer back. `asked_at` is the true instant at which the request reached
     /// the server.
-    pub(super) fn answer(&self, letter: &Letter, asked_at: Timestamp, reply: Reply) {
+    pub(super) fn answer(&self, letter: &Letter, asked_at: Timestamp, mut reply: Reply) {
         let now = self.now();
         let mut state = self.state();
         if let (Some(token), Some(asked)) = (reply.token(), letter.ask.acquire_request()) {
             let (client, life, id) = (letter.client, letter.life, asked.id());
-            let note = GrantNote { asked: asked_at, client, life, id, copy: letter.copy };
+            let (copy, in_task) = (letter.copy, letter.in_task);
+            let note = GrantNote { asked: asked_at, client, life, id, copy, in_task };
             for key in asked.keys() {
                 state.grants.entry((key.clone(), token)).or_insert(note);
             }
         }
         state.record_answer(letter, &reply, now);
+        if reply.grant().is_none()
+            && let Some(request) = letter.ask.acquire_request()
+        {
+            reply.holders = state.holders_of(request.keys(), now);
+        }
         state.trace.add(now.as_nanos(), Step::Answers { call: letter.call });
         let at = now + state.latency(self.settings.latency);
         let Some(link) = state.link(letter.client) else { return };
@@ -145,7 +155,7 @@ impl World {
         }
         let Some(open) = state.calls.remove(&call) else { return };
         let token = reply.token();
-        let step = Step::Hears { client, call, token: token.map(leasehold::FencingToken::get) };
+        let step = Step::Hears { client, call, about: open.about, said: Said::of(&reply) };
         state.trace.add(now, step);
         if token.is_some() {
             state.last_granted = Some(client);
@@ -168,6 +178,8 @@ impl World {
         let dropped = state.calls.remove(&call);
         if let Some(open) = &dropped {
             state.lost_releases.extend(open.ends);
+            let about = Arc::clone(&open.about);
+            state.trace.add(now.as_nanos(), Step::GivesUp { client, call, about });
         }
         if waits && dropped.is_some() && state.lives(client, life) {
             let at = now + state.latency(self.settings.latency);

@@ -63,18 +63,18 @@ impl Node {
         Arc::clone(&self.backend)
     }
 
-    /// Settings that fit the run: its [ttl](super::Sim::ttl) is the default and the longest ttl of
-    /// a lease, and an operation times out after a fifth of it.
+    /// Settings that fit the run: its [ttl](super::Sim::ttl) is the default ttl of a lease,
+    /// an operation times out after a fifth of it, and a wait after ten times it.
     pub fn config(&self) -> ConfigBuilder {
         let settings = &self.world.settings;
         Config::builder()
             .ttl(settings.ttl)
-            .max_ttl(settings.ttl.max(leasehold::Ttl::MIN.get()))
             .op_timeout(settings.op_timeout())
             .wait(settings.ttl * 10)
     }
 
-    /// A locker with [these settings](Self::config).
+    /// A locker with [these settings](Self::config). It waits far longer than one in production,
+    /// so to test a service, give its own settings to [`locker_with`](Self::locker_with).
     ///
     /// # Panics
     /// If the run's [ttl](super::Sim::ttl) is too short for the default drift allowance: below 3
@@ -157,6 +157,11 @@ impl Node {
         until: impl Fn() -> Option<Timestamp> + Send + 'static,
     ) {
         self.world.claim((self.client, self.life), key, token, Box::new(until));
+    }
+
+    /// Notes that the simulation can't do `what` for this client.
+    pub(crate) fn unsupported(&self, what: &'static str) {
+        self.world.step(Step::Unsupported { client: self.client, what });
     }
 
     /// Makes the run fail with this sentence.

@@ -1,6 +1,6 @@
 //! The result of a run.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use super::{Choices, Coverage, Fault, FaultPlan, Trace, Wait};
 use crate::{check::lock::Options, generate, history::History};
@@ -267,12 +267,14 @@ impl fmt::Display for Finding {
             ),
             Self::Orphan { client, key, token } => write!(
                 f,
-                "G5 client {client} has finished, but its lease on {key:?} with token {token} is still on the server"
+                "G5 client {client} has finished, but its lease on {key:?} with token {token} is still on the server: a guard was \
+                 forgotten, or a task still has it. If that is as it should be, end the task when the service is dropped, or in \
+                 `Subject::stop`"
             ),
             Self::Stuck { clients, at_ns } => write!(
                 f,
-                "G7 the faults were over, but {} was still running at {at_ns} ns",
-                names(clients)
+                "G7 the faults were over, but {} was still running at {:?}",
+                names(clients), Duration::from_nanos(*at_ns)
             ),
             Self::Spinning { clients, at_ns } => write!(
                 f,

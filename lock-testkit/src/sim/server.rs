@@ -9,8 +9,8 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{
-    Acquire, ContentionReason, FencingToken, Held, LeaseId, LockBackend, LockKey, Result,
-    RevocationListener, Runtime, Timestamp, TryAcquire,
+    Acquire, ContentionReason, Effect, Error, ErrorKind, FencingToken, Held, LeaseId, LockBackend,
+    LockKey, Result, RevocationListener, Runtime, Timestamp, TryAcquire,
 };
 use leasehold_memory::MemoryBackend;
 
@@ -174,6 +174,9 @@ impl Server {
                 state.keys.insert(key.clone());
             }
         }
+        if !ask.fits_a_history() {
+            state.stop_judging(&self.recording);
+        }
         if self.copies > 0 && ask.writes() {
             state.remember(self.copies);
         }
@@ -267,7 +270,7 @@ impl State {
 /// A backend for each client, which records the client's calls.
 fn backends(made: &Made, recording: &Recording, clients: usize) -> Vec<Arc<dyn LockBackend>> {
     let probe = QueueProbe::new(Arc::clone(&made.backend), recording.clone());
-    let first = Recorder::over(probe, recording.clone(), "c1");
+    let first = Recorder::over(probe, recording.clone(), "c1").forwarding_all();
     let backend = |client| Arc::new(first.client(format!("c{client}"))) as Arc<dyn LockBackend>;
     (1..=clients).map(backend).collect()
 }
@@ -292,6 +295,10 @@ async fn answer(
             if now < closed_until {
                 return Ok(Acquire::TimedOut(quarantined(now, closed_until)).into());
             }
+        }
+        Request::Resume(_) if now < closed_until => {
+            let message = "the server is in quarantine";
+            return Err(Error::new(ErrorKind::Unavailable, Effect::None, message));
         }
         Request::ExtendMany { deadline, .. } => *deadline = Timestamp::MAX,
         _ => {}

@@ -14,6 +14,7 @@ pub(super) struct Settings {
     /// The longest time that a message takes without faults.
     pub(super) latency: Duration,
     pub(super) quarantine: Option<Duration>,
+    pub(super) clock_offset: Option<Duration>,
     pub(super) storm: Storm,
     /// How long faults may happen, and how long the clients have afterwards to finish.
     pub(super) phases: Option<(Duration, Duration)>,
@@ -30,6 +31,11 @@ impl Settings {
         self.ttl / 5
     }
 
+    /// How far the clock of a client is ahead of the server's at the start, at most.
+    pub(super) fn clock_offset(&self) -> Duration {
+        self.clock_offset.unwrap_or(self.ttl * 3)
+    }
+
     /// For how long the server grants nothing after it lost data.
     pub(super) fn quarantine(&self) -> Duration {
         self.quarantine.unwrap_or(self.ttl * 2)
@@ -42,6 +48,7 @@ impl Default for Settings {
             ttl: Duration::from_secs(1),
             latency: Duration::from_millis(5),
             quarantine: None,
+            clock_offset: None,
             storm: Storm::default(),
             phases: None,
         }

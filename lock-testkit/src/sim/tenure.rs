@@ -1,6 +1,10 @@
 //! The leases on the server, each with a number. Reports show them beside what the clients believe.
 
-use leasehold::{AcquireRequest, Grant, LeaseId, Mode, Release, Timestamp, Ttl};
+use std::collections::BTreeSet;
+
+use leasehold::{
+    AcquireRequest, Downgrade, Grant, LeaseId, LockKey, Mode, Release, Timestamp, Ttl,
+};
 
 use super::{
     ledger::Tenure,
@@ -13,11 +17,23 @@ use crate::call::{Request, Response};
 impl State {
     /// Updates the leases after the server's answer to a request.
     pub(super) fn record_answer(&mut self, letter: &Letter, reply: &Reply, now: Timestamp) {
+        if let (Request::Resume(request), Some(_)) = (&letter.ask, reply.grant()) {
+            self.end_leases(now, Ended::HandedOver, |its, _| its == request.from());
+        }
         if let (Some(request), Some(grant)) = (letter.ask.acquire_request(), reply.grant()) {
             self.granted(letter, request, grant, now);
         }
         match (&letter.ask, &reply.answer) {
             (Request::Extend(lease), _) => self.extended(lease.id, lease.ttl, now),
+            (Request::Detach(lease), answer) => {
+                self.extended(lease.id, lease.ttl, now);
+                // It waits for its receiver, so it is no orphan.
+                self.lost_releases.extend(answer.is_ok().then_some(lease.id));
+            }
+            (Request::Downgrade { id, .. }, Ok(Response::Downgrade(Downgrade::Downgraded))) => {
+                self.tenures.open.entry(*id).and_modify(|tenure| tenure.exclusive = false);
+                self.waits.downgraded(*id);
+            }
             (Request::ExtendMany { leases, .. }, _) => {
                 leases.iter().for_each(|lease| self.extended(lease.id, lease.ttl, now));
             }
@@ -55,7 +71,8 @@ impl State {
         self.tenures.count += 1;
         let (number, client) = (self.tenures.count, letter.client);
         let token = grant.token.get();
-        let begun = Step::Granted { lease: number, client, keys: KeyList(keys.clone()), token };
+        let (shown, ttl) = (KeyList(keys.clone()), grant.ttl.get());
+        let begun = Step::Granted { lease: number, client, keys: shown, token, ttl };
         self.trace.add(now.as_nanos(), begun);
         let life = letter.life;
         let tenure =
@@ -142,6 +159,13 @@ impl State {
         let mut own: Vec<_> = self.tenures.open.values().filter(own).collect();
         own.sort_by_key(|tenure| (tenure.over, tenure.number));
         own.into_iter().map(|tenure| tenure.number).collect()
+    }
+
+    /// The clients that have a live lease on one of these keys.
+    pub(super) fn holders_of(&self, keys: &[LockKey], now: Timestamp) -> Vec<u32> {
+        let live = self.tenures.open.values().filter(|it| !it.over && it.until > now);
+        let holders = live.filter(|it| it.keys.iter().any(|key| keys.contains(key)));
+        holders.map(|it| it.client).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Whether the server still has the lease of this number.

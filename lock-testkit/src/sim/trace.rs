@@ -4,7 +4,10 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold::LockKey;
 
-use super::plan::Operation;
+use super::{
+    exchange::{About, Said},
+    plan::Operation,
+};
 
 /// Everything that a run decided and did, in order. Two runs with one seed have the same trace,
 /// byte for byte.
@@ -23,6 +26,7 @@ pub(crate) enum Ended {
     RanOut,
     Released,
     Revoked,
+    HandedOver,
     /// The server lost its data, or its clock was set.
     Forgotten,
 }
@@ -33,6 +37,7 @@ impl fmt::Display for Ended {
             Self::RanOut => "ran out",
             Self::Released => "was released",
             Self::Revoked => "was revoked",
+            Self::HandedOver => "was handed over",
             Self::Forgotten => "was forgotten",
         })
     }
@@ -44,6 +49,8 @@ pub(crate) enum Step {
     Begins {
         client: u32,
         life: u32,
+        /// How far its clocks were ahead of the server's at the start of the run.
+        ahead: Duration,
     },
     Ends {
         client: u32,
@@ -52,6 +59,7 @@ pub(crate) enum Step {
         client: u32,
         call: u64,
         operation: Operation,
+        about: Arc<About>,
     },
     Arrives {
         call: u64,
@@ -62,7 +70,19 @@ pub(crate) enum Step {
     Hears {
         client: u32,
         call: u64,
-        token: Option<u64>,
+        about: Arc<About>,
+        said: Said,
+    },
+    /// A client stops waiting for the answer: its time is up, or the call was dropped.
+    GivesUp {
+        client: u32,
+        call: u64,
+        about: Arc<About>,
+    },
+    /// The simulation can't do what a client asked for.
+    Unsupported {
+        client: u32,
+        what: &'static str,
     },
     Lost {
         call: u64,
@@ -85,6 +105,7 @@ pub(crate) enum Step {
         client: u32,
         keys: KeyList,
         token: u64,
+        ttl: Duration,
     },
     /// The server ends a lease.
     Ended {
@@ -191,18 +212,27 @@ impl fmt::Display for Trace {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Begins { client, life } => write!(f, "client {client} begins, life {life}"),
+            Self::Begins { client, life, ahead } => {
+                write!(f, "client {client} begins, life {life}")?;
+                if ahead.is_zero() { Ok(()) } else { write!(f, ", its clock {ahead:?} ahead") }
+            }
             Self::Ends { client } => write!(f, "client {client} ends"),
-            Self::Sends { client, call, operation } => {
-                write!(f, "client {client} sends {} #{call}", operation.word())
+            Self::Sends { client, call, operation, about } => {
+                write!(f, "client {client} sends {} #{call}: {about}", operation.word())
             }
             Self::Arrives { call } => write!(f, "server receives #{call}"),
             Self::Answers { call } => write!(f, "server answers #{call}"),
-            Self::Hears { client, call, token: Some(token) } => {
-                write!(f, "client {client} is granted token {token} by #{call}")
+            Self::Hears { client, call, about, said: Said::Granted(token) } => {
+                write!(f, "client {client} is granted token {token} by #{call}: {about}")
             }
-            Self::Hears { client, call, token: None } => {
-                write!(f, "client {client} is answered #{call}")
+            Self::Hears { client, call, about, said } => {
+                write!(f, "client {client} is answered #{call}, {about}: {said}")
+            }
+            Self::GivesUp { client, call, about } => {
+                write!(f, "client {client} gives up on #{call}, {about}")
+            }
+            Self::Unsupported { client, what } => {
+                write!(f, "client {client} asks for `{what}`, which the simulation can't do")
             }
             Self::Lost { call } => write!(f, "a message of #{call} is lost"),
             Self::Broken { call } => write!(f, "the connection of #{call} breaks"),
@@ -210,7 +240,7 @@ impl fmt::Display for Step {
             Self::Errand { client, name } => {
                 write!(f, "the store receives {name} of client {client}, which was delayed")
             }
-            Self::Granted { lease, client, keys, token } => {
+            Self::Granted { lease, client, keys, token, .. } => {
                 write!(f, "server grants client {client} lease {lease} on {keys}, token {token}")
             }
             Self::Ended { lease, how } => write!(f, "lease {lease} {how}"),

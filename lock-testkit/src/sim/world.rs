@@ -16,6 +16,7 @@ use super::{
     choices::Chooser,
     clock::LocalClock,
     coverage::Coverage,
+    exchange::About,
     ledger::{Claims, Tenures, Waits},
     machine,
     message::Reply,
@@ -127,6 +128,8 @@ pub(super) struct Letter {
     pub(super) epoch: u32,
     /// Whether this is the second copy of a duplicated request.
     pub(super) copy: bool,
+    /// Whether a task of tokio sent it.
+    pub(super) in_task: bool,
 }
 
 /// Which fault ends, and for whom.
@@ -160,6 +163,11 @@ pub(super) enum Order {
 pub(super) struct Link {
     pub(super) clock: LocalClock,
     pub(super) wall: LocalClock,
+    /// How far its clocks were ahead of the server's at the start.
+    pub(super) ahead: Duration,
+    /// The requests to a store that it was sending when it was paused, each with its delay. They
+    /// leave when the pause ends, before any task runs.
+    pub(super) unsent: Vec<(Duration, Errand)>,
     pub(super) up: bool,
     /// Whether the machine will start again after its crash.
     pub(super) returns: bool,
@@ -191,6 +199,8 @@ pub(super) struct Host {
     pub(super) stepped_ns: u64,
     /// The shortest ttl that a client asked for.
     pub(super) shortest_ttl: Option<Duration>,
+    /// The longest one.
+    pub(super) longest_ttl: Duration,
     /// The largest error of its clock's rate so far, in parts per million.
     pub(super) ppm: u32,
 }
@@ -199,6 +209,7 @@ pub(super) struct Host {
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) client: u32,
+    pub(super) about: Arc<About>,
     pub(super) answer: Sender<Option<Reply>>,
     /// Whether one of its messages was lost.
     pub(super) lost: bool,
@@ -220,6 +231,8 @@ pub(super) struct GrantNote {
     pub(super) id: LeaseId,
     /// Whether the second copy of a duplicated request was granted, after the first copy was not.
     pub(super) copy: bool,
+    /// Whether a task of tokio asked for it.
+    pub(super) in_task: bool,
 }
 
 /// The number that the server has as an owner of tasks. Clients have the numbers from 1.

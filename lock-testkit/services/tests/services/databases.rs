@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use leasehold::Config;
 use leasehold_test_servers::{PostgresServer, RedisServer};
 use leasehold_testkit::{
     harness::{Case, Harness, Scenario, SimStore, Subject},
@@ -73,4 +74,44 @@ fn a_statement_waits_for_the_row_lock_of_a_client_that_is_paused_or_crashes() {
         assert_eq!(tried.run.findings, [], "{fault}");
         assert_eq!(server.sql("SELECT count FROM counts"), count, "{fault}");
     }
+}
+
+/// Numbers rows under `locker.with`. Each statement is prepared first, so the `INSERT` comes after
+/// many round trips. If `fenced`, each statement raises or checks the newest token.
+fn numbering(server: &'static PostgresServer, fenced: bool) -> Harness<impl Subject> {
+    const READ: &str =
+        "WITH admitted AS (UPDATE fence SET token = $1 WHERE token <= $1 RETURNING 1)
+        SELECT (SELECT coalesce(max(number), 0) + 1 FROM numbers) FROM admitted";
+    const WRITE: &str = "INSERT INTO numbers SELECT $2 FROM fence WHERE token = $1 FOR SHARE";
+    let empty = || drop(server.sql("DELETE FROM numbers; UPDATE fence SET token = 0"));
+    let start = move |node: Node, store: SimStore<()>| async move {
+        let config: tokio_postgres::Config = server.url().parse().unwrap();
+        let connected = config.connect_raw(store.postgres(server.port()), NoTls).await;
+        let (client, connection) = connected.unwrap();
+        tokio::spawn(connection);
+        (node.locker_with(Config::default()), client)
+    };
+    let numbers = Scenario::new(empty, start, Just(()), move |service, ()| async move {
+        let (locker, db) = &*service;
+        let work = async |lease: leasehold::Lease| {
+            let token = if fenced { i64::try_from(lease.token().get()).unwrap() } else { 0 };
+            let number: i32 = db.query_opt(READ, &[&token]).await.ok()??.get(0);
+            db.execute(WRITE, &[&token, &number]).await.ok()
+        };
+        locker.with("numbers", work).await.ok()?
+    });
+    let numbers = numbers.holds(|_| {
+        let twice = server.sql("SELECT number FROM numbers GROUP BY 1 HAVING count(*) > 1");
+        if twice.is_empty() { Ok(()) } else { Err(format!("used twice: {twice}")) }
+    });
+    Harness::new(numbers).points(&["db"]).ttl(crate::TTL)
+}
+
+#[test]
+fn an_insert_after_many_round_trips_needs_a_fence() {
+    let server = PostgresServer::shared();
+    server
+        .sql("CREATE TABLE numbers (number int); CREATE TABLE fence AS SELECT 0::bigint AS token");
+    crate::is_caught(&numbering(server, false), &["used twice", "The `db` of client"]);
+    numbering(server, true).check(crate::seeds() / 20);
 }

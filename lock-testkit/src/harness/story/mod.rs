@@ -4,16 +4,20 @@
 //! sentence, and each sentence states what the trace shows. Advice says what prevents that event.
 
 mod facts;
+mod lock;
 
-use std::time::Duration;
+use std::{fmt::Debug, time::Duration};
 
-use self::facts::{Access, Facts, Lease};
+use self::{
+    facts::{Access, Facts, Lease},
+    lock::Exchanges,
+};
 use super::{
     Called,
     everyday::{had_faults, real_faults},
     unfenced::needs_fencing,
 };
-use crate::sim::{Ended, Run};
+use crate::sim::{Ended, Finding, Run};
 
 const FENCING: &str = "A store that refuses every fencing token older than the newest it has seen, \
     for reads and writes, turns such an access away; where a store can't, an idempotency key makes \
@@ -21,8 +25,13 @@ const FENCING: &str = "A store that refuses every fencing token older than the n
 
 /// One line for each kind of event that happened. The subject's own judgement is reported
 /// elsewhere.
-pub(super) fn tell<Op, Out>(run: &Run, calls: &[Called<Op, Out>]) -> String {
+pub(super) fn tell<Op: Debug, Out>(run: &Run, calls: &[Called<Op, Out>]) -> String {
     let story = Story { run, facts: Facts::of(run) };
+    let lock = Exchanges::of(run);
+    if let Some(Finding::Stuck { clients, .. } | Finding::Foreign { clients, .. }) = run.finding() {
+        let waits = clients.iter().map(|client| lock.wait_of(*client, &story.facts, calls));
+        return waits.collect::<Vec<_>>().join("\n");
+    }
     let at_the_store = [story.late(), story.unlocked(), story.apart()];
     let all_live =
         at_the_store[..2].iter().all(Option::is_none) && !story.facts.accesses.is_empty();
@@ -33,7 +42,9 @@ pub(super) fn tell<Op, Out>(run: &Run, calls: &[Called<Op, Out>]) -> String {
         overlap(calls),
         all_live
             .then(|| "Every access came to the store while its client had a live lease.".into()),
+        lock::clocks(run),
         (!had_faults(run)).then(|| "No fault happened.".to_owned()),
+        lock.answers(at_the_store[0].is_none()),
     ];
     at_the_store.into_iter().chain(others).flatten().collect::<Vec<_>>().join("\n")
 }
@@ -73,7 +84,7 @@ impl Story<'_> {
 
     /// What prevents an access after a lease that ended in this way.
     fn cure(&self, how: Ended) -> String {
-        if how == Ended::Released {
+        if matches!(how, Ended::Released | Ended::HandedOver) {
             return format!(
                 "The request was still on its way at the release: keep the lock until it is \
                  answered, also after a timeout. {FENCING}"
@@ -156,7 +167,9 @@ impl Story<'_> {
     /// A lease that ended without a release, after its client had used it.
     fn cut_short(&self) -> Option<String> {
         self.facts.leases.values().find_map(|lease| {
-            let (at_ns, how, _) = lease.over.filter(|(_, how, _)| *how != Ended::Released)?;
+            let (at_ns, how, _) = lease
+                .over
+                .filter(|(_, how, _)| !matches!(how, Ended::Released | Ended::HandedOver))?;
             let under = self.facts.accesses.iter().filter(|access| access.is_under(lease));
             let (late, done): (Vec<_>, Vec<_>) =
                 under.partition(|access| lease.ended_before(access).is_some());

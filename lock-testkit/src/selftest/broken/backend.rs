@@ -205,7 +205,10 @@ impl BrokenBackend {
             Request::Downgrade { key, id } => {
                 self.operate(|machine, now| machine.downgrade(now, key, *id))?.into()
             }
-            Request::KeepPermits { .. } => return Err(unsupported()),
+            Request::KeepPermits { .. }
+            | Request::Detach(_)
+            | Request::Resume(_)
+            | Request::Raise { .. } => return Err(unsupported()),
             Request::Release { key, id } => {
                 self.operate(|machine, now| machine.release(now, key, *id)).into()
             }

@@ -54,7 +54,7 @@ impl Driver<'_> {
         }
     }
 
-    fn run_errand(&self, Errand { client, name, work }: Errand) {
+    pub(super) fn run_errand(&self, Errand { client, name, work }: Errand) {
         self.world.step(Step::Errand { client, name });
         if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
             self.report(Finding::Panicked { client, message: panic_words(&*panic) });
@@ -109,7 +109,8 @@ impl Driver<'_> {
         let letter_of = (letter.client, letter.call);
         // This first poll hands the request to the backend, which answers most requests at once.
         let poll = handling.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-        let done = move |answer| world.answer(&letter, asked, Reply { answer, came });
+        let done =
+            move |answer| world.answer(&letter, asked, Reply { answer, came, holders: Vec::new() });
         match poll {
             Poll::Ready(answer) => done(answer),
             Poll::Pending => {

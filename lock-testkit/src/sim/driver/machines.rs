@@ -14,9 +14,9 @@ impl Driver<'_> {
         let Some(link) = state.link(client) else { return };
         (link.up, link.returns) = (true, false);
         link.listeners = Arc::default();
-        let (life, clock) = (link.life, link.clock.clone());
+        let (life, clock, ahead) = (link.life, link.clock.clone(), link.ahead);
         drop(state);
-        self.world.step(Step::Begins { client, life });
+        self.world.step(Step::Begins { client, life, ahead });
         let machine = Arc::new(Machine::new(clock, self.world.settings.ttl));
         let host = Arc::clone(machine.host());
         self.machines.insert(client, machine);

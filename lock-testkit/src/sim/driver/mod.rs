@@ -3,6 +3,7 @@
 
 mod happen;
 mod machines;
+mod orphans;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -118,28 +119,6 @@ impl Driver<'_> {
             }
         }
         self.obey();
-    }
-
-    /// Lets clean-ups in the background finish, then looks for leases that nobody released.
-    fn tidy_up(&mut self) {
-        let settings = &self.world.settings;
-        let time = (settings.op_timeout() + settings.latency) * 2;
-        self.drive_until(self.world.now() + time, false);
-        let leases = self.server.leases();
-        let mut state = self.world.state();
-        if state.host.last_data_loss.is_some() {
-            return;
-        }
-        for (key, token) in leases {
-            let Some(note) = state.grants.get(&(key.clone(), token)).copied() else { continue };
-            // A client does not release a lease that it was refused. But if its request was
-            // duplicated, the server may still grant the copy, for one ttl.
-            let explained = note.copy || state.lost_releases.contains(&note.id);
-            if state.lives(note.client, note.life) && !explained {
-                let (key, token) = (key.to_string(), token.get());
-                state.findings.push(Finding::Orphan { client: note.client, key, token });
-            }
-        }
     }
 
     /// Waits for the requests that have not reached a store yet, because they change its final
@@ -274,6 +253,14 @@ impl Driver<'_> {
     }
 
     fn resume(&mut self, owner: u32) {
+        let unsent = self.world.state().link(owner).map(|link| std::mem::take(&mut link.unsent));
+        for (delay, errand) in unsent.unwrap_or_default() {
+            if delay.is_zero() {
+                self.run_errand(errand);
+            } else {
+                self.world.state().events.put(self.world.now() + delay, Event::Errand(errand));
+            }
+        }
         self.executor.resume(owner);
         if owner == SERVER {
             let mut state = self.world.state();
@@ -293,8 +280,10 @@ impl Driver<'_> {
         let calls = std::mem::take(&mut state.calls);
         // Requests to a store may own connections, and the world owns them in a cycle.
         let events = std::mem::take(&mut state.events);
+        let unsent: Vec<_> =
+            state.links.iter_mut().map(|link| std::mem::take(&mut link.unsent)).collect();
         drop(state);
-        drop((calls, events));
+        drop((calls, events, unsent));
         let clients = u32::try_from(self.world.state().links.len()).unwrap_or(u32::MAX);
         for owner in 0..=clients {
             self.kill(owner);

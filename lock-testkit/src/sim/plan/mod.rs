@@ -17,6 +17,9 @@ pub(crate) const ASK: &str = "ask";
 /// The name that plans have for all accesses to the store from this one on.
 pub(crate) const EVERY_ACCESS: &str = "every-access";
 
+/// What the name of a point begins with in a fault that strikes `while sending` the access.
+pub(crate) const SENDING: &str = "sending ";
+
 /// What goes wrong in a run: an ordered list of faults, each of which happens once.
 ///
 /// A plan is data. [`plans`] makes it at random, proptest shrinks it, or you write it by hand: one
@@ -103,7 +106,8 @@ pub enum Action {
     ///
     /// The point `ask` is a user's request to the service of a [harness](crate::harness). Losing
     /// its reply drops the request (`cancel ask`). Reordering its reply lets the client's next
-    /// request begin before the answer (`overlap ask … after SPAN`).
+    /// request begin before the answer (`overlap ask … after SPAN`). Duplicating its reply drops
+    /// the request at a fixed time after it began (`cancel ask … after SPAN`).
     Message {
         /// The request or its reply.
         leg: Leg,
@@ -220,6 +224,10 @@ pub enum Trigger {
     },
     /// `before NAME [N] [of client C]`: a client has reached the named [point](super::Node::point),
     /// and not gone on yet.
+    ///
+    /// With the name `sending NAME` it is `while sending NAME`: the client is within the poll that
+    /// sends this access to a store, so nothing can stop the access any more. After a pause, the
+    /// request leaves before the client learns that its lease is lost.
     Point {
         /// The name.
         name: String,

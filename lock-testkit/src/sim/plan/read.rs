@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use super::{
-    ASK, Action, Change, Fault, FaultPlan, Leg, Span, Trigger, Who,
+    ASK, Action, Change, Fault, FaultPlan, Leg, SENDING, Span, Trigger, Who,
     words::{Part, Word, Words},
 };
 
@@ -125,6 +125,7 @@ fn of_user(words: &mut Words<'_>, verb: &str) -> Result<Fault, ParsePlanError> {
     let when =
         Trigger::Point { name: ASK.to_owned(), nth: words.nth()?, client: words.client("of")? };
     let change = match verb {
+        "cancel" if words.take("after") => Change::Duplicate(words.span()?),
         "cancel" => Change::Lose,
         _ => Change::Reorder(if words.take("after") { words.span()? } else { Span::ZERO }),
     };
@@ -146,7 +147,7 @@ fn request(words: &mut Words<'_>, change: &str) -> Result<Trigger, ParsePlanErro
 /// Reads when the fault happens: at the start, if there are no more words. A fault of `holder`
 /// can't happen at the start, because nobody holds a lease yet.
 fn trigger(words: &mut Words<'_>, holder: bool) -> Result<Trigger, ParsePlanError> {
-    const WHEN: &str = "`at`, `after`, `before` or the end";
+    const WHEN: &str = "`at`, `after`, `before`, `while` or the end";
     let word = match words.peek() {
         None if holder => words.next("`at`, `after` or `before`, when there is a holder,")?,
         None => return Ok(Trigger::At(Span::ZERO)),
@@ -170,6 +171,12 @@ fn trigger(words: &mut Words<'_>, holder: bool) -> Result<Trigger, ParsePlanErro
         "before" => {
             words.word("before")?;
             let name = words.name()?;
+            Ok(Trigger::Point { name, nth: words.nth()?, client: words.client("of")? })
+        }
+        "while" => {
+            words.word("while")?;
+            words.word("sending")?;
+            let name = format!("{SENDING}{}", words.name()?);
             Ok(Trigger::Point { name, nth: words.nth()?, client: words.client("of")? })
         }
         _ => Err(word.not(WHEN)),

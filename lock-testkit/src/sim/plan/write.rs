@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{ASK, Action, Change, Fault, FaultPlan, Leg, Trigger, Who};
+use super::{ASK, Action, Change, Fault, FaultPlan, Leg, SENDING, Trigger, Who};
 
 impl fmt::Display for FaultPlan {
     /// The faults with semicolons between them, on one line; an empty plan is `nothing`.
@@ -54,11 +54,13 @@ impl fmt::Display for Action {
 fn message(f: &mut fmt::Formatter<'_>, leg: Leg, change: Change, when: &Trigger) -> fmt::Result {
     if let (Leg::Reply, Trigger::Point { name, nth, client }) = (leg, when)
         && name == ASK
-        && let Change::Lose | Change::Reorder(_) = change
+        && !matches!(change, Change::Delay(_))
     {
-        write!(f, "{} {ASK} {nth}", if change == Change::Lose { "cancel" } else { "overlap" })?;
+        let verb = if let Change::Reorder(_) = change { "overlap" } else { "cancel" };
+        write!(f, "{verb} {ASK} {nth}")?;
         of_client(f, "of", *client)?;
-        return if let Change::Reorder(gap) = change { write!(f, " after {gap}") } else { Ok(()) };
+        let (Change::Reorder(span) | Change::Duplicate(span)) = change else { return Ok(()) };
+        return write!(f, " after {span}");
     }
     write!(f, "{} {} of ", change.word(), leg.word())?;
     match when {
@@ -94,7 +96,8 @@ impl fmt::Display for Trigger {
                 of_client(f, "of", *client)
             }
             Self::Point { name, nth, client } => {
-                write!(f, "before {name} {nth}")?;
+                let when = if name.starts_with(SENDING) { "while" } else { "before" };
+                write!(f, "{when} {name} {nth}")?;
                 of_client(f, "of", *client)
             }
         }

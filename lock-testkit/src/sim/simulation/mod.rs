@@ -130,11 +130,10 @@ impl Sim {
         self.plan(attempt.plan.clone())
     }
 
-    /// The length of a `ttl` in fault plans. It is also the default and the longest ttl of
-    /// [`Node::locker`], whose operations time out after a fifth of it. A second unless set.
+    /// The length of a `ttl` in fault plans. It is also the default ttl of [`Node::locker`], whose
+    /// operations time out after a fifth of it. A second unless set.
     ///
-    /// Set it to the ttl of your service's leases. [`Node::locker`] refuses a longer ttl. A locker
-    /// with settings of your own accepts it, but then the lease outlasts every pause.
+    /// Set it to the ttl of your service's leases. A much longer lease outlasts every pause.
     #[must_use]
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.settings.ttl = ttl;
@@ -143,6 +142,11 @@ impl Sim {
 
     pub(crate) const fn lease_ttl(&self) -> Duration {
         self.settings.ttl
+    }
+
+    /// How long faults may happen, and how long the clients have afterwards to finish.
+    pub(crate) fn phase_lengths(&self) -> (Duration, Duration) {
+        self.settings.phases()
     }
 
     /// Whether to look for deadlocks. Under faults, a cycle of waits may be of leases that are
@@ -165,6 +169,18 @@ impl Sim {
     pub fn drift_ppm(mut self, ppm: u32) -> Self {
         self.drift_ppm = ppm.min(500_000);
         self
+    }
+
+    /// How far the clocks of clients are ahead of the server's at the start, at most; default:
+    /// three ttls. It matters to code that compares [wall clocks](Node::wall_clock).
+    #[must_use]
+    pub const fn clock_offset(mut self, most: Duration) -> Self {
+        self.settings.clock_offset = Some(most);
+        self
+    }
+
+    pub(crate) const fn has_clock_offset(&self) -> bool {
+        self.settings.clock_offset.is_some()
     }
 
     /// For how long the server grants nothing after it lost data; default: twice the ttl. Zero
@@ -271,9 +287,12 @@ impl Sim {
             clock,
             runtime: runtime.clone(),
             capabilities: server.backend().capabilities(),
+            votes: server.backend().voter().is_some(),
+            hands_over: server.backend().handover().is_some(),
             listeners,
         };
-        let recorder = Recorder::over(backend, clients.clone(), format!("c{client}"));
+        let recorder =
+            Recorder::over(backend, clients.clone(), format!("c{client}")).forwarding_all();
         let (wall, backend) = (Arc::new(wall), Arc::new(recorder));
         Node { world: Arc::clone(world), client, life, runtime, wall, backend }
     }

@@ -102,10 +102,13 @@ impl Sim {
         let ppm = [0, most, -most, most / 2, -most / 2];
         let place = usize::try_from(chooser.below(5)).unwrap_or(0);
         let ppm = ppm.get(place).copied().unwrap_or(0);
-        let start = CLOCKS_START + self.settings.ttl * chooser.below(4);
+        let ahead = self.settings.clock_offset().saturating_mul(chooser.below(4)) / 3;
+        let start = CLOCKS_START + ahead;
         Link {
             clock: LocalClock::new(truth, start, ppm),
             wall: LocalClock::new(truth, start, ppm),
+            ahead,
+            unsent: Vec::new(),
             up: false,
             returns: false,
             life: 0,

@@ -5,12 +5,9 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use leasehold::{
-    Acquire, Extension, FencingToken, HandoverBackend, LeaseId, LockBackend, LockKey, Raise,
-    Result, Resume, ResumeRequest, Timestamp, TryAcquire, Ttl, VotingBackend, async_trait,
-};
+use leasehold::{LeaseId, LockBackend, Result, Timestamp};
 
-use crate::call::{Request, Response, backend_by_call, unsupported};
+use crate::call::{Request, Response, backend_by_call};
 
 /// Lease ids belong to the two clients in turn, in the order of their first use. A call that names
 /// no id goes to the client that was used last, so that it comes after that client's requests.
@@ -72,9 +69,11 @@ impl TwoClients {
     async fn call(&self, mut ask: Request) -> Result<Response> {
         let routed = self.route(match &ask {
             Request::TryAcquire(request) | Request::Acquire { request, .. } => Some(request.id()),
-            Request::Extend(lease) => Some(lease.id),
+            Request::Resume(request) => Some(request.to().id()),
+            Request::Extend(lease) | Request::Detach(lease) => Some(lease.id),
             Request::ExtendMany { leases, .. } => leases.first().map(|lease| lease.id),
-            Request::Downgrade { id, .. }
+            Request::Raise { id, .. }
+            | Request::Downgrade { id, .. }
             | Request::KeepPermits { id, .. }
             | Request::Release { id, .. } => Some(*id),
             Request::Inspect(_) | Request::Summary(_) | Request::Revoke(_) | Request::List(_) => {
@@ -85,32 +84,7 @@ impl TwoClients {
             routed.to_its_clock(deadline);
         }
         let mut answer = ask.send_to(routed.client).await?;
-        if let Response::TryAcquire(TryAcquire::Granted(grant))
-        | Response::Acquire(Acquire::Granted(grant)) = &mut answer
-        {
-            routed.to_our_clock(&mut grant.since);
-        }
-        Ok(answer)
-    }
-}
-
-#[async_trait]
-impl VotingBackend for TwoClients {
-    async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
-        self.route(Some(id)).client.voter().ok_or_else(unsupported)?.raise(key, id, token).await
-    }
-}
-
-#[async_trait]
-impl HandoverBackend for TwoClients {
-    async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        self.route(Some(id)).client.handover().ok_or_else(unsupported)?.detach(key, id, ttl).await
-    }
-
-    async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
-        let routed = self.route(Some(request.to().id()));
-        let mut answer = routed.client.handover().ok_or_else(unsupported)?.resume(request).await?;
-        if let Resume::Granted(grant) = &mut answer {
+        if let Some(grant) = answer.grant_mut() {
             routed.to_our_clock(&mut grant.since);
         }
         Ok(answer)

@@ -18,8 +18,8 @@ enum Careful {
     Fitting,
     /// Asks for the ttl that it has in production.
     AsksForMore,
-    /// Has a locker with the settings of production.
-    HasMore,
+    /// The same with a locker that refuses that ttl.
+    IsRefused,
     /// Its operations can't be made.
     AsksNothing,
 }
@@ -33,9 +33,9 @@ impl Subject for Careful {
 
     fn store(&self) {}
     fn service(&self, node: &Node, store: SimStore<()>) -> Self::Service {
-        let config = node.config().ttl(PRODUCTION_TTL).max_ttl(PRODUCTION_TTL).build().unwrap();
-        let own = *self == Self::HasMore;
-        (*self, if own { node.locker_with(config) } else { node.locker() }, store)
+        let config = node.config().max_ttl(PRODUCTION_TTL / 2).build();
+        let own = *self == Self::IsRefused;
+        (*self, if own { node.locker_with(config.unwrap()) } else { node.locker() }, store)
     }
     fn operations(&self) -> impl Strategy<Value = ()> {
         let nothing = *self == Self::AsksNothing;
@@ -43,7 +43,7 @@ impl Subject for Careful {
     }
     async fn call((kind, locker, store): &Self::Service, (): ()) -> Option<()> {
         let mut request = locker.lock("job");
-        if *kind == Self::AsksForMore {
+        if matches!(kind, Self::AsksForMore | Self::IsRefused) {
             request = request.ttl(PRODUCTION_TTL);
         }
         let _guard = request.acquire().await.ok()?;
@@ -65,13 +65,13 @@ fn a_service_that_was_in_danger_passes() {
 #[test]
 #[should_panic(expected = "no lease was ever granted")]
 fn a_service_whose_leases_are_refused_does_not_pass() {
-    Harness::new(Careful::AsksForMore).check(200);
+    Harness::new(Careful::IsRefused).check(200);
 }
 
 #[test]
 #[should_panic(expected = "no lease ever ran out under its holder")]
 fn a_service_whose_leases_outlast_every_pause_does_not_pass() {
-    Harness::new(Careful::HasMore).check(200);
+    Harness::new(Careful::AsksForMore).check(200);
 }
 
 #[test]

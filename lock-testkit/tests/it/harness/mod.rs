@@ -1,12 +1,16 @@
 //! The harness for services that use locks: it finds what is broken, passes what is right, and says
 //! why.
 
+mod causes;
 mod command;
 mod everyday;
 mod gaps;
 mod late;
+mod log;
 mod mistakes;
+mod reach;
 mod services;
+mod silence;
 mod small;
 mod subjects;
 mod told;

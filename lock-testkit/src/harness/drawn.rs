@@ -1,0 +1,218 @@
+//! Makes fault plans from what a run without faults did, so that they reach every access, however
+//! many come before it, and last as long as the service's own leases and waits.
+
+use std::{sync::Arc, time::Duration};
+
+use proptest::{prelude::*, sample::select};
+
+use super::{
+    everyday::{latency, of_reply},
+    survey::{Stop, Survey},
+};
+use crate::sim::{
+    ASK, Action, Change, Fault, FaultPlan, Leg, Operation, SENDING, Span, Trigger, Who,
+};
+
+/// Faults outlast leases and waits of up to this many ttls of the run. Longer ones would not end
+/// before the calm phase.
+pub(super) const LONGEST: u32 = 20;
+
+/// A place in a list of any length, in this many steps. It shrinks to the first.
+const PLACES: usize = 1 << 12;
+
+/// Draws faults at the moments of a survey.
+#[derive(Debug)]
+pub(super) struct Drawing {
+    pub(super) survey: Survey,
+    /// The ttl of the run.
+    pub(super) ttl: Duration,
+    /// By when all requests of users should be answered.
+    pub(super) deadline: Duration,
+    /// Whether plans may delay, overlap and drop the requests of users.
+    pub(super) asks: bool,
+}
+
+/// Which arrival at a point is struck.
+#[derive(Clone, Copy, Debug)]
+struct Pick {
+    name: usize,
+    /// Which arrivals are preferred, if there are such.
+    prefers: fn(&Stop) -> bool,
+    place: usize,
+}
+
+fn pick() -> impl Strategy<Value = Pick> {
+    let prefers: Vec<fn(&Stop) -> bool> =
+        vec![|it| it.last, |_| true, |_| true, |it| it.changed || it.last];
+    (0..PLACES, select(prefers), 0..PLACES).prop_map(|(name, prefers, place)| Pick {
+        name,
+        prefers,
+        place,
+    })
+}
+
+fn among<T>(list: &[T], place: usize) -> Option<&T> {
+    list.get(place * list.len() / PLACES)
+}
+
+/// What holds a client up at an access.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum HoldUp {
+    Pause,
+    PauseWhileSending,
+    /// The same, and the next holder is paused at its own access until the first one is done.
+    Crossing,
+    Delay,
+    Partition,
+    Crash,
+}
+
+impl Drawing {
+    /// Plans in which a holder is held up at one access until its lease is over, and the other
+    /// clients ask just then. If `unfenced`, most cut the holder off: it can't be paused so long.
+    pub(super) fn late_holders(
+        self: Arc<Self>,
+        unfenced: bool,
+        most: usize,
+    ) -> impl Strategy<Value = FaultPlan> {
+        use HoldUp::{Crash, Crossing, Delay, Partition, Pause, PauseWhileSending};
+        let crossing = if most > 1 { Crossing } else { PauseWhileSending };
+        let how = if unfenced {
+            vec![Partition, Partition, Partition, Pause, Delay, Crash]
+        } else {
+            [
+                vec![Pause],
+                vec![PauseWhileSending; 4],
+                vec![crossing; 2],
+                vec![Delay, Partition, Crash],
+            ]
+            .concat()
+        };
+        (pick(), select(how), select(vec![15, 20, 30])).prop_map(move |(pick, how, tenths)| {
+            plan(
+                self.stop(pick).map(|stop| self.late_holder(stop, how, tenths)).unwrap_or_default(),
+            )
+        })
+    }
+
+    /// `tenths` is how long it is held up, in tenths of its lease's ttl.
+    fn late_holder(&self, stop: &Stop, how: HoldUp, tenths: u32) -> Vec<Fault> {
+        let lease = if stop.ttl > self.ttl * LONGEST { self.ttl } else { stop.ttl.max(self.ttl) };
+        let tenths = if how == HoldUp::Crossing { 15 } else { tenths };
+        let (who, span) = (Who::Holder, self.span(lease * tenths / 10));
+        let (before, sending) = (stop.trigger(false, stop.nth), stop.trigger(true, stop.nth));
+        let (action, when) = match how {
+            HoldUp::Pause => (Action::Pause { who, span }, before),
+            HoldUp::PauseWhileSending | HoldUp::Crossing => (Action::Pause { who, span }, sending),
+            HoldUp::Delay => {
+                (Action::Message { leg: Leg::Request, change: Change::Delay(span) }, before)
+            }
+            HoldUp::Partition => (Action::Partition { who, span }, before),
+            HoldUp::Crash => (Action::Crash { who, down: None }, sending),
+        };
+        let mut faults = vec![Fault { action, when }];
+        // A waiter that came earlier may give up before the lease is over.
+        let free = stop.at + lease * 21 / 20;
+        let mut crosses = how == HoldUp::Crossing;
+        for rival in self.survey.asks.keys().copied().filter(|client| *client != stop.client) {
+            let Some((nth, ask)) = self.survey.ask_at(rival, stop.at) else { continue };
+            let thinks = free.saturating_sub(ask.from);
+            if self.asks && self.survey.length + thinks < self.deadline {
+                let change = Change::Delay(self.span(thinks));
+                let when = Trigger::Point { name: ASK.to_owned(), nth, client: Some(rival) };
+                faults.push(Fault { action: Action::Message { leg: Leg::Request, change }, when });
+            }
+            if std::mem::take(&mut crosses) {
+                let own = self.survey.ask_at(stop.client, stop.at).map_or(stop.at, |it| it.1.from);
+                let before = |client, at| self.survey.stops_before(client, &stop.name, at);
+                let nth =
+                    before(rival, ask.from) + stop.nth.saturating_sub(before(stop.client, own));
+                let when = Stop { client: rival, ..stop.clone() }.trigger(true, nth.max(1));
+                faults.push(Fault {
+                    action: Action::Pause { who, span: self.span(lease * 7 / 10) },
+                    when,
+                });
+            }
+        }
+        faults
+    }
+
+    /// Plans in which the lock server can't be reached, from one of the acquires on, until the wait
+    /// for it has run out.
+    pub(super) fn failed_acquires(self: Arc<Self>) -> impl Strategy<Value = FaultPlan> {
+        let who = select(vec![Who::Clients, Who::Clients, Who::Holder]);
+        (who, prop_oneof![Just(0), 0..PLACES]).prop_map(move |(who, place)| {
+            let wait = Some(self.survey.longest_wait).filter(|wait| *wait <= self.ttl * LONGEST);
+            let span = self.span(wait.unwrap_or(self.ttl) + self.ttl / 2);
+            let acquires = self.survey.requests_of(Operation::Acquire);
+            let when = among(&acquires, place).map(|when| (*when).clone());
+            plan(when.map(|when| Fault { action: Action::Partition { who, span }, when }))
+        })
+    }
+
+    /// Plans in which a request is dropped at one of its accesses: just before it, or while it
+    /// waits for the answer.
+    pub(super) fn cancellations(self: Arc<Self>) -> impl Strategy<Value = FaultPlan> {
+        (pick(), 0_u64..2).prop_map(move |(pick, micros)| {
+            plan(self.stop(pick).and_then(|stop| {
+                let (nth, ask) = self.survey.ask_at(stop.client, stop.at)?;
+                let after = stop.at.saturating_sub(ask.from) + Duration::from_micros(micros);
+                let change = Change::Duplicate(Span::Time(after.min(Span::LONGEST)));
+                Some(of_reply(ASK, change, nth, Some(stop.client)))
+            }))
+        })
+    }
+
+    /// These plans, with each fault moved to a moment of the survey that is of the same kind.
+    pub(super) fn moved(
+        self: Arc<Self>,
+        plans: impl Strategy<Value = FaultPlan>,
+    ) -> impl Strategy<Value = FaultPlan> {
+        (plans, [pick(), pick(), pick()]).prop_map(move |(FaultPlan { faults }, picks)| {
+            plan(faults.into_iter().zip(picks.into_iter().cycle()).map(|(fault, pick)| Fault {
+                when: self.moment(&fault.when, pick).unwrap_or(fault.when),
+                ..fault
+            }))
+        })
+    }
+
+    fn moment(&self, like: &Trigger, pick: Pick) -> Option<Trigger> {
+        match like {
+            Trigger::Point { .. } => self.stop(pick).map(|stop| stop.trigger(false, stop.nth)),
+            Trigger::Grant { .. } => among(&self.survey.grants, pick.place).cloned(),
+            Trigger::Message { operation, .. } => {
+                among(&self.survey.requests_of(*operation), pick.place).map(|it| (*it).clone())
+            }
+            Trigger::At(_) => {
+                let at = self.survey.length.mul_f64(pick.place as f64 / PLACES as f64);
+                Some(Trigger::At(Span::Time(at.min(Span::LONGEST))))
+            }
+        }
+    }
+
+    fn stop(&self, Pick { name, prefers, place }: Pick) -> Option<&Stop> {
+        let names: Vec<_> = self.survey.stops.values().collect();
+        let all = *among(&names, name)?;
+        let preferred: Vec<_> = all.iter().filter(|stop| prefers(stop)).collect();
+        among(&preferred, place).copied().or_else(|| among(all, place))
+    }
+
+    /// This length in ttls of the run, rounded up to a twentieth.
+    fn span(&self, length: Duration) -> Span {
+        let twentieths = (length.as_nanos() * 20).div_ceil(self.ttl.as_nanos().max(1));
+        Span::Ttls(u32::try_from(twentieths * 50).unwrap_or(u32::MAX).min(Span::MOST_MILLIS))
+    }
+}
+
+impl Stop {
+    /// The `nth` arrival of its client at its point, or the sending of that access.
+    fn trigger(&self, sending: bool, nth: u32) -> Trigger {
+        let name = format!("{}{}", if sending && self.sends { SENDING } else { "" }, self.name);
+        Trigger::Point { name, nth, client: Some(self.client) }
+    }
+}
+
+/// The plan of the surveyed run with these faults, so that a run is the same until the first one.
+pub(super) fn plan(faults: impl IntoIterator<Item = Fault>) -> FaultPlan {
+    FaultPlan { faults: [latency()].into_iter().chain(faults).collect() }
+}

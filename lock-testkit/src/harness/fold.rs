@@ -1,0 +1,54 @@
+//! The trace of a report, without what only repeats, such as the renewals of a client that hangs.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::sim::{Said, Step, Trace};
+
+/// How often a line is shown after something new has happened, and how many lines before that.
+const KEPT: usize = 4;
+
+/// The lines of the trace. A long stretch in which nothing new happens is one line.
+pub(super) fn folded(trace: &Trace) -> Vec<String> {
+    let (mut lines, mut repeated) = (Vec::new(), Vec::new());
+    // For each shape, the count of shapes when it was last seen, and how often it was since.
+    let mut seen = BTreeMap::<String, (usize, usize)>::new();
+    for (at_ns, step) in trace.steps() {
+        let (text, known) = (step.to_string(), seen.len());
+        let line = format!("{:?} {text}", Duration::from_nanos(at_ns));
+        let (since, count) = seen.entry(shape(step, text)).or_default();
+        let is_new = *count == 0;
+        (*since, *count) = (known, if *since == known { *count + 1 } else { 1 });
+        if is_new {
+            flush(&mut repeated, &mut lines);
+        }
+        if *count > KEPT || !repeated.is_empty() { &mut repeated } else { &mut lines }.push(line);
+    }
+    flush(&mut repeated, &mut lines);
+    lines
+}
+
+fn flush(repeated: &mut Vec<String>, lines: &mut Vec<String>) {
+    if repeated.len() > KEPT * 6 {
+        let left_out = repeated.drain(..repeated.len() - KEPT * 2).count();
+        lines.push(format!("… {left_out} more lines like those above"));
+    }
+    lines.append(repeated);
+}
+
+/// The text of a step without the numbers that differ from one repetition to the next.
+fn shape(step: &Step, text: String) -> String {
+    match step {
+        Step::Sends { client, about, .. } => format!("{client} sends {about}"),
+        Step::GivesUp { client, about, .. } => format!("{client} gives up {about}"),
+        Step::Granted { client, keys, .. } => format!("{client} gets {keys}"),
+        Step::Hears { client, about, said: Said::Granted(_), .. } => {
+            format!("{client} has {about}")
+        }
+        Step::Hears { client, about, said, .. } => format!("{client} receives {about} {said}"),
+        Step::Believes { client, .. } => format!("{client} believes"),
+        Step::Arrives { .. } | Step::Answers { .. } | Step::Lost { .. } | Step::Ended { .. } => {
+            text.replace(char::is_numeric, "")
+        }
+        _ => text,
+    }
+}

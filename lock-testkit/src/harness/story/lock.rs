@@ -1,0 +1,166 @@
+//! Says what the lock answered and to whom, what a client waits for, and what the clocks showed.
+
+use std::{collections::BTreeMap, fmt::Debug, time::Duration};
+
+use super::facts::{Facts, Lease};
+use crate::{
+    harness::{Called, everyday::real_faults},
+    sim::{About, Action, Operation, Run, Said, Step, Who},
+};
+
+/// How many answers a story lists. The trace has all.
+const MOST: usize = 10;
+
+/// A request to the lock server, and how it ended for its client.
+struct Exchange<'a> {
+    client: u32,
+    operation: Operation,
+    about: &'a About,
+    sent: Duration,
+    /// When the client stopped waiting, and the answer if one came.
+    end: Option<(Duration, Option<&'a Said>)>,
+}
+
+impl Exchange<'_> {
+    fn went_well(&self) -> bool {
+        matches!(self.end, Some((_, Some(Said::Granted(_) | Said::Done))))
+    }
+
+    fn answer(&self) -> String {
+        match self.end {
+            Some((_, Some(said))) => said.to_string(),
+            _ => "no answer".to_owned(),
+        }
+    }
+}
+
+/// The requests of a run to the lock server, by their numbers.
+pub(super) struct Exchanges<'a>(BTreeMap<u64, Exchange<'a>>);
+
+impl<'a> Exchanges<'a> {
+    pub(super) fn of(run: &'a Run) -> Self {
+        let mut all = BTreeMap::new();
+        for (at_ns, step) in run.trace.steps() {
+            let at = Duration::from_nanos(at_ns);
+            let (call, said) = match step {
+                Step::Sends { client, call, operation, about } => {
+                    let (client, operation) = (*client, *operation);
+                    all.insert(*call, Exchange { client, operation, about, sent: at, end: None });
+                    continue;
+                }
+                Step::Hears { call, said, .. } => (call, Some(said)),
+                Step::GivesUp { call, .. } | Step::Broken { call } => (call, None),
+                _ => continue,
+            };
+            all.entry(*call).and_modify(|exchange| exchange.end = Some((at, said)));
+        }
+        Self(all)
+    }
+
+    /// The calls that did not go well, in the order of their ends. With `all`, also the others,
+    /// except renewals. What repeats a client's last call is left out.
+    pub(super) fn answers(&self, all: bool) -> Option<String> {
+        let matters =
+            |it: &&Exchange<'_>| !it.went_well() || all && it.operation != Operation::Renewal;
+        let mut ended: Vec<_> =
+            self.0.values().filter(matters).filter_map(|it| Some((it.end?.0, it))).collect();
+        ended.sort_by_key(|(at, _)| *at);
+        let mut last = BTreeMap::new();
+        ended.retain(|(_, it)| {
+            let words = (it.about, it.answer());
+            last.insert(it.client, words.clone()) != Some(words)
+        });
+        let more = ended.len().saturating_sub(MOST);
+        while ended.len() > MOST {
+            let least = ended.iter().rposition(|(_, it)| it.went_well());
+            ended.remove(least.unwrap_or(MOST));
+        }
+        let mut words = "What the lock answered:".to_owned();
+        for (at, it) in &ended {
+            words += &format!("\n  {at:?} to client {}, {}: {}", it.client, it.about, it.answer());
+        }
+        if more > 0 {
+            words += &format!("\n  and {more} more, which the trace has");
+        }
+        (!ended.is_empty()).then_some(words)
+    }
+
+    /// What a client that did not finish is doing at the end of the run.
+    pub(super) fn wait_of<Op: Debug, Out>(
+        &self,
+        client: u32,
+        facts: &Facts<'_>,
+        calls: &[Called<Op, Out>],
+    ) -> String {
+        let open = calls.iter().rfind(|call| call.client == client && call.to.is_none());
+        let since = Duration::from_nanos(open.map_or(0, |call| call.from.at_ns));
+        let mut words = match open {
+            Some(call) => format!("Client {client} has served `{:?}` since {since:?}.", call.op),
+            None => format!("Client {client} serves no request: its service starts or stops."),
+        };
+        let live = || facts.leases.values().filter(|lease| lease.over.is_none());
+        let asked =
+            self.0.values().rev().filter(|it| {
+                it.client == client && it.about.asks_for_a_lease() && it.sent >= since
+            });
+        let refused: Vec<_> = asked.take_while(|it| !it.went_well()).collect();
+        match refused[..] {
+            [last, ..] if last.end.is_none() || refused.len() > 1 => {
+                let (keys, first) = (&last.about.keys, refused[refused.len() - 1].sent);
+                words += &format!(" It waits for {keys} since {first:?}");
+                if let Some(answered) = refused.iter().find(|it| it.end.is_some()) {
+                    let (count, answer) = (refused.len(), answered.answer());
+                    words += &format!(", and has asked {count} times (last: {answer})");
+                }
+                words += ".";
+                for lease in live().filter(|lease| lease.keys.meets(keys)) {
+                    let from = Duration::from_nanos(lease.from_ns);
+                    words +=
+                        &format!(" Client {} holds {} since {from:?}.", lease.client, lease.keys);
+                }
+            }
+            _ => {
+                words += " It waits for no lock, but in its own code";
+                let access = facts.accesses.iter().rfind(|access| access.client == client);
+                words += &access.map_or_else(
+                    || ".".to_owned(),
+                    |it| {
+                        format!(
+                            "; its last access was `{}` at {:?}.",
+                            it.name,
+                            Duration::from_nanos(it.at_ns)
+                        )
+                    },
+                );
+            }
+        }
+        let awaited =
+            |lease: &Lease<'_>| refused.first().is_some_and(|it| lease.keys.meets(&it.about.keys));
+        for lease in live().filter(|lease| lease.client == client && !awaited(lease)) {
+            words += &format!(" It holds {}.", lease.keys);
+        }
+        words
+    }
+}
+
+/// How far the clocks of the clients were apart, if they were.
+pub(super) fn clocks(run: &Run) -> Option<String> {
+    let begun = run.trace.steps().filter_map(|(_, step)| match step {
+        Step::Begins { client, ahead, .. } => Some((*ahead, *client)),
+        _ => None,
+    });
+    let begun: Vec<_> = begun.collect();
+    let ((least, behind), (most, ahead)) = (begun.iter().min()?, begun.iter().max()?);
+    let mut sentences = Vec::new();
+    if least < most {
+        sentences.push(format!(
+            "The wall clocks started {:?} apart: that of client {ahead} was ahead of that of client {behind}.",
+            most.saturating_sub(*least)
+        ));
+    }
+    let set = real_faults(run)
+        .filter(|fault| matches!(fault.action, Action::Step { who, .. } if who != Who::Server));
+    sentences.extend(set.map(|fault| format!("A wall clock was set ({fault}).")));
+    let advice = "`Harness::clock_offset` bounds that.";
+    (!sentences.is_empty()).then(|| format!("{} {advice}", sentences.join(" ")))
+}

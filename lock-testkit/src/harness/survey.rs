@@ -1,0 +1,150 @@
+//! What a run without faults did: the moments at which a fault can strike.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::CaseResult;
+use crate::sim::{Operation, Said, Step, Trigger};
+
+/// The moments of one run, as far as faults may still happen at them.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// The arrivals at points, by name, in the order of time.
+    pub(super) stops: BTreeMap<Arc<str>, Vec<Stop>>,
+    /// The requests of users to each client, in order.
+    pub(super) asks: BTreeMap<u32, Vec<Ask>>,
+    /// The requests to the lock server.
+    pub(super) requests: Vec<Trigger>,
+    pub(super) grants: Vec<Trigger>,
+    /// The longest time for which a client was ready to wait for a key.
+    pub(super) longest_wait: Duration,
+    /// When the last request of a user was answered.
+    pub(super) length: Duration,
+}
+
+/// An arrival of a client at a point.
+#[derive(Clone, Debug)]
+pub(super) struct Stop {
+    pub(super) name: Arc<str>,
+    pub(super) client: u32,
+    /// Which arrival of this client at this point, from 1.
+    pub(super) nth: u32,
+    pub(super) at: Duration,
+    /// Whether it sends an access, unlike a `Node::point`.
+    pub(super) sends: bool,
+    /// Whether the access changed how the data looks.
+    pub(super) changed: bool,
+    /// Whether it is the last access of its name under a lease.
+    pub(super) last: bool,
+    /// The ttl of the lease that its client was granted last.
+    pub(super) ttl: Duration,
+}
+
+/// A request of a user: when it began, and when it was answered.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ask {
+    pub(super) from: Duration,
+    pub(super) to: Duration,
+}
+
+impl Survey {
+    /// The moments of this run before `horizon`, at the points for which `aims_at` is true.
+    pub(super) fn of<Op, Out>(
+        ran: &CaseResult<Op, Out>,
+        horizon: Duration,
+        aims_at: impl Fn(&str) -> bool,
+    ) -> Self {
+        let mut survey = Self::default();
+        for call in &ran.calls {
+            let from = Duration::from_nanos(call.from.at_ns);
+            let to = call.to.map_or(from, |to| Duration::from_nanos(to.at_ns));
+            survey.asks.entry(call.client).or_default().push(Ask { from, to });
+            survey.length = survey.length.max(to);
+        }
+        let (mut ttls, mut last, mut shown) = (BTreeMap::new(), BTreeMap::new(), None);
+        let (mut arrivals, mut sent) = (Counts::default(), Counts::default());
+        let mut granted = Counts::default();
+        let steps = ran.run.trace.steps().map(|(at_ns, step)| (Duration::from_nanos(at_ns), step));
+        for (at, step) in steps.take_while(|(at, _)| *at < horizon) {
+            match step {
+                Step::Point { client, name } if aims_at(name) => {
+                    survey.stops.entry(Arc::clone(name)).or_default().push(Stop {
+                        name: Arc::clone(name),
+                        client: *client,
+                        nth: arrivals.next((*client, name)),
+                        at,
+                        sends: false,
+                        changed: false,
+                        last: false,
+                        ttl: ttls.get(client).copied().unwrap_or_default(),
+                    });
+                }
+                Step::Does { client, name, lease, shows, .. } => {
+                    let changed = shown.replace(shows).is_some_and(|before| before != shows);
+                    let Some(stops) = survey.stops.get_mut(name) else { continue };
+                    let own = stops.iter().rposition(|it| it.client == *client && !it.sends);
+                    let Some(place) = own else { continue };
+                    (stops[place].sends, stops[place].changed) = (true, changed);
+                    if let Some(lease) = lease {
+                        stops[place].last = true;
+                        if let Some(before) = last.insert((*lease, name), place) {
+                            stops[before].last = false;
+                        }
+                    }
+                }
+                Step::Sends { client, operation, about, .. } => {
+                    let (operation, nth) = (*operation, sent.next((*client, *operation)));
+                    survey.requests.push(Trigger::Message {
+                        operation,
+                        nth,
+                        client: Some(*client),
+                    });
+                    survey.longest_wait = survey.longest_wait.max(about.within);
+                }
+                Step::Granted { client, ttl, .. } => drop(ttls.insert(*client, *ttl)),
+                Step::Hears { client, said: Said::Granted(_), .. } => {
+                    let nth = granted.next(*client);
+                    survey.grants.push(Trigger::Grant { nth, client: Some(*client) });
+                }
+                _ => {}
+            }
+        }
+        survey
+    }
+
+    /// The requests of this kind to the lock server.
+    pub(super) fn requests_of(&self, kind: Operation) -> Vec<&Trigger> {
+        let is =
+            |it: &&Trigger| matches!(it, Trigger::Message { operation, .. } if *operation == kind);
+        self.requests.iter().filter(is).collect()
+    }
+
+    /// The first request to this client that was not answered before `at`, or else its last one,
+    /// with its number from 1.
+    pub(super) fn ask_at(&self, client: u32, at: Duration) -> Option<(u32, Ask)> {
+        let asks = (1..).zip(self.asks.get(&client)?.iter().copied());
+        asks.clone().find(|(_, ask)| ask.to >= at).or_else(|| asks.last())
+    }
+
+    /// How often this client had come to the point of this name before `at`.
+    pub(super) fn stops_before(&self, client: u32, name: &str, at: Duration) -> u32 {
+        let mut stops = self.stops.get(name).into_iter().flatten();
+        stops.rfind(|stop| stop.client == client && stop.at < at).map_or(0, |stop| stop.nth)
+    }
+}
+
+/// How often each thing has happened.
+struct Counts<K>(BTreeMap<K, u32>);
+
+impl<K> Default for Counts<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord> Counts<K> {
+    fn next(&mut self, key: K) -> u32 {
+        let count = self.0.entry(key).or_default();
+        *count += 1;
+        *count
+    }
+}

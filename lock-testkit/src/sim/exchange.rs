@@ -1,0 +1,132 @@
+//! What a client asked of the lock server and what it was answered, as reports show it.
+
+use std::{fmt, time::Duration};
+
+use leasehold::{
+    Acquire, ContentionReason, Downgrade, Extension, Mode, Raise, Release, Resume, TryAcquire,
+};
+
+use super::{message::Reply, trace::KeyList};
+use crate::call::{Request, Response};
+
+/// A request to the lock server. `Display` is a phrase such as `acquire of "job" (exclusive)`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct About {
+    verb: &'static str,
+    pub(crate) keys: KeyList,
+    /// The mode and the permits, if it asks for a lease.
+    terms: Option<(Mode, u32)>,
+    /// How long the client waits for the keys.
+    pub(crate) within: Duration,
+}
+
+impl About {
+    pub(super) fn of(request: &Request, within: Duration) -> Self {
+        let keys = KeyList(request.keys().into_iter().cloned().collect());
+        let terms = request.acquire_request().map(|asked| (asked.mode(), asked.permits()));
+        Self { verb: request.verb(), keys, terms, within }
+    }
+
+    pub(crate) const fn asks_for_a_lease(&self) -> bool {
+        self.terms.is_some()
+    }
+}
+
+impl fmt::Display for About {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.verb)?;
+        if !self.keys.0.is_empty() {
+            write!(f, " of {}", self.keys)?;
+        }
+        match self.terms {
+            None => Ok(()),
+            Some((Mode::Exclusive, _)) => f.write_str(" (exclusive)"),
+            Some((Mode::Shared { limit }, permits)) => match limit.get() {
+                Some(limit) => write!(f, " ({permits} of {limit} permits)"),
+                None => f.write_str(" (read)"),
+            },
+        }
+    }
+}
+
+impl Request {
+    /// The name of the call.
+    pub(super) const fn verb(&self) -> &'static str {
+        match self {
+            Self::TryAcquire(_) => "try",
+            Self::Acquire { .. } => "acquire",
+            Self::Extend(_) | Self::ExtendMany { .. } => "renewal",
+            Self::Downgrade { .. } => "downgrade",
+            Self::KeepPermits { .. } => "keep_permits",
+            Self::Detach(_) => "detach",
+            Self::Resume(_) => "resume",
+            Self::Raise { .. } => "raise",
+            Self::Release { .. } => "release",
+            Self::Inspect(_) | Self::Summary(_) => "inspection",
+            Self::Revoke(_) => "revocation",
+            Self::List(_) => "listing",
+        }
+    }
+}
+
+/// An answer of the lock server.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Said {
+    /// A grant with this token.
+    Granted(u64),
+    /// The call did what it was for.
+    Done,
+    /// It did not, for this reason. `holders` are the clients that had its keys.
+    Refused { why: &'static str, holders: Vec<u32> },
+    /// An error of this kind.
+    Failed(&'static str),
+}
+
+impl Said {
+    pub(super) fn of(reply: &Reply) -> Self {
+        match (&reply.answer, reply.token()) {
+            (_, Some(token)) => Self::Granted(token.get()),
+            (Err(error), _) => Self::Failed(error.kind().name()),
+            (Ok(answer), _) => refusal(answer)
+                .map_or(Self::Done, |why| Self::Refused { why, holders: reply.holders.clone() }),
+        }
+    }
+}
+
+fn refusal(answer: &Response) -> Option<&'static str> {
+    const OVER: &str = "the lease was over";
+    Some(match answer {
+        Response::TryAcquire(TryAcquire::Held(held)) => match held.reason {
+            ContentionReason::Quarantine => "refused in the quarantine",
+            ContentionReason::Queue => "refused behind a waiter",
+            _ => "refused",
+        },
+        Response::Acquire(Acquire::TimedOut(held)) => match held.reason {
+            ContentionReason::Quarantine => "the wait ran out in the quarantine",
+            _ => "the wait ran out",
+        },
+        Response::ExtendMany(each) => {
+            each.iter().any(|one| !matches!(one, Ok(Extension::Extended))).then_some(OVER)?
+        }
+        Response::Extend(Extension::Lost)
+        | Response::Downgrade(Downgrade::Lost)
+        | Response::Resume(Resume::Lost)
+        | Response::Raise(Raise::Lost)
+        | Response::Release(Release::NotHeld) => OVER,
+        _ => return None,
+    })
+}
+
+impl fmt::Display for Said {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Granted(token) => write!(f, "granted, token {token}"),
+            Self::Done => f.write_str("done"),
+            Self::Refused { why, holders } => {
+                f.write_str(why)?;
+                holders.iter().try_for_each(|client| write!(f, ", held by client {client}"))
+            }
+            Self::Failed(kind) => write!(f, "the error `{kind}`"),
+        }
+    }
+}
