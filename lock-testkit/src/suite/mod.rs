@@ -1,10 +1,12 @@
 //! The conformance suite: one case for each promise that a backend makes.
 //!
 //! To test a backend, call [`conformance!`](crate::conformance) in a test file of its crate. Each
-//! case becomes a test that can be run by its name. Most cases are [vectors](crate::vectors): lists
+//! case becomes a test that can be run by its name. Most cases are vectors: lists
 //! of operations with their expected outcomes. The others are code. On a virtual clock, the cases
 //! check exact instants. In real time, they measure no durations, and check only what the contract
 //! makes certain.
+//!
+//! On a server, [`check_linearizable`] also runs concurrent programs, and checks their histories.
 //!
 //! The guarantees have the numbers of `docs/guarantees.md`:
 //!
@@ -18,6 +20,7 @@
 //! | queue | G6 | first come, first served |
 //! | waiting | G7 | a freed key reaches a waiter |
 //! | processes | G1, G2, G7 | the same between two clients, and over a crash of the server |
+//! | sizes, idle | G1 to G8 | the same with many leases, waiters and keys, and after a long time |
 //! | generated | G8 | every call changes what it names, and nothing else |
 //! | inspect, extras | G8 | what a backend answers is true |
 //!
@@ -41,3 +44,6 @@ pub use fenced::check_fenced_store;
 pub use fixture::{Erased, Fixture, InArc, InBox, Running, TestTime};
 pub(crate) use run::check_sequences;
 pub use run::{Report, Suite, check_without, run_case};
+
+#[doc(inline)]
+pub use crate::generate::{Counterexample, ServerCheck, check_linearizable};

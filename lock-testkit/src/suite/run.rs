@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeSet,
     fmt,
+    io::{self, Write as _},
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     time::Duration,
@@ -19,7 +20,8 @@ use crate::execute::panic_message;
 /// A case that takes longer fails, because it hangs.
 const HUNG: Duration = Duration::from_secs(180);
 
-/// What came of each case.
+/// What came of each case. One that does not apply, because it needs a handover, a second client or
+/// a restart and there is none, is in none of the lists.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Report {
@@ -74,7 +76,8 @@ impl Suite {
                 continue;
             }
             match catch_unwind(AssertUnwindSafe(|| run(fixture, case))) {
-                Ok(()) => report.passed.push(case.name()),
+                Ok(None) => report.passed.push(case.name()),
+                Ok(Some(_lacks)) => {}
                 Err(panic) => {
                     let message = panic_message(&*panic).unwrap_or_else(|| "panicked".to_owned());
                     report.failed.push((case.name(), message));
@@ -87,13 +90,20 @@ impl Suite {
 
 /// Runs the case of this name. Tests made by [`conformance!`](crate::conformance) call this.
 ///
+/// A test can't be ignored once it runs. So if the case turns out to need a handover, a second
+/// client or a restart and there is none, it writes `not applicable: …` to the standard error.
+///
 /// # Panics
 /// If the backend breaks the promise, or no case has the name.
 pub fn run_case(fixture: &impl Fixture, name: &str) {
     let Some(case) = Case::named(name) else {
         panic!("no case is named {name}");
     };
-    run(fixture, case);
+    if let Some(lacks) = run(fixture, case) {
+        // Unlike `eprintln!`, this is not captured.
+        let line = format!("not applicable: {name} needs {lacks}\n");
+        let _or_closed = io::stderr().write_all(line.as_bytes());
+    }
 }
 
 /// Compares the `without` list of [`conformance!`](crate::conformance) with the capabilities that
@@ -124,7 +134,8 @@ fn capabilities(fixture: &impl Fixture) -> Capabilities {
     on_tokio(fixture, async { fixture.start().await.backend.capabilities() })
 }
 
-fn run(fixture: &impl Fixture, case: &Case) {
+/// Returns what the fixture lacks, if the case does not apply.
+fn run(fixture: &impl Fixture, case: &Case) -> Option<&'static str> {
     on_tokio(fixture, async {
         let mut running: Running<_> = fixture.start().await;
         // Dropped after the backend, also when the case panics.
@@ -135,7 +146,8 @@ fn run(fixture: &impl Fixture, case: &Case) {
         let deadline = clock.now() + HUNG;
         let ended = timeout_at(&clock, deadline, pace::run_ticking(ticked, case.run(&trial))).await;
         assert!(ended.is_some(), "the case hangs: no end after {HUNG:?}");
-    });
+        trial.lacks.get().copied()
+    })
 }
 
 #[expect(clippy::expect_used, reason = "without a runtime there is nothing to test with")]

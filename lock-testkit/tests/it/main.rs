@@ -16,7 +16,6 @@ mod harness;
 mod late_grants;
 mod linear;
 mod links;
-mod matrix;
 mod minimum_holds;
 mod mocks;
 mod open_calls;

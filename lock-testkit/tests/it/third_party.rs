@@ -13,7 +13,7 @@ use leasehold::{
     KeyState, LeaseId, LeaseInfo, LockBackend, LockKey, Mode, Release, Result, Runtime, Timestamp,
     TryAcquire, Ttl, async_trait, poll_acquire,
 };
-use leasehold_testkit::suite::{Erased, Fixture, InArc, InBox, Running};
+use leasehold_testkit::suite::{Fixture, Running};
 
 /// How long a given-up id is remembered.
 const MEMORY: Duration = Duration::from_secs(60);
@@ -197,25 +197,9 @@ impl Fixture for OnRealTime {
     }
 }
 
-/// Tokio's time stands still and jumps to the next timer.
-struct OnPausedTime;
-
-impl Fixture for OnPausedTime {
-    type Backend = MapBackend;
-
-    async fn start(&self) -> Running<MapBackend> {
-        tokio::time::pause();
-        OnRealTime.start().await
-    }
-}
-
 leasehold_testkit::conformance! {
     mod by_value: OnVirtualTime,
-    mod in_arc: InArc(OnVirtualTime),
-    mod in_box: InBox(OnVirtualTime),
-    mod erased: Erased(OnVirtualTime),
     mod on_real_time: OnRealTime,
-    mod on_paused_time: OnPausedTime,
     without = [
         queue: "waits by polling",
         shared: "one lease a key",

@@ -14,7 +14,7 @@ use leasehold_testkit::{
 };
 
 use crate::{
-    flawed::client::{Client, Server, Slip},
+    flawed::client::{Client, ClientBug, Server},
     third_party::MapBackend,
 };
 
@@ -23,7 +23,7 @@ fn server(backend: impl LockBackend) -> Server {
 }
 
 /// Two clients on tokio's paused time, which the suite takes for real time.
-struct Two(Option<Slip>);
+struct Two(Option<ClientBug>);
 
 impl Fixture for Two {
     type Backend = Client;
@@ -74,14 +74,14 @@ fn two_right_clients_pass_the_suite() {
 
 #[test]
 fn flaws_between_processes_are_found() {
-    for (slip, case) in [
-        (Slip::NoMutexOnTheServer, "g1_of_two_clients_that_try_at_once"),
-        (Slip::NoMutexOnTheServer, "g1_of_many_tries_at_once"),
-        (Slip::NoWakeUp, "g7_a_release_wakes_the_waiter_of_another_client"),
-        (Slip::DeadWaitersStay, "g7_a_dead_waiter"),
+    for (bug, case) in [
+        (ClientBug::NoMutexOnTheServer, "g1_of_two_clients_that_try_at_once"),
+        (ClientBug::NoMutexOnTheServer, "g1_of_many_tries_at_once"),
+        (ClientBug::NoWakeUp, "g7_a_release_wakes_the_waiter_of_another_client"),
+        (ClientBug::DeadWaitersStay, "g7_a_dead_waiter"),
     ] {
-        let report = Suite::run_those(&Two(Some(slip)), |name| name.starts_with(case));
-        assert_eq!(report.failed.len(), 1, "{slip:?}: {report}");
+        let report = Suite::run_those(&Two(Some(bug)), |name| name.starts_with(case));
+        assert_eq!(report.failed.len(), 1, "{bug:?}: {report}");
     }
 }
 
@@ -93,18 +93,18 @@ fn a_server_that_forgets_in_a_restart_fails_both_cases() {
 
 #[test]
 fn a_call_that_does_more_or_less_than_it_should_is_found_in_a_few_calls() {
-    for (slip, call) in [
-        (Slip::BatchUsesTheFirstTtl, "extend_many"),
-        (Slip::BatchSkipsRepeatedKeys, "extend_many"),
-        (Slip::KeepPermitsRenews, "keep_permits"),
-        (Slip::DowngradeRenews, "downgrade"),
-        (Slip::RaiseRenews, "raise"),
-        (Slip::RaiseOvershoots, "raise"),
-        (Slip::SummaryCountsLeases, "try_acquire"),
-        (Slip::ReleaseRenewsTheOtherReaders, "release"),
+    for (bug, call) in [
+        (ClientBug::BatchUsesTheFirstTtl, "extend_many"),
+        (ClientBug::BatchSkipsRepeatedKeys, "extend_many"),
+        (ClientBug::KeepPermitsRenews, "keep_permits"),
+        (ClientBug::DowngradeRenews, "downgrade"),
+        (ClientBug::RaiseRenews, "raise"),
+        (ClientBug::RaiseOvershoots, "raise"),
+        (ClientBug::SummaryCountsLeases, "try_acquire"),
+        (ClientBug::ReleaseRenewsTheOtherReaders, "release"),
     ] {
-        let report = Suite::run_those(&Two(Some(slip)), |name| name.contains("generated_calls"));
-        let [(_, message)] = &report.failed[..] else { panic!("{slip:?}: {report}") };
+        let report = Suite::run_those(&Two(Some(bug)), |name| name.contains("generated_calls"));
+        let [(_, message)] = &report.failed[..] else { panic!("{bug:?}: {report}") };
         assert!(message.lines().count() <= 9, "{message}");
         assert!(message.lines().last().unwrap().contains(call), "{message}");
     }
@@ -140,9 +140,9 @@ async fn a_right_server_passes_at_any_latency_and_most_extensions_meet_a_live_le
 
 #[tokio::test(start_paused = true)]
 async fn a_wrong_server_is_found_and_its_program_is_shrunk() {
-    for slip in [Slip::NoMutexOnTheServer, Slip::ExtendsTwice] {
+    for bug in [ClientBug::NoMutexOnTheServer, ClientBug::ExtendsTwice] {
         let server = server(MemoryBackend::new());
-        let clients = [(); 2].map(|()| Client::of(&server, Some(slip)));
+        let clients = [(); 2].map(|()| Client::of(&server, Some(bug)));
         let check = ServerCheck::new(&clients).await.unwrap();
         let found = check.search(0..200).await.expect_err("it is found");
         assert!(found.program.steps().count() <= 4, "{found}");

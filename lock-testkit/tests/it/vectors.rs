@@ -7,11 +7,12 @@ use leasehold_memory::MemoryBackend;
 use leasehold_testkit::{
     check::lock::{Options, Verdict, check},
     record::Recorder,
+    selftest::broken::{BrokenBackend, Bug},
     suite::{Fixture, Running, Suite},
     vectors::{BackendMachine, Vector, VectorError, run},
 };
 
-use crate::flawed::map::{Flaw, FlawedMap};
+use crate::third_party::MapBackend;
 
 /// Every mismatch, and how many vectors were for this backend.
 async fn run_all<B: LockBackend>(make: impl Fn() -> (B, VirtualClock)) -> (Vec<String>, usize) {
@@ -26,9 +27,16 @@ async fn run_all<B: LockBackend>(make: impl Fn() -> (B, VirtualClock)) -> (Vec<S
     (mismatches, ran)
 }
 
-fn map(flaw: Option<Flaw>) -> (FlawedMap, VirtualClock) {
+fn broken(runtime: Runtime, bug: Option<Bug>) -> BrokenBackend {
+    match bug {
+        Some(bug) => BrokenBackend::with_bug(bug, runtime),
+        None => BrokenBackend::correct(runtime),
+    }
+}
+
+fn manual(bug: Option<Bug>) -> (BrokenBackend, VirtualClock) {
     let (runtime, clock) = Runtime::manual(7);
-    (FlawedMap::new(runtime, flaw), clock)
+    (broken(runtime, bug), clock)
 }
 
 #[tokio::test]
@@ -40,69 +48,73 @@ async fn the_memory_backend_keeps_to_every_vector() {
 
 #[tokio::test]
 async fn a_backend_that_can_less_keeps_to_those_that_are_for_it() {
-    let (mismatches, ran) = run_all(|| map(None)).await;
+    let (mismatches, ran) = run_all(|| {
+        let (runtime, clock) = Runtime::manual(7);
+        (MapBackend::new(runtime), clock)
+    })
+    .await;
     assert_eq!(mismatches, [""; 0]);
     assert!(ran > 30, "only {ran} vectors ran");
 }
 
 #[tokio::test]
 async fn a_wrong_answer_is_seen_with_its_step() {
-    for (flaw, says) in [
-        (Flaw::LiveAtItsEnd, "exclusive: at its end a lease is dead: step 2: "),
-        (Flaw::ReleaseWithoutIdCheck, "release: a foreign id releases nothing: step 2: "),
-        (Flaw::ExtendShortens, "extend: extending never shortens: step 2: k: "),
+    for (bug, says) in [
+        (Bug::LiveAtItsEnd, "exclusive: at its end a lease is dead: step 2: "),
+        (Bug::ReleaseWithoutIdCheck, "release: a foreign id releases nothing: step 2: "),
+        (Bug::ExtendShortens, "extend: extending never shortens: step 2: k: "),
         (
-            Flaw::ExtendResurrects,
+            Bug::ExtendRevivesExpired,
             "extend: at its end a lease is lost, though nobody took the key: step 2: ",
         ),
-        (Flaw::TokenReusedAfterRelease, "tokens: tokens grow over release: step 3: "),
+        (Bug::TokenStartsAnew, "tokens: tokens grow over release: step 3: "),
         (
-            Flaw::RepeatGetsANewToken,
+            Bug::RepeatGetsNewToken,
             "idempotent: a repeated acquire gets the same token and a fresh end: step 2: ",
         ),
         (
-            Flaw::NoTombstone,
+            Bug::TombstoneMissing,
             "tombstones: a late duplicate of a released acquire grants nobody: step 3: ",
         ),
     ] {
-        let (mismatches, _) = run_all(|| map(Some(flaw))).await;
-        assert!(mismatches.iter().any(|text| text.starts_with(says)), "{flaw:?}: {mismatches:?}");
+        let (mismatches, _) = run_all(|| manual(Some(bug))).await;
+        assert!(mismatches.iter().any(|text| text.starts_with(says)), "{bug:?}: {mismatches:?}");
     }
 }
 
 /// In real time, which jumps to the next timer.
-struct InRealTime(Option<Flaw>);
+struct InRealTime(Option<Bug>);
 
 impl Fixture for InRealTime {
-    type Backend = FlawedMap;
+    type Backend = BrokenBackend;
 
-    async fn start(&self) -> Running<FlawedMap> {
+    async fn start(&self) -> Running<BrokenBackend> {
         tokio::time::pause();
-        Running::on_real_time(FlawedMap::new(Runtime::tokio(), self.0))
+        Running::on_real_time(broken(Runtime::tokio(), self.0))
     }
 }
 
 #[test]
 fn a_wrong_answer_is_seen_in_real_time_too() {
     let cases: BTreeSet<_> = Vector::specification().iter().flat_map(Vector::cases).collect();
-    let failed = |flaw| {
-        let report = Suite::run_those(&InRealTime(flaw), |name| cases.contains(name));
+    let failed = |bug| {
+        let report = Suite::run_those(&InRealTime(bug), |name| cases.contains(name));
         assert!(report.passed.len() + report.failed.len() > 30, "{report}");
         report.failed
     };
     assert_eq!(failed(None), []);
-    for (flaw, case, says) in [
-        (Flaw::NeverExpires, "g1_a_lease_is_dead_at_its_end", "expected Granted(2), got Held"),
-        (Flaw::ExtendHasNoEffect, "g3_extend_moves_the_end", "expected an end at"),
-        (Flaw::ExtendShortens, "g3_extend_never_shortens", "expected an end at"),
-        (Flaw::RepeatShortens, "g8_a_repeated_acquire_never_shortens", "expected an end at"),
-        (Flaw::RepeatDoesNotRefresh, "g8_a_repeated_acquire_refreshes_the_end", "an end at"),
-        (Flaw::ReleaseWithoutIdCheck, "g4_a_foreign_id_can_not_release", "got Released"),
-        (Flaw::ExtendResurrects, "g3_extend_never_brings_a_lease_back", "got Extended"),
+    for (bug, case, says) in [
+        (Bug::NeverExpires, "g1_a_lease_is_dead_at_its_end", "expected Granted(2), got Held"),
+        (Bug::ExtendWithoutEffect, "g3_extend_moves_the_end", "expected an end at"),
+        (Bug::ExtendShortens, "g3_extend_never_shortens", "expected an end at"),
+        (Bug::RepeatShortens, "g8_a_repeated_acquire_never_shortens", "expected an end at"),
+        (Bug::RepeatDoesNotRefresh, "g8_a_repeated_acquire_refreshes_the_end", "an end at"),
+        (Bug::ReleaseWithoutIdCheck, "g4_a_foreign_id_can_not_release", "got Released"),
+        (Bug::ExtendRevivesExpired, "g3_extend_never_brings_a_lease_back", "got Extended"),
     ] {
-        let failed = failed(Some(flaw));
+        let failed = failed(Some(bug));
         let seen = failed.iter().any(|(name, text)| *name == case && text.contains(says));
-        assert!(seen, "{flaw:?}: {failed:?}");
+        assert!(seen, "{bug:?}: {failed:?}");
     }
 }
 
@@ -127,8 +139,8 @@ async fn the_model_allows_what_the_vectors_say() {
 
 #[tokio::test]
 async fn the_model_refuses_what_the_vectors_refuse() {
-    for flaw in [Flaw::LiveAtItsEnd, Flaw::ReleaseWithoutIdCheck, Flaw::TokenReusedAfterRelease] {
-        assert_ne!(judge_all(|| map(Some(flaw))).await, [""; 0], "{flaw:?}");
+    for bug in [Bug::LiveAtItsEnd, Bug::ReleaseWithoutIdCheck, Bug::TokenStartsAnew] {
+        assert_ne!(judge_all(|| manual(Some(bug))).await, [""; 0], "{bug:?}");
     }
 }
 

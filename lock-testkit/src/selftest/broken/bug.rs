@@ -1,5 +1,8 @@
 //! The catalogue of bugs.
 
+use self::FoundBy::{Programs, Scenario};
+use super::catalogue::bugs;
+
 /// Which check finds a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FoundBy {
@@ -11,49 +14,10 @@ pub enum FoundBy {
     Scenario(&'static str),
 }
 
-macro_rules! bugs {
-    ($($bug:ident $name:literal $guarantee:literal $found_by:expr, $what:literal;)*) => {
-        /// One small change to a correct backend.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
-        pub enum Bug {
-            $(#[doc = $what] $bug,)*
-        }
-
-        impl Bug {
-            /// Every bug of the catalogue.
-            pub const ALL: &'static [Self] = &[$(Self::$bug),*];
-
-            /// The name, in snake case.
-            #[must_use]
-            pub const fn name(self) -> &'static str {
-                match self { $(Self::$bug => $name,)* }
-            }
-
-            /// The guarantee that the bug breaks.
-            #[must_use]
-            pub const fn guarantee(self) -> &'static str {
-                match self { $(Self::$bug => $guarantee,)* }
-            }
-
-            /// What the backend does wrong, in a sentence.
-            #[must_use]
-            pub const fn what(self) -> &'static str {
-                match self { $(Self::$bug => $what,)* }
-            }
-
-            /// The check that finds it.
-            #[must_use]
-            pub const fn found_by(self) -> FoundBy {
-                match self { $(Self::$bug => $found_by,)* }
-            }
-        }
-    };
-}
-
-use FoundBy::{Programs, Scenario};
-
 bugs! {
+    /// One small change to a correct backend.
+    pub enum Bug: FoundBy;
+
     // Which leases may be live at the same time, and until when.
     LiveAtItsEnd "live_at_its_end" "G1" Programs, "A lease is still live at the instant of its end.";
     LeaseEndsEarly "lease_ends_early" "G1" Programs, "The server takes a drift margin off the ttl.";

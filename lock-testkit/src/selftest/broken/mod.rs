@@ -14,6 +14,7 @@
 
 mod backend;
 mod bug;
+mod catalogue;
 pub mod facade;
 mod machine;
 mod scenario;

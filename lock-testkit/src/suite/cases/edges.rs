@@ -1,12 +1,11 @@
 //! Extremes that a backend may get wrong though it passes the other cases: the longest lease, key
-//! and wait, many leases and waiters at a time, permits released twice, a waiter that left, and
+//! and wait, a long queue, permits released twice, a waiter that left, and
 //! holders that look alike.
 
 use std::time::Duration;
 
 use leasehold::{AcquireRequest, Extension, Holder, Release, Result, Timestamp};
 
-use super::extras::extend_many;
 use crate::suite::trial::{Lease, Trial, ttl};
 
 const MICROSECOND: Duration = Duration::from_micros(1);
@@ -14,8 +13,8 @@ const MICROSECOND: Duration = Duration::from_micros(1);
 /// The length of a key, in bytes.
 const LONG_KEY: usize = 400;
 
-/// More leases or waiters than a backend is likely to read at a time.
-const MANY: usize = 101;
+/// More waiters than a backend is likely to read at a time.
+const LONG_QUEUE: usize = 101;
 
 /// If a backend keeps the ttl in too few bits, the lease ends early. Nothing shows that before.
 pub(crate) async fn g1_the_longest_lease_lives_until_its_end(trial: &Trial) {
@@ -96,7 +95,7 @@ pub(crate) async fn g7_a_wait_without_an_end_is_granted(trial: &Trial) {
 pub(crate) async fn g6_everybody_in_a_long_queue_gets_a_turn(trial: &Trial) {
     let mut last = trial.hold(&trial.key("a")).await;
     let mut queue = Vec::new();
-    for place in 1..=MANY {
+    for place in 1..=LONG_QUEUE {
         let request = trial.request(&last.key, trial.long());
         queue.push((trial.queue(&request, place).await, request));
     }
@@ -104,15 +103,6 @@ pub(crate) async fn g6_everybody_in_a_long_queue_gets_a_turn(trial: &Trial) {
         assert_eq!(trial.release(&last).await, Release::Released);
         last = trial.soon_granted(waiting, &request).await;
     }
-}
-
-pub(crate) async fn g3_a_large_batch_extends_every_lease(trial: &Trial) {
-    let mut leases = Vec::new();
-    for number in 0..MANY {
-        leases.push(trial.hold(&trial.key(&number.to_string())).await);
-    }
-    let outcomes = extend_many(trial, &leases.iter().collect::<Vec<_>>()).await;
-    assert_eq!(outcomes, [Some(Extension::Extended); MANY]);
 }
 
 /// Only the id tells holders apart. Two tasks of a process, or two processes in containers, can

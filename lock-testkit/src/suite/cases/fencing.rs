@@ -7,7 +7,8 @@ use crate::suite::trial::{Lease, Trial};
 pub(crate) async fn g2_tokens_grow_over_release(trial: &Trial) {
     let key = trial.key("a");
     let mut tokens = Vec::new();
-    for _ in 0..50 {
+    // More than a byte can count, where calls cost nothing.
+    for _ in 0..if trial.is_virtual() { 300 } else { 50 } {
         let lease = trial.hold(&key).await;
         assert_eq!(trial.release(&lease).await, Release::Released);
         tokens.push(lease.grant.token);

@@ -1,5 +1,5 @@
 //! A lease moves to another holder. Handing over is optional and no capability: for a backend
-//! without it, these cases have nothing to check.
+//! without it, these cases do not apply.
 
 use futures::future::join_all;
 use leasehold::{
@@ -17,7 +17,10 @@ struct Moving<'a> {
 
 impl<'a> Moving<'a> {
     fn of(trial: &'a Trial) -> Option<Self> {
-        Some(Self { trial, backend: trial.backend.handover()? })
+        Some(Self {
+            trial,
+            backend: trial.needs("a backend with handover", trial.backend.handover())?,
+        })
     }
 
     async fn detach(&self, lease: &Lease, ttl: Ttl) -> Extension {

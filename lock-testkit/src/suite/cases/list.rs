@@ -7,13 +7,15 @@ use leasehold::{ListRequest, ListedKey, LockBackend, LockKey, Release};
 use crate::suite::trial::{Trial, expect_ok};
 
 /// Names that a server could take for a pattern, an escape or another encoding.
-const AWKWARD: [&str; 14] = [
+const AWKWARD: [&str; 16] = [
     "plain",
     "{tag}",
     "{",
     "}",
     "a*",
     "a?b",
+    "a_b",
+    "A_b",
     "[ab]",
     "\\",
     "\\*",
@@ -50,7 +52,7 @@ async fn list(trial: &Trial, prefix: &str, page_size: usize) -> Vec<ListedKey> {
     }
 }
 
-async fn names(trial: &Trial, prefix: &str, page_size: usize) -> BTreeSet<LockKey> {
+pub(super) async fn names(trial: &Trial, prefix: &str, page_size: usize) -> BTreeSet<LockKey> {
     list(trial, prefix, page_size).await.into_iter().map(|listed| listed.key).collect()
 }
 

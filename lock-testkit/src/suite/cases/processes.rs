@@ -1,4 +1,4 @@
-//! Promises between processes, and over a crash of the server. A case has nothing to check if the
+//! Promises between processes, and over a crash of the server. A case does not apply if the
 //! fixture has no second client, or no restart.
 
 use std::{pin::pin, time::Duration};

@@ -13,16 +13,23 @@ use futures::{
 use leasehold::{
     Acquire, AcquireRequest, FencingToken, Holder, KeyState, KeySummary, LeaseId, LeaseInfo,
     ListRequest, LockBackend, LockKey, Result as LockResult, RevocationListener, Timestamp,
+    VirtualClock,
 };
 use leasehold_memory::MemoryBackend;
 
-use super::step::KEYS;
+use super::step::{KEYS, names};
 use crate::suite::trial::{Trial, Waiting, expect_ok};
 
-/// The backend and the reference, whose clock stands still.
+/// The backend and the reference, whose clock follows that of the backend step by step.
 pub(super) struct Both<'a> {
     trial: &'a Trial,
     pub(super) reference: Arc<MemoryBackend>,
+    clock: VirtualClock,
+    /// When the sequence began, which is the origin of the reference's clock, and the last step.
+    pub(super) began: Timestamp,
+    step_began: Timestamp,
+    /// How much later than in the reference a call may have taken effect in the backend.
+    pub(super) lag: Duration,
     prefix: String,
     pub(super) keys: [LockKey; KEYS],
     pub(super) waiters: Vec<Waiter>,
@@ -86,16 +93,21 @@ fn ending(ended: LockResult<Acquire>) -> String {
 }
 
 impl<'a> Both<'a> {
-    pub(super) fn new(trial: &'a Trial) -> Self {
+    pub(super) fn new(trial: &'a Trial, seed: u64) -> Self {
         let prefix = trial.key_text(&format!("{}:", trial.id().expose_hex()));
-        let keys = ["a", "b", "c"].map(|name| expect_ok(LockKey::new(format!("{prefix}{name}"))));
+        let keys = names(seed).map(|name| expect_ok(LockKey::new(format!("{prefix}{name}"))));
         let notified = Arc::<Notified>::default();
         if let Some(admin) = trial.backend.admin() {
             admin.watch_revocations(Arc::downgrade(&notified) as _);
         }
+        let ((reference, clock), began) = (MemoryBackend::manual(0), trial.now());
         Self {
             trial,
-            reference: Arc::new(MemoryBackend::manual(0).0),
+            reference: Arc::new(reference),
+            clock,
+            began,
+            step_began: began,
+            lag: Duration::ZERO,
             prefix,
             keys,
             waiters: Vec::new(),
@@ -104,6 +116,12 @@ impl<'a> Both<'a> {
             notified,
             known: BTreeMap::new(),
         }
+    }
+
+    /// Sets the clock of the reference to the present.
+    pub(super) fn begin_step(&mut self) {
+        self.step_began = self.trial.now();
+        self.clock.jump_to(Timestamp::ORIGIN + self.step_began.since(self.began));
     }
 
     pub(super) fn name<'k>(&self, key: &'k LockKey) -> &'k str {
@@ -126,8 +144,9 @@ impl<'a> Both<'a> {
         }
     }
 
-    /// Compares every key and every wait. `began` is when the sequence began.
-    pub(super) async fn compare_keys(&mut self, began: Timestamp) -> Result<(), String> {
+    /// Compares every key and every wait.
+    pub(super) async fn compare_keys(&mut self) -> Result<(), String> {
+        self.lag = self.lag.max(self.trial.now().since(self.step_began));
         let waited = std::mem::take(&mut self.waited) || !self.waiters.is_empty();
         let timeout = if waited { self.trial.timeout() / 2 } else { Duration::ZERO };
         let end = self.trial.now() + timeout;
@@ -136,7 +155,7 @@ impl<'a> Both<'a> {
         }
         loop {
             self.trial.settle().await;
-            let compared = self.compare_once(began).await;
+            let compared = self.compare_once().await;
             if compared.is_ok() || self.trial.now() >= end {
                 compared?;
                 return self.compare_waits().await;
@@ -145,7 +164,7 @@ impl<'a> Both<'a> {
         }
     }
 
-    async fn compare_once(&mut self, began: Timestamp) -> Result<(), String> {
+    async fn compare_once(&mut self) -> Result<(), String> {
         let (backend, keys, asked) = (&self.trial.backend, self.keys.clone(), self.trial.now());
         let read = |key| join(backend.inspect(key), backend.summary(key));
         let failed = |error| format!("the backend failed: {error}");
@@ -160,7 +179,7 @@ impl<'a> Both<'a> {
             let newest = known.map(|(_, known)| known.tokens[0]).max();
             let leases = by_holder(&state).into_iter().zip(by_holder(&expected));
             for (shown, expected) in leases {
-                let compared = self.compare_lease(key, [shown, expected], newest, began, asked);
+                let compared = self.compare_lease(key, [shown, expected], newest, asked);
                 compared.map_err(|what| format!("{} on {name} {what}", shown.holder))?;
             }
         }
@@ -176,18 +195,24 @@ impl<'a> Both<'a> {
         key: &LockKey,
         [shown, expected]: [&LeaseInfo; 2],
         newest: Option<FencingToken>,
-        began: Timestamp,
         asked: Timestamp,
     ) -> Result<(), String> {
         let (trial, now) = (self.trial, self.trial.now());
         let slack = if trial.is_virtual() { Duration::ZERO } else { trial.long().get() / 100 };
-        let slack = slack + trial.resolution();
-        let most = expected.remaining + slack;
-        let least = expected.remaining.saturating_sub(now.since(began) * 21 / 20 + slack);
+        // In real time the backend's clock may run at another rate.
+        let drift = if trial.is_virtual() { Duration::ZERO } else { now.since(self.began) / 20 };
+        let (slack, passed) = (slack + trial.resolution(), now.since(self.step_began));
+        let place = (key.clone(), shown.holder.to_string());
+        if !self.known.contains_key(&place) {
+            // A waiter may be granted until its lease is first seen.
+            self.lag = self.lag.max(passed);
+        }
+        let most = expected.remaining + self.lag + drift + trial.resolution() + slack / 6;
+        let most = most.saturating_sub(asked.since(self.step_began));
+        let least = expected.remaining.saturating_sub(passed + drift + slack);
         if !(least..=most).contains(&shown.remaining) {
             return Err(format!("has {:?} left, not {least:?} to {most:?}", shown.remaining));
         }
-        let place = (key.clone(), shown.holder.to_string());
         if !self.known.contains_key(&place) && Some(shown.token) <= newest {
             return Err(format!("has the token {}, which is not above {newest:?}", shown.token));
         }
@@ -224,9 +249,12 @@ impl<'a> Both<'a> {
         })
     }
 
-    pub(super) async fn compare_listing(&mut self, page: usize) -> Result<(), String> {
+    /// Compares the keys whose names begin with `start`.
+    pub(super) async fn compare_listing(&mut self, start: &str, page: usize) -> Result<(), String> {
         let Some(admin) = self.trial.backend.admin() else { return Ok(()) };
-        let first = expect_ok(ListRequest::new(&self.prefix).and_then(|it| it.page_size(page)));
+        let first = expect_ok(
+            ListRequest::new(format!("{}{start}", self.prefix)).and_then(|it| it.page_size(page)),
+        );
         let (mut listed, mut request) = (BTreeMap::new(), Some(first.clone()));
         let mut cursors = BTreeSet::new();
         while let Some(next) = request {
@@ -236,7 +264,8 @@ impl<'a> Both<'a> {
             request = new.map(|cursor| first.clone().after(cursor));
         }
         let expected = self.keys.iter().map(|key| (self.name(key).to_owned(), self.expected(key)));
-        let in_use = expected.filter(|(_, state)| *state != KeyState::default());
+        let in_use = expected
+            .filter(|(name, state)| name.starts_with(start) && *state != KeyState::default());
         same("the listing is", &listed, &in_use.map(|(key, state)| (key, shape(&state))).collect())
     }
 }

@@ -2,11 +2,14 @@
 //! in-memory backend as a reference. The answers must agree, and so must everything that the keys
 //! show afterwards, also the leases that the call did not name.
 //!
+//! Names, sizes, the time between calls and dropped calls vary as in real programs.
+//!
 //! Unlike concurrent programs, sequences have the calls that a history can't record. No lease ends
 //! within a sequence, so they don't depend on the speed of the backend.
 
 mod call;
 mod compare;
+mod pick;
 mod step;
 
 use std::time::Duration;
@@ -24,9 +27,9 @@ const SHRINKING: Duration = Duration::from_secs(20);
 pub(crate) async fn search(trial: &Trial, seeds: u64) -> Result<(), String> {
     // A sequence turns a virtual clock, so it must run alone.
     let at_once = if trial.is_virtual() { 1 } else { 8 };
-    let sequences: Vec<_> = (0..seeds).map(step::sequence).collect();
+    let sequences: Vec<_> = (0..seeds).map(|seed| (seed, step::sequence(seed))).collect();
     for some in sequences.chunks(at_once) {
-        let results = join_all(some.iter().map(|steps| play(trial, steps))).await;
+        let results = join_all(some.iter().map(|(seed, steps)| play(trial, *seed, steps))).await;
         if let Some(failed) = results.into_iter().find_map(Result::err) {
             return Err(shrink(trial, failed).await.report);
         }
@@ -36,6 +39,7 @@ pub(crate) async fn search(trial: &Trial, seeds: u64) -> Result<(), String> {
 
 /// The steps up to the one at which the backend differed.
 struct Failed {
+    seed: u64,
     steps: Vec<Step>,
     report: String,
 }
@@ -52,7 +56,7 @@ async fn shrink(trial: &Trial, mut failed: Failed) -> Failed {
                 if !trial.is_virtual() && trial.now() >= end {
                     return failed;
                 }
-                if let Err(smaller) = play(trial, &fewer).await {
+                if let Err(smaller) = play(trial, failed.seed, &fewer).await {
                     failed = smaller;
                     continue 'smaller;
                 }
@@ -63,8 +67,8 @@ async fn shrink(trial: &Trial, mut failed: Failed) -> Failed {
     }
 }
 
-async fn play(trial: &Trial, steps: &[Step]) -> Result<(), Failed> {
-    let mut player = Player::new(trial);
+async fn play(trial: &Trial, seed: u64, steps: &[Step]) -> Result<(), Failed> {
+    let mut player = Player::new(trial, seed);
     for (place, step) in steps.iter().enumerate() {
         let played = player.play(*step).await;
         if player.is_late() {
@@ -73,7 +77,7 @@ async fn play(trial: &Trial, steps: &[Step]) -> Result<(), Failed> {
         if let Err(mismatch) = played {
             let calls = player.calls.iter().zip(1..).map(|(call, n)| format!("\n  {n}. {call}"));
             let report = format!("{mismatch}, after these calls:{}", calls.collect::<String>());
-            return Err(Failed { steps: steps[..=place].to_vec(), report });
+            return Err(Failed { seed, steps: steps[..=place].to_vec(), report });
         }
     }
     Ok(())

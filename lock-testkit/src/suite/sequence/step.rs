@@ -5,10 +5,35 @@ use crate::generate::mix;
 /// How many keys a sequence has.
 pub(super) const KEYS: usize = 3;
 
+/// The names of the keys of a sequence. Most are such that a backend could take one for another, or
+/// for a pattern that matches another.
+pub(super) fn names(seed: u64) -> [String; KEYS] {
+    let long = "x".repeat(300);
+    let all = [
+        ["a", "b", "c"],
+        ["job", "job:1", "job:1:q"],
+        ["order 1", "order 10", "order 1 "],
+        ["key", "KEY", "kéy"],
+        ["a_", "ab", "a%"],
+        ["a*", "a?", "a[*]"],
+        ["1", "01", "1.0"],
+        ["a/b", "a\\b", "a'b\",|"],
+        ["{a}", "{a}b", "{}a"],
+        [&format!("{long}é"), &format!("{long}e\u{301}"), &long],
+    ];
+    let mut names = Dice(seed).among(all).map(str::to_owned);
+    names.rotate_left(Dice(!seed).below(KEYS));
+    names
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verb {
     Try,
     Again,
+    /// A try that is dropped, and then given up.
+    Abandon,
+    /// A reading that is dropped.
+    Glance,
     Wait,
     CancelWait,
     Extend,
@@ -24,9 +49,11 @@ pub(super) enum Verb {
 }
 
 /// How often each verb is drawn.
-const WEIGHTS: [(Verb, usize); 14] = [
+const WEIGHTS: [(Verb, usize); 16] = [
     (Verb::Try, 8),
     (Verb::Again, 2),
+    (Verb::Abandon, 1),
+    (Verb::Glance, 1),
     (Verb::Wait, 3),
     (Verb::CancelWait, 1),
     (Verb::Extend, 2),
@@ -46,6 +73,8 @@ pub(super) struct Step {
     pub(super) verb: Verb,
     /// Decides the arguments.
     pub(super) dice: Dice,
+    /// How long nothing happens before it, in millionths of a long ttl.
+    pub(super) pause: u32,
 }
 
 impl Step {
@@ -85,7 +114,12 @@ pub(super) fn sequence(seed: u64) -> Vec<Step> {
     let verbs: Vec<_> = WEIGHTS.iter().flat_map(|(verb, weight)| vec![*verb; *weight]).collect();
     let step = |place| {
         let verb = if place < 3 { Verb::Try } else { verbs[dice.below(verbs.len())] };
-        Step { verb, dice: Dice(dice.next()) }
+        let pause = match dice.below(30) {
+            0 => 90_000,
+            1..4 => 18_000,
+            _ => dice.among([0, 0, 1, 50, 3_000]),
+        };
+        Step { verb, dice: Dice(dice.next()), pause }
     };
     (0..24).map(step).collect()
 }

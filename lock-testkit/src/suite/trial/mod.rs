@@ -8,15 +8,16 @@ mod waiting;
 
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
 };
 
 use leasehold::{
-    AcquireRequest, Capability, Grant, Holder, LeaseId, Limit, LockBackend, LockKey, Mode, Result,
-    Timestamp, Ttl, VirtualClock, runtime::OsEntropy,
+    AcquireRequest, Capability, Clock as _, Grant, Holder, LeaseId, Limit, LockBackend, LockKey,
+    Mode, Result, Timestamp, Ttl, VirtualClock,
+    runtime::{OsEntropy, SystemClock},
 };
 
 use self::clients::TwoClients;
@@ -28,6 +29,9 @@ pub(crate) use waiting::Waiting;
 
 /// The ttl of a lease that outlives any case on any machine.
 const LONG: Duration = Duration::from_secs(60);
+
+/// More leases, waiters or keys than a backend is likely to handle at a time.
+pub(crate) const MANY: usize = 131;
 
 /// One run of one case.
 pub(crate) struct Trial {
@@ -41,6 +45,8 @@ pub(crate) struct Trial {
     polls: Arc<()>,
     /// How soon a waiter of another client should be woken; `None` if there is only one client.
     wake_up: Option<Duration>,
+    /// What the case needs and the fixture lacks, if it found that it can check nothing.
+    pub(crate) lacks: OnceLock<&'static str>,
     /// Last, because it may own the server.
     restart: Option<Arc<Mutex<Restart>>>,
 }
@@ -82,6 +88,7 @@ impl Trial {
             namespace: LeaseId::random(&OsEntropy),
             holders: AtomicU32::new(0),
             polls: Arc::default(),
+            lacks: OnceLock::new(),
         }
     }
 
@@ -89,13 +96,23 @@ impl Trial {
         self.backend.capabilities().has(capability)
     }
 
-    pub(crate) const fn has_two_clients(&self) -> bool {
-        self.wake_up.is_some()
+    /// Returns `it`. If there is none, the case does not apply, because it needs `what`.
+    pub(crate) fn needs<T>(&self, what: &'static str, it: Option<T>) -> Option<T> {
+        if it.is_none() {
+            self.lacks.get_or_init(|| what);
+        }
+        it
     }
 
-    /// Crashes the server and starts it again. Returns `false` if the fixture can't.
+    /// Whether there is a second client. If not, the case does not apply.
+    pub(crate) fn has_two_clients(&self) -> bool {
+        self.needs("a second client", self.wake_up).is_some()
+    }
+
+    /// Crashes the server and starts it again. Returns `false` if the fixture can't: then the case
+    /// does not apply.
     pub(crate) async fn restart(&self) -> bool {
-        let Some(restart) = self.restart.clone() else { return false };
+        let Some(restart) = self.needs("a restart", self.restart.clone()) else { return false };
         // On a thread of its own, so that the clients notice the crash meanwhile.
         let restart = move || restart.lock().unwrap_or_else(PoisonError::into_inner)();
         let restarted = tokio::task::spawn_blocking(restart).await;
@@ -229,6 +246,14 @@ impl Trial {
         clock.jump_to(self.now() + length);
         clock.settle().await;
         true
+    }
+
+    /// Whether hours can pass at no cost: on a virtual clock, or on tokio's paused one.
+    pub(crate) async fn time_is_free(&self) -> bool {
+        let (clock, short) = (SystemClock::new(), self.short().get());
+        let before = clock.now();
+        self.pass(short).await;
+        self.is_virtual() || clock.now().since(before) < short / 2
     }
 
     /// Waits until what began before this call and lasts `length` is certainly over.

@@ -10,7 +10,7 @@ use leasehold_testkit::{
 };
 
 use crate::{
-    flawed::wrapped::{Taken, Wrapped},
+    flawed::wrapped::{Wrapped, WrapperBug},
     third_party::MapBackend,
 };
 
@@ -46,7 +46,10 @@ fn a_backend_that_declares_a_longest_ttl_passes_the_suite() {
     for longest in [5, 60].map(Duration::from_secs) {
         for delay in [0, 2].map(Duration::from_millis) {
             passes(&Far(delay, |runtime| {
-                Wrapped::new(MemoryBackend::with_runtime(runtime), Some(Taken::TtlsAbove(longest)))
+                Wrapped::new(
+                    MemoryBackend::with_runtime(runtime),
+                    Some(WrapperBug::TtlsAbove(longest)),
+                )
             }));
         }
     }

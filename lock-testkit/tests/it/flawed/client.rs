@@ -14,7 +14,7 @@ use leasehold::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Slip {
+pub(crate) enum ClientBug {
     /// Looks, then takes, and keeps only its own tasks from coming in between.
     NoMutexOnTheServer,
     /// A waiter hears of its grant half a second late.
@@ -40,7 +40,7 @@ pub(crate) type Server = Arc<Mutex<Arc<dyn LockBackend>>>;
 pub(crate) struct Client {
     server: Server,
     runtime: Runtime,
-    slip: Option<Slip>,
+    bug: Option<ClientBug>,
     one_at_a_time: Arc<tokio::sync::Mutex<()>>,
     asked: Arc<Mutex<Vec<(LockKey, LeaseId)>>>,
 }
@@ -50,22 +50,22 @@ fn minute() -> Ttl {
 }
 
 impl Client {
-    pub(crate) fn of(server: &Server, slip: Option<Slip>) -> Self {
+    pub(crate) fn of(server: &Server, bug: Option<ClientBug>) -> Self {
         let runtime = server.lock().unwrap().runtime().clone();
         let (one_at_a_time, asked) = Default::default();
-        Self { server: Arc::clone(server), runtime, slip, one_at_a_time, asked }
+        Self { server: Arc::clone(server), runtime, bug, one_at_a_time, asked }
     }
 
     fn server(&self) -> Arc<dyn LockBackend> {
         Arc::clone(&self.server.lock().unwrap())
     }
 
-    fn is(&self, slip: Slip) -> bool {
-        self.slip == Some(slip)
+    fn is(&self, bug: ClientBug) -> bool {
+        self.bug == Some(bug)
     }
 
-    async fn renew_if(&self, slip: Slip, key: &LockKey, id: LeaseId) -> Result<()> {
-        if self.is(slip) {
+    async fn renew_if(&self, bug: ClientBug, key: &LockKey, id: LeaseId) -> Result<()> {
+        if self.is(bug) {
             let _or_lost = self.server().extend(key, id, minute()).await?;
         }
         Ok(())
@@ -76,7 +76,7 @@ impl Client {
 impl LockBackend for Client {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         self.asked.lock().unwrap().push((request.key().clone(), request.id()));
-        if !self.is(Slip::NoMutexOnTheServer) {
+        if !self.is(ClientBug::NoMutexOnTheServer) {
             return self.server().try_acquire(request).await;
         }
         let _own = self.one_at_a_time.lock().await;
@@ -92,19 +92,19 @@ impl LockBackend for Client {
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        if self.is(Slip::DeadWaitersStay) {
+        if self.is(ClientBug::DeadWaitersStay) {
             let long = AcquireRequest::new(request.key().clone(), request.id(), Ttl::MAX);
             return self.server().acquire(&long, deadline).await;
         }
         let outcome = self.server().acquire(request, deadline).await;
-        if self.is(Slip::NoWakeUp) {
+        if self.is(ClientBug::NoWakeUp) {
             self.runtime.sleep(Duration::from_millis(500)).await;
         }
         outcome
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        if self.is(Slip::ExtendsTwice) {
+        if self.is(ClientBug::ExtendsTwice) {
             let (client, key) = (self.clone(), key.clone());
             tokio::spawn(async move {
                 client.runtime.sleep(Duration::from_millis(25)).await;
@@ -116,10 +116,10 @@ impl LockBackend for Client {
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
         let released = self.server().release(key, id).await;
-        if self.is(Slip::ReleaseRenewsTheOtherReaders) {
+        if self.is(ClientBug::ReleaseRenewsTheOtherReaders) {
             let asked = self.asked.lock().unwrap().clone();
             for (key, other) in asked.iter().filter(|(of, _)| of == key) {
-                self.renew_if(Slip::ReleaseRenewsTheOtherReaders, key, *other).await?;
+                self.renew_if(ClientBug::ReleaseRenewsTheOtherReaders, key, *other).await?;
             }
         }
         released
@@ -131,7 +131,7 @@ impl LockBackend for Client {
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
         let mut state = self.inspect(key).await?;
-        if self.is(Slip::SummaryCountsLeases) {
+        if self.is(ClientBug::SummaryCountsLeases) {
             state.leases.iter_mut().for_each(|lease| lease.permits = 1);
         }
         Ok(KeySummary::from(&state))
@@ -168,9 +168,9 @@ impl BatchBackend for Client {
         let mut answers = Vec::new();
         for (place, ExtendRequest { key, id, ttl }) in all.iter().enumerate() {
             let repeated = all[..place].iter().any(|before| before.key == *key);
-            let ttl = match self.slip {
-                Some(Slip::BatchUsesTheFirstTtl) => all[0].ttl,
-                Some(Slip::BatchSkipsRepeatedKeys) if repeated => Ttl::MIN,
+            let ttl = match self.bug {
+                Some(ClientBug::BatchUsesTheFirstTtl) => all[0].ttl,
+                Some(ClientBug::BatchSkipsRepeatedKeys) if repeated => Ttl::MIN,
                 _ => *ttl,
             };
             answers.push(self.server().extend(key, *id, ttl).await);
@@ -182,12 +182,12 @@ impl BatchBackend for Client {
 #[async_trait]
 impl DowngradeBackend for Client {
     async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
-        self.renew_if(Slip::DowngradeRenews, key, id).await?;
+        self.renew_if(ClientBug::DowngradeRenews, key, id).await?;
         self.server().downgrader().unwrap().downgrade(key, id).await
     }
 
     async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
-        self.renew_if(Slip::KeepPermitsRenews, key, id).await?;
+        self.renew_if(ClientBug::KeepPermitsRenews, key, id).await?;
         self.server().downgrader().unwrap().keep_permits(key, id, permits).await
     }
 }
@@ -195,8 +195,8 @@ impl DowngradeBackend for Client {
 #[async_trait]
 impl VotingBackend for Client {
     async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
-        self.renew_if(Slip::RaiseRenews, key, id).await?;
-        let token = token.get() + u64::from(self.is(Slip::RaiseOvershoots));
+        self.renew_if(ClientBug::RaiseRenews, key, id).await?;
+        let token = token.get() + u64::from(self.is(ClientBug::RaiseOvershoots));
         self.server().voter().unwrap().raise(key, id, FencingToken::new(token).unwrap()).await
     }
 }

@@ -1,6 +1,6 @@
 //! Backends with one flaw each.
 
 pub(crate) mod client;
-pub(crate) mod map;
+mod edited;
 mod overlooked;
 pub(crate) mod wrapped;

@@ -12,7 +12,7 @@ use leasehold::{
     LockKey, Mode, Release, Result, Timestamp, TryAcquire, Ttl,
 };
 
-use super::wrapped::{Taken, Wrapped};
+use super::wrapped::{Wrapped, WrapperBug};
 
 /// What such a flaw has to remember.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Wrapped {
         if self.capabilities().longest_ttl().is_some_and(|longest| ttl > longest) {
             return Err(leasehold::Error::invalid("ttl", ttl, "at most the longest ttl"));
         }
-        if !self.is(Taken::LongTtlsCutTo32Bits) {
+        if !self.is(WrapperBug::LongTtlsCutTo32Bits) {
             return Ok(ttl);
         }
         Ttl::new(Duration::from_micros(ttl.as_micros() % (1 << 32)))
@@ -58,7 +58,9 @@ impl Wrapped {
                 Ok(TryAcquire::Granted(Grant { ttl: request.ttl(), ..grant }))
             }
             TryAcquire::Held(held)
-                if self.takes_for_its_own(request).await? || self.has_room(request) =>
+                if self.is(WrapperBug::GrantsBeside)
+                    || self.takes_for_its_own(request).await?
+                    || self.has_room(request) =>
             {
                 let beside = LockKey::new(format!("{}, once more", request.key()))?;
                 let beside = AcquireRequest::new(beside, request.id(), request.ttl());
@@ -77,8 +79,8 @@ impl Wrapped {
         let process = |holder: &Holder| holder.host().map(str::to_owned).zip(holder.pid());
         let mine = request.holder();
         let same = |holder: &Holder| {
-            self.is(Taken::SameHolderGetsIn) && holder == mine
-                || self.is(Taken::SameProcessGetsIn)
+            self.is(WrapperBug::SameHolderGetsIn) && holder == mine
+                || self.is(WrapperBug::SameProcessGetsIn)
                     && process(holder).is_some_and(|it| process(mine) == Some(it))
         };
         let leases = self.inner.inspect(request.key()).await?.leases;
@@ -87,7 +89,7 @@ impl Wrapped {
 
     /// Counts what was released and was not there.
     pub(super) fn note_release(&self, key: &LockKey, outcome: Release) {
-        if self.is(Taken::SecondReleaseMakesRoom) && outcome == Release::NotHeld {
+        if self.is(WrapperBug::SecondReleaseMakesRoom) && outcome == Release::NotHeld {
             *self.seen.room.lock().unwrap().entry(key.clone()).or_default() += 1;
         }
     }

@@ -1,20 +1,23 @@
 //! The memory backend behind a wrapper that takes one thing away.
 
-use std::{sync::Weak, time::Duration};
+use std::{
+    sync::{Mutex, Weak},
+    time::Duration,
+};
 
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability,
-    DowngradeBackend, ExtendRequest, Extension, KeyPage, KeyState, LeaseId, Limit, ListRequest,
-    LockBackend, LockKey, Mode, Release, Result, RevocationListener, Revoked, Runtime, Timestamp,
-    TryAcquire, Ttl, async_trait, poll_acquire,
+    ContentionReason, DowngradeBackend, ExtendRequest, Extension, Held, KeyPage, KeyState, LeaseId,
+    Limit, ListRequest, LockBackend, LockKey, Mode, Release, Result, RevocationListener, Revoked,
+    Runtime, Timestamp, TryAcquire, Ttl, async_trait, poll_acquire,
 };
-use leasehold_memory::MemoryBackend;
+use leasehold_memory::{MemoryBackend, state::Retention};
 
-use super::overlooked::Seen;
+use super::{edited::Notes, overlooked::Seen};
 
 /// What is taken away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Taken {
+pub(crate) enum WrapperBug {
     QueuePolls,
     RevokeDoesNothing,
     ListStopsAfterAPage,
@@ -39,6 +42,37 @@ pub(crate) enum Taken {
     SameProcessGetsIn,
     QueueReadByThePage,
     BatchCutAt100,
+    DeadBeforeItsEnd,
+    TtlRoundedToMilliseconds,
+    GrantsBeside,
+    HeldTryTakesOver,
+    KeysFoldCase,
+    KeysAreTrimmed,
+    KeysCutTo255Bytes,
+    ReleaseOfAnEndedLease,
+    TokenShownIsAnother,
+    ExtendCreates,
+    ExtendRenewsAge,
+    SinceAfterTheGrant,
+    FreeKeyTimesOut,
+    WaitEndsTooSoon,
+    EndlessWaitOverflows,
+    HeldHidesTheHolder,
+    RetryAfterTooLate,
+    SharedNotDeclared,
+    BatchPretendsAfter100,
+    BatchPretendsAfter1000,
+    InspectShows128Leases,
+    RevokeTakesAPrefix,
+    ListTakesAnUnderscoreForAnything,
+    Remembers64Ids,
+    RemembersIdsForASecond,
+    TokensBeginAgainAfterADay,
+    WaitEndsAfterFiveMinutes,
+    HeldTryRenews,
+    LabelsCutAtAColon,
+    DroppedInspectAnswersTheNext,
+    ClaimsAdministration,
     /// No flaw: the backend declares its longest ttl.
     TtlsAbove(Duration),
 }
@@ -46,17 +80,27 @@ pub(crate) enum Taken {
 #[derive(Debug)]
 pub(crate) struct Wrapped {
     pub(super) inner: MemoryBackend,
-    taken: Option<Taken>,
+    pub(super) bug: Option<WrapperBug>,
     pub(super) seen: Seen,
+    pub(super) notes: Mutex<Notes>,
 }
 
 impl Wrapped {
-    pub(crate) const fn new(inner: MemoryBackend, taken: Option<Taken>) -> Self {
-        Self { inner, taken, seen: Seen::new() }
+    pub(crate) fn new(inner: MemoryBackend, bug: Option<WrapperBug>) -> Self {
+        let (usual, runtime) = (Retention::default(), inner.runtime().clone());
+        let forgetful = |retention| MemoryBackend::with_retention(runtime, retention);
+        let inner = match bug {
+            Some(WrapperBug::Remembers64Ids) => forgetful(Retention { ids: 64, ..usual }),
+            Some(WrapperBug::RemembersIdsForASecond) => {
+                forgetful(Retention { time: Duration::from_secs(1), ..usual })
+            }
+            _ => inner,
+        };
+        Self { inner, bug, seen: Seen::new(), notes: Mutex::default() }
     }
 
-    pub(super) fn is(&self, taken: Taken) -> bool {
-        self.taken == Some(taken)
+    pub(super) fn is(&self, bug: WrapperBug) -> bool {
+        self.bug == Some(bug)
     }
 
     /// What is really asked for.
@@ -68,20 +112,22 @@ impl Wrapped {
         };
         self.cut(request.ttl())?;
         let limited = |limit: Limit| limit.get().is_some();
-        match (self.taken, request.mode()) {
-            (Some(Taken::MinHoldIgnored), mode) => plain()?.with_mode(mode, request.permits()),
-            (Some(Taken::PermitsCountAsOne), mode) => request.clone().with_mode(mode, 1),
-            (Some(Taken::LimitIgnored), Mode::Shared { limit }) if limited(limit) => {
+        match (self.bug, request.mode()) {
+            (Some(WrapperBug::MinHoldIgnored), mode) => plain()?.with_mode(mode, request.permits()),
+            (Some(WrapperBug::PermitsCountAsOne), mode) => request.clone().with_mode(mode, 1),
+            (Some(WrapperBug::LimitIgnored), Mode::Shared { limit }) if limited(limit) => {
                 request.clone().with_mode(Mode::READ, request.permits())
             }
-            (Some(Taken::ReadersExcludeEachOther), Mode::Shared { limit }) if !limited(limit) => {
+            (Some(WrapperBug::ReadersExcludeEachOther), Mode::Shared { limit })
+                if !limited(limit) =>
+            {
                 request.clone().with_mode(Mode::Exclusive, 1)
             }
-            (Some(Taken::OnlyTheFirstKey), _) => {
+            (Some(WrapperBug::OnlyTheFirstKey), _) => {
                 let first = AcquireRequest::new(request.key().clone(), request.id(), request.ttl());
                 Ok(first.with_holder(request.holder().clone()))
             }
-            (Some(Taken::LongTtlsCutTo32Bits), mode) => {
+            (Some(WrapperBug::LongTtlsCutTo32Bits), mode) => {
                 let (keys, ttl) = (request.keys().iter().cloned(), self.cut(request.ttl())?);
                 let cut = AcquireRequest::for_keys(keys, request.id(), ttl)?;
                 let cut = cut.with_holder(request.holder().clone());
@@ -108,21 +154,22 @@ impl Wrapped {
 #[async_trait]
 impl LockBackend for Wrapped {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        if self.is(Taken::SeveralKeysOneByOne) && request.keys().len() > 1 {
+        if self.is(WrapperBug::SeveralKeysOneByOne) && request.keys().len() > 1 {
             return self.one_by_one(request).await;
         }
-        let outcome = self.inner.try_acquire(&self.changed(request)?).await?;
+        let outcome = self.inner.try_acquire(&self.stored(&self.changed(request)?)?).await?;
+        let outcome = self.after_try(request, outcome).await?;
         self.let_in(request, outcome).await
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        if self.is(Taken::QueuePolls) {
+        if self.is(WrapperBug::QueuePolls) {
             return poll_acquire(self, request, deadline).await;
         }
-        if self.is(Taken::NobodyBehindATimedOutWaiter) {
+        if self.is(WrapperBug::NobodyBehindATimedOutWaiter) {
             return self.wait_behind(request, deadline).await;
         }
-        if self.is(Taken::QueueReadByThePage)
+        if self.is(WrapperBug::QueueReadByThePage)
             && self.inner.inspect(request.key()).await?.waiters.len() >= 100
         {
             // Seen in the queue, and never looked at.
@@ -130,25 +177,29 @@ impl LockBackend for Wrapped {
             self.inner.runtime().sleep_until(deadline).await;
             return Ok(waits);
         }
-        self.inner.acquire(&self.changed(request)?, deadline).await
+        if self.is(WrapperBug::FreeKeyTimesOut) && deadline <= self.runtime().now() {
+            return Ok(Acquire::TimedOut(Held::because(ContentionReason::Lease)));
+        }
+        self.inner.acquire(&self.stored(&self.changed(request)?)?, self.deadline(deadline)).await
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        self.inner.extend(key, id, self.cut(ttl)?).await
+        let outcome = self.inner.extend(&self.key(key)?, id, self.cut(ttl)?).await?;
+        self.after_extend(key, id, outcome).await
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        let outcome = self.inner.release(key, id).await?;
+        let outcome = self.inner.release(&self.key(key)?, id).await?;
         self.note_release(key, outcome);
-        Ok(outcome)
+        Ok(self.after_release(id, outcome))
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        let mut state = self.inner.inspect(key).await?;
-        if self.is(Taken::WaitersHidden) {
+        let mut state = self.shown(key).await?;
+        if self.is(WrapperBug::WaitersHidden) {
             state.waiters.clear();
         }
-        if self.is(Taken::ReleasedShownAsHeld) {
+        if self.is(WrapperBug::ReleasedShownAsHeld) {
             state.leases.iter_mut().for_each(|lease| lease.released = false);
         }
         Ok(state)
@@ -156,9 +207,12 @@ impl LockBackend for Wrapped {
 
     fn capabilities(&self) -> Capabilities {
         let all = self.inner.capabilities();
-        match self.taken {
-            Some(Taken::BatchNotDeclared) => all.without(Capability::Batch),
-            Some(Taken::TtlsAbove(longest)) => all.with_longest_ttl(Ttl::new(longest).unwrap()),
+        match self.bug {
+            Some(WrapperBug::BatchNotDeclared) => all.without(Capability::Batch),
+            Some(WrapperBug::SharedNotDeclared) => all.without(Capability::Shared),
+            Some(WrapperBug::TtlsAbove(longest)) => {
+                all.with_longest_ttl(Ttl::new(longest).unwrap())
+            }
             _ => all,
         }
     }
@@ -172,7 +226,7 @@ impl LockBackend for Wrapped {
     }
 
     fn admin(&self) -> Option<&dyn AdminBackend> {
-        Some(self)
+        (!self.is(WrapperBug::ClaimsAdministration)).then_some(self)
     }
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
@@ -188,16 +242,19 @@ impl BatchBackend for Wrapped {
         _deadline: Timestamp,
     ) -> Vec<Result<Extension>> {
         let mut outcomes = Vec::new();
-        let most = if self.is(Taken::BatchCutAt100) { 100 } else { leases.len() };
+        let most = if self.is(WrapperBug::BatchCutAt100) { 100 } else { leases.len() };
         for lease in leases.iter().take(most) {
-            let outcome = self.inner.extend(&lease.key, lease.id, lease.ttl).await;
+            let pretends = self.is(WrapperBug::BatchPretendsAfter100) && outcomes.len() >= 100
+                || self.is(WrapperBug::BatchPretendsAfter1000) && outcomes.len() >= 1_000;
+            let ttl = if pretends { Ttl::MIN } else { lease.ttl };
+            let outcome = self.inner.extend(&lease.key, lease.id, ttl).await;
             let lost = matches!(outcome, Ok(Extension::Lost));
             outcomes.push(outcome);
-            if lost && self.is(Taken::BatchStopsAtALoss) {
+            if lost && self.is(WrapperBug::BatchStopsAtALoss) {
                 break;
             }
         }
-        if self.is(Taken::BatchAnswersBackwards) {
+        if self.is(WrapperBug::BatchAnswersBackwards) {
             outcomes.reverse();
         }
         outcomes
@@ -207,28 +264,37 @@ impl BatchBackend for Wrapped {
 #[async_trait]
 impl AdminBackend for Wrapped {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
-        if self.is(Taken::RevokeDoesNothing) {
+        if self.is(WrapperBug::RevokeDoesNothing) {
             let leases = self.inner.inspect(key).await?.leases.len();
             return Ok(Revoked { leases });
         }
         let admin = self.inner.admin().unwrap();
+        if self.is(WrapperBug::RevokeTakesAPrefix) {
+            let longer = admin.list(&ListRequest::new(format!("{key}:"))?).await?;
+            for listed in longer.keys {
+                admin.revoke(&listed.key).await?;
+            }
+        }
         admin.revoke(key).await
     }
 
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         let admin = self.inner.admin().unwrap();
-        if self.is(Taken::ListStopsAfterAPage) {
+        if self.is(WrapperBug::ListStopsAfterAPage) {
             let page = admin.list(request).await?;
             return Ok(KeyPage { next: None, ..page });
         }
-        if self.is(Taken::ListIgnoresThePrefix) {
+        if self.is(WrapperBug::ListIgnoresThePrefix) {
             return admin.list(&ListRequest::new("conformance:")?.page_size(request.page())?).await;
         }
-        if self.is(Taken::ListTakesAStarForAnything) {
-            let cut = request.prefix().split('*').next().unwrap_or_default();
+        if self.is(WrapperBug::ListTakesAStarForAnything)
+            || self.is(WrapperBug::ListTakesAnUnderscoreForAnything)
+        {
+            let any = if self.is(WrapperBug::ListTakesAStarForAnything) { '*' } else { '_' };
+            let cut = request.prefix().split(any).next().unwrap_or_default();
             return admin.list(&ListRequest::new(cut)?).await;
         }
-        if self.is(Taken::ListForgetsWaiters) {
+        if self.is(WrapperBug::ListForgetsWaiters) {
             let mut page = admin.list(request).await?;
             page.keys.iter_mut().for_each(|listed| listed.state.waiters.clear());
             return Ok(page);

@@ -1,41 +1,12 @@
 //! The catalogue of façade bugs.
 
-macro_rules! facade_bugs {
-    ($($bug:ident $name:literal $guarantee:literal, $what:literal;)*) => {
-        /// One small change to a correct holder of leases. A façade, or your own client, can have
-        /// this bug even on a correct backend.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
-        pub enum FacadeBug {
-            $(#[doc = $what] $bug,)*
-        }
+use crate::selftest::broken::catalogue::bugs;
 
-        impl FacadeBug {
-            /// Every bug of the catalogue.
-            pub const ALL: &'static [Self] = &[$(Self::$bug),*];
+bugs! {
+    /// One small change to a correct holder of leases. A façade, or your own client, can have this
+    /// bug even on a correct backend.
+    pub enum FacadeBug;
 
-            /// The name, in snake case.
-            #[must_use]
-            pub const fn name(self) -> &'static str {
-                match self { $(Self::$bug => $name,)* }
-            }
-
-            /// The guarantee that the bug breaks.
-            #[must_use]
-            pub const fn guarantee(self) -> &'static str {
-                match self { $(Self::$bug => $guarantee,)* }
-            }
-
-            /// What the holder does wrong, in a sentence.
-            #[must_use]
-            pub const fn what(self) -> &'static str {
-                match self { $(Self::$bug => $what,)* }
-            }
-        }
-    };
-}
-
-facade_bugs! {
     // Until when the holder believes in its lease.
     DeadlineFromReply "deadline_from_reply" "G3", "Validity counts from when the reply came, not from before the request was sent.";
     DeadlineOnWallClock "deadline_on_wall_clock" "G3", "Validity is counted on the wall clock, which can be set back.";

@@ -1,0 +1,155 @@
+//! Bugs that change an argument on its way in, or an answer on its way out.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use leasehold::{
+    AcquireRequest, Extension, FencingToken, Holder, KeyState, LeaseId, LockBackend as _, LockKey,
+    Release, Result, Timestamp, TryAcquire, Ttl,
+};
+
+use super::wrapped::{Wrapped, WrapperBug};
+
+const MICROSECOND: Duration = Duration::from_micros(1);
+
+/// What such a bug has to remember.
+#[derive(Debug, Default)]
+pub(super) struct Notes {
+    /// The request that was granted last, by key, and when.
+    granted: BTreeMap<LockKey, (AcquireRequest, Timestamp)>,
+    extended: Option<Timestamp>,
+    /// The answers of readings that were dropped.
+    unread: Vec<KeyState>,
+}
+
+impl Wrapped {
+    pub(super) fn key(&self, key: &LockKey) -> Result<LockKey> {
+        match self.bug {
+            Some(WrapperBug::KeysFoldCase) => LockKey::new(key.as_str().to_lowercase()),
+            Some(WrapperBug::KeysAreTrimmed) => LockKey::new(key.as_str().trim()),
+            Some(WrapperBug::KeysCutTo255Bytes) => {
+                LockKey::new(key.as_str().chars().take(255).collect::<String>())
+            }
+            _ => Ok(key.clone()),
+        }
+    }
+
+    /// The request as the backend stores it.
+    pub(super) fn stored(&self, request: &AcquireRequest) -> Result<AcquireRequest> {
+        let ttl = match self.bug {
+            Some(WrapperBug::DeadBeforeItsEnd) => request.ttl().get() - MICROSECOND,
+            Some(WrapperBug::TtlRoundedToMilliseconds) => {
+                Duration::from_millis(request.ttl().as_micros() / 1_000)
+            }
+            _ => request.ttl().get(),
+        };
+        let holder = match request.holder().label().and_then(|label| label.split_once(':')) {
+            Some((cut, _)) if self.is(WrapperBug::LabelsCutAtAColon) => Holder::new(cut)?,
+            _ => request.holder().clone(),
+        };
+        let keys: Result<Vec<_>> = request.keys().iter().map(|key| self.key(key)).collect();
+        AcquireRequest::for_keys(keys?, request.id(), Ttl::new(ttl.max(Ttl::MIN.get()))?)?
+            .with_holder(holder)
+            .with_mode(request.mode(), request.permits())?
+            .with_min_hold(request.min_hold().unwrap_or_default())
+    }
+
+    pub(super) fn deadline(&self, deadline: Timestamp) -> Timestamp {
+        match self.bug {
+            Some(WrapperBug::WaitEndsTooSoon) => Timestamp::ORIGIN,
+            Some(WrapperBug::EndlessWaitOverflows) if deadline == Timestamp::MAX => {
+                Timestamp::ORIGIN
+            }
+            Some(WrapperBug::WaitEndsAfterFiveMinutes) => {
+                deadline.min(self.runtime().now() + Duration::from_secs(300))
+            }
+            _ => deadline,
+        }
+    }
+
+    pub(super) async fn after_try(
+        &self,
+        request: &AcquireRequest,
+        mut outcome: TryAcquire,
+    ) -> Result<TryAcquire> {
+        let (key, now) = (request.key(), self.runtime().now());
+        let last = self.notes.lock().unwrap().granted.get(key).cloned();
+        match (self.bug, &mut outcome, last) {
+            (Some(WrapperBug::SinceAfterTheGrant), TryAcquire::Granted(grant), _) => {
+                grant.since = now + Duration::from_millis(900);
+            }
+            (
+                Some(WrapperBug::TokensBeginAgainAfterADay),
+                TryAcquire::Granted(grant),
+                Some((_, at)),
+            ) if now.since(at) > Duration::from_secs(86_400) => {
+                grant.token = FencingToken::new(1).unwrap();
+            }
+            (Some(WrapperBug::HeldHidesTheHolder), TryAcquire::Held(held), _) => {
+                held.holders.clear()
+            }
+            (Some(WrapperBug::RetryAfterTooLate), TryAcquire::Held(held), _) => {
+                held.retry_after = held.retry_after.map(|after| after + MICROSECOND);
+            }
+            (Some(WrapperBug::HeldTryRenews), TryAcquire::Held(_), Some((holder, _))) => {
+                let _or_lost = self.inner.extend(key, holder.id(), holder.ttl()).await?;
+            }
+            (Some(WrapperBug::HeldTryTakesOver), TryAcquire::Held(_), Some((holder, _))) => {
+                self.inner.release(key, holder.id()).await?;
+                self.inner.try_acquire(request).await?;
+            }
+            _ => {}
+        }
+        if matches!(outcome, TryAcquire::Granted(_)) {
+            self.notes.lock().unwrap().granted.insert(key.clone(), (request.clone(), now));
+        }
+        Ok(outcome)
+    }
+
+    pub(super) async fn after_extend(
+        &self,
+        key: &LockKey,
+        id: LeaseId,
+        outcome: Extension,
+    ) -> Result<Extension> {
+        self.notes.lock().unwrap().extended = Some(self.runtime().now());
+        if self.is(WrapperBug::ExtendCreates) && outcome == Extension::Lost {
+            let _or_refused =
+                self.inner.try_acquire(&AcquireRequest::new(key.clone(), id, Ttl::MAX)).await;
+        }
+        Ok(outcome)
+    }
+
+    pub(super) fn after_release(&self, id: LeaseId, outcome: Release) -> Release {
+        if !self.is(WrapperBug::ReleaseOfAnEndedLease) {
+            return outcome;
+        }
+        let granted = &mut self.notes.lock().unwrap().granted;
+        let before = granted.len();
+        granted.retain(|_, (request, _)| request.id() != id);
+        if granted.len() < before { Release::Released } else { outcome }
+    }
+
+    pub(super) async fn shown(&self, key: &LockKey) -> Result<KeyState> {
+        let mut state = self.inner.inspect(&self.key(key)?).await?;
+        match self.bug {
+            Some(WrapperBug::InspectShows128Leases) => state.leases.truncate(128),
+            Some(WrapperBug::TokenShownIsAnother) => {
+                for lease in &mut state.leases {
+                    lease.token = FencingToken::new(lease.token.get() + 1).unwrap();
+                }
+            }
+            Some(WrapperBug::ExtendRenewsAge) => {
+                let extended = self.notes.lock().unwrap().extended.unwrap_or(Timestamp::ORIGIN);
+                let since = self.runtime().now().since(extended);
+                state.leases.iter_mut().for_each(|lease| lease.age = lease.age.min(since));
+            }
+            Some(WrapperBug::DroppedInspectAnswersTheNext) => {
+                self.notes.lock().unwrap().unread.push(state);
+                tokio::task::yield_now().await;
+                return Ok(self.notes.lock().unwrap().unread.remove(0));
+            }
+            _ => {}
+        }
+        Ok(state)
+    }
+}
