@@ -1,54 +1,73 @@
-#![doc = include_str!("../README.md")]
+#![cfg_attr(feature = "suite", doc = include_str!("../README.md"))]
 //!
 //! # Modules
 //!
-//! To test your own code:
+//! | Module | For | Feature |
+//! |---|---|---|
+//! | [`mock`] | backends that give the answers which a test sets | none |
+//! | [`harness`] | your own service under faults, in a deterministic simulator | `harness` |
+//! | [`suite`] | your own backend: a test for each promise, and generated programs | `suite` |
+//! | [`history`] | recording what a backend answered, checking it, and reporting why it is wrong | `history` |
 //!
-//! - [`mock`]: backends that return the answers that a test sets.
-//! - [`suite`]: the conformance suite: one test per promise of a backend, enrolled in one line.
-//! - [`harness`]: tests your own service, which uses locks, in the simulator.
-//! - [`generate`]: makes concurrent programs at random, runs them on a backend or a server, and
-//!   checks and shrinks them.
-//!
-//! Their parts:
-//!
-//! - [`sim`]: a deterministic simulator: clients, clocks, a network, a server, and fault plans.
-//! - [`history`]: records of runs: operations, outcomes and times, as JSON lines.
-//! - [`record`]: records the history of any backend.
-//! - [`model`]: specifications: the [`model::Model`] trait, examples of models, and the sequential
-//!   specification of leases.
-//! - [`check`]: checks histories: the lock checker, the general linearizability checker, and one
-//!   invariant for each guarantee.
-//! - [`report`]: explains a failed check by the few operations that contradict each other, as text
-//!   or as a page with a time line.
-//! - [`vectors`]: tables of operations and their expected outcomes, to test any implementation of
-//!   the specification.
-//!
-//! [`selftest`] is what tests the testkit itself.
+//! All features are on by default, and each includes those below it. With
+//! `default-features = false` only the mocks are compiled.
+#![cfg_attr(
+    not(feature = "harness"),
+    allow(dead_code, unused_imports, rustdoc::broken_intra_doc_links, reason = "for the rest")
+)]
+#![allow(unexpected_cfgs, reason = "`semver` is set by the check of the released interfaces")]
 
-mod call;
-pub mod check;
-mod execute;
-pub mod generate;
+#[cfg(feature = "harness")]
 pub mod harness;
+#[cfg(feature = "history")]
 pub mod history;
 pub mod mock;
-pub mod model;
-pub mod record;
-pub mod report;
-#[cfg(test)]
-mod searches;
-mod seeded;
-pub mod selftest;
-pub mod sim;
+#[cfg(feature = "suite")]
 pub mod suite;
+
+// The parts of those four, under the paths that were released. They are hidden from readers, but
+// not from the check of the released interfaces, which would take that for a removal.
+#[cfg(feature = "history")]
+#[cfg_attr(not(semver), doc(hidden))]
+pub mod check;
+#[cfg(feature = "suite")]
+#[cfg_attr(not(semver), doc(hidden))]
+pub mod generate;
+#[cfg(feature = "history")]
+#[cfg_attr(not(semver), doc(hidden))]
+pub mod model;
+#[cfg(feature = "history")]
+#[cfg_attr(not(semver), doc(hidden))]
+pub mod record;
+#[cfg(feature = "history")]
+#[cfg_attr(not(semver), doc(hidden))]
+pub mod report;
+#[cfg(feature = "harness")]
+#[cfg_attr(not(semver), doc(hidden))]
+pub mod selftest;
+#[cfg(feature = "harness")]
+#[cfg_attr(not(semver), doc(hidden))]
+pub mod sim;
+#[cfg(feature = "suite")]
+#[cfg_attr(not(semver), doc(hidden))]
 pub mod vectors;
 
+#[cfg(feature = "history")]
+mod call;
+#[cfg(feature = "suite")]
+mod execute;
+#[cfg(test)]
+mod searches;
+#[cfg(feature = "suite")]
+mod seeded;
+
+#[cfg(feature = "harness")]
 #[doc(hidden)]
 #[deprecated = "moved to `selftest`"]
 pub use selftest::broken;
 
 /// The version of mockall that [`mock`] uses.
 pub use mockall;
-/// The version of proptest that the strategies of [`harness`] and [`generate`] use.
+/// The version of proptest that the strategies of [`harness`] use.
+#[cfg(feature = "suite")]
 pub use proptest;

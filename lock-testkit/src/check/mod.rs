@@ -13,6 +13,7 @@ pub(crate) mod places;
 
 pub use limits::{LimitReached, Limits};
 
+#[cfg(feature = "harness")]
 #[doc(hidden)]
 #[deprecated = "moved to `selftest`"]
 pub use crate::selftest::{brute, differential};

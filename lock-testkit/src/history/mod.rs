@@ -4,6 +4,27 @@
 //! written and read as JSON lines ([`History::write_to`], [`History::read_from`]), and merged from
 //! several processes ([`History::merge`]). The format is described in `docs/history-format.md`.
 //!
+//! A [`Recorder`] around any backend records one. [`check`] compares it with the specification of
+//! leases, and [`linear`] with a [`Model`] of your own. A [`Report`] says why it is wrong, as text
+//! or as [a page](html()).
+//!
+//! ```
+//! use leasehold_testkit::history::{Call, HistoryBuilder, LeaseRequest, Outcome};
+//! use leasehold_testkit::history::{Options, Replay, Report, check};
+//!
+//! let mut history = HistoryBuilder::new();
+//! for (client, token) in [("c1", 1), ("c2", 2)] {
+//!     let request = LeaseRequest::exclusive(format!("{client}.1"), "orders/42", 1_000);
+//!     let op = history.invoke(0, client, Call::TryAcquire(request))?;
+//!     history.returned(0, op, Outcome::Granted { token, ttl_ns: 1_000 })?;
+//! }
+//! let (history, options) = (history.finish(), Options::default());
+//! let checked = check(&history, &options);
+//! assert!(!checked.verdict.is_ok()); // two holders at once
+//! println!("{}", Report::new(&history, &options, &checked, Replay::default()));
+//! # Ok::<(), leasehold_testkit::history::HistoryError>(())
+//! ```
+//!
 //! Each event has an index and a time. The *event index* tells whether one operation returned
 //! before another was invoked. The *time* (nanoseconds of the recorder's clock) only serves to
 //! compute when leases end. It can't order events, because under a virtual clock dozens of them
@@ -25,6 +46,17 @@ pub use call::{Call, LeaseRequest, Mode};
 pub use error::HistoryError;
 pub(crate) use event::Kind;
 pub use outcome::{ContentionReason, Effect, LeaseView, Outcome};
+
+#[doc(inline)]
+pub use crate::{
+    check::{
+        linear,
+        lock::{Checked, Options, Verdict, check},
+    },
+    model::{Model, Window},
+    record::{Recorder, Recording},
+    report::{Replay, Report, html},
+};
 
 // Not a type alias, through which variants could not be imported.
 #[deprecated(note = "renamed to `ContentionReason`")]
