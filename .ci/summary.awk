@@ -3,6 +3,13 @@
 # An ignored case of the conformance suite (`g1_...`) needs a capability that its backend does not
 # declare, so it can never run there. Any other ignored test is skipped, unless a step ran it.
 
+# A case that found at run time that it does not apply. The runner counts it as passed.
+/not applicable: g[0-9]+_/ {
+    not_applicable++
+    passed--
+    next
+}
+
 /^test result:/ {
     for (i = 2; i <= NF; i++) {
         if ($i ~ /^passed/) passed += $(i - 1)
@@ -33,7 +40,7 @@ END {
         reasons[ignored[name]]++
     }
     if (not_applicable) {
-        printf "not applicable: %d conformance cases need a capability that their backend lacks\n",
+        printf "not applicable: %d conformance cases need what their backend or fixture lacks\n",
             not_applicable
     }
     if (skipped) print "skipped:"
