@@ -328,6 +328,10 @@ impl LockBackend for MemoryBackend {
         Ok(HealthReport::new(Duration::ZERO, Duration::ZERO))
     }
 
+    fn fence_name(&self, key: &LockKey) -> String {
+        key.as_str().to_owned()
+    }
+
     fn first_connection(&self) -> Option<Connecting<'_>> {
         None
     }

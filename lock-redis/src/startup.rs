@@ -46,6 +46,14 @@ impl Startup {
         }))
     }
 
+    /// The key itself under the default prefix, and otherwise `<prefix>:{<key>}`.
+    pub(crate) fn fence_name(&self, key: &leasehold::LockKey) -> String {
+        match &*self.config.prefix {
+            "lh" => key.as_str().to_owned(),
+            prefix => [prefix, ":{", key.as_str(), "}"].concat(),
+        }
+    }
+
     /// The waiters of the backend, with everything else, once it is connected.
     pub(crate) fn connected(&self) -> Option<&Arc<Queue>> {
         self.connected.get()

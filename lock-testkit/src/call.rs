@@ -258,6 +258,10 @@ macro_rules! backend_by_call {
                     leasehold::HealthReport::of(self).await
                 }
 
+                fn fence_name(&self, key: &LockKey) -> String {
+                    self.inner_backend().map_or_else(|| key.as_str().to_owned(), |it| it.fence_name(key))
+                }
+
                 fn first_connection(&self) -> Option<leasehold::Connecting<'_>> {
                     self.inner_backend()?.first_connection()
                 }

@@ -14,8 +14,8 @@ use std::{
 };
 
 use leasehold::{
-    AcquireRequest, Config, ExtendRequest, Extension, LockBackend as _, LockKey, Locker,
-    Runtime, Ttl,
+    AcquireRequest, Config, ExtendRequest, Extension, LockBackend as _, LockKey, Locker, Runtime,
+    Ttl,
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_test_servers::{RedisServer, server::binary};

@@ -70,6 +70,10 @@ macro_rules! forward {
                 (**self).check_health().await
             }
 
+            fn fence_name(&self, key: &LockKey) -> String {
+                (**self).fence_name(key)
+            }
+
             fn first_connection(&self) -> Option<Connecting<'_>> {
                 (**self).first_connection()
             }

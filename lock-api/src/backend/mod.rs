@@ -196,6 +196,13 @@ pub trait LockBackend: Any + Debug + Send + Sync {
         self.inner_backend()?.first_connection()
     }
 
+    /// The name under which a resource checks the tokens of this key: the same for all who contend
+    /// for the lock, and another for each other lock on this server. By default it is that of the
+    /// [`inner_backend`](Self::inner_backend), or else the key.
+    fn fence_name(&self, key: &LockKey) -> String {
+        self.inner_backend().map_or_else(|| key.as_str().to_owned(), |inner| inner.fence_name(key))
+    }
+
     /// Leaves the backend: this process is about to end, and holds nothing any more. A backend that
     /// keeps a list of possible holders removes the process from it. Called by
     /// [`Locker::shutdown`](crate::Locker::shutdown). By default it does nothing.

@@ -87,6 +87,26 @@ impl<B: LockBackend + ?Sized> Lease<B> {
         self.token
     }
 
+    /// The name to pass to a fence with the token, such as `leasehold.fence` in PostgreSQL: the
+    /// [`key`](Self::key) with the prefixes of the backend. All who contend for the lock have the
+    /// same name, also if their keys differ by a [`Prefix`](crate::wrap::Prefix).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
+    /// # use leasehold::{Locker, wrap::Prefix};
+    /// let shop = Locker::new(Prefix::new(leasehold_memory::MemoryBackend::new(), "shop:")?);
+    /// assert_eq!(shop.acquire("report").await?.fence_name(), "shop:report");
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn fence_name(&self) -> String {
+        self.fence_name_of(self.key())
+    }
+
+    pub(crate) fn fence_name_of(&self, key: &LockKey) -> String {
+        self.core.backend().fence_name(key)
+    }
+
     /// Token and id together, for a resource that checks both; see [`fenced`](crate::fenced).
     #[must_use]
     pub fn fence(&self) -> Fence {

@@ -122,6 +122,11 @@ impl<B: LockBackend> LockBackend for Prefix<B> {
         self.inner.check_health().await
     }
 
+    fn fence_name(&self, key: &LockKey) -> String {
+        // A key that is too long with its prefix is never granted.
+        self.inner.fence_name(self.key(key).as_ref().unwrap_or(key))
+    }
+
     fn first_connection(&self) -> Option<Connecting<'_>> {
         self.inner.first_connection()
     }

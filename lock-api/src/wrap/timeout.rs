@@ -109,6 +109,10 @@ impl<B: LockBackend> LockBackend for Timeout<B> {
         self.bound("health", self.now(), self.inner.check_health()).await
     }
 
+    fn fence_name(&self, key: &LockKey) -> String {
+        self.inner.fence_name(key)
+    }
+
     fn first_connection(&self) -> Option<Connecting<'_>> {
         self.inner.first_connection()
     }

@@ -182,7 +182,7 @@ impl Guard {
 const STATUSES: &str = "\
 TIME is seconds (1.5), or has a unit (300ms, 5m).
 
-COMMAND finds LEASEHOLD_KEY and LEASEHOLD_TOKEN in its environment.
+COMMAND finds LEASEHOLD_KEY, LEASEHOLD_TOKEN and LEASEHOLD_FENCE_NAME in its environment.
 
 Exit status:
   of COMMAND; 128+N if signal N ended it

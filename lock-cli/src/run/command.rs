@@ -9,6 +9,8 @@ use crate::args::Program;
 
 /// The variable with the key.
 pub(super) const KEY: &str = "LEASEHOLD_KEY";
+/// The variable with the name to fence: the key, with a prefix if the server's settings have one.
+const FENCE_NAME: &str = "LEASEHOLD_FENCE_NAME";
 /// The variable with the fencing token.
 pub(super) const TOKEN: &str = "LEASEHOLD_TOKEN";
 /// The variable with the lease id in hex. The id proves possession, so this is set only with
@@ -19,6 +21,7 @@ pub(super) const OWNER: &str = "LEASEHOLD_OWNER";
 pub(super) fn command(program: &Program, guard: &Guard) -> Command {
     let mut command = bare(program);
     command.env(KEY, guard.key().as_str()).env(TOKEN, guard.token().to_string());
+    command.env(FENCE_NAME, guard.fence_name());
     // This program may run under another lease itself, and have the id of that one.
     command.env_remove(OWNER);
     if program.pass_lease_id {
@@ -63,7 +66,7 @@ mod tests {
         RedisConfig::new("").variables(none("LEASEHOLD_REDIS_")).map(drop).unwrap();
         let asked = asked.into_inner();
         assert!(asked.iter().any(|name| name == "LEASEHOLD_TTL"), "{asked:?}");
-        for name in [KEY, TOKEN, OWNER] {
+        for name in [KEY, FENCE_NAME, TOKEN, OWNER] {
             assert!(!asked.iter().any(|asked| asked == name), "{name} is a setting");
         }
     }

@@ -112,3 +112,15 @@ fn the_password_of_psql_is_used_and_a_variable_that_is_not_is_named() {
     let (status, said) = run(&[("PGPASSWORD", "secret"), ("PGSSLMODE", "require")]);
     assert!(status != 0 && said.contains("TLS"), "{said}");
 }
+
+#[test]
+fn the_name_to_fence_has_the_prefix_of_redis_unless_that_is_the_default() {
+    let place = Place::new();
+    for (prefix, name) in [("", "job\n"), ("shop", "shop:{job}\n")] {
+        let run = ["run", "job", "-c", "echo $LEASEHOLD_FENCE_NAME"];
+        let ended = place.start_with(&run, |command| {
+            command.env("LEASEHOLD_REDIS_PREFIX", prefix);
+        });
+        assert_eq!(ended.ended().out, name);
+    }
+}

@@ -37,9 +37,9 @@ async fn set_balance(pool: &PgPool, lease: &Lease, balance: i64) -> Result<(), E
 
 /// Begins a transaction whose first statement is the fence.
 async fn begin_fenced(pool: &PgPool, lease: &Lease) -> Result<sqlx::PgTransaction<'static>, Error> {
-    let (key, token) = (lease.key().as_str(), i64::try_from(lease.token().get())?);
+    let (name, token) = (lease.fence_name(), i64::try_from(lease.token().get())?);
     let mut transaction = pool.begin().await?;
-    let fence = sqlx::query("SELECT leasehold.fence($1, $2)").bind(key).bind(token);
+    let fence = sqlx::query("SELECT leasehold.fence($1, $2)").bind(name).bind(token);
     fence.execute(&mut *transaction).await?;
     Ok(transaction)
 }

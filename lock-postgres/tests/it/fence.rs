@@ -1,13 +1,14 @@
 //! `leasehold.fence`, installed alone.
 
 use leasehold::{
-    FencingToken, LeaseId,
+    FencingToken, Lease, LeaseId, Locker,
     fenced::{Admission, Fence, FenceGate},
+    wrap::Prefix,
 };
 use leasehold_postgres::{FENCE_SQL, STALE_FENCE};
 use tokio_postgres::Client;
 
-use crate::support::{Database, new_user, number, run, session, soon, until};
+use crate::support::{Database, connect, new_user, number, run, session, soon, until};
 
 /// A database with the fence and a table `notes`, and two sessions of it.
 async fn fenced() -> (Database, Client, Client) {
@@ -215,4 +216,25 @@ async fn a_holder_who_pauses_while_it_receives_a_result_is_rolled_back_after_max
     let mut reading = Box::pin(old.batch_execute(large));
     assert!(futures::poll!(&mut reading).is_pending() && futures::poll!(&mut socket).is_pending());
     soon("the next passes", new.batch_execute("SELECT leasehold.fence('a', 8)")).await.unwrap();
+}
+
+#[tokio::test]
+async fn under_prefixes_each_lock_has_one_name_to_fence_and_no_other_has_it() {
+    let (database, session, _) = fenced().await;
+    let backend = connect(database.url()).await;
+    let under = |prefix| Locker::new(Prefix::new(backend.clone(), prefix).unwrap());
+    let passes = async |lease: &Lease| {
+        let (name, token) = (lease.fence_name(), i64::try_from(lease.token().get()).unwrap());
+        session.execute("SELECT leasehold.fence($1, $2)", &[&name, &token]).await.is_ok()
+    };
+    let shop = under("shop:").acquire("report").await.unwrap();
+    let billing = under("billing:").acquire("report").await.unwrap();
+    assert!(passes(&billing).await && passes(&shop).await);
+
+    let command = Locker::new(backend.clone());
+    command.revoke("shop:report").await.unwrap();
+    let next = command.acquire("shop:report").await.unwrap();
+    assert!(passes(&next).await && !passes(&shop).await);
+    let both = under("shop:").lock_all(["a", "b"]).acquire().await.unwrap();
+    assert_eq!(both.fence_name("b").as_deref(), Some("shop:b"));
 }

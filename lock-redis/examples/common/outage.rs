@@ -80,6 +80,10 @@ impl LockBackend for Outage {
         self.reachable()?.check_health().await
     }
 
+    fn fence_name(&self, key: &LockKey) -> String {
+        self.inner.fence_name(key)
+    }
+
     fn first_connection(&self) -> Option<Connecting<'_>> {
         self.inner.first_connection()
     }

@@ -119,6 +119,10 @@ impl LockBackend for RedisBackend {
         self.health().await.map(|it| HealthReport::new(it.round_trip, it.quarantine))
     }
 
+    fn fence_name(&self, key: &LockKey) -> String {
+        self.startup.fence_name(key)
+    }
+
     fn first_connection(&self) -> Option<Connecting<'_>> {
         // With a deadline that has passed, `queue` waits for the first attempt alone.
         let attempt = async { drop(self.queue(Some(Timestamp::ORIGIN)).await) };

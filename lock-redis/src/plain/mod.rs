@@ -199,6 +199,10 @@ impl LockBackend for PlainRedis {
         self.redis.check_health().await
     }
 
+    fn fence_name(&self, key: &LockKey) -> String {
+        key.as_str().to_owned()
+    }
+
     fn first_connection(&self) -> Option<Connecting<'_>> {
         self.redis.first_connection()
     }

@@ -147,6 +147,12 @@ impl<B: LockBackend + ?Sized> LeaseSet<B> {
         self.lease(key).map(Lease::fence)
     }
 
+    /// The [name to fence](Lease::fence_name) for this key; `None` if it is not in the set.
+    #[must_use]
+    pub fn fence_name(&self, key: &str) -> Option<String> {
+        Some(self.lease(key)?.fence_name_of(&LockKey::new(key).ok()?))
+    }
+
     /// Until when all leases are certainly held; the clock's origin once one is over.
     #[must_use]
     pub fn valid_until(&self) -> Timestamp {

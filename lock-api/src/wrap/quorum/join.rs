@@ -227,6 +227,10 @@ impl LockBackend for Absent {
         self.reach()?.check_health().await
     }
 
+    fn fence_name(&self, key: &LockKey) -> String {
+        self.come.get().map_or_else(|| key.as_str().to_owned(), |come| come.fence_name(key))
+    }
+
     fn first_connection(&self) -> Option<Connecting<'_>> {
         self.come.get()?.first_connection()
     }

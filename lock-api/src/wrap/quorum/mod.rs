@@ -270,6 +270,17 @@ impl LockBackend for QuorumBackend {
         self.0.health().await.map_err(|error| error.with_operation("health"))
     }
 
+    fn fence_name(&self, key: &LockKey) -> String {
+        let mut names: Vec<_> =
+            self.0.nodes.iter().map(|node| node.server.fence_name(key)).collect();
+        if self.0.in_turn {
+            return names.swap_remove(0);
+        }
+        // A node that has not been reached yet does not know its name. A majority has the middle.
+        names.sort_unstable();
+        names.swap_remove(names.len() / 2)
+    }
+
     fn first_connection(&self) -> Option<Connecting<'_>> {
         self.0.first_connection()
     }

@@ -197,6 +197,10 @@ impl LockBackend for MockLockBackend {
         HealthReport::of(self).await
     }
 
+    fn fence_name(&self, key: &LockKey) -> String {
+        key.as_str().to_owned()
+    }
+
     fn first_connection(&self) -> Option<Connecting<'_>> {
         None
     }
