@@ -1,36 +1,10 @@
-//! Public access to private parts that need no server, for the fuzz targets and the benches. This
-//! is not part of the interface.
-#![allow(missing_docs, reason = "hidden: for the fuzz targets and the benches alone")]
-#![allow(missing_debug_implementations, reason = "as above")]
+//! Public access to private parts that need no server, for the fuzz targets. This is not part of
+//! the interface.
+#![allow(missing_docs, reason = "hidden: for the fuzz targets alone")]
 
-use leasehold::{AcquireRequest, LockKey, Result, Ttl};
+use leasehold::{LockKey, Ttl};
 
-use crate::{args, key::Keyspace, queue::Push, reply, topology};
-
-/// The names of one prefix.
-pub struct Names(Keyspace);
-
-impl Names {
-    pub fn new(prefix: &str) -> Result<Self> {
-        Keyspace::new(prefix).map(Self)
-    }
-
-    pub fn record(&self, key: &LockKey) -> String {
-        self.0.record(key)
-    }
-}
-
-/// The arguments of the scripts for a request.
-pub fn words(request: &AcquireRequest) -> [String; 2] {
-    let mut claim = String::with_capacity(96);
-    args::push_claim(&mut claim, request);
-    [claim, args::mode(request.mode(), request.permits())]
-}
-
-/// Whether an answer to an acquire is a grant.
-pub fn is_grant(answer: &redis::Value, ttl: Ttl) -> bool {
-    matches!(reply::acquired(answer, ttl), Ok(Some(reply::AcquireReply::Granted { .. })))
-}
+use crate::{key::Keyspace, queue::Push, reply, topology};
 
 /// Reads one answer of a server, as bytes on the wire, with every reader.
 pub fn read_reply(wire: &[u8]) {
