@@ -44,10 +44,10 @@ impl Database {
         sql: &str,
         values: &[&(dyn ToSql + Sync)],
     ) -> Result<u64> {
-        let (key, token) = (lease.key().as_str(), i64::try_from(lease.token())?);
+        let (name, token) = (lease.fence_name(), i64::try_from(lease.token())?);
         let mut connection = self.0.get().await?;
         let transaction = connection.transaction().await?;
-        transaction.execute("SELECT leasehold.fence($1, $2)", &[&key, &token]).await?;
+        transaction.execute("SELECT leasehold.fence($1, $2)", &[&name, &token]).await?;
         let rows = transaction.execute(sql, values).await?;
         // Also after a read: a rollback would make the database forget the token.
         transaction.commit().await?;

@@ -85,7 +85,7 @@ impl Wrapped {
                 grant.token = FencingToken::new(1).unwrap();
             }
             (Some(WrapperBug::HeldHidesTheHolder), TryAcquire::Held(held), _) => {
-                held.holders.clear()
+                held.holders.clear();
             }
             (Some(WrapperBug::RetryAfterTooLate), TryAcquire::Held(held), _) => {
                 held.retry_after = held.retry_after.map(|after| after + MICROSECOND);
