@@ -15,6 +15,7 @@
 
 // First, so that its methods come first in the API docs.
 mod locker;
+mod mutex;
 
 #[cfg(feature = "macros")]
 #[doc(hidden)]

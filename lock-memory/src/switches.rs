@@ -4,13 +4,13 @@ use std::{
     collections::VecDeque,
     fmt,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
-use leasehold::{Effect, Error, ErrorKind, LockKey, Result, Runtime};
+use leasehold::{__private::Mutex, Effect, Error, ErrorKind, LockKey, Result, Runtime};
 
 use crate::MemoryBackend;
 
@@ -54,7 +54,7 @@ impl Switches {
 
     fn settings(&self) -> MutexGuard<'_, Settings> {
         self.used.store(true, Ordering::Release);
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.settings.lock()
     }
 
     /// The error of a call, if the backend is down.

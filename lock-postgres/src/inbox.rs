@@ -3,13 +3,13 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
-use leasehold::{LeaseId, Lines, LockKey, Result, RevocationListeners, Runtime};
+use leasehold::{__private::Mutex, LeaseId, Lines, LockKey, Result, RevocationListeners, Runtime};
 use tokio::sync::{Notify, watch};
 
 /// For how long the server keeps places after a question: `leasehold.patience()`.
@@ -52,7 +52,7 @@ impl Inbox {
         let [a, b, c, d, ..] = id.expose_bytes();
         let name = (u32::from_be_bytes([a, b, c, d]), self.count.fetch_add(1, Ordering::Relaxed));
         let woken = Arc::new(Notify::new());
-        self.waiters().insert(name, Arc::clone(&woken));
+        self.waiters.lock().insert(name, Arc::clone(&woken));
         Subscription { inbox: self, name, woken }
     }
 
@@ -60,7 +60,7 @@ impl Inbox {
     pub(crate) fn deliver(&self, message: &str) {
         let Some(message) = message.strip_prefix(&self.client) else { return };
         if let Some(Ok(id)) = message.strip_prefix(" wake ").map(|id| u32::from_str_radix(id, 16)) {
-            let waiters = self.waiters();
+            let waiters = self.waiters.lock();
             waiters.range((id, 0)..=(id, u64::MAX)).for_each(|(_, woken)| woken.notify_one());
         } else if let Some((id, key)) =
             message.strip_prefix(" revoked ").and_then(|rest| rest.split_once(' '))
@@ -68,10 +68,6 @@ impl Inbox {
         {
             self.revocations.notify_revoked_on(id, &key);
         }
-    }
-
-    fn waiters(&self) -> MutexGuard<'_, BTreeMap<Name, Arc<Notify>>> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -90,6 +86,6 @@ impl Subscription<'_> {
 
 impl Drop for Subscription<'_> {
     fn drop(&mut self) {
-        self.inbox.waiters().remove(&self.name);
+        self.inbox.waiters.lock().remove(&self.name);
     }
 }

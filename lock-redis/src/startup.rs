@@ -1,12 +1,13 @@
 //! The first connection of a backend: made at once, or in the background until it succeeds.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use leasehold::{
-    Backoff, Effect, Error, ErrorKind, Result, RevocationListener, Timestamp, observe, timeout_at,
+    __private::Mutex, Backoff, Effect, Error, ErrorKind, Result, RevocationListener, Timestamp,
+    observe, timeout_at,
 };
 use tokio::sync::watch;
 
@@ -101,7 +102,7 @@ impl Startup {
 
     /// Makes sure that a task tries to connect: it may have ended with its executor.
     pub(crate) fn keep_trying(self: &Arc<Self>) -> watch::Receiver<Option<Error>> {
-        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failure = self.failure.lock();
         let runtime = &self.config.runtime;
         if failure.has_changed().is_err() && self.connected().is_none() && runtime.can_spawn() {
             let (sender, receiver) = watch::channel(None);

@@ -1,15 +1,13 @@
 //! The waiters of one process for one key, of which only the first polls the backend.
 
-use std::{
-    collections::BTreeMap,
-    mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
 
 use tokio::sync::Notify;
 
-use crate::{Contention, ContentionReason, Error, LockKey, Result, Runtime, Timestamp, timeout_at};
+use crate::{
+    Contention, ContentionReason, Error, LockKey, Result, Runtime, Timestamp, mutex::Mutex,
+    timeout_at,
+};
 
 /// The lines of a backend whose server has a queue: one for each key that this process waits for.
 ///
@@ -18,7 +16,7 @@ use crate::{Contention, ContentionReason, Error, LockKey, Result, Runtime, Times
 /// of waiting grows with the keys, not with the tasks.
 #[derive(Debug)]
 pub struct Lines {
-    lines: Mutex<BTreeMap<LockKey, State>>,
+    waiters: Mutex<BTreeMap<LockKey, State>>,
     ticket: Duration,
 }
 
@@ -69,13 +67,13 @@ impl Lines {
     /// [`Line::answered`] gets should be about a third of that at most.
     #[must_use]
     pub const fn new(ticket: Duration) -> Self {
-        Self { lines: Mutex::new(BTreeMap::new()), ticket }
+        Self { waiters: Mutex::new(BTreeMap::new()), ticket }
     }
 
     /// Adds a waiter. Call this when its first question was not granted, and pass that answer to
     /// [`Line::answered`].
     pub fn join<'a>(&'a self, key: &'a LockKey, deadline: Timestamp) -> Line<'a> {
-        let (mut lines, woken) = (self.lock(), Arc::new(Notify::new()));
+        let (mut lines, woken) = (self.waiters.lock(), Arc::new(Notify::new()));
         let state = lines.entry(key.clone()).or_insert_with(|| State {
             waiters: BTreeMap::new(),
             count: 0,
@@ -87,10 +85,6 @@ impl Lines {
         state.waiters.insert(position, Arc::clone(&woken));
         state.latest_deadline = state.latest_deadline.max(deadline);
         Line { lines: self, key, position, woken, polls: false, answer: None }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<LockKey, State>> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -117,7 +111,7 @@ impl Line<'_> {
     /// If a poll finds that its place was lost, the next waiter polls at once. So a lost queue is
     /// rebuilt in order, one call at a time.
     pub fn answered(&mut self, standing: Standing, ask_again: Timestamp) {
-        let mut lines = self.lines.lock();
+        let mut lines = self.lines.waiters.lock();
         let Some(state) = lines.get_mut(self.key) else { return };
         let (count, polled) = (state.next(), mem::take(&mut self.polls));
         let is_new = matches!(standing, Standing::NewPlace(_));
@@ -146,7 +140,7 @@ impl Line<'_> {
         let third = self.lines.ticket / 3;
         loop {
             let (now, due) = {
-                let (mut lines, now) = (self.lines.lock(), runtime.now());
+                let (mut lines, now) = (self.lines.waiters.lock(), runtime.now());
                 let Some(state) = lines.get_mut(self.key) else { return };
                 if state.due == Timestamp::ORIGIN {
                     state.due = now;
@@ -168,7 +162,7 @@ impl Line<'_> {
     /// If this waiter polls for others too: the latest deadline in the line.
     #[must_use]
     pub fn polls_until(&self) -> Option<Timestamp> {
-        let lines = self.lines.lock();
+        let lines = self.lines.waiters.lock();
         let state = lines.get(self.key).filter(|state| self.polls && state.waiters.len() > 1)?;
         Some(state.latest_deadline)
     }
@@ -177,7 +171,7 @@ impl Line<'_> {
     /// its line. `None` before its first answer.
     #[must_use]
     pub fn last_answer(&self) -> Option<Result<Contention>> {
-        let (lines, (count, own)) = (self.lines.lock(), self.answer.as_ref()?);
+        let (lines, (count, own)) = (self.lines.waiters.lock(), self.answer.as_ref()?);
         let state = lines.get(self.key)?;
         let Some((_, polled)) = state.polled.as_ref().filter(|(later, _)| later > count) else {
             return Some(own.clone());
@@ -194,7 +188,7 @@ impl Line<'_> {
 
 impl Drop for Line<'_> {
     fn drop(&mut self) {
-        let mut lines = self.lines.lock();
+        let mut lines = self.lines.waiters.lock();
         let Some(state) = lines.get_mut(self.key) else { return };
         state.waiters.remove(&self.position);
         if self.polls {
@@ -288,7 +282,7 @@ mod tests {
         all.remove(0);
         assert_eq!(it.polling(&mut all), [0]);
         drop(all);
-        assert!(it.lines.lock().is_empty());
+        assert!(it.lines.waiters.lock().is_empty());
     }
 
     #[test]

@@ -1,13 +1,9 @@
 //! Notifies holders whose leases end early: by an administrator, or by a step of the backend's
 //! clock.
 
-use std::{
-    fmt::Debug,
-    sync::{Mutex, PoisonError, Weak},
-    time::Duration,
-};
+use std::{fmt::Debug, sync::Weak, time::Duration};
 
-use crate::{LeaseId, LockKey, Timestamp};
+use crate::{LeaseId, LockKey, Timestamp, mutex::Mutex};
 
 /// Is notified at once when leases end early. Each [`Locker`](crate::Locker) has such a listener.
 pub trait RevocationListener: Debug + Send + Sync {
@@ -47,7 +43,7 @@ impl RevocationListeners {
     /// Notifies `listener` from now on, until it is dropped. A listener that is added twice is
     /// notified once.
     pub fn add(&self, listener: Weak<dyn RevocationListener>) {
-        let mut listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listeners = self.0.lock();
         listeners.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&listener));
         listeners.push(listener);
     }
@@ -103,7 +99,7 @@ impl RevocationListeners {
     }
 
     fn each(&self, notify: impl Fn(&dyn RevocationListener)) {
-        let listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let listeners = self.0.lock().clone();
         for listener in listeners.iter().filter_map(Weak::upgrade) {
             notify(&*listener);
         }

@@ -1,14 +1,11 @@
 //! Notices steps of the server's wall clock.
 
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-use crate::{Clock, RevocationListeners, Timestamp, observe};
+use crate::{Clock, RevocationListeners, Timestamp, mutex::Mutex, observe};
 
 /// Smaller differences are rounding.
 const NOISE: Duration = Duration::from_millis(10);
@@ -86,7 +83,7 @@ impl ServerClock {
     /// `None` before the first answer.
     #[must_use]
     pub fn certainly(&self, now: Timestamp) -> Option<u64> {
-        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.last.lock();
         let passed = at_least(now.since(last?.received)).as_micros();
         Some(last?.server.saturating_add(passed.try_into().unwrap_or(u64::MAX)))
     }
@@ -95,7 +92,7 @@ impl ServerClock {
     /// older than the last is ignored.
     fn saw(&self, sent: Timestamp, received: Timestamp, server: u64) -> Option<Step> {
         let seen = Seen { sent, received, server };
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let before = last.replace(seen)?;
         if sent < before.received {
             *last = Some(before);

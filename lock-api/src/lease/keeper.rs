@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     panic::AssertUnwindSafe,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -19,7 +19,9 @@ use super::{
     renewal::{BATCH, confirm, renew},
     worker::{Worker, alarm},
 };
-use crate::{LeaseId, LockBackend, LockKey, RevocationListener, Runtime, Timestamp, observe};
+use crate::{
+    LeaseId, LockBackend, LockKey, RevocationListener, Runtime, Timestamp, mutex::Mutex, observe,
+};
 
 /// Watches over every lease of a locker.
 #[derive(Debug, Default)]
@@ -88,7 +90,7 @@ impl Keeper {
 
     /// Watches over `record` until its id is handed to [`forget`](Self::forget).
     pub(crate) fn register(&self, record: Arc<Record>) {
-        let mut schedule = self.shared.schedule();
+        let mut schedule = self.shared.schedule.lock();
         schedule.last_number += 1;
         let number = schedule.last_number;
         schedule.leases.insert(record.id(), Entry { record, number, next_event: None });
@@ -96,7 +98,7 @@ impl Keeper {
 
     /// Schedules the first event of the lease `id`, which was granted no earlier than `since`.
     pub(crate) fn granted(&self, id: LeaseId, since: Timestamp) {
-        let mut schedule = self.shared.schedule();
+        let mut schedule = self.shared.schedule.lock();
         let revocation_missed = since < schedule.listening_since;
         schedule.revocation_missed |= revocation_missed;
         let wake_sooner = schedule.update(id);
@@ -108,7 +110,7 @@ impl Keeper {
 
     /// Schedules the next event of the lease after its record changed.
     pub(crate) fn reschedule(&self, id: LeaseId) {
-        let wake_sooner = self.shared.schedule().update(id);
+        let wake_sooner = self.shared.schedule.lock().update(id);
         if wake_sooner {
             self.shared.wake.notify_one();
         }
@@ -116,7 +118,7 @@ impl Keeper {
 
     /// Stops watching. The answer to a renewal under way no longer matters.
     pub(crate) fn forget(&self, id: LeaseId) {
-        let mut schedule = self.shared.schedule();
+        let mut schedule = self.shared.schedule.lock();
         if let Some(Entry { number, next_event: Some(at), .. }) = schedule.leases.remove(&id) {
             schedule.events.remove(&(at, number));
         }
@@ -124,20 +126,20 @@ impl Keeper {
 
     /// Whether a lease of this locker is on `key`.
     pub(crate) fn holds(&self, key: &LockKey) -> bool {
-        let schedule = self.shared.schedule();
+        let schedule = self.shared.schedule.lock();
         let mut leases = schedule.leases.values().map(|entry| &entry.record);
         leases.any(|it| it.keys().contains(key) && it.token().is_some() && it.ended().is_none())
     }
 
     /// Every registered lease, the earliest first.
     pub(crate) fn leases(&self) -> Vec<Arc<Record>> {
-        self.shared.schedule().in_order()
+        self.shared.schedule.lock().in_order()
     }
 }
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        self.shared.schedule().keeper_dropped = true;
+        self.shared.schedule.lock().keeper_dropped = true;
         self.shared.wake.notify_one();
     }
 }
@@ -148,12 +150,8 @@ impl Shared {
     fn lose(&self, id: LeaseId, loss: Loss) {
         if let Some(record) = self.record(id) {
             record.end(End::Lost(loss), self.now());
-            self.schedule().update(id);
+            self.schedule.lock().update(id);
         }
-    }
-
-    fn schedule(&self) -> MutexGuard<'_, Schedule> {
-        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn now(&self) -> Timestamp {
@@ -161,17 +159,17 @@ impl Shared {
     }
 
     fn record(&self, id: LeaseId) -> Option<Arc<Record>> {
-        self.schedule().leases.get(&id).map(|entry| Arc::clone(&entry.record))
+        self.schedule.lock().leases.get(&id).map(|entry| Arc::clone(&entry.record))
     }
 
     /// Handles the next event of every lease for which it is due, or nearly due. Returns the leases
     /// to renew now.
     fn tick(&self, now: Timestamp) -> Vec<Arc<Record>> {
-        let due = self.schedule().due(now);
+        let due = self.schedule.lock().due(now);
         let mut renewals = Vec::new();
         for (record, planned) in due {
             let renew = record.tick(now).renew;
-            self.schedule().update(record.id());
+            self.schedule.lock().update(record.id());
             if renew {
                 observe::renewing(now.since(planned));
                 renewals.push(record);
@@ -182,7 +180,7 @@ impl Shared {
 
     /// Every lease that may have been revoked without a notification.
     fn take_leases_to_confirm(&self) -> Vec<Arc<Record>> {
-        let mut schedule = self.schedule();
+        let mut schedule = self.schedule.lock();
         if !std::mem::take(&mut schedule.revocation_missed) {
             return Vec::new();
         }
@@ -204,22 +202,22 @@ impl RevocationListener for Shared {
     fn revoked_on(&self, id: LeaseId, key: &LockKey) {
         if let Some(record) = self.record(id) {
             record.lose_on(key, Loss::Revoked, self.now());
-            self.schedule().update(id);
+            self.schedule.lock().update(id);
         }
     }
 
     fn may_have_missed(&self) {
-        let mut schedule = self.schedule();
+        let mut schedule = self.schedule.lock();
         (schedule.listening_since, schedule.revocation_missed) = (self.now(), true);
         drop(schedule);
         self.wake.notify_one();
     }
 
     fn clock_stepped(&self, by: Duration, seen: Timestamp) {
-        let records = self.schedule().in_order();
+        let records = self.schedule.lock().in_order();
         for record in records {
             record.clock_stepped(by, seen);
-            self.schedule().update(record.id());
+            self.schedule.lock().update(record.id());
         }
         // The task notifies the holders whose leases are over now.
         self.wake.notify_one();
@@ -277,7 +275,7 @@ impl Schedule {
 /// The keeper's task. It does not keep the backend alive: the backend is dropped with the last
 /// clone of the locker.
 async fn run<B: LockBackend + ?Sized>(shared: Arc<Shared>, backend: Weak<B>, runtime: Runtime) {
-    shared.schedule().resume();
+    shared.schedule.lock().resume();
     let (mut renewals, mut confirmations) = (FuturesUnordered::new(), FuturesUnordered::new());
     loop {
         let (due, to_confirm) = (shared.tick(runtime.now()), shared.take_leases_to_confirm());
@@ -291,7 +289,7 @@ async fn run<B: LockBackend + ?Sized>(shared: Arc<Shared>, backend: Weak<B>, run
             }
         }
         let next_event = {
-            let mut schedule = shared.schedule();
+            let mut schedule = shared.schedule.lock();
             if schedule.keeper_dropped {
                 return;
             }
@@ -330,7 +328,7 @@ async fn renew_batch<B: LockBackend + ?Sized>(
         // A panic of the backend must not end the task, which renews every lease of the locker.
         batch.iter().for_each(|record| record.renewal_failed(runtime.now()));
     }
-    let mut schedule = shared.schedule();
+    let mut schedule = shared.schedule.lock();
     for record in batch {
         schedule.update(record.id());
     }

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Mutex, MutexGuard, OnceLock, PoisonError,
+        OnceLock,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
@@ -16,8 +16,8 @@ use super::{
     life::{Due, End, KeepAlive, Life, Terms},
 };
 use crate::{
-    AcquireRequest, FencingToken, Grant, LeaseId, LockKey, Mode, Timestamp, Ttl, observe::Holding,
-    runtime::is_on_background_thread,
+    AcquireRequest, FencingToken, Grant, LeaseId, LockKey, Mode, Timestamp, Ttl, mutex::Mutex,
+    observe::Holding, runtime::is_on_background_thread,
 };
 
 /// A lease's life, with the notifications of its changes.
@@ -160,13 +160,13 @@ impl Record {
     }
 
     pub(crate) fn terms(&self) -> Terms {
-        *self.life().terms()
+        *self.life.lock().terms()
     }
 
     pub(crate) fn granted(&self, grant: &Grant, arrived: Timestamp, early: impl FnOnce() -> f64) {
         let _first = self.grant.set((grant.token, arrived));
         self.holding.begin(grant.since, grant.token, self.name_in_metrics);
-        self.life().granted(grant, early);
+        self.life.lock().granted(grant, early);
     }
 
     /// Called before an extension is sent, which may take effect even without an answer.
@@ -180,35 +180,35 @@ impl Record {
     }
 
     pub(crate) fn extended(&self, since: Timestamp, ttl: Ttl) {
-        self.life().extended(since, ttl);
+        self.life.lock().extended(since, ttl);
         self.changed.notify_waiters();
     }
 
     pub(crate) fn keep_alive(&self, keep_alive: KeepAlive, now: Timestamp) {
-        self.life().keep_alive(keep_alive, now);
+        self.life.lock().keep_alive(keep_alive, now);
     }
 
     pub(crate) fn renewed(&self, since: Timestamp) {
-        self.life().renewed(since);
+        self.life.lock().renewed(since);
         self.changed.notify_waiters();
     }
 
     pub(crate) fn renewal_failed(&self, now: Timestamp) {
-        self.life().renewal_failed(now);
+        self.life.lock().renewal_failed(now);
     }
 
     pub(crate) fn renewal_abandoned(&self) {
-        self.life().renewal_abandoned();
+        self.life.lock().renewal_abandoned();
     }
 
     pub(crate) fn clock_stepped(&self, by: Duration, seen: Timestamp) {
-        self.life().clock_stepped(by, seen);
+        self.life.lock().clock_stepped(by, seen);
         self.changed.notify_waiters();
     }
 
     /// Ends the life; `false` if it had ended before.
     pub(crate) fn end(&self, end: End, now: Timestamp) -> bool {
-        let first = self.life().end(end);
+        let first = self.life.lock().end(end);
         if first {
             self.notify(end, now);
         }
@@ -232,14 +232,14 @@ impl Record {
 
     /// Returns what is due at `now`. If the lease is lost, its holder is notified at once.
     pub(crate) fn tick(&self, now: Timestamp) -> Due {
-        let due = self.life().tick(now);
+        let due = self.life.lock().tick(now);
         self.announce(&due, now);
         due
     }
 
     /// As [`tick`](Self::tick), for a caller who can't renew.
     pub(crate) fn tick_loss(&self, now: Timestamp) {
-        let lost = self.life().tick_loss(now);
+        let lost = self.life.lock().tick_loss(now);
         self.announce(&Due { lost, ..Due::default() }, now);
     }
 
@@ -273,25 +273,25 @@ impl Record {
     }
 
     pub(crate) fn next_event(&self) -> Option<Timestamp> {
-        self.life().next_event()
+        self.life.lock().next_event()
     }
 
     pub(crate) fn is_valid(&self, now: Timestamp) -> bool {
-        self.life().is_valid(now)
+        self.life.lock().is_valid(now)
     }
 
     pub(crate) fn is_renewed(&self, until: Timestamp) -> bool {
-        self.life().is_renewed(until)
+        self.life.lock().is_renewed(until)
     }
 
     /// When the lease begins to be expiring, unless it is extended; `None` if it is not held.
     pub(crate) fn expiring_at(&self) -> Option<Timestamp> {
-        let life = self.life();
+        let life = self.life.lock();
         life.held().map(|(_, valid_until)| valid_until.before(life.terms().expiring_before))
     }
 
     pub(crate) fn ended(&self) -> Option<End> {
-        self.life().ended()
+        self.life.lock().ended()
     }
 
     pub(crate) fn loss(&self) -> Option<Loss> {
@@ -308,11 +308,7 @@ impl Record {
 
     /// When the lease will end unless it is extended; `None` if it is not held.
     pub(crate) fn certain_end(&self) -> Option<Timestamp> {
-        self.life().held().map(|(_, valid_until)| valid_until)
-    }
-
-    fn life(&self) -> MutexGuard<'_, Life> {
-        self.life.lock().unwrap_or_else(PoisonError::into_inner)
+        self.life.lock().held().map(|(_, valid_until)| valid_until)
     }
 }
 

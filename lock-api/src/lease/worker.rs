@@ -5,14 +5,14 @@
 use std::{
     future::Future,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use tokio::sync::Notify;
 
-use crate::{Runtime, Timestamp};
+use crate::{Runtime, Timestamp, mutex::Mutex};
 
 /// Decides which of these tasks works. A locker may outlive the executor that it was first used on,
 /// for example as a `static` in tests. The task then ends with that executor, and the task on
@@ -39,7 +39,7 @@ impl Worker {
 
     /// Whether no other executor has a task that could take over.
     pub(super) fn is_last(&self) -> bool {
-        self.0.executors().len() <= 1
+        self.0.executors.lock().len() <= 1
     }
 
     /// Starts `task` on the current executor, whose number is `executor`, unless that has one
@@ -52,7 +52,7 @@ impl Worker {
         if self.0.latest.load(Ordering::Acquire) == known {
             return;
         }
-        let mut executors = self.0.executors();
+        let mut executors = self.0.executors.lock();
         let elsewhere = !executors.is_empty() && !runtime.can_spawn();
         if elsewhere || executors.contains(&executor) {
             return;
@@ -69,10 +69,6 @@ impl Worker {
 }
 
 impl Turns {
-    fn executors(&self) -> MutexGuard<'_, Vec<u64>> {
-        self.executors.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until no other task is at work. The turn goes to whichever task runs first, because
     /// the executor of another may be blocked.
     async fn turn(&self) -> Turn<'_> {
@@ -103,7 +99,7 @@ struct Present {
 
 impl Drop for Present {
     fn drop(&mut self) {
-        self.turns.executors().retain(|other| *other != self.executor);
+        self.turns.executors.lock().retain(|other| *other != self.executor);
         let known = self.executor.wrapping_add(1);
         let _other =
             self.turns.latest.compare_exchange(known, 0, Ordering::AcqRel, Ordering::Relaxed);

@@ -1,14 +1,12 @@
 //! The greatest token seen for each key: a lower one means that the server lost data.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
 
 use crate::{
-    AcquireRequest, Effect, Error, ErrorKind, FencingToken, Grant, LockKey, Mode, Result, Timestamp,
+    AcquireRequest, Effect, Error, ErrorKind, FencingToken, Grant, LockKey, Mode, Result,
+    Timestamp, mutex::Mutex,
 };
 
 /// The most keys in each of the two generations.
@@ -81,7 +79,7 @@ impl SeenTokens {
         earliest_grant: Timestamp,
         now: Timestamp,
     ) -> Result<(), FencingToken> {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.0.lock();
         let Generations { newer, older } = &mut *seen;
         let arrived = Seen { token, at: now };
         if let Some(greatest) = newer.get_mut(key) {

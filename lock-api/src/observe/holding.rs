@@ -1,15 +1,12 @@
 //! One lease that this process holds, from its grant to its end.
 
-use std::{
-    fmt,
-    sync::{Mutex, PoisonError},
-};
+use std::fmt;
 
 use super::{
     emit::{self, OneMore, series},
     metric,
 };
-use crate::{FencingToken, LockKey, Loss, Timestamp};
+use crate::{FencingToken, LockKey, Loss, Timestamp, mutex::Mutex};
 
 /// Counts a lease as active from its grant until its end. If the lease's record, of which this is a
 /// part, is dropped sooner, the counting ends then. So the gauge can't stay too high.
@@ -32,13 +29,13 @@ impl Holding {
     ) {
         let active = OneMore::of(series!(ACTIVE));
         let of_family = family.map(|family| OneMore::under(&metric::FAMILY_LEASES, &[family]));
-        *self.held() = Some(Held { since, token, _active: active, _of_family: of_family });
+        *self.0.lock() = Some(Held { since, token, _active: active, _of_family: of_family });
     }
 
     /// Reports that the lease ended: by `loss`, or by its release. Does nothing if the lease was
     /// never granted.
     pub(crate) fn end(&self, key: &LockKey, loss: Option<Loss>, now: Timestamp) {
-        let Some(Held { since, token, .. }) = self.held().take() else {
+        let Some(Held { since, token, .. }) = self.0.lock().take() else {
             return;
         };
         let (token, held) = (token.get(), now.since(since));
@@ -53,10 +50,6 @@ impl Holding {
                 lost(loss);
             }
         }
-    }
-
-    fn held(&self) -> std::sync::MutexGuard<'_, Option<Held>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     cell::Cell,
     io,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     task::Waker,
     thread::{self, ThreadId},
 };
@@ -20,7 +20,7 @@ use super::{
     call::{Job, Jobs},
     errands,
 };
-use crate::{Effect, Error, ErrorKind, Result};
+use crate::{Effect, Error, ErrorKind, Result, mutex::Mutex};
 
 /// How many jobs the thread does before it turns to its sockets, timers and other tasks.
 const BATCH: usize = 128;
@@ -67,7 +67,7 @@ impl Background {
 
     #[cold]
     fn start(&self) -> Result<&Thread> {
-        let _starting = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _starting = self.starting.lock();
         if let Some(thread) = self.thread.get() {
             return Ok(thread);
         }

@@ -6,7 +6,7 @@
 use std::{
     future::poll_fn,
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Poll, Waker},
     time::Duration,
 };
@@ -14,7 +14,7 @@ use std::{
 use slab::Slab;
 
 use super::{Spawn as _, background::Background};
-use crate::Clock;
+use crate::{Clock, mutex::Mutex};
 
 const TICK: Duration = Duration::from_millis(10);
 
@@ -74,16 +74,12 @@ pub(super) async fn timeout<F: Future>(
 }
 
 impl Brief {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Ends when none has come for so long that all were woken.
     async fn run(self: Arc<Self>) {
         loop {
             #[expect(clippy::disallowed_methods, reason = "no deadline depends on it")]
             tokio::time::sleep(TICK).await;
-            let mut state = self.state();
+            let mut state = self.0.lock();
             state.tick += 1;
             let tick = state.tick;
             let old = state.entries.iter_mut().filter(|(_, (came, _))| came + 1 < tick);
@@ -103,7 +99,7 @@ impl Brief {
 
 impl<'a> Listed<'a> {
     fn new(background: &'a Background, waker: &Waker) -> Self {
-        let mut state = background.brief.state();
+        let mut state = background.brief.0.lock();
         let tick = state.tick;
         let key = state.entries.insert((tick, Some(waker.clone())));
         let is_running = state.last_came.replace(tick).is_some();
@@ -116,7 +112,7 @@ impl<'a> Listed<'a> {
 
     /// Whether `waker` will be woken when the operation needs its timer. False if that is now.
     fn goes_on(&self, waker: &Waker) -> bool {
-        let mut state = self.background.brief.state();
+        let mut state = self.background.brief.0.lock();
         state.entries[self.key].1.as_mut().map(|known| known.clone_from(waker)).is_some()
     }
 }
@@ -125,7 +121,7 @@ impl Drop for Listed<'_> {
     fn drop(&mut self) {
         // After a fork, the parent's thread may have kept the lock.
         if !self.background.is_parents() {
-            let _dropped_outside_the_lock = self.background.brief.state().entries.remove(self.key);
+            let _dropped_outside_the_lock = self.background.brief.0.lock().entries.remove(self.key);
         }
     }
 }

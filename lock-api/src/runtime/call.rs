@@ -8,7 +8,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     pin::{Pin, pin},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use tokio::{sync::mpsc, task::unconstrained};
 
 use super::background::Thread;
-use crate::observe::event::Parent;
+use crate::{mutex::Mutex, observe::event::Parent};
 
 /// What the thread has to do, in this order. Spawning from another thread would take a system call
 /// for each task, even while this one is awake.
@@ -70,19 +70,13 @@ where
             caller.call.wake_by_ref();
             return Poll::Pending;
         }
-        let mut state = caller.call.state();
+        let mut state = caller.call.state.lock();
         if let Some(waker) = &mut state.caller {
             waker.clone_from(context.waker());
         }
         state.output.take().map_or(Poll::Pending, Poll::Ready)
     });
     output.await.unwrap_or_else(|panic| resume_unwind(panic))
-}
-
-impl<F: Future> Call<F> {
-    fn state(&self) -> MutexGuard<'_, State<F>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl<F: Future<Output: Send> + Unpin + Send + 'static> Wake for Call<F> {
@@ -100,7 +94,7 @@ impl<F: Future<Output: Send> + Unpin + Send + 'static> Due for Call<F> {
         // A swap, so that the poll sees what was done before each wake that found the call queued.
         self.is_queued.swap(false, Ordering::AcqRel);
         let waker = Waker::from(Arc::clone(&self));
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         // Taken out, so that a panic of its drop is caught too.
         let mut task = state.task.take()?;
         let poll = AssertUnwindSafe(|| {
@@ -138,7 +132,7 @@ impl<F: Future> Drop for Caller<'_, F> {
             // The task may have sockets, which this process shares with its parent.
             return std::mem::forget(Arc::clone(&self.call));
         }
-        let mut state = self.call.state();
+        let mut state = self.call.state.lock();
         let (task, output, _caller) = (state.task.take(), state.output.take(), state.caller.take());
         let _parent = std::mem::take(&mut state.parent);
         drop(state);

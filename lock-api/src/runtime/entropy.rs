@@ -1,13 +1,12 @@
 //! Where randomness comes from.
 
-use std::{
-    fmt::Debug,
-    sync::{Mutex, PoisonError},
-};
+use std::fmt::Debug;
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::OsEntropy;
+
+use crate::mutex::Mutex;
 
 /// A source of random bytes.
 pub trait Entropy: Debug + Send + Sync + 'static {
@@ -52,7 +51,7 @@ fn seeded_from(other: &dyn Entropy) -> StdRng {
 
 impl Entropy for SeededEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(bytes);
+        self.0.lock().fill_bytes(bytes);
     }
 }
 
@@ -69,7 +68,7 @@ impl ProcessEntropy {
 
 impl Entropy for ProcessEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        let (numbers, process) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (numbers, process) = &mut *self.0.lock();
         if process.detected_fork() {
             *numbers = seeded_from(&OsEntropy);
         }

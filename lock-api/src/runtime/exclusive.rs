@@ -1,9 +1,8 @@
 //! Makes a value `Sync` that only its owner uses.
 
-use std::{
-    fmt,
-    sync::{Mutex, PoisonError},
-};
+use std::fmt;
+
+use crate::mutex::Mutex;
 
 /// A value that is only used through `&mut`, such as a pending future. The mutex makes it `Sync`,
 /// and is never locked.
@@ -15,7 +14,7 @@ impl<T> Exclusive<T> {
     }
 
     pub(crate) fn get_mut(&mut self) -> &mut T {
-        self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
+        self.0.get_mut()
     }
 }
 

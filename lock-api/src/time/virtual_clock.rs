@@ -5,7 +5,7 @@ use std::{
     future::Future,
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     task::{Context, Poll, Waker},
@@ -13,6 +13,8 @@ use std::{
 };
 
 use super::{Clock, Sleep, Timestamp, others};
+
+use crate::mutex::Mutex;
 
 /// A clock that is advanced by hand, on any executor.
 ///
@@ -115,7 +117,7 @@ impl VirtualClock {
     /// [`advance`](Self::advance); for executors that run the woken tasks themselves. Time never
     /// goes back.
     pub fn jump_to(&self, instant: Timestamp) {
-        let mut timers = self.lock_timers();
+        let mut timers = self.0.timers.lock();
         self.0.now.fetch_max(instant.as_nanos(), Ordering::AcqRel);
         let later = timers.pending.split_off(&(self.look(), u64::MAX));
         let due = std::mem::replace(&mut timers.pending, later);
@@ -128,13 +130,13 @@ impl VirtualClock {
     /// The earliest deadline that anybody waits for.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        self.lock_timers().pending.keys().next().map(|(deadline, _)| *deadline)
+        self.0.timers.lock().pending.keys().next().map(|(deadline, _)| *deadline)
     }
 
     /// How many waits are pending.
     #[must_use]
     pub fn timers(&self) -> usize {
-        self.lock_timers().pending.len()
+        self.0.timers.lock().pending.len()
     }
 
     /// The present instant, without counting as a use of the clock.
@@ -148,10 +150,6 @@ impl VirtualClock {
 
     fn activity(&self) -> u64 {
         self.0.activity.load(Ordering::Acquire)
-    }
-
-    fn lock_timers(&self) -> MutexGuard<'_, Timers> {
-        self.0.timers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -178,7 +176,7 @@ impl Future for Timer {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let clock = self.clock.clone();
-        let mut timers = clock.lock_timers();
+        let mut timers = clock.0.timers.lock();
         // Only the beginning and the end of a wait count as activity: a task that polls its timers
         // again and again must not keep the others from settling.
         if clock.look() >= self.deadline {
@@ -201,7 +199,7 @@ impl Future for Timer {
 impl Drop for Timer {
     fn drop(&mut self) {
         if let Some(sequence) = self.sequence {
-            self.clock.lock_timers().pending.remove(&(self.deadline, sequence));
+            self.clock.0.timers.lock().pending.remove(&(self.deadline, sequence));
         }
     }
 }

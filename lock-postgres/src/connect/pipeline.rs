@@ -1,11 +1,11 @@
 //! Passes the operations of all tasks to the one task that has the connection.
 
 use std::sync::{
-    Arc, Mutex, PoisonError,
+    Arc,
     atomic::{AtomicBool, Ordering},
 };
 
-use leasehold::{Connecting, Error, LockKey, Result, Runtime};
+use leasehold::{__private::Mutex, Connecting, Error, LockKey, Result, Runtime};
 use tokio::{
     sync::{OnceCell, mpsc, oneshot},
     task::unconstrained,
@@ -111,7 +111,7 @@ impl Pipeline {
     ) -> Result<()> {
         self.runtime().ready()?;
         let job = Job::new(priority, op, caller)?;
-        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jobs = self.jobs.lock();
         // The task may have ended with its executor.
         if jobs.as_ref().is_none_or(mpsc::UnboundedSender::is_closed) && self.runtime().can_spawn()
         {

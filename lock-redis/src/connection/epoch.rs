@@ -2,13 +2,13 @@
 
 use std::{
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        MutexGuard,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use leasehold::{Holder, Timestamp};
+use leasehold::{__private::Mutex, Holder, Timestamp};
 
 use crate::{reply::Listed, scripts::GRACE};
 
@@ -247,7 +247,7 @@ impl Epoch {
 
     /// What the server answered last.
     pub(crate) fn last_answer(&self) -> MutexGuard<'_, LastAnswer> {
-        self.last_answer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_answer.lock()
     }
 
     /// Takes note of an answer.

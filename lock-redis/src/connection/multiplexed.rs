@@ -3,13 +3,13 @@
 use std::{
     io,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
-use leasehold::{Error, Result, Runtime, Timestamp};
+use leasehold::{__private::Mutex, Error, Result, Runtime, Timestamp};
 use redis::{Cmd, ConnectionAddr, RedisError, ServerErrorKind, Value, aio::MultiplexedConnection};
 
 use super::{address::Ended, epoch::Epoch};
@@ -107,12 +107,12 @@ impl Connection {
 
     /// The epoch of the server, as far as this process knows.
     pub(crate) fn epoch(&self) -> Arc<Epoch> {
-        Arc::clone(&self.0.epoch.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.epoch.lock())
     }
 
     /// Sets the epoch of the server.
     pub(crate) fn set_epoch(&self, epoch: Arc<Epoch>) {
-        *self.0.epoch.lock().unwrap_or_else(PoisonError::into_inner) = epoch;
+        *self.0.epoch.lock() = epoch;
     }
 
     /// As [`Epoch::quarantine_arg`]. But if there is no quarantine and the last check of the
@@ -149,7 +149,7 @@ impl Connection {
     pub(crate) fn is_broken(&self) -> bool {
         self.0.ended.has_ended()
             || self.0.abandoned.load(Ordering::Acquire)
-            || self.0.epoch.lock().unwrap_or_else(PoisonError::into_inner).is_over()
+            || self.0.epoch.lock().is_over()
     }
 
     /// Runs a script. The first call on a connection sends the whole text, later ones only the

@@ -6,12 +6,12 @@
 use std::{
     io,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
 use futures::{FutureExt as _, future::select_ok};
-use leasehold::Result;
+use leasehold::{__private::Mutex, Result};
 use redis::{
     AsyncConnectionConfig, ConnectionInfo, RedisResult,
     aio::MultiplexedConnection,
@@ -61,7 +61,7 @@ impl Tls {
     /// The configuration for the files as they are now. While a certificate and its key are being
     /// replaced they may not fit together, and the last ones stay in use.
     fn config(&self) -> Arc<ClientConfig> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         let renewed = self.given.load().and_then(|loaded| {
             if loaded != current.0 {
                 let config = Arc::new(loaded.client_config()?);

@@ -1,11 +1,8 @@
 //! The pauses between attempts to connect.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
-use leasehold::{Backoff, Runtime, Timestamp};
+use leasehold::{__private::Mutex, Backoff, Runtime, Timestamp};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// The longest pause after failed attempts. It is short, since the server may be back and callers
@@ -39,30 +36,26 @@ struct Last {
 impl ReconnectBackoff {
     /// Waits until it is time for another attempt.
     pub(super) async fn wait(&self, runtime: &Runtime) {
-        let next = self.last().next;
+        let next = self.0.lock().next;
         runtime.sleep_until(next).await;
     }
 
     /// For how long every attempt has failed. Zero if the last one succeeded, or was longer ago
     /// than `recent`.
     pub(super) fn failing_for(&self, runtime: &Runtime, recent: Duration) -> Duration {
-        let (now, last) = (runtime.now(), self.last());
+        let (now, last) = (runtime.now(), self.0.lock());
         let failing = last.failing.filter(|_| now.since(last.next) <= recent);
         failing.map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// Takes note of an attempt. The next one has to wait, longer each time, with jitter.
     pub(super) fn note_attempt(&self, runtime: &Runtime, failed: bool) {
-        let (now, mut last) = (runtime.now(), self.last());
+        let (now, mut last) = (runtime.now(), self.0.lock());
         let calm = last.next == Timestamp::ORIGIN || now.since(last.next) > CALM;
         let pauses = if failed { AFTER_FAILURE } else { AFTER_CONNECTION };
         last.attempts = if calm { 0 } else { last.attempts.saturating_add(1) };
         last.next = now + pauses.delay(last.attempts, runtime.entropy());
         last.failing = failed.then(|| last.failing.filter(|_| !calm).unwrap_or(now));
-    }
-
-    fn last(&self) -> MutexGuard<'_, Last> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -82,8 +75,8 @@ mod tests {
             for _ in 0..9 {
                 backoff.note_attempt(&runtime, failed);
                 assert!(backoff.wait(&runtime).now_or_never().is_none());
-                pauses.push(backoff.last().next.since(runtime.now()));
-                clock.jump_to(backoff.last().next);
+                pauses.push(backoff.0.lock().next.since(runtime.now()));
+                clock.jump_to(backoff.0.lock().next);
                 assert!(backoff.wait(&runtime).now_or_never().is_some());
             }
             assert!(pauses[0] >= FIRST_PAUSE / 2 && pauses[0] <= FIRST_PAUSE, "{pauses:?}");
@@ -91,7 +84,7 @@ mod tests {
             clock.jump_to(runtime.now() + CALM * 2);
             backoff.note_attempt(&runtime, failed);
             assert!(
-                backoff.last().next.since(runtime.now()) <= FIRST_PAUSE,
+                backoff.0.lock().next.since(runtime.now()) <= FIRST_PAUSE,
                 "a calm time ends the series"
             );
         }

@@ -1,12 +1,9 @@
 //! A connection that is made again when it has ended.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures::future::{Either, select};
-use leasehold::{Error, Result, Timestamp, observe, timeout_at};
+use leasehold::{__private::Mutex, Error, Result, Timestamp, observe, timeout_at};
 use tokio::sync::watch;
 
 use super::{
@@ -63,8 +60,7 @@ impl Lane {
         let no_link = None;
         let lane = Self::with(no_link, connector, outage_log, number);
         let (no_error, reconnects) = (None, false);
-        *lane.attempt.lock().unwrap_or_else(PoisonError::into_inner) =
-            lane.begin(no_error, reconnects);
+        *lane.attempt.lock() = lane.begin(no_error, reconnects);
         lane
     }
 
@@ -131,7 +127,7 @@ impl Lane {
     /// Returns the connection, or the attempt to make one. If the last attempt has failed, was cut
     /// off or is overdue, this starts another.
     fn current(&self) -> Result<Link, Attempt> {
-        let mut attempt = self.attempt.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut attempt = self.attempt.lock();
         let last_error = match &*attempt.result.borrow() {
             Some(Ok(link)) if !link.is_broken() => return Ok(link.clone()),
             Some(Ok(_broken)) => None,

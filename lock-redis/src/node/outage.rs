@@ -1,11 +1,8 @@
 //! What the log says of a server that can't be reached.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::BTreeSet;
 
-use leasehold::{Error, Timestamp};
+use leasehold::{__private::Mutex, Error, Timestamp};
 
 use super::connector::Connector;
 
@@ -34,7 +31,7 @@ impl OutageLog {
         failed: Option<&Error>,
     ) {
         let (server, at) = (connector.address().to_string(), connector.runtime().now());
-        let mut now = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut now = self.0.lock();
         let Some(error) = failed else {
             if now.failing.remove(&connection) && now.failing.is_empty() {
                 let lasted = at.since(now.since);

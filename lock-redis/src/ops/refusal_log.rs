@@ -2,14 +2,13 @@
 //! all locks, its end is logged too.
 
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
-use leasehold::{Error, ErrorKind, FencingToken, LockKey, Result, Runtime, Timestamp};
+use leasehold::{
+    __private::Mutex, Error, ErrorKind, FencingToken, LockKey, Result, Runtime, Timestamp,
+};
 
 use crate::reply::AcquireReply;
 
@@ -84,7 +83,7 @@ impl RefusalLog {
             return;
         }
         let last = self.runtime.now();
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         known.retain(|refusal| last.since(refusal.last) < FORGOTTEN);
         let same = |known: &&mut Refusal| known.kind == kind && known.code.as_deref() == code;
         if let Some(known) = known.iter_mut().find(same) {
@@ -103,7 +102,7 @@ impl RefusalLog {
             return;
         }
         let now = self.runtime.now();
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         let mut lasting = false;
         known.retain(|refusal| {
             let concerns_all = refusal.kind == ErrorKind::Unavailable;
@@ -150,14 +149,14 @@ mod tests {
         refused(ErrorKind::Foreign);
         clock.advance(FORGOTTEN).await;
         refused(ErrorKind::Foreign);
-        let known = log.known.lock().unwrap();
+        let known = log.known.lock();
         assert!(known.len() == 1 && known[0].kind == ErrorKind::Foreign);
     }
 
     #[tokio::test]
     async fn what_comes_and_goes_is_over_once_it_has_stayed_away() {
         let (log, clock, key) = refusal_log();
-        let known = || log.known.lock().unwrap().len();
+        let known = || log.known.lock().len();
         let full = Error::new(ErrorKind::Unavailable, Effect::None, "full").with_code("OOM");
         for _ in 0..3 {
             log.refused(&key, &full);

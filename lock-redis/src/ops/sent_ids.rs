@@ -4,13 +4,13 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        MutexGuard,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use leasehold::{AcquireRequest, LeaseId, Runtime, Timestamp};
+use leasehold::{__private::Mutex, AcquireRequest, LeaseId, Runtime, Timestamp};
 
 use crate::args::ReleaseKind;
 
@@ -100,7 +100,7 @@ impl SentIds {
 
     /// Locks the ids. Now and then it first removes those that are outdated.
     fn ids(&self, now: Timestamp) -> MutexGuard<'_, Ids> {
-        let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ids = self.ids.lock();
         if now >= ids.next_sweep {
             ids.acquires.retain(|_, until| *until > now);
             ids.delivered.retain(|_, until| *until > now);

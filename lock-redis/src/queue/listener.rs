@@ -2,7 +2,7 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -10,7 +10,7 @@ use futures::{
     FutureExt as _,
     future::{Either, join_all, select},
 };
-use leasehold::{Backoff, ErrorKind, Result, observe};
+use leasehold::{__private::Mutex, Backoff, ErrorKind, Result, observe};
 use redis::{Msg, PushInfo, Value, aio::MultiplexedConnection};
 use tokio::sync::watch;
 
@@ -231,7 +231,7 @@ impl Repairs {
     /// Returns whether to connect again after a check. `unheard`: no subscriber received the
     /// message.
     fn due(&self, unheard: bool) -> bool {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         let (tried, left) = *state;
         *state = match (unheard, left) {
             (false, _) => (0, 0),

@@ -1,8 +1,8 @@
 //! What the waiters of a backend share: their subscriptions, their messages and their lines.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
-use leasehold::Lines;
+use leasehold::{__private::Mutex, Lines};
 
 use super::{
     listener::{Listener, Repairs, Subscription},
@@ -37,7 +37,7 @@ impl Queue {
     /// Makes sure that this process subscribes at this server. The first call subscribes at all
     /// servers, since keys may move. A subscription that ended with its executor is started again.
     pub(crate) fn ensure_subscribed(&self, node: &Arc<Node>) {
-        let mut subscriptions = self.subscriptions();
+        let mut subscriptions = self.subscriptions.lock();
         if of(&subscriptions, node).is_some() {
             return;
         }
@@ -74,12 +74,8 @@ impl Queue {
         }
     }
 
-    fn subscriptions(&self) -> MutexGuard<'_, Vec<(Weak<Node>, Subscription)>> {
-        self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn is_listening(&self, node: &Arc<Node>) -> bool {
-        of(&self.subscriptions(), node).is_some_and(|(_, it)| it.is_confirmed())
+        of(&self.subscriptions.lock(), node).is_some_and(|(_, it)| it.is_confirmed())
     }
 }
 

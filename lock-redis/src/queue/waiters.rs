@@ -3,13 +3,12 @@
 use std::{
     collections::{BTreeMap, HashMap},
     future::poll_fn,
-    sync::{Mutex, MutexGuard, PoisonError},
     task::{Poll, Waker},
     time::Duration,
 };
 
 use foldhash::fast::RandomState;
-use leasehold::{LeaseId, Timestamp};
+use leasehold::{__private::Mutex, LeaseId, Timestamp};
 
 use super::push::Granted;
 
@@ -65,7 +64,7 @@ impl Waiters {
     /// Registers a waiter. Call this before its first request is sent, since a message about a
     /// grant may overtake the answer.
     pub(crate) fn enter(&self, id: LeaseId) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.arrivals += 1;
         let arrival = state.arrivals;
         state.waiting.entry(id).or_insert(Mailbox { arrival, message: None, waker: None });
@@ -73,12 +72,12 @@ impl Waiters {
 
     /// Removes a waiter.
     pub(crate) fn leave(&self, id: LeaseId) {
-        self.state().waiting.remove(&id);
+        self.0.lock().waiting.remove(&id);
     }
 
     /// Remembers that a waiter has taken its grant.
     pub(crate) fn remember_grant(&self, id: LeaseId, now: Timestamp) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if now >= state.forget_next {
             state.granted.retain(|_, until| *until > now);
             state.forget_next = now + REMEMBERED / 4;
@@ -88,7 +87,7 @@ impl Waiters {
 
     /// Delivers a message. False if no waiter here wants it, and none has taken a grant of this id.
     pub(crate) fn deliver(&self, id: LeaseId, message: Message) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let Some(mailbox) = state.waiting.get_mut(&id) else {
             return state.granted.contains_key(&id);
         };
@@ -100,7 +99,7 @@ impl Waiters {
 
     /// Makes all waiters ask again, in the order in which they came.
     pub(crate) fn ask_all_again(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let all = state.waiting.values_mut();
         let wakers: BTreeMap<_, _> = all.map(|it| (it.arrival, it.put(Message::Missed))).collect();
         drop(state);
@@ -110,14 +109,10 @@ impl Waiters {
     /// Waits for the next message to a waiter. Dropping the future loses none.
     pub(crate) fn next(&self, id: LeaseId) -> impl Future<Output = Message> {
         poll_fn(move |context| {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             let Some(mailbox) = state.waiting.get_mut(&id) else { return Poll::Pending };
             mailbox.waker = Some(context.waker().clone());
             mailbox.message.take().map_or(Poll::Pending, Poll::Ready)
         })
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

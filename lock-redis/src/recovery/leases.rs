@@ -5,14 +5,14 @@ use std::{
     collections::{BTreeSet, HashMap},
     mem,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, MutexGuard,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use foldhash::fast::RandomState;
-use leasehold::{FencingToken, Grant, LeaseId, Timestamp, Ttl};
+use leasehold::{__private::Mutex, FencingToken, Grant, LeaseId, Timestamp, Ttl};
 use tokio::sync::watch;
 
 use super::{
@@ -79,7 +79,7 @@ impl Table {
 
 impl Leases {
     pub(super) fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// The table, for a change that notes may have to follow.

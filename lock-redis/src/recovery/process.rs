@@ -4,12 +4,14 @@
 use std::{
     collections::{BTreeSet, HashSet},
     sync::{
-        Mutex, MutexGuard, PoisonError, Weak,
+        MutexGuard, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
 
-use leasehold::{LeaseId, LockKey, RevocationListener, RevocationListeners, Runtime, Ttl};
+use leasehold::{
+    __private::Mutex, LeaseId, LockKey, RevocationListener, RevocationListeners, Runtime, Ttl,
+};
 
 use super::{
     leases::{Leases, Waiting},
@@ -170,7 +172,7 @@ struct Announced(Mutex<HashSet<LeaseId>>);
 
 impl Announced {
     fn ids(&self) -> MutexGuard<'_, HashSet<LeaseId>> {
-        let mut ids = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ids = self.0.lock();
         if ids.len() >= MOST_ANNOUNCED {
             ids.clear();
         }

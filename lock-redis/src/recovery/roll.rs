@@ -3,14 +3,16 @@
 
 use std::{
     sync::{
-        Arc, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
-use leasehold::{Effect, Error, Holder, LeaseId, Result, Runtime, Timestamp, timeout_at};
-use tokio::sync::{Mutex, MutexGuard, Notify, watch};
+use leasehold::{
+    __private::Mutex, Effect, Error, Holder, LeaseId, Result, Runtime, Timestamp, timeout_at,
+};
+use tokio::sync::{self, Notify, watch};
 
 use super::{
     log,
@@ -54,8 +56,8 @@ pub(crate) struct RollCall {
     /// Its number among the roll calls of the backend.
     pub(super) number: usize,
     /// The epoch of the server that this process is in.
-    epoch: std::sync::Mutex<Arc<Epoch>>,
-    keyspace: std::sync::Mutex<Keyspace>,
+    epoch: Mutex<Arc<Epoch>>,
+    keyspace: Mutex<Keyspace>,
     /// The name of this process in the lists: a random id, and its description as a holder.
     pub(super) name: String,
     /// How long the quarantine of a new epoch lasts at least. `None` without quarantine.
@@ -74,9 +76,9 @@ pub(crate) struct RollCall {
     /// Whether nobody has vouched for the primary when that was last needed.
     pub(super) unvouched: AtomicBool,
     /// When the majority was last asked. Locked while it is asked.
-    pub(super) asking: Mutex<Timestamp>,
+    pub(super) asking: sync::Mutex<Timestamp>,
     /// What is known of the primary that has stored the last note.
-    pub(super) trust: std::sync::Mutex<Option<Trust>>,
+    pub(super) trust: Mutex<Option<Trust>>,
     timeout: Duration,
     pub(super) runtime: Runtime,
     /// Until when this process is certainly listed, in ns of the local clock.
@@ -84,11 +86,11 @@ pub(crate) struct RollCall {
     /// Whether the last call left this process unlisted, on a server without replicas.
     pub(super) unlisted: AtomicBool,
     /// The leases whose holders wait for the next note.
-    to_note: std::sync::Mutex<Vec<LeaseId>>,
+    to_note: Mutex<Vec<LeaseId>>,
     /// Until when an older version of this library may use the server, in ns of the local clock.
     pub(super) older_versions_until: AtomicU64,
     /// What is remembered between calls. Its lock allows one call at a time.
-    memory: Mutex<Memory>,
+    memory: sync::Mutex<Memory>,
     pub(super) grants: watch::Sender<Grants>,
     /// Notified when the next heartbeat can't wait.
     beat_is_due: Arc<Notify>,
@@ -115,8 +117,8 @@ impl RollCall {
         Ok(Self {
             process: Arc::clone(process),
             number,
-            epoch: std::sync::Mutex::new(Arc::new(epoch)),
-            keyspace: std::sync::Mutex::new(config.keyspace()?),
+            epoch: Mutex::new(Arc::new(epoch)),
+            keyspace: Mutex::new(config.keyspace()?),
             name: format!("{} {}", &id[..16], Holder::this_process().encode()),
             grace: whole.map(|whole| if config.full_quarantine { whole } else { GRACE }),
             margin: config.quarantine_margin.max(LISTED_LONGER),
@@ -127,15 +129,15 @@ impl RollCall {
             majority,
             address,
             unvouched: AtomicBool::new(false),
-            asking: Mutex::default(),
-            trust: std::sync::Mutex::default(),
+            asking: sync::Mutex::default(),
+            trust: Mutex::default(),
             timeout: config.response_timeout * 3 + Duration::from_secs(1),
             runtime,
             listed: AtomicU64::new(0),
             unlisted: AtomicBool::new(false),
-            to_note: std::sync::Mutex::default(),
+            to_note: Mutex::default(),
             older_versions_until: AtomicU64::new(0),
-            memory: Mutex::default(),
+            memory: sync::Mutex::default(),
             grants: watch::Sender::new(if whole.is_some() { Grants::Soon } else { Grants::All }),
             beat_is_due: Arc::default(),
             list_is_stuck: AtomicBool::new(false),
@@ -148,13 +150,13 @@ impl RollCall {
 
     /// The names on this server.
     pub(crate) fn keyspace(&self) -> Keyspace {
-        self.keyspace.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.keyspace.lock().clone()
     }
 
     /// Sets the number of this server in a Cluster. The server has the slot of that number, and the
     /// names that end with it.
     pub(crate) fn set_hash_tag(&self, number: usize) {
-        let mut keyspace = self.keyspace.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keyspace = self.keyspace.lock();
         *keyspace = keyspace.on_node(number);
     }
 
@@ -180,22 +182,22 @@ impl RollCall {
 
     /// The epoch of the server that this process is in.
     pub(super) fn epoch(&self) -> Arc<Epoch> {
-        Arc::clone(&self.epoch.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.epoch.lock())
     }
 
     /// Turns to another epoch. Answers from the last one no longer count.
     pub(super) fn turn_to(&self, epoch: Epoch) {
-        let mut current = self.epoch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.epoch.lock();
         self.process.leases.leave(self.number, &current);
         *current = Arc::new(epoch);
     }
 
     pub(super) fn to_note(&self) -> std::sync::MutexGuard<'_, Vec<LeaseId>> {
-        self.to_note.lock().unwrap_or_else(PoisonError::into_inner)
+        self.to_note.lock()
     }
 
     /// Waits until no other call is made, and returns what is remembered between calls.
-    pub(super) async fn lock_memory(&self) -> Result<MutexGuard<'_, Memory>> {
+    pub(super) async fn lock_memory(&self) -> Result<sync::MutexGuard<'_, Memory>> {
         let until = self.runtime.now() + self.timeout;
         let turn = timeout_at(self.runtime.clock(), until, self.memory.lock()).await;
         turn.ok_or_else(|| unavailable("timed out waiting for lease recovery"))

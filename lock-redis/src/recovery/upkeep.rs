@@ -1,10 +1,7 @@
 //! What the roll call does between two heartbeats: it keeps the note current, and gives up leases
 //! that the next primary may not know.
 
-use std::{
-    sync::{MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::MutexGuard, time::Duration};
 
 use leasehold::{Result, Timestamp, timeout_at};
 use tokio::sync::watch;
@@ -35,7 +32,7 @@ pub(crate) enum Upkeep {
 
 impl RollCall {
     pub(super) fn trust(&self) -> MutexGuard<'_, Option<Trust>> {
-        self.trust.lock().unwrap_or_else(PoisonError::into_inner)
+        self.trust.lock()
     }
 
     pub(super) fn has_replicas(&self) -> bool {

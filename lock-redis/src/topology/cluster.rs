@@ -3,12 +3,14 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, MutexGuard, Weak},
     time::Duration,
 };
 
 use futures::future::join_all;
-use leasehold::{Backoff, Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp};
+use leasehold::{
+    __private::Mutex, Backoff, Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp,
+};
 use redis::ConnectionAddr;
 
 use super::slots::Map;
@@ -85,7 +87,7 @@ impl Cluster {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn runtime(&self) -> &Runtime {

@@ -1,14 +1,10 @@
 //! Asks Sentinels where the primary is.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use leasehold::{Effect, Error, Result, Timestamp, timeout_at};
+use leasehold::{__private::Mutex, Effect, Error, Result, Timestamp, timeout_at};
 use redis::{ConnectionAddr, Value, aio::MultiplexedConnection};
 
 use crate::{
@@ -74,12 +70,12 @@ impl Resolver for Sentinels {
         // The executor of another search may hang.
         let until = runtime.now() + *connection_timeout + *response_timeout * 2;
         let _turn = timeout_at(runtime.clock(), until, self.searching.lock()).await;
-        let ended = self.known().search.as_ref().map(|(ended, _)| *ended);
+        let ended = self.known.lock().search.as_ref().map(|(ended, _)| *ended);
         if ended.is_none_or(|ended| runtime.now().since(ended) >= SHARED_FOR) {
             let found = self.search().await.map(|primary| address.set(primary));
-            self.known().search = Some((runtime.now(), found));
+            self.known.lock().search = Some((runtime.now(), found));
         }
-        let known = self.known();
+        let known = self.known.lock();
         match &known.search {
             Some((_, Err(error))) if known.primary.is_none() => Err(error.clone()),
             _ => Ok(()),
@@ -87,7 +83,7 @@ impl Resolver for Sentinels {
     }
 
     async fn verify(&self, _socket: &mut MultiplexedConnection, info: &ServerInfo) -> Result<()> {
-        let (mut known, mark) = (self.known(), Some(info.mark().unwrap_or_default()));
+        let (mut known, mark) = (self.known.lock(), Some(info.mark().unwrap_or_default()));
         if let Some((_, Err(error))) = &known.search
             && known.primary != mark
         {
@@ -109,7 +105,7 @@ impl Resolver for Sentinels {
     }
 
     fn failover_timeout(&self) -> Option<Duration> {
-        self.known().down_after
+        self.known.lock().down_after
     }
 }
 
@@ -121,15 +117,20 @@ impl Majority for Sentinels {
 
     async fn vouch_for(&self, primary: &ConnectionAddr, address: &Address) -> Option<Timestamp> {
         self.resolve(address).await.ok()?;
-        self.known().vouched.as_ref().filter(|(named, _)| named == primary).map(|(_, asked)| *asked)
+        self.known
+            .lock()
+            .vouched
+            .as_ref()
+            .filter(|(named, _)| named == primary)
+            .map(|(_, asked)| *asked)
     }
 
     fn replicas(&self) -> usize {
-        self.known().replicas
+        self.known.lock().replicas
     }
 
     fn failover(&self) -> Option<u64> {
-        self.known().latest.as_ref().map(|(latest, _)| latest.failover)
+        self.known.lock().latest.as_ref().map(|(latest, _)| latest.failover)
     }
 }
 
@@ -143,10 +144,6 @@ impl Sentinels {
         let (dialer, address_map) = (Arc::clone(dialer), config.address_map.clone());
         let (known, searching) = Default::default();
         Self { dialer, address_map, at, name, margin: config.quarantine_margin, known, searching }
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Asks the Sentinels where the primary is.
@@ -199,7 +196,7 @@ impl Sentinels {
     /// only an earlier one may be cut off with the old primary. They count if they are a majority,
     /// and nobody has known the later one for the margin: the Sentinels were set up again.
     fn learn(&self, answers: &[Answer], asked: Timestamp) -> Option<ConnectionAddr> {
-        let (newest, mut known) = (newest(answers)?, self.known());
+        let (newest, mut known) = (newest(answers)?, self.known.lock());
         let replicas = answers.iter().map(|answer| answer.replicas).max()?;
         let at_least = if self.is_majority(answers.len()) { 0 } else { known.replicas };
         known.replicas = replicas.max(at_least);
@@ -234,7 +231,7 @@ impl Sentinels {
         let known = redis::from_redis_value_ref::<HashMap<String, String>>(fields);
         let number = |name| known.as_ref().ok()?.get(name)?.parse().ok();
         let failover = number("config-epoch");
-        self.known().down_after = number("down-after-milliseconds").map(Duration::from_millis);
+        self.known.lock().down_after = number("down-after-milliseconds").map(Duration::from_millis);
         // During a failover, the first answer already has the new number, but still the old
         // address. So the address is read from the second answer.
         let address = redis::from_redis_value_ref::<(String, u16)>(address).ok();

@@ -4,7 +4,7 @@ use std::{
     any::Any,
     collections::{BTreeMap, VecDeque},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
@@ -12,6 +12,8 @@ use std::{
 };
 
 use futures::future::BoxFuture;
+
+use leasehold::__private::Mutex;
 
 /// The owner of a task. All tasks of one owner are paused, resumed and dropped together.
 pub(crate) type Owner = u32;
@@ -118,7 +120,7 @@ impl<'a> Executor<'a> {
     /// Lets the tasks of this owner run again.
     pub(crate) fn resume(&mut self, owner: Owner) {
         let woken = self.paused.remove(&owner).unwrap_or_default();
-        self.ready.lock().extend(woken);
+        self.ready.queue.lock().extend(woken);
     }
 
     /// Drops every task of this owner, in the order in which they were started. A paused owner
@@ -163,7 +165,7 @@ impl<'a> Executor<'a> {
     }
 
     fn pick(&mut self, choose: impl FnOnce(usize) -> usize) -> Option<Arc<Task>> {
-        let mut ready = self.ready.lock();
+        let mut ready = self.ready.queue.lock();
         if !self.paused.is_empty() {
             let paused = &mut self.paused;
             ready.retain(|task| match paused.get_mut(&task.owner) {
@@ -190,11 +192,11 @@ pub(crate) struct Incoming(Arc<Mutex<Starting>>);
 
 impl Incoming {
     pub(crate) fn push(&self, owner: Owner, task: BoxFuture<'static, ()>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((owner, task));
+        self.0.lock().push((owner, task));
     }
 
     fn take(&self) -> Starting {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 
@@ -208,12 +210,6 @@ impl Default for Ready {
     fn default() -> Self {
         let thread = thread::current().id();
         Self { queue: Mutex::default(), thread, from_elsewhere: AtomicBool::new(false) }
-    }
-}
-
-impl Ready {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<Task>>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -234,7 +230,7 @@ impl Wake for Task {
             self.ready.from_elsewhere.store(true, Ordering::Relaxed);
         }
         if !self.queued.swap(true, Ordering::Relaxed) {
-            self.ready.lock().push_back(Arc::clone(self));
+            self.ready.queue.lock().push_back(Arc::clone(self));
         }
     }
 }

@@ -1,14 +1,10 @@
 //! Plays a program: each client does its steps.
 
-use std::{
-    future::Future,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{future::Future, time::Duration};
 
 use leasehold::{
-    AcquireRequest, ExtendRequest, LeaseId, Limit, LockBackend, LockKey, Mode, Result, Runtime,
-    Timestamp, Ttl, timeout_at,
+    __private::Mutex, AcquireRequest, ExtendRequest, LeaseId, Limit, LockBackend, LockKey, Mode,
+    Result, Runtime, Timestamp, Ttl, timeout_at,
 };
 
 use super::{
@@ -232,14 +228,14 @@ impl<'a> Stage<'a> {
     /// Makes a new id, and notes what is asked for under it.
     fn fresh(&self, client: usize, ask: LeaseSpec, backend: &dyn LockBackend) -> LeaseId {
         let first = backend.runtime().now();
-        let mut asked = self.asked();
+        let mut asked = self.asked.lock();
         let id = self.ids.id(client, asked[client].len() + 1);
         asked[client].push(Asked { id, ask, first });
         id
     }
 
     fn find(&self, lease: LeaseRef) -> Option<Asked> {
-        let asked = self.asked();
+        let asked = self.asked.lock();
         let of = &asked[lease.client % asked.len()];
         of.len().checked_sub(lease.back + 1).map(|place| of[place])
     }
@@ -254,10 +250,6 @@ impl<'a> Stage<'a> {
                 (nobody, vec![self.keys.one(0).clone()])
             }
         }
-    }
-
-    fn asked(&self) -> MutexGuard<'_, Vec<Vec<Asked>>> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Records what the service was asked and what it answered.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use crate::{check::linear::Moment, sim::Node};
+
+use leasehold::__private::Mutex;
 
 /// An operation of a client on the service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,13 +41,13 @@ impl<Op: Clone, Out> Ledger<Op, Out> {
     /// Whether something is left for the client to do.
     pub(super) fn has_more(&self, node: &Node) -> bool {
         let place = usize::try_from(node.number()).unwrap_or(0).wrapping_sub(1);
-        self.state().left.get(place).is_some_and(|left| !left.as_slice().is_empty())
+        self.0.lock().left.get(place).is_some_and(|left| !left.as_slice().is_empty())
     }
 
     /// Takes the client's next operation, and records that it begins. Returns its number and the
     /// operation.
     pub(super) fn begin(&self, node: &Node) -> Option<(usize, Op)> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let client = node.number();
         let place = usize::try_from(client).ok()?.checked_sub(1)?;
         let op = state.left.get_mut(place)?.next()?;
@@ -58,7 +58,7 @@ impl<Op: Clone, Out> Ledger<Op, Out> {
 
     /// Records the answer to the operation of this number.
     pub(super) fn end(&self, number: usize, out: Option<Out>, node: &Node) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let to = state.moment(node);
         if let Some(call) = state.calls.get_mut(number) {
             (call.out, call.to) = (out, Some(to));
@@ -67,11 +67,7 @@ impl<Op: Clone, Out> Ledger<Op, Out> {
 
     /// Takes the records of all operations, in the order in which they were begun.
     pub(super) fn take(&self) -> Vec<Called<Op, Out>> {
-        std::mem::take(&mut self.state().calls)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State<Op, Out>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut self.0.lock().calls)
     }
 }
 

@@ -4,7 +4,7 @@ use std::{
     cell::RefCell,
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,6 +19,8 @@ use crate::{
     execute::panic_words,
     sim::{ASK, Attempt, Choices, FaultPlan, Finding, Kinds, Run, Sim, is_point},
 };
+
+use leasehold::__private::Mutex;
 
 /// Tests a [`Subject`]: runs many clients of it on virtual time, first with faults, then without
 /// until they finish.
@@ -257,7 +259,7 @@ impl<S: Subject> Harness<S> {
             serve(Arc::clone(&self.subject), node, Arc::clone(&store), Arc::clone(&ledger), own_ask)
         });
         let calls = ledger.take();
-        let store = store.lock().unwrap_or_else(PoisonError::into_inner);
+        let store = store.lock();
         self.judge(&mut run, &store, &calls);
         CaseResult { run, calls }
     }

@@ -3,12 +3,13 @@
 use std::{
     future::poll_fn,
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
 use futures::future::BoxFuture;
+use leasehold::__private::Mutex;
 
 use super::{SimStore, Subject, ledger::Ledger};
 use crate::sim::{Asking, Node};

@@ -1,13 +1,11 @@
 //! The simulated store in which the service keeps its data.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
 use futures::FutureExt as _;
 use leasehold::{
+    __private::Mutex,
     Effect, Error, ErrorKind, Result,
     fenced::{Fence, FencedAccess, FencedStore},
 };
@@ -102,7 +100,7 @@ impl<T: Send + 'static> SimStore<T> {
     ) -> impl FnOnce() -> (R, Option<String>) + use<T, R, F> {
         let (data, shows) = (Arc::clone(&self.data), self.shows);
         move || {
-            let mut data = data.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut data = data.lock();
             let answer = touch(&mut data);
             (answer, shows(&data))
         }

@@ -1,18 +1,13 @@
 //! A backend that answers from a list.
 
-use std::{
-    collections::VecDeque,
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::VecDeque, fmt, time::Duration};
 
 use async_trait::async_trait;
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Connecting,
-    ContentionReason, DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, Grant,
-    HandoverBackend, HealthReport, Held, KeyState, KeySummary, LeaseId, LockBackend, LockKey,
-    Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    __private::Mutex, Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities,
+    Connecting, ContentionReason, DowngradeBackend, Effect, Error, ErrorKind, Extension,
+    FencingToken, Grant, HandoverBackend, HealthReport, Held, KeyState, KeySummary, LeaseId,
+    LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
 };
 
 /// A backend that takes its answers from a list.
@@ -194,28 +189,24 @@ impl ScriptedBackend {
 
     /// Adds an answer at the end of the list.
     pub fn push(&self, answer: Answer) {
-        self.script().answers.push_back(answer);
+        self.script.lock().answers.push_back(answer);
     }
 
     /// Every call so far, in order.
     #[must_use]
     pub fn calls(&self) -> Vec<Call> {
-        self.script().calls.clone()
+        self.script.lock().calls.clone()
     }
 
     /// How many answers were not used yet.
     #[must_use]
     pub fn answers_left(&self) -> usize {
-        self.script().answers.len()
-    }
-
-    fn script(&self) -> MutexGuard<'_, Script> {
-        self.script.lock().unwrap_or_else(PoisonError::into_inner)
+        self.script.lock().answers.len()
     }
 
     /// Records the call, and takes the first answer that fits it.
     fn next(&self, call: Call, is_for: impl Fn(&Answer) -> bool) -> Option<Answer> {
-        let mut script = self.script();
+        let mut script = self.script.lock();
         script.calls.push(call.clone());
         let Some(at) = script.answers.iter().position(is_for) else {
             script.unforeseen.get_or_insert(call);
@@ -237,7 +228,7 @@ impl ScriptedBackend {
         let waits =
             |it: &Answer| matches!(it, Answer::Acquire(_) | Answer::Grant | Answer::AcquireNever);
         let own = if matches!(call, Call::TryAcquire(_)) { tries } else { waits };
-        let has_own = self.script().answers.iter().any(own);
+        let has_own = self.script.lock().answers.iter().any(own);
         match self.next(call, |it| if has_own { own(it) } else { tries(it) || waits(it) }) {
             Some(Answer::Acquire(answer)) => answer,
             Some(Answer::TryAcquire(answer)) => Ok(match answer? {
@@ -251,7 +242,7 @@ impl ScriptedBackend {
     }
 
     fn grant(&self, ttl: Ttl) -> Result<Grant> {
-        let mut script = self.script();
+        let mut script = self.script.lock();
         script.last_token += 1;
         let token = FencingToken::new(script.last_token).ok_or_else(|| used_up("token"))?;
         let since = self.runtime.now();
@@ -359,8 +350,7 @@ impl LockBackend for ScriptedBackend {
 impl Drop for ScriptedBackend {
     fn drop(&mut self) {
         if self.strict && !std::thread::panicking() {
-            let Script { answers, unforeseen, .. } =
-                self.script.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let Script { answers, unforeseen, .. } = self.script.get_mut();
             if let Some(call) = unforeseen {
                 panic!("the script has no answer for {call:?}");
             }
@@ -371,7 +361,7 @@ impl Drop for ScriptedBackend {
 
 impl fmt::Debug for ScriptedBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let script = self.script();
+        let script = self.script.lock();
         f.debug_struct("ScriptedBackend")
             .field("answers_left", &script.answers.len())
             .field("calls", &script.calls)

@@ -1,12 +1,8 @@
 //! The history that is being recorded, shared by all handles.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use leasehold::{LeaseId, Runtime, Timestamp};
+use leasehold::{__private::Mutex, LeaseId, Runtime, Timestamp};
 
 use crate::history::{Call, History, HistoryBuilder, OpId, Outcome};
 
@@ -68,7 +64,7 @@ impl Recording {
     /// What was recorded so far. Calls in flight are in it without an outcome.
     #[must_use]
     pub fn history(&self) -> History {
-        self.state().builder.clone().finish()
+        self.0.state.lock().builder.clone().finish()
     }
 
     /// Declares that this client's calls that were dropped, or failed with an unknown effect, can
@@ -77,7 +73,7 @@ impl Recording {
     ///
     /// Calls that are still in flight are not touched.
     pub fn settle(&self, client: &str) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         let ops: Vec<OpId> =
             state.unsettled.iter().filter(|(_, of)| &***of == client).map(|(op, _)| *op).collect();
         for op in ops {
@@ -89,7 +85,7 @@ impl Recording {
     /// this where the queue is visible: without such notes, the order of waiters (guarantee G6)
     /// can't be judged.
     pub fn enqueued(&self, id: LeaseId) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         let Some(ops) = state.arriving.remove(&id) else { return };
         let at_ns = self.now(&mut state);
         for op in ops {
@@ -99,7 +95,7 @@ impl Recording {
 
     /// The name of this id in the history.
     pub(super) fn name(&self, client: &Arc<str>, id: LeaseId) -> Arc<str> {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         if let Some(name) = state.names.get(&id) {
             return Arc::clone(name);
         }
@@ -117,7 +113,7 @@ impl Recording {
         waiting_id: Option<LeaseId>,
         call: Call,
     ) -> Option<OpId> {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         let at_ns = self.now(&mut state);
         let op = state.builder.invoke(at_ns, Arc::clone(client), call).ok()?;
         state.in_flight.insert(op, Arc::clone(client));
@@ -129,7 +125,7 @@ impl Recording {
 
     /// Records the answer to a call.
     pub(super) fn returned(&self, op: OpId, waiting_id: Option<LeaseId>, outcome: Outcome) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         state.forget_arriving(op, waiting_id);
         let at_ns = self.now(&mut state);
         let unknown = outcome.is_unknown();
@@ -139,7 +135,7 @@ impl Recording {
 
     /// Records that a call was dropped before it was answered.
     pub(super) fn dropped(&self, op: OpId, waiting_id: Option<LeaseId>) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         state.forget_arriving(op, waiting_id);
         self.end_call(&mut state, op, true);
     }
@@ -172,10 +168,6 @@ impl Recording {
         state.last_ns = state.last_ns.max(now);
         state.last_ns
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl State {
@@ -193,7 +185,7 @@ impl State {
 
 impl fmt::Debug for Recording {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let operations = self.state().builder.clone().finish().len();
+        let operations = self.0.state.lock().builder.clone().finish().len();
         f.debug_struct("Recording").field("operations", &operations).finish_non_exhaustive()
     }
 }

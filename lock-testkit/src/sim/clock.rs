@@ -4,11 +4,11 @@ use std::{
     collections::BTreeMap,
     future::Future,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, Waker},
 };
 
-use leasehold::{Clock, Sleep, Timestamp, VirtualClock};
+use leasehold::{__private::Mutex, Clock, Sleep, Timestamp, VirtualClock};
 
 /// A machine's view of the true time.
 ///
@@ -85,12 +85,12 @@ impl LocalClock {
 
     /// The first true instant at which the clock shows `local` or more.
     pub(super) fn truth_of(&self, local: Timestamp) -> Timestamp {
-        self.state().view.truth(local)
+        self.0.state.lock().view.truth(local)
     }
 
     fn change(&self, change: impl FnOnce(&mut View)) {
         let truth = self.0.truth.now();
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         let local = state.view.local(truth).as_nanos();
         state.view = View { truth: truth.as_nanos(), local, ..state.view };
         change(&mut state.view);
@@ -99,16 +99,12 @@ impl LocalClock {
         drop(state);
         waiting.into_values().for_each(Waker::wake);
     }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Clock for LocalClock {
     fn now(&self) -> Timestamp {
         let truth = self.0.truth.now();
-        self.state().view.local(truth)
+        self.0.state.lock().view.local(truth)
     }
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
@@ -130,7 +126,7 @@ impl Future for Wait {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
         let truth = this.clock.0.truth.now();
-        let mut state = this.clock.state();
+        let mut state = this.clock.0.state.lock();
         if state.view.local(truth) >= this.deadline {
             return Poll::Ready(());
         }
@@ -154,7 +150,7 @@ impl Future for Wait {
 impl Drop for Wait {
     fn drop(&mut self) {
         if let Some(number) = self.number {
-            self.clock.state().waiting.remove(&number);
+            self.clock.0.state.lock().waiting.remove(&number);
         }
     }
 }

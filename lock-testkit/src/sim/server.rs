@@ -3,14 +3,14 @@
 use std::{
     collections::{BTreeSet, VecDeque},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{
-    Acquire, ContentionReason, Effect, Error, ErrorKind, FencingToken, Held, LeaseId, LockBackend,
-    LockKey, Result, RevocationListener, Runtime, Timestamp, TryAcquire,
+    __private::Mutex, Acquire, ContentionReason, Effect, Error, ErrorKind, FencingToken, Held,
+    LeaseId, LockBackend, LockKey, Result, RevocationListener, Runtime, Timestamp, TryAcquire,
 };
 use leasehold_memory::MemoryBackend;
 
@@ -134,7 +134,7 @@ impl Server {
 
     /// Notifies `listener` of revocations from now on, until the backend is replaced.
     pub(super) fn send_revocations_to(&self, listener: Arc<dyn RevocationListener>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let forwarder = Arc::new(Forwarder(listener));
         if let Some(admin) = state.made.backend.admin() {
             let forwarder: Arc<dyn RevocationListener> = Arc::<Forwarder>::clone(&forwarder);
@@ -145,19 +145,19 @@ impl Server {
 
     /// The present backend, without recording.
     pub(super) fn backend(&self) -> Arc<dyn LockBackend> {
-        Arc::clone(&self.state().made.backend)
+        Arc::clone(&self.state.lock().made.backend)
     }
 
     /// Ends the history that is judged, because the specification does not cover what follows. For
     /// example, ended leases live again after the clock was set back or a replica took over.
     pub(super) fn stop_judging(&self) {
-        self.state().stop_judging(&self.recording);
+        self.state.lock().stop_judging(&self.recording);
     }
 
     /// The requests that reached the server and its answers, as far as the specification can judge
     /// them.
     pub(super) fn history(&self) -> History {
-        self.state().judged.clone().unwrap_or_else(|| self.recording.history())
+        self.state.lock().judged.clone().unwrap_or_else(|| self.recording.history())
     }
 
     /// Handles a request of this client (from 1). The first poll hands the request to the backend.
@@ -168,7 +168,7 @@ impl Server {
         ask: Request,
         within: Duration,
     ) -> BoxFuture<'static, Result<Response>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for key in ask.keys() {
             if !state.keys.contains(key) {
                 state.keys.insert(key.clone());
@@ -188,7 +188,7 @@ impl Server {
 
     /// Restarts the server without its data. No call may be in progress.
     pub(super) fn lose_data(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.forwarder = None;
         // The specification knows no loss of data, so the loss is recorded as a revocation of every
         // key.
@@ -208,7 +208,7 @@ impl Server {
     /// Replaces the server by a replica that lacks the last `lost` writes. No call may be in
     /// progress.
     pub(super) fn fail_over(&self, lost: u32) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.stop_judging(&self.recording);
         let lost = usize::try_from(lost).unwrap_or(usize::MAX);
         let place = state.copies.len().saturating_sub(lost);
@@ -234,7 +234,7 @@ impl Server {
 
     /// Every live lease: its key and its token.
     pub(super) fn leases(&self) -> Vec<(LockKey, FencingToken)> {
-        let keys: Vec<_> = self.state().keys.iter().cloned().collect();
+        let keys: Vec<_> = self.state.lock().keys.iter().cloned().collect();
         let backend = self.backend();
         let mut live = Vec::new();
         for key in keys {
@@ -244,10 +244,6 @@ impl Server {
             live.extend(held.map(|lease| (key.clone(), lease.token)));
         }
         live
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

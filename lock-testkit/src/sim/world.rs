@@ -2,13 +2,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
 use futures::channel::oneshot::Sender;
 use leasehold::{
-    Clock as _, FencingToken, LeaseId, LockKey, RevocationListeners, Timestamp, VirtualClock,
+    __private::Mutex, Clock as _, FencingToken, LeaseId, LockKey, RevocationListeners, Timestamp,
+    VirtualClock,
 };
 
 use super::{
@@ -249,7 +250,7 @@ impl World {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn now(&self) -> Timestamp {

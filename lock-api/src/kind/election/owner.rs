@@ -1,12 +1,12 @@
 //! The owner lock: one of many processes is the owner, and each process checks whether it is the
 //! owner before it acts.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use tokio::{sync, task::unconstrained};
 
 use super::{Election, Leadership};
-use crate::{FencingToken, Holder, Lease, LockBackend, Release, Result, observe};
+use crate::{FencingToken, Holder, Lease, LockBackend, Release, Result, mutex::Mutex, observe};
 
 /// The ownership that an [`Election`] and its clones hold, if they do.
 pub(super) struct Owner<B: LockBackend + ?Sized> {
@@ -64,13 +64,13 @@ impl<B: LockBackend + ?Sized> Election<B> {
             return Ok(true);
         }
         // A lease that is over by this process's clock may still hold the key at the backend.
-        let lost = self.owner.leadership().take();
+        let lost = self.owner.leadership.lock().take();
         if let Some(lost) = lost {
             lost.resign().await?;
         }
         let leadership = self.try_campaign().await?;
         let owns = leadership.is_some();
-        *self.owner.leadership() = leadership;
+        *self.owner.leadership.lock() = leadership;
         Ok(owns)
     }
 
@@ -90,7 +90,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     #[must_use]
     pub fn owner_term(&self) -> Option<FencingToken> {
         let term = |lease: &Lease<B>| lease.is_valid().then(|| lease.token());
-        let claimed = self.owner.leadership().as_deref().and_then(term);
+        let claimed = self.owner.leadership.lock().as_deref().and_then(term);
         claimed.or_else(|| self.owner.running().as_ref().and_then(term))
     }
 
@@ -132,7 +132,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// the release goes on in the background.
     pub async fn resign_ownership(&self) -> Result<bool> {
         let _changing = self.owner.change().await;
-        let leadership = self.owner.leadership().take();
+        let leadership = self.owner.leadership.lock().take();
         match leadership {
             Some(leadership) => Ok(leadership.resign().await? == Release::Released),
             None => Ok(false),
@@ -158,12 +158,8 @@ impl<B: LockBackend + ?Sized> Owner<B> {
         unconstrained(self.changing.lock()).await
     }
 
-    fn leadership(&self) -> MutexGuard<'_, Option<Leadership<B>>> {
-        self.leadership.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn running(&self) -> MutexGuard<'_, Option<Lease<B>>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 }
 
@@ -179,7 +175,7 @@ impl<B: LockBackend + ?Sized> Default for Owner<B> {
 
 impl<B: LockBackend + ?Sized> Drop for Owner<B> {
     fn drop(&mut self) {
-        if let Some(leadership) = self.leadership().as_ref().filter(|it| it.is_leader()) {
+        if let Some(leadership) = self.leadership.lock().as_ref().filter(|it| it.is_leader()) {
             observe::dropped_as_owner(leadership.key());
         }
     }

@@ -1,17 +1,13 @@
 //! What a scope holds.
 
-use std::{
-    fmt,
-    ops::Deref,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{fmt, ops::Deref, sync::Arc};
 
 use futures::{TryFutureExt as _, future::BoxFuture};
 
 use super::slot::{Occupant, SlotRef};
 use crate::{
     Downgrade, Effect, Error, ErrorKind, Extension, Guard, Lease, LockBackend, LockRequest, Mode,
-    Release, Result, locker,
+    Release, Result, locker, mutex::Mutex,
 };
 
 /// A lease of a scope, shared by its guards.
@@ -34,7 +30,7 @@ impl<B: LockBackend + ?Sized> Hold<B> {
     /// Makes sure that the lease does what `request` asks for, if need be by an extension. Fails if
     /// it can't.
     pub(super) async fn covers(&self, request: &LockRequest<B>) -> Result<()> {
-        let (wanted, share) = (request.share(), *self.share());
+        let (wanted, share) = (request.share(), *self.share.lock());
         if share.0 != Mode::Exclusive && share != wanted {
             let bound = format!("{:?} of {}, as this scope holds the key", share.0, share.1);
             let error = Error::invalid("mode", format!("{:?} of {}", wanted.0, wanted.1), bound);
@@ -60,10 +56,6 @@ impl<B: LockBackend + ?Sized> Hold<B> {
             Err(error) if error.is_retryable() && self.guard.is_valid() => Ok(()),
             Err(error) => Err(error),
         }
-    }
-
-    fn share(&self) -> MutexGuard<'_, (Mode, u32)> {
-        self.share.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lost(&self, loss: &dyn fmt::Display) -> Error {
@@ -111,7 +103,7 @@ impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
     /// The lease may be a read lock already, and the scope treats it as one.
     pub async fn downgrade(&mut self) -> Result<Downgrade> {
         // Set first, so that from here on nobody joins the lease to write.
-        let before = std::mem::replace(&mut *self.0.share(), (Mode::READ, 1));
+        let before = std::mem::replace(&mut *self.0.share.lock(), (Mode::READ, 1));
         let downgraded = if self.depth() == 1 {
             self.lease().downgrade().await
         } else {
@@ -119,7 +111,7 @@ impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
             Err(self.0.for_key(Error::invalid("guard", format!("1 of {}", self.depth()), bound)))
         };
         if downgraded.as_ref().is_err_and(|error| error.effect() == Effect::None) {
-            *self.0.share() = before;
+            *self.0.share.lock() = before;
         }
         downgraded
     }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, MutexGuard, Weak},
 };
 
 use tokio::{
@@ -10,7 +10,7 @@ use tokio::{
     task::unconstrained,
 };
 
-use crate::LockKey;
+use crate::{LockKey, mutex::Mutex};
 
 /// The keys of a scope that somebody uses: held, or being taken. `H` is a lease that can be
 /// joined.
@@ -139,5 +139,5 @@ impl<H> Default for InUse<H> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

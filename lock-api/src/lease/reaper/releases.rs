@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque,
     fmt::Debug,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -17,6 +17,7 @@ use super::count::Count;
 use crate::{
     LeaseId, LockKey, Release, Result, Runtime, Timestamp,
     lease::retry::Retries,
+    mutex::Mutex,
     observe,
     runtime::{Errand, Exclusive},
 };
@@ -66,12 +67,8 @@ pub(crate) struct Job<B: ?Sized> {
 pub(super) type Releasing = BoxFuture<'static, Option<Result<Release>>>;
 
 impl<B: ?Sized> Releases<B> {
-    fn queue(&self) -> MutexGuard<'_, Queue<B>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn push(&self, job: Job<B>) {
-        self.queue().jobs.push_back(job);
+        self.queue.lock().jobs.push_back(job);
         self.wake.notify_one();
     }
 
@@ -87,7 +84,7 @@ impl<B: ?Sized> Releases<B> {
 
     /// The next job to send: one that was not tried yet, or a failed one whose pause is over.
     pub(super) fn next(&self, runtime: &Runtime) -> Option<Sending<'_, B>> {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         let Queue { jobs, retries, .. } = &mut *queue;
         let job = jobs.pop_front().or_else(|| retries.next(|| runtime.now()))?;
         if job.started.is_none() {
@@ -98,7 +95,7 @@ impl<B: ?Sized> Releases<B> {
 
     /// Takes the jobs for these keys that were not sent yet.
     pub(super) fn take_new(&self, keys: &[LockKey]) -> Vec<Sending<'_, B>> {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         let new = std::mem::take(&mut queue.jobs).into_iter();
         let (theirs, others): (Vec<_>, _) =
             new.partition(|job| job.started.is_none() && overlap(&job.keys, keys));
@@ -108,7 +105,7 @@ impl<B: ?Sized> Releases<B> {
 
     /// Takes all jobs that were not sent yet.
     pub(super) fn take_all_new(&self) -> Vec<Sending<'_, B>> {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         let new = std::mem::take(&mut queue.jobs);
         new.into_iter().map(|job| self.send(&mut queue, job)).collect()
     }
@@ -120,24 +117,24 @@ impl<B: ?Sized> Releases<B> {
 
     /// Whether every release was sent to the backend.
     pub(super) fn all_sent(&self) -> bool {
-        let queue = self.queue();
+        let queue = self.queue.lock();
         queue.jobs.iter().all(|job| job.started.is_some()) && queue.starting.is_empty()
     }
 
     /// Whether another thread is about to send a release for one of these keys.
     pub(super) fn is_starting(&self, keys: &[LockKey]) -> bool {
-        self.queue().starting.iter().any(|(_, theirs)| overlap(theirs, keys))
+        self.queue.lock().starting.iter().any(|(_, theirs)| overlap(theirs, keys))
     }
 
     /// Notes that the release of `id` was sent to the backend.
     pub(super) fn sent(&self, id: LeaseId) {
-        self.queue().starting.retain(|(other, _)| *other != id);
+        self.queue.lock().starting.retain(|(other, _)| *other != id);
         self.count.one_ended();
     }
 
     /// When the failed releases are tried again; `None` if there are none.
     pub(super) fn due(&self) -> Option<Timestamp> {
-        self.queue().retries.due()
+        self.queue.lock().retries.due()
     }
 
     /// How many releases have no answer yet.
@@ -145,14 +142,14 @@ impl<B: ?Sized> Releases<B> {
         // Read before the queue: a release that `elsewhere` no longer counts is in the queue by
         // now.
         let elsewhere = self.count.elsewhere();
-        elsewhere + self.queue().len()
+        elsewhere + self.queue.lock().len()
     }
 
     /// Whether a release is under way, or a failed one could still free its key before the lease
     /// runs out.
     pub(super) fn matter(&self, runtime: &Runtime) -> bool {
         let elsewhere = self.count.elsewhere();
-        let queue = self.queue();
+        let queue = self.queue.lock();
         let mut retries = queue.retries.iter();
         elsewhere + queue.jobs.len() + queue.running > 0
             || retries.any(|job| runtime.now() < job.valid_until)
@@ -160,12 +157,12 @@ impl<B: ?Sized> Releases<B> {
 
     /// How many releases the reaper has, without those that guards send themselves.
     pub(super) fn queued(&self) -> usize {
-        self.queue().len()
+        self.queue.lock().len()
     }
 
     /// Drops the releases that are left.
     pub(super) fn forget(&self) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         let left = (std::mem::take(&mut queue.jobs), std::mem::take(&mut queue.retries));
         drop(queue);
         // The last job may drop the backend, so the queue is not locked here.
@@ -208,7 +205,7 @@ impl<B: ?Sized> Sending<'_, B> {
     /// Ends the job, with the backend's answer, or with `None` if the release is given up.
     pub(super) fn done(mut self, answer: Option<Release>, runtime: &Runtime) {
         let Some(job) = self.job.take() else { return };
-        self.releases.queue().retries.answered();
+        self.releases.queue.lock().retries.answered();
         if answer.is_none() {
             self.releases.count.note_unconfirmed();
         }
@@ -222,7 +219,7 @@ impl<B: ?Sized> Sending<'_, B> {
     pub(super) fn retry(mut self, now: Timestamp) {
         if let Some(mut job) = self.job.take() {
             (job.tried, job.errand) = (true, None);
-            self.releases.queue().retries.push(job, now);
+            self.releases.queue.lock().retries.push(job, now);
         }
     }
 }
@@ -231,7 +228,7 @@ impl<B: ?Sized> Drop for Sending<'_, B> {
     fn drop(&mut self) {
         let cut_off = self.job.take().map(|job| Job { tried: true, ..job });
         let wake = cut_off.is_some();
-        let mut queue = self.releases.queue();
+        let mut queue = self.releases.queue.lock();
         queue.running -= 1;
         queue.jobs.extend(cut_off);
         drop(queue);

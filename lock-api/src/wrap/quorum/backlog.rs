@@ -2,11 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 use super::vote::Vote;
-use crate::LeaseId;
+use crate::{LeaseId, mutex::Mutex};
 
 /// The votes that a node has yet to release. Until it does, it refuses their keys to everybody.
 ///
@@ -25,7 +25,7 @@ impl Backlog {
     /// Adds a vote. `Some` if no task works on the backlog: the caller starts one, which keeps the
     /// returned value for as long as it works.
     pub(super) fn push(&self, vote: Arc<Vote>) -> Option<Arc<()>> {
-        let mut votes = self.votes();
+        let mut votes = self.0.lock();
         votes.open.insert(vote.id, vote);
         if votes.worker.strong_count() > 0 {
             return None;
@@ -37,7 +37,7 @@ impl Backlog {
 
     /// Takes some votes out. `None` if there are none: the next vote starts a new task.
     pub(super) fn next_batch(&self, most: usize) -> Option<Vec<Arc<Vote>>> {
-        let mut votes = self.votes();
+        let mut votes = self.0.lock();
         if votes.open.is_empty() {
             votes.worker = Weak::new();
             return None;
@@ -47,14 +47,10 @@ impl Backlog {
     }
 
     pub(super) fn put_back(&self, failed: Vec<Arc<Vote>>) {
-        self.votes().open.extend(failed.into_iter().map(|vote| (vote.id, vote)));
+        self.0.lock().open.extend(failed.into_iter().map(|vote| (vote.id, vote)));
     }
 
     pub(super) fn retain(&self, keep: impl Fn(&Vote) -> bool) {
-        self.votes().open.retain(|_, vote| keep(vote));
-    }
-
-    fn votes(&self) -> MutexGuard<'_, Votes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().open.retain(|_, vote| keep(vote));
     }
 }

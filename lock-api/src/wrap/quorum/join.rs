@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -19,7 +19,7 @@ use crate::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Connecting,
     DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, HandoverBackend,
     HealthReport, KeyState, KeySummary, LeaseId, LockBackend, LockKey, Raise, Release, Result,
-    Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, mutex::Mutex,
 };
 
 /// From one attempt to connect to the next.
@@ -144,7 +144,7 @@ impl Absent {
 
     pub(super) fn reach(&self) -> Result<&dyn LockBackend> {
         self.come.get().map(|come| &**come).ok_or_else(|| {
-            let why = self.why.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let why = self.why.lock().clone();
             Error::new(ErrorKind::Unavailable, Effect::None, why.message().to_owned())
                 .with_source(why)
         })
@@ -165,7 +165,7 @@ async fn wait_for(absent: Weak<Absent>, connect: Connect, runtime: Runtime) {
                 return;
             }
             Err(error) => {
-                let mut why = absent.why.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut why = absent.why.lock();
                 // Logged once for each cause.
                 if !error.is_retryable() && error.message() != why.message() {
                     crate::observe::warn!(%error, "a server of the quorum can't be used");

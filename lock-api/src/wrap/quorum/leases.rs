@@ -2,14 +2,16 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
 use foldhash::fast::RandomState;
 
 use super::vote::Vote;
-use crate::{Effect, Error, ErrorKind, FencingToken, LeaseId, LockKey, Runtime, Timestamp};
+use crate::{
+    Effect, Error, ErrorKind, FencingToken, LeaseId, LockKey, Runtime, Timestamp, mutex::Mutex,
+};
 
 /// How long an id is remembered after it was given up, or after its votes ran out: longer than an
 /// operation can be under way.
@@ -125,7 +127,7 @@ impl Leases {
     /// The acquisitions that still matter, and perhaps a few older ones.
     fn known(&self) -> MutexGuard<'_, Known> {
         let now = self.runtime.now();
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if now >= known.sweep {
             known.acquisitions.retain(|_, acquisition| acquisition.matters(now));
             known.sweep = now + REMEMBERED / 4;

@@ -1,9 +1,6 @@
 //! A server as a node of a quorum: the calls about a vote, and how long their answers take.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 
@@ -11,7 +8,7 @@ use super::{MAX_NODE_TIMEOUT, backlog::Backlog, leases::given_up, vote::Vote};
 use crate::{
     Acquire, AcquireRequest, Backoff, Effect, Error, Extension, FencingToken, KeySummary, LeaseId,
     LockBackend, LockKey, Raise, Release, Result, Runtime, Timestamp, TryAcquire, Ttl,
-    time::timeout,
+    mutex::Mutex, time::timeout,
 };
 
 /// How long a node has to answer a release, before that is sent again.
@@ -46,11 +43,11 @@ impl Node {
     /// How long the next answer is expected to take: as long as the last one. Zero if none is
     /// expected, because the last call failed or was waited for in vain.
     pub(super) fn round_trip(&self) -> Duration {
-        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.round_trip.lock()
     }
 
     pub(super) fn set_round_trip(&self, round_trip: Duration) {
-        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner) = round_trip;
+        *self.round_trip.lock() = round_trip;
     }
 
     /// Asks once for the vote.

@@ -1,9 +1,9 @@
 //! The votes of one try, and what is known of them at each node.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use super::MOST_NODES;
-use crate::{AcquireRequest, DriftAllowance, Holder, LeaseId, LockKey, Timestamp, Ttl};
+use crate::{
+    AcquireRequest, DriftAllowance, Holder, LeaseId, LockKey, Timestamp, Ttl, mutex::Mutex,
+};
 
 /// The lease that one try asks each node for. Every try has a new id, because a node never grants
 /// an id again that was released, and so nothing of one try carries over to the next.
@@ -49,27 +49,27 @@ impl Vote {
 
     /// Notes that this ttl is sent to a node `now`.
     pub(super) fn may_last(&self, now: Timestamp, ttl: Ttl) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.expires = state.expires.max(now + ttl.get());
     }
 
     /// Notes that a majority keeps the vote for this ttl, which was sent no earlier than `since`.
     pub(super) fn certainly_lasts(&self, since: Timestamp, ttl: Ttl) {
-        let (mut state, drift) = (self.state(), DriftAllowance::default());
+        let (mut state, drift) = (self.state.lock(), DriftAllowance::default());
         state.valid_until = state.valid_until.max(drift.valid_until(since, ttl));
     }
 
     pub(super) fn expires(&self) -> Timestamp {
-        self.state().expires
+        self.state.lock().expires
     }
 
     pub(super) fn valid_until(&self) -> Timestamp {
-        self.state().valid_until
+        self.state.lock().valid_until
     }
 
     /// Notes that a request is about to be sent. False if it must not be: the vote was withdrawn.
     pub(super) fn request_at(&self, node: usize) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.withdrawn {
             state.nodes[node].requests += 1;
         }
@@ -78,39 +78,35 @@ impl Vote {
 
     /// Notes that a request had no effect: it was refused, or never sent.
     pub(super) fn no_effect_at(&self, node: usize) {
-        self.state().nodes[node].requests -= 1;
+        self.state.lock().nodes[node].requests -= 1;
     }
 
     /// Whether the node was asked for the vote, and may have given it.
     pub(super) fn may_be_at(&self, node: usize) -> bool {
-        self.state().nodes[node].requests > 0
+        self.state.lock().nodes[node].requests > 0
     }
 
     pub(super) fn set_confirmed_at(&self, node: usize, confirmed: bool) {
-        self.state().nodes[node].confirmed = confirmed;
+        self.state.lock().nodes[node].confirmed = confirmed;
     }
 
     pub(super) fn is_confirmed_at(&self, node: usize) -> bool {
-        self.state().nodes[node].confirmed
+        self.state.lock().nodes[node].confirmed
     }
 
     pub(super) fn withdraw(&self) {
-        self.state().withdrawn = true;
+        self.state.lock().withdrawn = true;
     }
 
     pub(super) fn is_withdrawn(&self) -> bool {
-        self.state().withdrawn
+        self.state.lock().withdrawn
     }
 
     pub(super) fn set_released_at(&self, node: usize) {
-        self.state().nodes[node].released = true;
+        self.state.lock().nodes[node].released = true;
     }
 
     pub(super) fn is_released_at(&self, node: usize) -> bool {
-        self.state().nodes[node].released
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().nodes[node].released
     }
 }

@@ -1,15 +1,11 @@
 //! The operations that wait to be sent, and which of them go next.
 
-use std::{
-    collections::VecDeque,
-    mem,
-    sync::{Mutex, MutexGuard, PoisonError},
-    task::Waker,
-    time::Duration,
-};
+use std::{collections::VecDeque, mem, task::Waker, time::Duration};
 
 use super::operation::Operation;
 use crate::config::ScriptPath;
+
+use leasehold::__private::Mutex;
 
 /// How many operations one script takes at most, so that it does not block the server for long.
 const GROUP: usize = 64;
@@ -99,13 +95,9 @@ impl Backlog {
         Self { state: Mutex::new(state), timeout, group }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Without a sender, the operation is dropped, which its caller notices.
     pub(super) fn add(&self, class: Class, operation: Operation, grouped: bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_over {
             return;
         }
@@ -118,7 +110,7 @@ impl Backlog {
 
     /// Adds operations that their group could not decide. They go before all later ones.
     pub(super) fn add_alone(&self, operations: Vec<Operation>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for operation in operations.into_iter().rev() {
             state.classes[Class::Holder as usize].push_front(Entry { operation, grouped: false });
             state.is_urgent = true;
@@ -128,7 +120,7 @@ impl Backlog {
     /// Takes what is to be sent now, in that order. If that is nothing, `sender` is woken when it
     /// is something. `None` when there will be nothing more to do.
     pub(super) fn take(&self, sender: &Waker) -> Option<Vec<Entry>> {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         let mut taken = Vec::new();
         if state.is_due() {
             let room = state.window - state.in_flight;
@@ -156,13 +148,13 @@ impl Backlog {
 
     /// Takes all that waits.
     pub(super) fn take_all(&self) -> impl Iterator<Item = Entry> + use<> {
-        mem::take(&mut self.state().classes).into_iter().flatten()
+        mem::take(&mut self.state.lock().classes).into_iter().flatten()
     }
 
     /// Takes note that so many operations are no longer in flight. `took`: the time of their
     /// script, unless none was sent.
     pub(super) fn ended(&self, count: usize, took: Option<Duration>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.in_flight -= count;
         state.answered += 1;
         if let Some(took) = took {
@@ -176,12 +168,12 @@ impl Backlog {
     }
 
     pub(super) fn answered(&self) -> u64 {
-        self.state().answered
+        self.state.lock().answered
     }
 
     /// Called when no caller can add anything any more.
     pub(super) fn close(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_closed = true;
         let sender = state.sender.take();
         drop(state);
@@ -190,7 +182,7 @@ impl Backlog {
 
     /// Called when the sender is gone.
     pub(super) fn end(&self) {
-        self.state().is_over = true;
+        self.state.lock().is_over = true;
         self.take_all().for_each(drop);
     }
 }

@@ -7,12 +7,12 @@ mod redis;
 use std::{
     io::{self, BufReader, Read as _, Write as _},
     net::{Shutdown, SocketAddr, TcpStream},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::{StreamExt as _, channel::mpsc};
-use leasehold::Timestamp;
+use leasehold::{__private::Mutex, Timestamp};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf};
 
 use super::SimStore;
@@ -128,7 +128,7 @@ async fn send<P: Protocol>(
     answers: mpsc::UnboundedSender<(Vec<u8>, Timestamp)>,
 ) {
     let (server, mut buffer) = (Arc::new(Mutex::new(server)), Vec::with_capacity(1 << 16));
-    let locked = || server.lock().unwrap_or_else(PoisonError::into_inner);
+    let locked = || server.lock();
     while let Ok(1..) = driver.read_buf(&mut buffer).await {
         let length = locked().protocol.take_requests(&buffer);
         if length == 0 {
@@ -136,9 +136,7 @@ async fn send<P: Protocol>(
         }
         let (requests, shared): (Vec<_>, _) =
             (buffer.drain(..length).collect(), Arc::clone(&server));
-        let work = move || {
-            (shared.lock().unwrap_or_else(PoisonError::into_inner).round_trip(&requests), None)
-        };
+        let work = move || (shared.lock().round_trip(&requests), None);
         let (mut answer, delay) = node.request(POINT, work).await;
         let mut pause = Duration::from_millis(1);
         while locked().blocked {

@@ -7,16 +7,17 @@ use std::{
     any::Any,
     ops::{Deref, DerefMut},
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    sync::{Mutex, OnceLock, PoisonError},
+    sync::OnceLock,
     time::Duration,
 };
 
 use async_trait::async_trait;
 use futures::FutureExt as _;
 use leasehold::{
-    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
-    DowngradeBackend, Extension, HandoverBackend, HealthReport, KeyState, KeySummary, LeaseId,
-    LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    __private::Mutex, Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities,
+    Capability, Connecting, DowngradeBackend, Extension, HandoverBackend, HealthReport, KeyState,
+    KeySummary, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire,
+    Ttl, VotingBackend,
 };
 
 pub use expectations::MockLockBackend as Expectations;
@@ -80,7 +81,7 @@ impl MockLockBackend {
     /// Mockall takes the first expectation that matches, so the defaults are added last.
     fn expectations(&self) -> &Expectations {
         self.expectations.get_or_init(|| {
-            let mut draft = self.draft.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut draft = self.draft.lock();
             expect_accessors(&mut draft, Runtime::tokio());
             std::mem::take(&mut draft)
         })
@@ -101,7 +102,7 @@ impl MockLockBackend {
             // Any other panic comes from an expectation that the test made panic.
             let of_mockall = |said: &&String| said.starts_with("MockLockBackend::");
             if let Some(said) = panic.downcast_ref::<String>().filter(of_mockall) {
-                let mut first = self.unexpected.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut first = self.unexpected.lock();
                 first.get_or_insert_with(|| said.clone());
             }
             resume_unwind(panic)
@@ -123,7 +124,7 @@ fn expect_accessors(mock: &mut Expectations, runtime: Runtime) {
 impl Drop for MockLockBackend {
     /// Panics if a call was unexpected. Mockall itself checks whether the expected calls came.
     fn drop(&mut self) {
-        let first = self.unexpected.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let first = self.unexpected.get_mut();
         if let Some(said) = first.take().filter(|_| !std::thread::panicking()) {
             panic!("{said}");
         }
@@ -140,7 +141,7 @@ impl Deref for MockLockBackend {
 
 impl DerefMut for MockLockBackend {
     fn deref_mut(&mut self) -> &mut Expectations {
-        let draft = self.draft.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let draft = self.draft.get_mut();
         self.expectations.get_mut().unwrap_or(draft)
     }
 }

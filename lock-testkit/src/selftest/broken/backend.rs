@@ -4,14 +4,14 @@
 use std::{
     fmt,
     future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     task::Waker,
     time::Duration,
 };
 
 use leasehold::{
-    Acquire, AcquireRequest, Capability, ExtendRequest, Extension, KeySummary, Result,
-    RevocationListeners, Revoked, Runtime, Timestamp, TryAcquire,
+    __private::Mutex, Acquire, AcquireRequest, Capability, ExtendRequest, Extension, KeySummary,
+    Result, RevocationListeners, Revoked, Runtime, Timestamp, TryAcquire,
 };
 
 use super::{bug::Bug, machine::Machine, seat::Seat};
@@ -67,7 +67,7 @@ impl BrokenBackend {
     }
 
     pub(super) fn machine(&self) -> MutexGuard<'_, Machine> {
-        self.0.machine.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.machine.lock()
     }
 
     pub(super) fn now(&self, machine: &Machine) -> Timestamp {

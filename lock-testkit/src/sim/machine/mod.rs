@@ -6,13 +6,13 @@ mod panics;
 
 use std::{
     future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     task::Poll,
     time::Duration,
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use leasehold::{Clock as _, Timestamp};
+use leasehold::{__private::Mutex, Clock as _, Timestamp};
 use tokio::{
     runtime::{Builder, EnterGuard, Handle, Runtime},
     task::JoinHandle,
@@ -94,7 +94,7 @@ impl Host {
     }
 
     fn times(&self) -> MutexGuard<'_, Times> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+        self.times.lock()
     }
 }
 
@@ -204,7 +204,7 @@ impl Machine {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

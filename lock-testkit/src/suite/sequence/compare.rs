@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -11,9 +11,9 @@ use futures::{
     future::{BoxFuture, join, join_all},
 };
 use leasehold::{
-    Acquire, AcquireRequest, FencingToken, Holder, KeyState, KeySummary, LeaseId, LeaseInfo,
-    ListRequest, LockBackend, LockKey, Result as LockResult, RevocationListener, Timestamp,
-    VirtualClock,
+    __private::Mutex, Acquire, AcquireRequest, FencingToken, Holder, KeyState, KeySummary, LeaseId,
+    LeaseInfo, ListRequest, LockBackend, LockKey, Result as LockResult, RevocationListener,
+    Timestamp, VirtualClock,
 };
 use leasehold_memory::MemoryBackend;
 
@@ -64,7 +64,7 @@ struct Notified(Mutex<Vec<LeaseId>>);
 
 impl RevocationListener for Notified {
     fn revoked(&self, id: LeaseId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(id);
+        self.0.lock().push(id);
     }
 
     fn clock_stepped(&self, _by: Duration, _seen: Timestamp) {}
@@ -240,7 +240,7 @@ impl<'a> Both<'a> {
 
     /// Checks that the backend has reported no revocation of these leases but the true ones.
     pub(super) fn compare_notices(&self, requests: &[AcquireRequest]) -> Result<(), String> {
-        let notified = self.notified.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let notified = self.notified.0.lock();
         let wrong = |request: &&AcquireRequest| {
             notified.contains(&request.id()) && !self.revoked.contains(&request.id())
         };

@@ -1,11 +1,8 @@
 //! Two clients of one server as one backend, so that every case spans two processes.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
-use leasehold::{LeaseId, LockBackend, Result, Timestamp};
+use leasehold::{__private::Mutex, LeaseId, LockBackend, Result, Timestamp};
 
 use crate::call::{Request, Response, backend_by_call};
 
@@ -54,7 +51,7 @@ impl TwoClients {
     }
 
     fn route(&self, id: Option<LeaseId>) -> Routed<'_> {
-        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.routes.lock();
         if let Some(id) = id {
             let next = routes.owners.len() % 2;
             routes.last = *routes.owners.entry(id).or_insert(next);

@@ -8,13 +8,14 @@ mod waiting;
 
 use std::{
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
 };
 
 use leasehold::{
+    __private::Mutex,
     AcquireRequest, Capability, Clock as _, Grant, Holder, LeaseId, Limit, LockBackend, LockKey,
     Mode, Result, Timestamp, Ttl, VirtualClock,
     runtime::{OsEntropy, SystemClock},
@@ -114,7 +115,7 @@ impl Trial {
     pub(crate) async fn restart(&self) -> bool {
         let Some(restart) = self.needs("a restart", self.restart.clone()) else { return false };
         // On a thread of its own, so that the clients notice the crash meanwhile.
-        let restart = move || restart.lock().unwrap_or_else(PoisonError::into_inner)();
+        let restart = move || restart.lock()();
         let restarted = tokio::task::spawn_blocking(restart).await;
         restarted.unwrap_or_else(|error| panic!("the restart failed: {error}"));
         true

@@ -2,11 +2,13 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
-use leasehold::{AcquireRequest, Error, FencingToken, LeaseId, LockKey, Release, Timestamp};
+use leasehold::{
+    __private::Mutex, AcquireRequest, Error, FencingToken, LeaseId, LockKey, Release, Timestamp,
+};
 
 use super::{FacadeBug, Holder};
 
@@ -166,7 +168,7 @@ impl Lease {
     }
 
     fn belief(&self) -> MutexGuard<'_, Belief> {
-        self.belief.lock().unwrap_or_else(PoisonError::into_inner)
+        self.belief.lock()
     }
 }
 
