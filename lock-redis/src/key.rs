@@ -161,7 +161,11 @@ impl Keyspace {
         }
         text.push_str(&self.prefix);
         text.push_str(":{");
-        text.extend(utf8_percent_encode(key, RESERVED));
+        if key.bytes().all(|byte| matches!(byte, b'-'..=b':' | b'A'..=b'Z' | b'_' | b'a'..=b'z')) {
+            text.push_str(key);
+        } else {
+            text.extend(utf8_percent_encode(key, RESERVED));
+        }
         text.push('}');
     }
 

@@ -4,6 +4,7 @@
 mod on_redis;
 mod paths;
 mod recorded;
+mod slowed;
 mod valgrind;
 
 use std::process::ExitCode;

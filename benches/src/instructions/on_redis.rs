@@ -1,7 +1,7 @@
 //! What an operation on Redis costs the client and the server.
 //!
-//! All tasks run on one thread. So their operations form the same groups in every run, however busy
-//! the machine is.
+//! All tasks run on one thread. With the backend on that thread too, they form the same groups in
+//! every run. On its own thread, the groups are smaller while the machine is busy.
 
 use std::{
     os::unix::net::UnixStream,
@@ -17,11 +17,14 @@ use leasehold::{
     AcquireRequest, Config, ExtendRequest, Extension, LockBackend as _, LockKey, Locker, Runtime,
     Ttl,
 };
-use leasehold_redis::{RedisBackend, RedisConfig};
+use leasehold_redis::RedisBackend;
 use leasehold_test_servers::{RedisServer, server::binary};
 use tokio::task::JoinSet;
 
-use super::valgrind::{self, Count, per_turn};
+use super::{
+    slowed::slowed,
+    valgrind::{self, Count, per_turn},
+};
 use crate::{
     Outcome,
     bare::Bare,
@@ -43,7 +46,7 @@ pub(super) enum Work {
 
 /// The client's count for one operation, of so many at once.
 pub(super) fn of_client(count: Count, work: Work, at_once: u64) -> Outcome<f64> {
-    let turn = per_turn(3_200 / at_once, |turns| {
+    let turn = per_turn(25_600 / at_once, |turns| {
         let server = RedisServer::start();
         count.of_worker(&[&server.url(), &serde_json::to_string(&(work, at_once, turns))?])
     })?;
@@ -62,10 +65,8 @@ pub(super) fn run(url: &str, work: Work, at_once: u64, turns: u64) -> Outcome<()
     measure::one_thread()?.block_on(async {
         match work {
             Work::BarePair => bare_pairs(url, at_once, turns).await,
-            Work::Pair => pairs(patient(url), at_once, turns).await,
-            Work::PairInGroups => {
-                pairs(patient(url).runtime(Runtime::tokio()), at_once, turns).await
-            }
+            Work::Pair => pairs(url, Runtime::background(), at_once, turns).await,
+            Work::PairInGroups => pairs(url, Runtime::tokio(), at_once, turns).await,
             Work::Renewal => renewals(url, at_once, turns).await,
         }
     })
@@ -96,13 +97,18 @@ async fn bare_pairs(url: &str, tasks: u64, turns: usize) -> Outcome<()> {
     .await
 }
 
-fn patient(url: &str) -> RedisConfig {
-    RedisBackend::builder(url).response_timeout(TIMEOUT).connection_timeout(TIMEOUT)
+/// A backend on a slowed clock, once the quarantine of the new server has passed on the real one.
+async fn connect(url: &str, runtime: Runtime) -> Outcome<RedisBackend> {
+    let config = RedisBackend::builder(url).response_timeout(TIMEOUT).connection_timeout(TIMEOUT);
+    let patient = Config::builder().op_timeout(Duration::from_secs(20)).build()?;
+    let first = config.clone().connect().await?;
+    Locker::with_config(first.clone(), patient).acquire("first").await?.finish().await?;
+    first.sign_off().await;
+    Ok(config.runtime(slowed(runtime)).connect().await?)
 }
 
-async fn pairs(config: RedisConfig, tasks: u64, turns: usize) -> Outcome<()> {
-    let patient = Config::builder().op_timeout(Duration::from_secs(20)).build()?;
-    let locker = Locker::with_config(config.connect().await?, patient);
+async fn pairs(url: &str, runtime: Runtime, tasks: u64, turns: usize) -> Outcome<()> {
+    let locker = Locker::new(connect(url, runtime).await?);
     in_tasks(tasks, |keys| {
         let locker = locker.clone();
         async move {
@@ -117,7 +123,7 @@ async fn pairs(config: RedisConfig, tasks: u64, turns: usize) -> Outcome<()> {
 
 /// In batches, as a locker's keep-alive sends them.
 async fn renewals(url: &str, count: u64, turns: usize) -> Outcome<()> {
-    let (backend, ttl) = (patient(url).connect().await?, Ttl::new(crate::bare::TTL)?);
+    let (backend, ttl) = (connect(url, Runtime::background()).await?, Ttl::new(crate::bare::TTL)?);
     let (runtime, mut leases) = (backend.runtime(), Vec::new());
     for number in 0..count {
         let (key, id) = (LockKey::new(format!("order:{number}:0"))?, runtime.lease_id());

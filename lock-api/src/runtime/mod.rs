@@ -123,6 +123,14 @@ impl Runtime {
         self
     }
 
+    /// For the benches, which slow time down as Valgrind does the program.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_clock(mut self, clock: Arc<dyn Clock>) -> Self {
+        self.clock = clock;
+        self
+    }
+
     pub(crate) const fn is_for_mocks(&self) -> bool {
         self.for_mocks
     }

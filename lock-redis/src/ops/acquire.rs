@@ -100,12 +100,17 @@ impl Core {
                 epoch = link.epoch();
             }
             let now = self.runtime.now();
-            let asking = pin!(async {
-                let quarantine = link.quarantine_or_check(&epoch, now);
-                let (args, epoch, ticket) = (Arc::clone(args), Arc::clone(&epoch), ticket.cloned());
-                link.queue().acquire(Acquiring { args, ticket, epoch, quarantine }, class).await
-            });
-            let Some(Decided { sent, mut reply }) = link.run_if_fit(now, asking).await? else {
+            // In a block, the question shares its room in the future with the answer.
+            let decided = {
+                let asking = pin!(async {
+                    let quarantine = link.quarantine_or_check(&epoch, now);
+                    let (args, epoch) = (Arc::clone(args), Arc::clone(&epoch));
+                    let acquiring = Acquiring { args, ticket: ticket.cloned(), epoch, quarantine };
+                    link.queue().acquire(acquiring, class).await
+                });
+                link.run_if_fit(now, asking).await?
+            };
+            let Some(Decided { sent, mut reply }) = decided else {
                 link.in_background(|it| async move { it.refresh_epoch().await }).await?;
                 continue;
             };
