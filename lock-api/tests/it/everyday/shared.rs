@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use leasehold::{
+    __private::Mutex,
     Acquire, AcquireRequest, Backoff, BackoffDelays, Capabilities, Capability, Config,
     ConfigBuilder, Contention, ContentionReason, Cursor, Downgrade, DriftAllowance, Effect,
     Election, Error, ErrorKind, Expiring, ExtendRequest, Extension, FencingToken, FirstLost, Grant,
@@ -92,6 +93,7 @@ fn every_public_type_is_send_and_sync() {
         MetricKind,
         MetricUnit,
         Mode,
+        Mutex<u8>,
         OsEntropy,
         Prefix<MemoryBackend>,
         QuorumBackend,

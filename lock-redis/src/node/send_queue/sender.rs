@@ -148,8 +148,11 @@ impl Sender {
                 Ok(answers) => return self.record_group(operations, answers, sent),
                 Err(error) => error,
             },
-            // The server refused the group. Alone, each succeeds or gets its own error.
-            Err(error) if grouped && error.effect() == Effect::None => {
+            // The server refused the group. Alone, each succeeds or gets its own error. A refusal
+            // that ends the connection, such as a replica's, is the error of all.
+            Err(error)
+                if grouped && error.effect() == Effect::None && !self.connection.is_broken() =>
+            {
                 return self.backlog.add_alone(operations);
             }
             Err(error) => error,
