@@ -1,7 +1,7 @@
 //! Reading JSON lines.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead, Read as _};
+use std::io::{BufRead, Read as _};
 use std::sync::Arc;
 
 use super::line::{Event, Header, Line};
@@ -16,9 +16,9 @@ impl History {
     /// Reads a history in the JSON-lines format. Blank lines are skipped.
     ///
     /// # Errors
-    /// [`HistoryError::Syntax`] with line and column if the text is not such a history or its
-    /// events contradict each other; [`HistoryError::Io`] if reading fails, if the history is
-    /// larger than 2 GiB, or if a line is longer than 16 MiB.
+    /// [`HistoryError::Syntax`] with line and column if the text is not such a history, its
+    /// events contradict each other, it is larger than 2 GiB, or a line is longer than 16 MiB;
+    /// [`HistoryError::Io`] if reading fails.
     pub fn read_from(input: impl BufRead) -> Result<Self, HistoryError> {
         Self::read_at_most(input, MAX_MIB)
     }
@@ -30,9 +30,9 @@ impl History {
             line.clear();
             let bytes = input.by_ref().take((MAX_LINE_MIB << 20) + 1).read_line(&mut line)?;
             if bytes as u64 > MAX_LINE_MIB << 20 {
-                return Err(too_large(&format!("line {number}"), MAX_LINE_MIB));
+                return Err(too_large(number, "the line", MAX_LINE_MIB));
             } else if input.limit() == 0 {
-                return Err(too_large("the history", mib));
+                return Err(too_large(number, "the history", mib));
             } else if bytes == 0 {
                 break;
             }
@@ -156,9 +156,8 @@ fn syntax(line: usize, column: usize, message: String) -> HistoryError {
     HistoryError::Syntax { line, column, message }
 }
 
-fn too_large(what: &str, mib: u64) -> HistoryError {
-    let message = format!("{what} is larger than the limit of {mib} MiB");
-    io::Error::new(io::ErrorKind::FileTooLarge, message).into()
+fn too_large(line: usize, what: &str, mib: u64) -> HistoryError {
+    syntax(line, 1, format!("{what} is larger than the limit of {mib} MiB"))
 }
 
 /// The column of a field, from 1.
@@ -175,7 +174,7 @@ mod tests {
     #[test]
     fn input_without_an_end_is_refused_with_the_limit() {
         let error = History::read_from(BufReader::new(repeat(0))).unwrap_err().to_string();
-        assert!(error.contains("line 1 is larger than the limit of 16 MiB"), "{error}");
+        assert_eq!(error, "line 1, column 1: the line is larger than the limit of 16 MiB");
         let error =
             History::read_at_most(BufReader::new(repeat(b'\n')), 1).unwrap_err().to_string();
         assert!(error.contains("the history is larger than the limit of 1 MiB"), "{error}");
