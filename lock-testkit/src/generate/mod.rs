@@ -5,7 +5,7 @@
 //! A [`Program`] is a value that says what each client does, and when. [`programs`] is the proptest
 //! strategy that makes and shrinks programs. [`on_virtual_time`] runs a program on a backend of
 //! this process, always in the same way, and thousands of programs a second. [`in_real_time`] runs
-//! a program on a server. [`hunt`] looks for a seed whose program a backend fails.
+//! a program on a server. [`hunt()`] looks for a seed whose program a backend fails.
 //!
 //! Two profiles find different bugs, and neither replaces the other. [`Profile::Grid`] has two or
 //! three clients, no latency, and operations on, just before and just after the ends of leases.
