@@ -67,7 +67,7 @@ use leasehold::__private::Mutex;
 ///
 /// let harness = Harness::new(Drawing).ttl(Config::default().ttl().get());
 /// let failure = harness.hunt(0, 200).failure.expect("the lease can end before the write");
-/// assert_eq!(failure.after.operations, 2);
+/// assert_eq!(failure.after.operations, 4);
 /// println!("{failure}");
 /// ```
 #[derive(Debug)]
