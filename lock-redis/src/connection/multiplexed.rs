@@ -3,7 +3,7 @@
 use std::{
     io,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
@@ -42,6 +42,8 @@ struct Inner {
     address: ConnectionAddr,
     ended: Ended,
     abandoned: AtomicBool,
+    /// The refusal of a server that is a replica, once it has come.
+    read_only: OnceLock<Error>,
     timeouts: TimeoutStreak,
     scripts: Arc<Scripts>,
     /// Which scripts were sent on this connection as text. The server knows their digests.
@@ -72,6 +74,7 @@ impl Connection {
             address,
             ended,
             abandoned: AtomicBool::new(false),
+            read_only: OnceLock::new(),
             timeouts: TimeoutStreak::default(),
             scripts,
             known: Default::default(),
@@ -214,6 +217,12 @@ impl Connection {
         self.send(&by_text).await.map_err(error::command)
     }
 
+    /// The error of an operation that is not sent, because the connection is broken. The next
+    /// connection to a replica would do no better, so its refusal is the answer.
+    pub(crate) fn why_unsent(&self) -> Error {
+        self.0.read_only.get().cloned().unwrap_or_else(error::unsent)
+    }
+
     /// Runs a command that is no script.
     pub(crate) async fn command(&self, command: &Cmd) -> Result<Value, Error> {
         self.send(command).await.map_err(error::command)
@@ -230,6 +239,9 @@ impl Connection {
         let cut = error.kind() == redis::ErrorKind::Parse;
         let error =
             if cut { io::Error::new(io::ErrorKind::UnexpectedEof, error).into() } else { error };
+        if error::code_of(&error) == Some("READONLY") {
+            self.0.read_only.get_or_init(|| error::command(error.clone()));
+        }
         if self.ends_with(&error, before) {
             self.abandon();
         }

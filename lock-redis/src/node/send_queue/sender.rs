@@ -81,7 +81,8 @@ impl Sender {
         let (now, is_open) = (self.connection.runtime().now(), self.connection.epoch().is_open());
         if self.connection.is_broken() {
             self.backlog.ended(entries.len(), None);
-            return entries.into_iter().for_each(|entry| entry.operation.fail(unsent()));
+            let error = self.connection.why_unsent();
+            return entries.into_iter().for_each(|entry| entry.operation.fail(error.clone()));
         }
         // What only has to come after the earlier operations splits no group.
         entries.sort_by_key(
@@ -148,11 +149,8 @@ impl Sender {
                 Ok(answers) => return self.record_group(operations, answers, sent),
                 Err(error) => error,
             },
-            // The server refused the group. Alone, each succeeds or gets its own error. A refusal
-            // that ends the connection, such as a replica's, is the error of all.
-            Err(error)
-                if grouped && error.effect() == Effect::None && !self.connection.is_broken() =>
-            {
+            // The server refused the group. Alone, each succeeds or gets its own error.
+            Err(error) if grouped && error.effect() == Effect::None => {
                 return self.backlog.add_alone(operations);
             }
             Err(error) => error,
