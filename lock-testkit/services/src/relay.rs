@@ -21,17 +21,20 @@ pub async fn run(
             won = election.campaign() => won?,
             () = stop.cancelled() => return Ok(()),
         };
-        let feed = Arc::clone(&feed);
-        let worker = tokio::spawn(async move {
+        let (feed, stop) = (Arc::clone(&feed), stop.clone());
+        let mut worker = tokio::spawn(async move {
             let mut tick = tokio::time::interval(Duration::from_secs(2));
             for number in feed.next_number().await.. {
-                tick.tick().await;
+                // Only between two writes: one on its way could land in the next leader's term.
+                if stop.run_until_cancelled(tick.tick()).await.is_none() {
+                    break;
+                }
                 feed.publish(number).await;
             }
         });
         tokio::select! {
             _ = leadership.lost() => if !wrong { worker.abort() },
-            () = stop.cancelled() => { worker.abort(); return Ok(()) }
+            stopped = &mut worker => return Ok(stopped?),
         }
     }
 }
