@@ -129,7 +129,7 @@ async fn commits_leave_no_sessions(server: &PostgresServer, url: &str) {
     for _ in 0..3 {
         until("a commit has waited", || async {
             let error = backend.try_acquire(&request).await.unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::Unavailable);
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{error:?}");
             number(&watcher, "SELECT count(*) FROM leasehold.claims").await == 1
         })
         .await;
@@ -145,7 +145,7 @@ async fn commits_that_wait_for_a_missing_standby_grant_nothing_and_leave_no_conn
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "in `./test setups`: it needs PgBouncer"]
+#[ignore = "in `./test pooled_cancel`: it needs PgBouncer"]
 async fn commits_that_wait_for_a_missing_standby_leave_no_sessions_behind_pgbouncer() {
     let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
     commits_leave_no_sessions(&server, &Pooler::in_front_of(&server).url()).await;
