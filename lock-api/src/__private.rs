@@ -1,12 +1,10 @@
-//! What `#[with_lock]` expands to, and what our other packages share: not for use by hand, and free
-//! to change in any release.
+//! What `#[with_lock]` expands to: not for use by hand, and free to change in any release.
 //!
 //! No async function here names a type by its trait, such as `F::Output`: with one, the compiler
 //! can't tell that the future of a locked function is `Send` where it is boxed.
 
 use std::ops::Deref;
 
-pub use crate::mutex::Mutex;
 use crate::{
     Error, IntoLockKey, Lease, Limit, LockBackend, LockKey, LockRequest, Locker, ReentrantScope,
     Result,

@@ -15,7 +15,8 @@
 
 // First, so that its methods come first in the API docs.
 mod locker;
-mod mutex;
+#[doc(hidden)]
+pub mod mutex;
 
 #[cfg(feature = "macros")]
 #[doc(hidden)]

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{__private::Mutex, Effect, Error, ErrorKind, LockKey, Result, Runtime};
+use leasehold::{Effect, Error, ErrorKind, LockKey, Result, Runtime, mutex::Mutex};
 
 use crate::MemoryBackend;
 

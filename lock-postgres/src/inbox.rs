@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{__private::Mutex, LeaseId, Lines, LockKey, Result, RevocationListeners, Runtime};
+use leasehold::{LeaseId, Lines, LockKey, Result, RevocationListeners, Runtime, mutex::Mutex};
 use tokio::sync::{Notify, watch};
 
 /// For how long the server keeps places after a question: `leasehold.patience()`.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use leasehold::{
-    __private::Mutex, Backoff, Effect, Error, ErrorKind, Result, RevocationListener, Timestamp,
+    Backoff, Effect, Error, ErrorKind, Result, RevocationListener, Timestamp, mutex::Mutex,
     observe, timeout_at,
 };
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use leasehold::{__private::Mutex, Connecting, Error, LockKey, Result, Runtime};
+use leasehold::{Connecting, Error, LockKey, Result, Runtime, mutex::Mutex};
 use tokio::{
     sync::{OnceCell, mpsc, oneshot},
     task::unconstrained,

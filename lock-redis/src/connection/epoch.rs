@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{__private::Mutex, Holder, Timestamp};
+use leasehold::{Holder, Timestamp, mutex::Mutex};
 
 use crate::{reply::Listed, scripts::GRACE};
 

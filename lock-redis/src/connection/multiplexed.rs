@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{__private::Mutex, Error, Result, Runtime, Timestamp};
+use leasehold::{Error, Result, Runtime, Timestamp, mutex::Mutex};
 use redis::{Cmd, ConnectionAddr, RedisError, ServerErrorKind, Value, aio::MultiplexedConnection};
 
 use super::{address::Ended, epoch::Epoch};

@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::select_ok};
-use leasehold::{__private::Mutex, Result};
+use leasehold::{Result, mutex::Mutex};
 use redis::{
     AsyncConnectionConfig, ConnectionInfo, RedisResult,
     aio::MultiplexedConnection,

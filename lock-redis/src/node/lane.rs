@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::{Either, select};
-use leasehold::{__private::Mutex, Error, Result, Timestamp, observe, timeout_at};
+use leasehold::{Error, Result, Timestamp, mutex::Mutex, observe, timeout_at};
 use tokio::sync::watch;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold::{__private::Mutex, Error, Timestamp};
+use leasehold::{Error, Timestamp, mutex::Mutex};
 
 use super::connector::Connector;
 

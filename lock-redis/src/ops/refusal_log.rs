@@ -7,7 +7,7 @@ use std::{
 };
 
 use leasehold::{
-    __private::Mutex, Error, ErrorKind, FencingToken, LockKey, Result, Runtime, Timestamp,
+    Error, ErrorKind, FencingToken, LockKey, Result, Runtime, Timestamp, mutex::Mutex,
 };
 
 use crate::reply::AcquireReply;

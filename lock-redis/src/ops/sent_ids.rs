@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{__private::Mutex, AcquireRequest, LeaseId, Runtime, Timestamp};
+use leasehold::{AcquireRequest, LeaseId, Runtime, Timestamp, mutex::Mutex};
 
 use crate::args::ReleaseKind;
 

@@ -10,7 +10,7 @@ use futures::{
     FutureExt as _,
     future::{Either, join_all, select},
 };
-use leasehold::{__private::Mutex, Backoff, ErrorKind, Result, observe};
+use leasehold::{Backoff, ErrorKind, Result, mutex::Mutex, observe};
 use redis::{Msg, PushInfo, Value, aio::MultiplexedConnection};
 use tokio::sync::watch;
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use leasehold::{__private::Mutex, Lines};
+use leasehold::{Lines, mutex::Mutex};
 
 use super::{
     listener::{Listener, Repairs, Subscription},

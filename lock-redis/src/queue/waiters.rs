@@ -8,7 +8,7 @@ use std::{
 };
 
 use foldhash::fast::RandomState;
-use leasehold::{__private::Mutex, LeaseId, Timestamp};
+use leasehold::{LeaseId, Timestamp, mutex::Mutex};
 
 use super::push::Granted;
 

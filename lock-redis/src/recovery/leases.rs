@@ -12,7 +12,7 @@ use std::{
 };
 
 use foldhash::fast::RandomState;
-use leasehold::{__private::Mutex, FencingToken, Grant, LeaseId, Timestamp, Ttl};
+use leasehold::{FencingToken, Grant, LeaseId, Timestamp, Ttl, mutex::Mutex};
 use tokio::sync::watch;
 
 use super::{

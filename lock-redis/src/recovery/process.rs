@@ -10,7 +10,7 @@ use std::{
 };
 
 use leasehold::{
-    __private::Mutex, LeaseId, LockKey, RevocationListener, RevocationListeners, Runtime, Ttl,
+    LeaseId, LockKey, RevocationListener, RevocationListeners, Runtime, Ttl, mutex::Mutex,
 };
 
 use super::{

@@ -10,7 +10,7 @@ use std::{
 };
 
 use leasehold::{
-    __private::Mutex, Effect, Error, Holder, LeaseId, Result, Runtime, Timestamp, timeout_at,
+    Effect, Error, Holder, LeaseId, Result, Runtime, Timestamp, mutex::Mutex, timeout_at,
 };
 use tokio::sync::{self, Notify, watch};
 

@@ -9,7 +9,7 @@ use std::{
 
 use futures::future::join_all;
 use leasehold::{
-    __private::Mutex, Backoff, Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp,
+    Backoff, Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp, mutex::Mutex,
 };
 use redis::ConnectionAddr;
 

@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use leasehold::{__private::Mutex, Effect, Error, Result, Timestamp, timeout_at};
+use leasehold::{Effect, Error, Result, Timestamp, mutex::Mutex, timeout_at};
 use redis::{ConnectionAddr, Value, aio::MultiplexedConnection};
 
 use crate::{

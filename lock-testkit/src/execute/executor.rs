@@ -13,7 +13,7 @@ use std::{
 
 use futures::future::BoxFuture;
 
-use leasehold::__private::Mutex;
+use leasehold::mutex::Mutex;
 
 /// The owner of a task. All tasks of one owner are paused, resumed and dropped together.
 pub(crate) type Owner = u32;

@@ -3,8 +3,8 @@
 use std::{future::Future, time::Duration};
 
 use leasehold::{
-    __private::Mutex, AcquireRequest, ExtendRequest, LeaseId, Limit, LockBackend, LockKey, Mode,
-    Result, Runtime, Timestamp, Ttl, timeout_at,
+    AcquireRequest, ExtendRequest, LeaseId, Limit, LockBackend, LockKey, Mode, Result, Runtime,
+    Timestamp, Ttl, mutex::Mutex, timeout_at,
 };
 
 use super::{

@@ -2,7 +2,7 @@
 
 use crate::{check::linear::Moment, sim::Node};
 
-use leasehold::__private::Mutex;
+use leasehold::mutex::Mutex;
 
 /// An operation of a client on the service.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use leasehold::__private::Mutex;
+use leasehold::mutex::Mutex;
 
 use super::{SimStore, Subject, ledger::Ledger};
 use crate::sim::{Asking, Node};

@@ -4,10 +4,10 @@ use std::{collections::VecDeque, fmt, time::Duration};
 
 use async_trait::async_trait;
 use leasehold::{
-    __private::Mutex, Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities,
-    Connecting, ContentionReason, DowngradeBackend, Effect, Error, ErrorKind, Extension,
-    FencingToken, Grant, HandoverBackend, HealthReport, Held, KeyState, KeySummary, LeaseId,
-    LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Connecting,
+    ContentionReason, DowngradeBackend, Effect, Error, ErrorKind, Extension, FencingToken, Grant,
+    HandoverBackend, HealthReport, Held, KeyState, KeySummary, LeaseId, LockBackend, LockKey,
+    Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend, mutex::Mutex,
 };
 
 /// A backend that takes its answers from a list.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use leasehold::{__private::Mutex, LeaseId, Runtime, Timestamp};
+use leasehold::{LeaseId, Runtime, Timestamp, mutex::Mutex};
 
 use crate::history::{Call, History, HistoryBuilder, OpId, Outcome};
 

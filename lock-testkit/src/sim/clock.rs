@@ -8,7 +8,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use leasehold::{__private::Mutex, Clock, Sleep, Timestamp, VirtualClock};
+use leasehold::{Clock, Sleep, Timestamp, VirtualClock, mutex::Mutex};
 
 /// A machine's view of the true time.
 ///

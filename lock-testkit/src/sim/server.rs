@@ -9,8 +9,8 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{
-    __private::Mutex, Acquire, ContentionReason, Effect, Error, ErrorKind, FencingToken, Held,
-    LeaseId, LockBackend, LockKey, Result, RevocationListener, Runtime, Timestamp, TryAcquire,
+    Acquire, ContentionReason, Effect, Error, ErrorKind, FencingToken, Held, LeaseId, LockBackend,
+    LockKey, Result, RevocationListener, Runtime, Timestamp, TryAcquire, mutex::Mutex,
 };
 use leasehold_memory::MemoryBackend;
 

@@ -8,8 +8,8 @@ use std::{
 
 use futures::channel::oneshot::Sender;
 use leasehold::{
-    __private::Mutex, Clock as _, FencingToken, LeaseId, LockKey, RevocationListeners, Timestamp,
-    VirtualClock,
+    Clock as _, FencingToken, LeaseId, LockKey, RevocationListeners, Timestamp, VirtualClock,
+    mutex::Mutex,
 };
 
 use super::{

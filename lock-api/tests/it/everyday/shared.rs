@@ -4,7 +4,6 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use leasehold::{
-    __private::Mutex,
     Acquire, AcquireRequest, Backoff, BackoffDelays, Capabilities, Capability, Config,
     ConfigBuilder, Contention, ContentionReason, Cursor, Downgrade, DriftAllowance, Effect,
     Election, Error, ErrorKind, Expiring, ExtendRequest, Extension, FencingToken, FirstLost, Grant,
@@ -15,6 +14,7 @@ use leasehold::{
     Semaphore, ServerClock, ShutdownReport, Standing, Timestamp, TryAcquire, Ttl, VirtualClock,
     WaiterInfo,
     fenced::{Admission, Fence, FenceGate, FencedAccess, StaleFence},
+    mutex::Mutex,
     observe::{Metric, MetricKind, MetricUnit, backend::Link},
     runtime::{OsEntropy, SeededEntropy, SystemClock, TokioSpawn},
     wrap::{Prefix, QuorumBackend, Timeout},

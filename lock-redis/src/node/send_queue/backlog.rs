@@ -5,7 +5,7 @@ use std::{collections::VecDeque, mem, task::Waker, time::Duration};
 use super::operation::Operation;
 use crate::config::ScriptPath;
 
-use leasehold::__private::Mutex;
+use leasehold::mutex::Mutex;
 
 /// How many operations one script takes at most, so that it does not block the server for long.
 const GROUP: usize = 64;

@@ -14,10 +14,10 @@ use std::{
 use async_trait::async_trait;
 use futures::FutureExt as _;
 use leasehold::{
-    __private::Mutex, Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities,
-    Capability, Connecting, DowngradeBackend, Extension, HandoverBackend, HealthReport, KeyState,
-    KeySummary, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire,
-    Ttl, VotingBackend,
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
+    DowngradeBackend, Extension, HandoverBackend, HealthReport, KeyState, KeySummary, LeaseId,
+    LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire, Ttl, VotingBackend,
+    mutex::Mutex,
 };
 
 pub use expectations::MockLockBackend as Expectations;

@@ -10,8 +10,8 @@ use std::{
 };
 
 use leasehold::{
-    __private::Mutex, Acquire, AcquireRequest, Capability, ExtendRequest, Extension, KeySummary,
-    Result, RevocationListeners, Revoked, Runtime, Timestamp, TryAcquire,
+    Acquire, AcquireRequest, Capability, ExtendRequest, Extension, KeySummary, Result,
+    RevocationListeners, Revoked, Runtime, Timestamp, TryAcquire, mutex::Mutex,
 };
 
 use super::{bug::Bug, machine::Machine, seat::Seat};

@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use leasehold::{__private::Mutex, Clock as _, Timestamp};
+use leasehold::{Clock as _, Timestamp, mutex::Mutex};
 use tokio::{
     runtime::{Builder, EnterGuard, Handle, Runtime},
     task::JoinHandle,

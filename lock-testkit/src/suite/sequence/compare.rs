@@ -11,9 +11,9 @@ use futures::{
     future::{BoxFuture, join, join_all},
 };
 use leasehold::{
-    __private::Mutex, Acquire, AcquireRequest, FencingToken, Holder, KeyState, KeySummary, LeaseId,
-    LeaseInfo, ListRequest, LockBackend, LockKey, Result as LockResult, RevocationListener,
-    Timestamp, VirtualClock,
+    Acquire, AcquireRequest, FencingToken, Holder, KeyState, KeySummary, LeaseId, LeaseInfo,
+    ListRequest, LockBackend, LockKey, Result as LockResult, RevocationListener, Timestamp,
+    VirtualClock, mutex::Mutex,
 };
 use leasehold_memory::MemoryBackend;
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use leasehold::{__private::Mutex, LeaseId, LockBackend, Result, Timestamp};
+use leasehold::{LeaseId, LockBackend, Result, Timestamp, mutex::Mutex};
 
 use crate::call::{Request, Response, backend_by_call};
 

@@ -15,9 +15,9 @@ use std::{
 };
 
 use leasehold::{
-    __private::Mutex,
     AcquireRequest, Capability, Clock as _, Grant, Holder, LeaseId, Limit, LockBackend, LockKey,
     Mode, Result, Timestamp, Ttl, VirtualClock,
+    mutex::Mutex,
     runtime::{OsEntropy, SystemClock},
 };
 

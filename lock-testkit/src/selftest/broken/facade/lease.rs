@@ -7,7 +7,7 @@ use std::{
 };
 
 use leasehold::{
-    __private::Mutex, AcquireRequest, Error, FencingToken, LeaseId, LockKey, Release, Timestamp,
+    AcquireRequest, Error, FencingToken, LeaseId, LockKey, Release, Timestamp, mutex::Mutex,
 };
 
 use super::{FacadeBug, Holder};
