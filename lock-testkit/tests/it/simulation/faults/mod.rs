@@ -161,8 +161,21 @@ fn the_phases_are_what_was_said_before_or_after_the_ttl() {
 fn a_storm_pauses_clients_that_have_just_been_granted() {
     let storm = Storm { pause: 1_000, ..Storm::default() };
     let run = Sim::new(1).clients(1).storm(storm).run(async |node| {
-        let _guard = node.locker().acquire("job").await;
+        let _guard = node.locker().try_acquire("job").await;
     });
     let words: Vec<_> = run.faults.iter().map(|fault| &*fault.words).collect();
     assert_eq!(words, ["pause client 1 after its grant"]);
+}
+
+#[test]
+fn a_waiter_whose_grant_runs_out_in_a_pause_asks_again_and_a_storm_pauses_it_again() {
+    let storm = Storm { pause: 1_000, ..Storm::default() };
+    let run = Sim::new(1).clients(1).storm(storm).run(async |node| {
+        assert!(node.locker().acquire("job").await.unwrap().is_valid());
+    });
+    assert_eq!(run.findings, [], "{}", run.trace);
+    let grants = run.trace.to_string().matches("client 1 is granted token").count();
+    let outlasts_the_lease: Vec<_> =
+        run.faults.iter().map(|pause| pause.to_ns - pause.from_ns >= 1_000_000_000).collect();
+    assert_eq!((grants, outlasts_the_lease), (4, vec![true, true, true, false]), "{}", run.trace);
 }
