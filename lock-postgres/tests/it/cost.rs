@@ -9,14 +9,13 @@ use leasehold_test_servers::PostgresServer;
 use tokio_postgres::Client;
 
 use crate::support::{
-    BUSY, Database, LONG, RUNTIME, Relay, connect, granted, number, patient, request, run, session,
-    until,
+    BUSY, Database, LONG, RUNTIME, connect, granted, number, patient, request, run, session, until,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_is_one_round_trip_and_simultaneous_calls_share_theirs() {
-    let relay = Relay::to(&Database::new().name).await;
-    let backend = connect(&relay.url).await;
+    let relay = Database::new().relay();
+    let backend = connect(relay.url()).await;
     let (began, before) = (RUNTIME.now(), relay.round_trips());
     let sweeps = || usize::try_from(RUNTIME.now().since(began).as_secs() / 5 + 1).unwrap();
     for n in 0..20 {
@@ -66,9 +65,9 @@ async fn no_row_is_left_twenty_seconds_after_the_last_use_and_tokens_still_grow(
 async fn one_connection_keeps_ten_thousand_leases_alive() {
     const TTL: Duration = Duration::from_secs(20);
     let _alone = BUSY.lock().await;
-    let relay = Relay::to(&Database::new().name).await;
+    let relay = Database::new().relay();
     let config = Config::builder().ttl(TTL).op_timeout(TTL / 4).keep_alive(true).build().unwrap();
-    let locker = Locker::with_config(connect(&relay.url).await, config);
+    let locker = Locker::with_config(connect(relay.url()).await, config);
     let mut guards = Vec::new();
     for hundred in 0..100 {
         let some = join_all((0..100).map(|n| locker.acquire(format!("{hundred}:{n}")))).await;

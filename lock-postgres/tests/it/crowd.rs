@@ -14,8 +14,8 @@ use leasehold::{Acquire, LockBackend as _, Locker, Timestamp};
 use crate::{
     faults::shifted_clock,
     support::{
-        BUSY, Database, LONG, RUNTIME, Relay, connect, granted, number, request, run, session,
-        soon, until, until_waiters,
+        BUSY, Database, LONG, RUNTIME, connect, granted, number, request, run, session, soon,
+        until, until_waiters,
     },
 };
 
@@ -26,8 +26,8 @@ async fn six_thousand_tasks_are_served_in_any_mode_with_five_operations_each() {
     let _alone = BUSY.lock().await;
     // How many may hold a key. With 100, every tenth task is a writer among readers.
     for (keys, limit) in [(200, 1), (200, 3), (30, 100)] {
-        let relay = Relay::to(&Database::new().name).await;
-        let locker = Locker::new(connect(&relay.url).await);
+        let relay = Database::new().relay();
+        let locker = Locker::new(connect(relay.url()).await);
         let kept = locker.lock("kept").ttl(Duration::from_secs(10)).keep_alive();
         let (kept, began) = (kept.acquire().await.unwrap(), RUNTIME.now());
         let in_use: Arc<[_]> = (0..keys).map(|_| AtomicU32::new(0)).collect();
@@ -57,8 +57,8 @@ async fn six_thousand_tasks_are_served_in_any_mode_with_five_operations_each() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_hundred_waiters_of_a_key_keep_their_places_by_the_polls_of_one() {
     let database = Database::new();
-    let (other, relay) = (connect(database.url()).await, Relay::to(&database.name).await);
-    let (locker, held) = (Locker::new(connect(&relay.url).await), request("a", LONG * 2));
+    let (other, relay) = (connect(database.url()).await, database.relay());
+    let (locker, held) = (Locker::new(connect(relay.url()).await), request("a", LONG * 2));
     granted(&other, &held).await;
     let readers = (0..200).map(|_| tokio::spawn(locker.read("a").wait(LONG * 2).acquire()));
     let readers: Vec<_> = readers.collect();
@@ -80,8 +80,8 @@ async fn two_hundred_waiters_of_a_key_keep_their_places_by_the_polls_of_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_places_of_a_process_that_died_are_hidden_passed_and_swept() {
     let database = Database::new();
-    let (backend, relay) = (connect(database.url()).await, Relay::to(&database.name).await);
-    let (dying, held) = (connect(&relay.url).await, [request("a", LONG), request("b", LONG)]);
+    let (backend, relay) = (connect(database.url()).await, database.relay());
+    let (dying, held) = (connect(relay.url()).await, [request("a", LONG), request("b", LONG)]);
     for held in &held {
         granted(&backend, held).await;
         for _ in 0..50 {

@@ -8,11 +8,11 @@ use leasehold::{
     TryAcquire,
 };
 use leasehold_postgres::PostgresBackend;
-use leasehold_test_servers::{PostgresServer, postgres::Pooler};
+use leasehold_test_servers::{Log, PostgresServer, postgres::Pooler};
 
 use crate::support::{
-    Database, LONG, Log, Relay, connect, granted, number, patient, request, run, session, soon,
-    until, until_waiters,
+    Database, LONG, connect, granted, number, patient, request, run, session, soon, until,
+    until_waiters,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -98,9 +98,9 @@ async fn a_first_connection_that_takes_longer_than_a_call_may_does_not_fail_it()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_answer_has_an_unknown_effect_and_the_call_can_be_repeated() {
     let database = Database::new();
-    let (direct, relay) = (connect(database.url()).await, Relay::to(&database.name).await);
-    let (backend, request) = (connect(&relay.url).await, request("a", LONG));
-    relay.lose_an_answer();
+    let (direct, relay) = (connect(database.url()).await, database.relay());
+    let (backend, request) = (connect(relay.url()).await, request("a", LONG));
+    relay.cut_an_answer();
     let error = backend.try_acquire(&request).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
     assert_eq!((error.operation(), error.key()), (Some("acquire"), Some(request.key())));
@@ -145,7 +145,7 @@ async fn commits_that_wait_for_a_missing_standby_grant_nothing_and_leave_no_conn
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "in `./test pooled_cancel`: it needs PgBouncer"]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
 async fn commits_that_wait_for_a_missing_standby_leave_no_sessions_behind_pgbouncer() {
     let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
     commits_leave_no_sessions(&server, &Pooler::in_front_of(&server).url()).await;

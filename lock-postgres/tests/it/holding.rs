@@ -8,8 +8,8 @@ use leasehold::{
 };
 
 use crate::support::{
-    Database, LONG, RUNTIME, Relay, connect, granted, number, patient, request, run, session, soon,
-    until, until_waiters,
+    Database, LONG, RUNTIME, connect, granted, number, patient, request, run, session, soon, until,
+    until_waiters,
 };
 
 #[tokio::test]
@@ -34,10 +34,10 @@ async fn keys_and_labels_are_data_whatever_they_look_like() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_whose_process_died_costs_the_next_about_three_seconds() {
     let database = Database::new();
-    let (backend, relay) = (connect(database.url()).await, Relay::to(&database.name).await);
+    let (backend, relay) = (connect(database.url()).await, database.relay());
     let (held, dead, next) = (request("a", LONG), request("a", LONG), request("a", LONG));
     granted(&backend, &held).await;
-    let dying = connect(&relay.url).await;
+    let dying = connect(relay.url()).await;
     tokio::spawn(async move { dying.acquire(&dead, Timestamp::MAX).await });
     until_waiters(&backend, held.key(), 1).await;
     drop(relay);

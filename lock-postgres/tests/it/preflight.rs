@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use leasehold::{ErrorKind, Runtime};
 use leasehold_postgres::{BACKEND_SQL, PostgresConfig, Severity};
-use leasehold_test_servers::{PostgresServer, postgres::Pooler};
+use leasehold_test_servers::{Log, PostgresServer, postgres::Pooler};
 
 use crate::support::{
-    Database, Log, connect, granted, new_user, number, patient, request, run, session,
+    Database, connect, granted, new_user, number, patient, request, run, session,
 };
 
 /// The preflight refuses with these words, and so does connecting.

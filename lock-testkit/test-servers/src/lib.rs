@@ -6,6 +6,8 @@
 )]
 
 pub mod cluster;
+#[cfg(feature = "log")]
+mod log;
 pub mod postgres;
 mod relay;
 pub mod resp;
@@ -13,6 +15,8 @@ pub mod resp;
 pub mod secured;
 pub mod server;
 
+#[cfg(feature = "log")]
+pub use log::Log;
 pub use postgres::PostgresServer;
 pub use relay::Relay;
 pub use server::{RedisServer, free_port, until};

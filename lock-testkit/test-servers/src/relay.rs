@@ -1,4 +1,4 @@
-//! A proxy in front of a Redis server, on which connections can be slow, fall silent or break.
+//! A proxy in front of a server, on which connections can be slow, fall silent or break.
 
 use std::{
     io::{Read as _, Write as _},
@@ -13,13 +13,17 @@ use std::{
     time::Duration,
 };
 
-use crate::RedisServer;
+use crate::{PostgresServer, RedisServer};
+
+/// Makes the name of each socket unique.
+static NUMBER: AtomicUsize = AtomicUsize::new(1);
 
 /// Connect a client to [`url`](Self::url) to put faults between it and the server. Other clients
 /// are not affected. Dropping the relay closes its connections.
 #[derive(Debug)]
 pub struct Relay {
     socket: PathBuf,
+    url: String,
     shared: Arc<Shared>,
 }
 
@@ -28,7 +32,10 @@ struct Shared {
     connections: Mutex<Vec<Arc<Connection>>>,
     /// How many answers are still to be cut.
     cuts: AtomicUsize,
+    accepted: AtomicUsize,
+    round_trips: AtomicUsize,
     subscriptions: AtomicUsize,
+    operations: AtomicUsize,
     delay: Mutex<Duration>,
     partitioned: AtomicBool,
     dropped: AtomicBool,
@@ -40,17 +47,32 @@ struct Connection {
     server: UnixStream,
     silent: AtomicBool,
     subscribed: AtomicBool,
+    /// Whether the client has sent something since the last answer.
+    asked: AtomicBool,
 }
 
 impl Relay {
     /// Starts a relay to this server. It goes on working after the server was restarted.
     pub fn to(server: &RedisServer) -> Self {
-        static NUMBER: AtomicUsize = AtomicUsize::new(0);
         let target = server.socket();
         let socket = target.with_file_name(format!("r{}", NUMBER.fetch_add(1, SeqCst)));
+        let url = format!("redis+unix://{}", socket.display());
+        Self::start(socket, url, target)
+    }
+
+    /// As [`to`](Self::to), for the superuser and this database of a PostgreSQL.
+    pub fn to_postgres(server: &PostgresServer, database: &str) -> Self {
+        let port = NUMBER.fetch_add(1, SeqCst);
+        let socket = server.socket(port);
+        let folder = socket.parent().unwrap().display();
+        let url = format!("postgres://postgres@/{database}?host={folder}&port={port}");
+        Self::start(socket, url, server.socket(server.port().into()))
+    }
+
+    fn start(socket: PathBuf, url: String, target: PathBuf) -> Self {
         let listener = UnixListener::bind(&socket).unwrap();
         let shared = Arc::<Shared>::default();
-        let relay = Self { socket, shared: Arc::clone(&shared) };
+        let relay = Self { socket, url, shared: Arc::clone(&shared) };
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 if shared.dropped.load(SeqCst) {
@@ -67,7 +89,7 @@ impl Relay {
 
     /// The url for clients.
     pub fn url(&self) -> String {
-        format!("redis+unix://{}", self.socket.display())
+        self.url.clone()
     }
 
     /// From now on, each request and each answer takes this much longer.
@@ -102,6 +124,21 @@ impl Relay {
         self.shared.cuts.load(SeqCst)
     }
 
+    /// How many connections were ever made.
+    pub fn connections(&self) -> usize {
+        self.shared.accepted.load(SeqCst)
+    }
+
+    /// How often an answer has followed a request.
+    pub fn round_trips(&self) -> usize {
+        self.shared.round_trips.load(SeqCst)
+    }
+
+    /// How many operations were sent to a PostgreSQL, in all batches.
+    pub fn operations(&self) -> usize {
+        self.shared.operations.load(SeqCst)
+    }
+
     /// How many channels were ever subscribed to.
     pub fn subscriptions(&self) -> usize {
         self.shared.subscriptions.load(SeqCst)
@@ -133,8 +170,9 @@ impl Connection {
 
 impl Shared {
     fn serve(self: &Arc<Self>, client: UnixStream, server: UnixStream) {
-        let (silent, subscribed) = Default::default();
-        let connection = Arc::new(Connection { client, server, silent, subscribed });
+        self.accepted.fetch_add(1, SeqCst);
+        let (silent, subscribed, asked) = Default::default();
+        let connection = Arc::new(Connection { client, server, silent, subscribed, asked });
         self.connections.lock().unwrap().push(Arc::clone(&connection));
         for answers in [false, true] {
             let (shared, connection) = (Arc::clone(self), Arc::clone(&connection));
@@ -148,14 +186,21 @@ impl Shared {
 
     /// Forwards the answers or the requests of a connection, until it ends or an answer is cut.
     fn forward(&self, connection: &Connection, answers: bool) {
-        let Connection { client, server, silent, subscribed } = connection;
+        let Connection { client, server, silent, subscribed, asked } = connection;
         let (mut from, mut to) = if answers { (server, client) } else { (client, server) };
         let mut buffer = [0; 16_384];
         while let Ok(length @ 1..) = from.read(&mut buffer) {
             let bytes = &buffer[..length];
-            if !answers && bytes.windows(9).any(|word| word == b"SUBSCRIBE") {
-                subscribed.store(true, SeqCst);
-                self.subscriptions.fetch_add(1, SeqCst);
+            if answers {
+                self.round_trips.fetch_add(asked.swap(false, SeqCst).into(), SeqCst);
+            } else {
+                asked.store(true, SeqCst);
+                let text = String::from_utf8_lossy(bytes);
+                self.operations.fetch_add(text.matches("\"op\":").count(), SeqCst);
+                if text.contains("SUBSCRIBE") {
+                    subscribed.store(true, SeqCst);
+                    self.subscriptions.fetch_add(1, SeqCst);
+                }
             }
             let delay = *self.delay.lock().unwrap();
             #[expect(clippy::disallowed_methods, reason = "a real connection takes real time")]

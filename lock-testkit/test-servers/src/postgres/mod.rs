@@ -97,6 +97,11 @@ impl PostgresServer {
         self.port
     }
 
+    /// The Unix socket that a server in this folder has for a port.
+    pub(crate) fn socket(&self, port: usize) -> PathBuf {
+        self.folder.join(&format!(".s.PGSQL.{port}"))
+    }
+
     /// Runs SQL in `psql`, and returns its rows with `|` between the columns; an error is a panic.
     pub fn sql(&self, sql: &str) -> String {
         self.try_sql(sql).unwrap_or_else(|error| panic!("{sql}: {error}"))

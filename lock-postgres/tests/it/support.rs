@@ -1,9 +1,6 @@
 //! What the tests share.
 
-mod relay;
-
 use std::{
-    cell::RefCell,
     sync::{
         LazyLock,
         atomic::{AtomicU32, Ordering},
@@ -15,10 +12,8 @@ use leasehold::{
     AcquireRequest, Grant, LockBackend, LockKey, Runtime, TryAcquire, Ttl, timeout_at,
 };
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
-use leasehold_test_servers::PostgresServer;
-pub(crate) use relay::Relay;
+use leasehold_test_servers::{PostgresServer, Relay};
 use tokio_postgres::{Client, NoTls};
-use tracing_subscriber::{Layer, layer::Context, prelude::*};
 
 /// Longer than anything takes on a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
@@ -52,6 +47,10 @@ impl Database {
 
     pub(crate) fn url(&self) -> String {
         self.url_as("postgres")
+    }
+
+    pub(crate) fn relay(&self) -> Relay {
+        Relay::to_postgres(PostgresServer::shared(), &self.name)
     }
 
     pub(crate) fn url_as(&self, user: &str) -> String {
@@ -119,31 +118,4 @@ pub(crate) async fn until_waiters(backend: &PostgresBackend, key: &LockKey, coun
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     let outcome = timeout_at(RUNTIME.clock(), RUNTIME.now() + LONG, Box::pin(future)).await;
     outcome.unwrap_or_else(|| panic!("{what}: not within {LONG:?}"))
-}
-
-thread_local! {
-    static LINES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
-}
-
-/// What is logged on this thread. The subscriber is global: `tracing` remembers whether an event is
-/// wanted by asking the thread that comes to it first.
-pub(crate) struct Log;
-
-impl Log {
-    pub(crate) fn start() -> Self {
-        let _set_before =
-            tracing::subscriber::set_global_default(tracing_subscriber::registry().with(Self));
-        Self
-    }
-
-    pub(crate) fn count(&self, words: &str) -> usize {
-        LINES.with_borrow(|lines| lines.iter().filter(|line| line.contains(words)).count())
-    }
-}
-
-impl<S: tracing::Subscriber> Layer<S> for Log {
-    fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        let line = format!("{event:?}");
-        let _thread_has_ended = LINES.try_with(|lines| lines.borrow_mut().push(line));
-    }
 }
