@@ -1,6 +1,6 @@
 //! One connection. It has no task of its own, so dropping it closes its socket.
 
-use std::{net::SocketAddr, pin::pin, time::Duration};
+use std::{pin::pin, time::Duration};
 
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -8,15 +8,12 @@ use futures::{
 };
 use leasehold::{Result, Runtime, timeout_at};
 use serde::de::DeserializeOwned;
-use tokio::{
-    io::{self, DuplexStream},
-    net::TcpStream,
-};
-use tokio_postgres::{
-    AsyncMessage, CancelToken, Client, Config, config::Host, tls::MakeTlsConnect, types::Type,
-};
+use tokio_postgres::{AsyncMessage, Client, Config, types::Type};
 
-use super::tls::{Connector, Encryption};
+use super::{
+    cancel::Peer,
+    tls::{Connector, Encryption},
+};
 use crate::{
     error::{failed, is_about_standby, not_replicated, unexpected},
     protocol::{RUN, Reply},
@@ -28,12 +25,14 @@ type Socket = BoxStream<'static, Result<AsyncMessage, tokio_postgres::Error>>;
 /// How often a statement is cancelled until it ends. A cancellation that comes early is ignored.
 const CANCEL_EVERY: Duration = Duration::from_millis(500);
 
+/// How long a cancellation may stay open. It outlasts most stalls of a server, since closing it
+/// can harm a pooler.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(600);
+
 pub(crate) struct Link {
     client: Client,
     socket: Socket,
-    tls: Connector,
-    /// The server's name and address, unless it is a Unix socket.
-    peer: Option<(String, SocketAddr)>,
+    peer: Option<Peer>,
     pub(crate) encryption: Encryption,
 }
 
@@ -42,13 +41,7 @@ impl Link {
     pub(super) async fn open(config: &Config, tls: Connector) -> Result<Self> {
         let (client, mut connection) = config.connect(tls.clone()).await.map_err(failed)?;
         let socket = stream::poll_fn(move |context| connection.poll_message(context)).boxed();
-        let peer = match (config.get_hosts(), config.get_hostaddrs(), config.get_ports()) {
-            ([Host::Tcp(name)], [address], [port]) => {
-                Some((name.clone(), (*address, *port).into()))
-            }
-            _ => None,
-        };
-        Ok(Self { client, socket, tls, peer, encryption: Encryption::None })
+        Ok(Self { client, socket, peer: Peer::of(config, tls), encryption: Encryption::None })
     }
 
     /// Asks for one JSON text in one round trip. The statement has no name, so a pooler can pass it
@@ -71,32 +64,25 @@ impl Link {
         if reply.answers.len() == ops.len() { Ok(reply) } else { Err(unexpected(&reply.answers)) }
     }
 
-    /// Cancels a statement that got no answer, and closes the connection when that has ended, or
-    /// after `timeout`. A commit that waits for a synchronous standby would keep its locks and its
-    /// session, and a pooler passes no cancellation on for a client that has gone.
+    /// Cancels a statement that got no answer until it has ended, or for `timeout`, and only then
+    /// closes the connection. A commit that waits for a synchronous standby would keep its locks
+    /// and its session, and a pooler passes no cancellation on for a client that has gone.
     pub(crate) async fn abandon(self, runtime: Runtime, timeout: Duration) {
-        let Self { client, mut socket, tls, peer, .. } = self;
-        let statement = client.cancel_token();
+        let Self { client, mut socket, peer: Some(mut peer), .. } = self else { return };
+        let (statement, clock) = (client.cancel_token(), runtime.clock());
         // Without its client, the connection ends after the last answer.
         drop(client);
-        let ending = Box::pin(async {
-            let cancel = async {
-                loop {
-                    match &peer {
-                        Some(peer) => drop(cancel_and_wait(&statement, peer, tls.clone()).await),
-                        None => drop(statement.cancel_query(tls.clone()).await),
-                    }
-                    runtime.sleep(CANCEL_EVERY).await;
-                }
-            };
-            let ended = async { while let Some(Ok(_notice)) = socket.next().await {} };
-            tokio::select! {
-                biased;
-                () = cancel => {}
-                () = ended => {}
+        let deadline = runtime.now() + timeout;
+        loop {
+            // Not beside the wait below: the end of the statement must not interrupt this.
+            let cancelling = Box::pin(peer.cancel(&statement));
+            timeout_at(clock, runtime.now() + CANCEL_TIMEOUT, cancelling).await;
+            let ending = async { while let Some(Ok(_notice)) = socket.next().await {} };
+            let ended = timeout_at(clock, runtime.now() + CANCEL_EVERY, ending).await;
+            if ended.is_some() || runtime.now() >= deadline {
+                return;
             }
-        });
-        timeout_at(runtime.clock(), runtime.now() + timeout, ending).await;
+        }
     }
 
     /// Runs statements that have no parameters.
@@ -119,29 +105,6 @@ impl Link {
         drop(client);
         let _ended = socket.next().now_or_never();
     }
-}
-
-/// Sends a cancellation, and leaves it to the server to close that connection. The driver would
-/// close it at once, and PgBouncer then drops the request.
-async fn cancel_and_wait(
-    statement: &CancelToken,
-    (name, address): &(String, SocketAddr),
-    mut tls: Connector,
-) -> io::Result<()> {
-    let tls = MakeTlsConnect::<DuplexStream>::make_tls_connect(&mut tls, name);
-    let tls = tls.map_err(io::Error::other)?;
-    let (mut from_server, mut to_server) = TcpStream::connect(address).await?.into_split();
-    let (drivers, own) = io::duplex(4096);
-    let (mut from_driver, mut to_driver) = io::split(own);
-    let _nothing_is_answered = tokio::join!(
-        statement.cancel_query_raw(drivers, tls),
-        io::copy(&mut from_driver, &mut to_server),
-        async {
-            let _closed = io::copy(&mut from_server, &mut to_driver).await;
-            io::AsyncWriteExt::shutdown(&mut to_driver).await
-        },
-    );
-    Ok(())
 }
 
 async fn driven<T>(

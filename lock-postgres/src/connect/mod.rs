@@ -1,6 +1,7 @@
 //! The connections of a backend: one for all calls, and one for messages if it listens.
 
 mod backlog;
+mod cancel;
 mod dialer;
 mod link;
 mod listener;

@@ -8,7 +8,7 @@ use leasehold::{
     TryAcquire,
 };
 use leasehold_postgres::PostgresBackend;
-use leasehold_test_servers::{Log, PostgresServer, postgres::Pooler};
+use leasehold_test_servers::{Log, PostgresServer, postgres::Pooler, secured::Identity};
 
 use crate::support::{
     Database, LONG, connect, granted, number, patient, request, run, session, soon, until,
@@ -149,6 +149,39 @@ async fn commits_that_wait_for_a_missing_standby_grant_nothing_and_leave_no_conn
 async fn commits_that_wait_for_a_missing_standby_leave_no_sessions_behind_pgbouncer() {
     let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
     commits_leave_no_sessions(&server, &Pooler::in_front_of(&server).url()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in `./test setups`: it needs PgBouncer"]
+async fn a_cancellation_stays_open_for_pgbouncer_after_its_statement_has_ended() {
+    let (server, identity) = (PostgresServer::start(), Identity::self_signed(2100));
+    let tls = format!(
+        "client_tls_sslmode = allow\nclient_tls_cert_file = {}\nclient_tls_key_file = {}",
+        server.write("pooler.crt", &identity.certificate).display(),
+        server.write("pooler.key", &identity.key).display(),
+    );
+    let (pooler, blocker) = (Pooler::with(&server, &tls), session(&server.url()).await);
+    // The pool keeps this connection to the server.
+    connect(pooler.url()).await;
+    let mut urls = vec![pooler.socket_url(), format!("{}?sslmode=disable", pooler.url())];
+    urls.extend(cfg!(feature = "tls").then(|| format!("{}?sslmode=no-verify", pooler.url())));
+    // The server reads a cancellation a second after `lock_timeout` has ended the statement.
+    server.sql("ALTER SYSTEM SET pre_auth_delay = 2");
+    server.sql("SELECT pg_reload_conf()");
+    for url in urls {
+        let config = patient(&url).response_timeout(Duration::from_millis(500));
+        let backend = config.connect_lazy().unwrap();
+        until_it_answers(&backend).await;
+        blocker.batch_execute("BEGIN; LOCK leasehold.claims").await.unwrap();
+        backend.try_acquire(&request("a", LONG)).await.unwrap_err();
+        // This takes as long as the cancellation.
+        session(&server.url()).await;
+        blocker.batch_execute("COMMIT").await.unwrap();
+        let log = pooler.log();
+        let closed_early = |line: &str| line.contains("nouser") && line.contains("unexpected eof");
+        assert!(!log.lines().any(closed_early), "{url}: {log}");
+        until_it_answers(&backend).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
