@@ -26,7 +26,10 @@ const REMEDIES: [(&str, &str); 8] = [
     ),
     ("not valid for name", "use that name, or `sslmode=verify-ca` with `sslrootcert=FILE`"),
     ("valid client certificate", "add `sslcert=FILE&sslkey=FILE` to the url"),
-    ("password missing", "put it into the url, or add `passfile=FILE`"),
+    (
+        "password missing",
+        "put it into the url, or add `passfile=FILE`; the command also reads PGPASSWORD",
+    ),
 ];
 
 const ENCRYPT: &str = if cfg!(feature = "tls") {

@@ -94,6 +94,7 @@ impl Libpq {
                     _ => value,
                 };
                 url.options.insert((*option).to_owned(), value.to_owned());
+                url.variables.push(name);
             }
         }
         url.password = url.password.take().or(self.password.clone().map(String::into_bytes));

@@ -239,6 +239,14 @@ impl PostgresConfig {
     fn dialer(&self, field: &'static str, url: &str) -> Result<Dialer> {
         let mut url = Url::split(field, setting::trim(url))?;
         self.libpq.fill(&mut url, self.root_certificate.is_some());
+        let variables = url.variables.join(", ");
+        self.dialer_for(url).map_err(|error| match &*variables {
+            "" => error,
+            names => error.with_context(format_args!("with {names} from the environment")),
+        })
+    }
+
+    fn dialer_for(&self, mut url: Url<'_>) -> Result<Dialer> {
         let (servers, passfile) = (url.servers()?, url.passfile()?);
         let (certificate, key) = (self.client_certificate.clone(), self.client_key.clone());
         let tls = url.tls(self.root_certificate.clone(), certificate, key)?;

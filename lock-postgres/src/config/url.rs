@@ -14,11 +14,14 @@ pub(super) struct Url<'a> {
     /// Also host, port, user and database, but not the password.
     pub(super) options: BTreeMap<String, String>,
     pub(super) password: Option<Vec<u8>>,
+    /// The variables of libpq that have added an option.
+    pub(super) variables: Vec<&'static str>,
 }
 
 impl<'a> Url<'a> {
     pub(super) fn split(field: &'static str, text: &'a str) -> Result<Self> {
-        let mut url = Self { field, text, options: BTreeMap::new(), password: None };
+        let mut url =
+            Self { field, text, options: BTreeMap::new(), password: None, variables: Vec::new() };
         let Some(rest) = text.strip_prefix("postgres://").or(text.strip_prefix("postgresql://"))
         else {
             return Err(url.refuse("a url such as `postgres://USER:PASSWORD@HOST:5432/DATABASE`"));

@@ -92,3 +92,15 @@ fn a_variable_that_is_not_used_is_named_and_moves_no_lock() {
     let unused = with_variables("postgres://127.0.0.1", &readable).unused_variables();
     assert!(unused.concat().contains("chmod 600"), "{unused:?}");
 }
+
+#[test]
+fn the_refusal_of_a_bad_value_names_its_variable() {
+    for name in ["PGSSLMODE", "PGPORT", "PGSSLROOTCERT", "PGCHANNELBINDING"] {
+        let config = with_variables("postgres://", &[("PGHOST", "127.0.0.1"), (name, "nonsense")]);
+        let error = config.validate().unwrap_err().to_string();
+        assert!(
+            error.starts_with(&format!("with PGHOST, {name} from the environment: ")),
+            "{error}"
+        );
+    }
+}
