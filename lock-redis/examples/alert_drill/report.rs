@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// How many lines the log of an ordinary day may have, over all instances.
+/// How many lines the log of an ordinary day may have, over all instances. The beginning and the end
+/// of each leader's term have a line besides.
 const FEW: usize = 9;
 
 /// From these texts on, a line differs from lock to lock.
@@ -43,8 +44,17 @@ impl Report {
         let known = |alert: &str| must.contains(&alert) || may.contains(&alert);
         let others = self.fired.iter().filter(|alert| !known(alert));
         wrong.extend(others.map(|alert| format!("{alert} fired")));
-        if must.is_empty() && self.said("log: ").count() > FEW {
-            wrong.push(format!("more than {FEW} lines in the log"));
+        if must.is_empty() {
+            let (of_terms, others): (Vec<_>, Vec<_>) =
+                self.said("log: ").partition(|(_, line)| line.contains(" term="));
+            if others.len() > FEW {
+                wrong.push(format!("more than {FEW} lines in the log"));
+            }
+            // One term began before the event.
+            let terms = 1 + self.said("client: leads").count();
+            if of_terms.len() > 2 * terms {
+                wrong.push(format!("{} lines in the log for {terms} terms", of_terms.len()));
+            }
         }
         println!("{}", if wrong.is_empty() { "as it should be" } else { "WRONG:" });
         for wrong in &wrong {

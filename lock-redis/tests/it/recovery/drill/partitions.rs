@@ -103,7 +103,9 @@ fn grants_nothing(running: &RedisBackend, start: impl Fn() -> Option<RedisBacken
 fn sentinels_partition(near_replicas: usize) {
     let zones = Zones::start(near_replicas);
     let running = zones.near_process();
-    assert!(is_granted(&running, "before"));
+    // Without a locker no holder would be notified, and the far side would wait for the margin.
+    let near = Locker::new(running.clone());
+    let _before = block_on(near.acquire("before")).unwrap();
     zones.split();
     let far = Locker::new(block_on(at(zones.sentinels.url_of(1..3)).connect()).unwrap());
     let guard = block_on(far.lock("job").wait(SECOND * 10).keep_alive()).unwrap();
