@@ -166,12 +166,14 @@ impl AcquireRequest {
 
     /// The first key, in order; the only one of most requests.
     #[must_use]
+    #[inline]
     pub fn key(&self) -> &LockKey {
         &self.keys[0]
     }
 
     /// All keys, in order, each once; never empty.
     #[must_use]
+    #[inline]
     pub fn keys(&self) -> &[LockKey] {
         &self.keys
     }

@@ -128,7 +128,7 @@ impl Config {
     pub fn expiring_before(&self, ttl: Ttl) -> Duration {
         let valid = self.drift.rest_of(ttl);
         let set = self.expiring_before.filter(|before| *before < valid);
-        set.unwrap_or_else(|| (valid / 2).min(ttl.get() / 4))
+        set.unwrap_or_else(|| (valid / 2).min(Duration::from_nanos(ttl.as_micros() * 250)))
     }
 
     /// After this long a lease is not renewed any more.

@@ -5,9 +5,11 @@ use std::{
         OnceLock,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
+    task::{Context, Poll},
     time::Duration,
 };
 
+use futures::task::AtomicWaker;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -33,6 +35,8 @@ pub(crate) struct Record {
     lost: OnceLock<CancellationToken>,
     /// As `lost`, but one token for all leases of the set that this one belongs to.
     any_lost: OnceLock<CancellationToken>,
+    /// Whether a shutdown has found this lease, and the task that waits for the grant.
+    closing: (AtomicBool, AtomicWaker),
     holding: Holding,
     downgraded: AtomicBool,
     /// The backend permits that the lease has.
@@ -64,6 +68,7 @@ impl Record {
             changed: Notify::new(),
             lost: OnceLock::new(),
             any_lost: OnceLock::new(),
+            closing: Default::default(),
             holding: Holding::default(),
             downgraded: AtomicBool::new(false),
             lost_on: OnceLock::new(),
@@ -152,6 +157,23 @@ impl Record {
             lost.cancel();
         }
         lost
+    }
+
+    /// Ends the wait for the grant, since the locker is being shut down.
+    pub(crate) fn close(&self) {
+        self.closing.0.store(true, Ordering::Release);
+        self.closing.1.wake();
+    }
+
+    /// Ready once [`close`](Self::close) was called. Only one task may wait for that.
+    pub(crate) fn poll_closed(&self, context: &Context<'_>) -> Poll<()> {
+        self.closing.1.register(context.waker());
+        if self.closing.0.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Forgets the task that has waited for the grant.
+    pub(crate) fn end_wait(&self) {
+        self.closing.1.take();
     }
 
     /// Notified whenever something about the life has changed.

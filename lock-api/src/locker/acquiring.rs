@@ -7,6 +7,7 @@ use tracing::Instrument as _;
 use super::{
     Guard,
     contention::{add_key_at_fault, quarantine_error},
+    core::Core,
     options::wait_for_server,
     pending::{Decision, PendingAcquisition},
     request::CheckedRequest,
@@ -25,15 +26,16 @@ enum IfHeld {
 }
 
 impl<B: LockBackend + ?Sized> CheckedRequest<B> {
-    pub(super) async fn acquire(self) -> Result<Guard<B>> {
-        let (core, waits) = (Arc::clone(&self.core), self.waits());
-        let decision = self.ask_backend(IfHeld::FindKey).await?;
-        decision.map_err(|conflict| conflict.into_error(&core, waits))
+    pub(super) fn acquire(self) -> impl Future<Output = Result<Guard<B>>> {
+        let waits = self.waits();
+        self.ask_backend(IfHeld::FindKey, move |decision, core| {
+            decision.map_err(|conflict| conflict.into_error(core, waits))
+        })
     }
 
-    pub(super) async fn try_acquire(mut self) -> Result<Option<Guard<B>>> {
+    pub(super) fn try_acquire(mut self) -> impl Future<Output = Result<Option<Guard<B>>>> {
         self.deadline = self.started; // does not wait
-        Ok(self.ask_backend(IfHeld::ReturnAtOnce).await?.ok())
+        self.ask_backend(IfHeld::ReturnAtOnce, |decision, _| Ok(decision.ok()))
     }
 
     /// Whether the request waits for a key that is held. Otherwise it is tried once.
@@ -42,7 +44,12 @@ impl<B: LockBackend + ?Sized> CheckedRequest<B> {
     }
 
     /// Asks the backend for the lease, and reports the acquisition in metrics and traces.
-    async fn ask_backend(self, if_held: IfHeld) -> Result<Decision<Guard<B>>> {
+    /// `answer` makes the caller's result: a future around this one would copy it, and it is large.
+    async fn ask_backend<T>(
+        self,
+        if_held: IfHeld,
+        answer: impl FnOnce(Decision<Guard<B>>, &Core<B>) -> Result<T>,
+    ) -> Result<T> {
         let waits = self.waits();
         let Self { core, record, started, deadline, backoff, resumes } = self;
         let (keys, name_in_metrics) = (record.keys(), record.name_in_metrics());
@@ -85,6 +92,6 @@ impl<B: LockBackend + ?Sized> CheckedRequest<B> {
             }
             Err(error) => report.end(now(), &Outcome::Failed(error)),
         }
-        Ok(decision?.map(|(guard, _arrived)| guard))
+        answer(decision?.map(|(guard, _arrived)| guard), &core)
     }
 }

@@ -2,15 +2,13 @@
 //! released in the background.
 
 use std::{
+    future::poll_fn,
     pin::{Pin, pin},
     sync::Arc,
+    task::Poll,
 };
 
-use futures::{
-    FutureExt as _,
-    future::{Either, select},
-};
-use tokio_util::sync::CancellationToken;
+use futures::FutureExt as _;
 
 use super::{Guard, contention::Conflict, core::Core, handover};
 use crate::{
@@ -106,7 +104,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         });
         let timeout = deadline.since(self.started) + core.config().op_timeout_for(request.ttl());
         let answer = pin!(core.within(timeout, "acquire", acquiring));
-        receive(core, request.key(), &mut self.needs_release, answer).await
+        receive(&self.record, &mut self.needs_release, answer).await
     }
 
     pub(super) async fn try_once(&mut self) -> Result<Decision<TimedGuard<B>>> {
@@ -157,7 +155,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         // of them may free the key.
         let trying = pin!(core.reaper.send_after_releases(core.runtime(), request.keys(), trying));
         let answer = pin!(core.within(timeout, "acquire", trying));
-        receive(core, request.key(), &mut self.needs_release, answer).await
+        receive(&self.record, &mut self.needs_release, answer).await
     }
 
     fn decide(&mut self, answer: TryAcquire) -> Result<Decision<TimedGuard<B>>> {
@@ -175,7 +173,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
     ) -> Result<Decision<TimedGuard<B>>> {
         let (core, policy) = (self.core, backoff.copied().unwrap_or_default());
         let resuming = pin!(handover::resume(core, request, deadline, policy));
-        let grant = receive(core, request.to().key(), &mut self.needs_release, resuming).await?;
+        let grant = receive(&self.record, &mut self.needs_release, resuming).await?;
         self.decide(TryAcquire::Granted(grant))
     }
 
@@ -192,7 +190,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         let runtime = self.core.runtime();
         let end = runtime.now() + Backoff::default().delay(earlier, runtime.entropy());
         let pausing = pin!(runtime.sleep_until(end.min(deadline)).map(Ok));
-        unless_closing(&self.core.closing, pausing).await.map_err(|it| it.with_key(self.key()))
+        unless_closing(&self.record, pausing).await.map_err(|it| it.with_key(self.key()))
     }
 
     fn key(&self) -> &LockKey {
@@ -232,6 +230,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
 
 impl<B: LockBackend + ?Sized> Drop for PendingAcquisition<'_, B> {
     fn drop(&mut self) {
+        self.record.end_wait();
         let has_guard = self.record.token().is_some();
         if has_guard {
             return;
@@ -247,30 +246,29 @@ impl<B: LockBackend + ?Sized> Drop for PendingAcquisition<'_, B> {
     }
 }
 
-/// Waits for the answer to a request for `key`, and notes whether the request may hold it.
-async fn receive<B: LockBackend + ?Sized, T>(
-    core: &Core<B>,
-    key: &LockKey,
+/// Waits for the answer to the request for a lease, and notes whether the request may hold it.
+async fn receive<T>(
+    record: &Record,
     needs_release: &mut bool,
     answer: Pin<&mut (impl Future<Output = Result<T>> + Send)>,
 ) -> Result<T> {
     *needs_release = true;
-    unless_closing(&core.closing, answer).await.map_err(|error| {
+    unless_closing(record, answer).await.map_err(|error| {
         *needs_release = error.effect() == Effect::Unknown;
-        error.with_key_if_missing(key)
+        error.with_key_if_missing(record.request().key())
     })
 }
 
 /// Waits for the answer, or until the locker is shut down.
-async fn unless_closing<T>(
-    closing: &CancellationToken,
-    answer: Pin<&mut impl Future<Output = Result<T>>>,
-) -> Result<T> {
+fn unless_closing<T>(
+    record: &Record,
+    mut answer: Pin<&mut impl Future<Output = Result<T>>>,
+) -> impl Future<Output = Result<T>> {
     // The shutdown is polled first, so that a closed locker receives no grant.
-    match select(pin!(closing.cancelled()), answer).await {
-        Either::Left(((), _)) => Err(closed(Effect::Unknown)),
-        Either::Right((answer, _)) => answer,
-    }
+    poll_fn(move |context| match record.poll_closed(context) {
+        Poll::Ready(()) => Poll::Ready(Err(closed(Effect::Unknown))),
+        Poll::Pending => answer.as_mut().poll(context),
+    })
 }
 
 pub(super) fn closed(effect: Effect) -> Error {

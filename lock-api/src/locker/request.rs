@@ -226,7 +226,7 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         let Self { core, target, options, .. } = self;
         let (config, target) = (core.config(), target?);
         let deadline = started + options.effective_wait(config);
-        let ttl = config.checked_ttl(options.effective_ttl(config))?;
+        let ttl = options.ttl.map_or(Ok(config.ttl()), |ttl| config.checked_ttl(ttl))?;
         let keep_alive = options.renewals(config, ttl);
         let holder = match &options.label {
             Some(label) => config.holder().clone().with_label(label)?,

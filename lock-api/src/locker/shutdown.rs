@@ -50,6 +50,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         let core = &self.core;
         core.start();
         core.closing.cancel();
+        core.keeper.leases().iter().for_each(|lease| lease.close());
         let deadline = core.runtime().now() + timeout;
         let before = core.reaper.unconfirmed();
         let notice = deadline.before(core.config().op_timeout().min(timeout) / 2);

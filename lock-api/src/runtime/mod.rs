@@ -163,6 +163,7 @@ impl Runtime {
 
     /// The present instant.
     #[must_use]
+    #[inline]
     pub fn now(&self) -> Timestamp {
         self.clock.now()
     }

@@ -102,7 +102,7 @@ pub(super) struct BackgroundClock(Arc<Readings>);
 #[derive(Debug)]
 struct Readings {
     /// The boot-time clock at the origin, where there is one.
-    boot_origin: Option<Duration>,
+    boot_origin: Option<Timestamp>,
     origin: Instant,
     thread: Arc<Background>,
 }
@@ -120,9 +120,12 @@ impl Clock for BackgroundClock {
             return Timestamp::MAX;
         }
         // The boot-time clock is the monotonic one plus the suspended time, in one reading.
-        let since_boot = boot_time().zip(self.0.boot_origin);
-        let elapsed = since_boot.map(|(now, origin)| now.saturating_sub(origin));
-        Timestamp::ORIGIN + elapsed.unwrap_or_else(|| self.0.origin.elapsed())
+        match boot_time().zip(self.0.boot_origin) {
+            Some((now, origin)) => {
+                Timestamp::from_nanos(now.as_nanos().saturating_sub(origin.as_nanos()))
+            }
+            None => Timestamp::ORIGIN + self.0.origin.elapsed(),
+        }
     }
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
@@ -160,7 +163,7 @@ pub fn wall_clock() -> Duration {
 /// has run ahead of the monotonic one. It only grows.
 #[derive(Debug)]
 struct Suspension {
-    boot_at_first: Option<Duration>,
+    boot_at_first: Option<Timestamp>,
     ahead_at_first: Duration,
     total_ns: AtomicU64,
 }
@@ -190,13 +193,13 @@ impl Suspension {
     /// what takes the time here.
     fn total(
         &self,
-        boot: Option<Duration>,
+        boot: Option<Timestamp>,
         elapsed: Duration,
         ahead: impl FnOnce() -> Duration,
     ) -> Duration {
         let known = Duration::from_nanos(self.total_ns.load(Ordering::Relaxed));
         match boot.zip(self.boot_at_first) {
-            Some((boot, first)) if boot.saturating_sub(first) > elapsed + known + Self::NOISE => {
+            Some((boot, first)) if boot.since(first) > elapsed + known + Self::NOISE => {
                 self.measured(ahead())
             }
             Some(_) | None => known,
@@ -215,14 +218,16 @@ impl Suspension {
 
 /// The clock that goes on while the machine is suspended, where there is one.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-fn boot_time() -> Option<Duration> {
+fn boot_time() -> Option<Timestamp> {
     use rustix::time::{ClockId, clock_gettime};
 
-    Duration::try_from(clock_gettime(ClockId::Boottime)).ok()
+    let time = clock_gettime(ClockId::Boottime);
+    let (seconds, nanos) = (u64::try_from(time.tv_sec).ok()?, u64::try_from(time.tv_nsec).ok()?);
+    Some(Timestamp::from_nanos(seconds * 1_000_000_000 + nanos))
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
-const fn boot_time() -> Option<Duration> {
+const fn boot_time() -> Option<Timestamp> {
     None
 }
 
@@ -261,7 +266,7 @@ mod tests {
     /// The boot-time clock showed 100 s, and was 5 s ahead because of earlier suspensions.
     fn first() -> Suspension {
         Suspension {
-            boot_at_first: Some(SECOND * 100),
+            boot_at_first: Some(Timestamp::ORIGIN + SECOND * 100),
             ahead_at_first: SECOND * 5,
             total_ns: AtomicU64::new(0),
         }
@@ -269,22 +274,26 @@ mod tests {
 
     #[test]
     fn what_tokios_clock_accounts_for_is_no_suspension_and_is_not_measured() {
-        let total = first().total(Some(SECOND * 103), SECOND * 3, || unreachable!("measured"));
+        let total = first()
+            .total(Some(Timestamp::ORIGIN + SECOND * 103), SECOND * 3, || unreachable!("measured"));
         assert_eq!(total, Duration::ZERO);
     }
 
     #[test]
     fn a_suspension_is_seen_at_the_first_look_and_stays_counted() {
         let suspension = first();
-        let total = suspension.total(Some(SECOND * 113), SECOND * 3, || SECOND * 15);
+        let total =
+            suspension.total(Some(Timestamp::ORIGIN + SECOND * 113), SECOND * 3, || SECOND * 15);
         assert_eq!(total, SECOND * 10);
-        let total = suspension.total(Some(SECOND * 114), SECOND * 4, || unreachable!("measured"));
+        let total = suspension
+            .total(Some(Timestamp::ORIGIN + SECOND * 114), SECOND * 4, || unreachable!("measured"));
         assert_eq!(total, SECOND * 10);
     }
 
     #[test]
     fn time_that_passes_while_tokios_clock_is_paused_is_no_suspension() {
-        let total = first().total(Some(SECOND * 113), Duration::ZERO, || SECOND * 5);
+        let total =
+            first().total(Some(Timestamp::ORIGIN + SECOND * 113), Duration::ZERO, || SECOND * 5);
         assert_eq!(total, Duration::ZERO);
     }
 }

@@ -44,20 +44,29 @@ impl DriftAllowance {
     /// What is subtracted from this ttl.
     #[must_use]
     pub fn of(self, ttl: Ttl) -> Duration {
+        Duration::from_nanos(self.share_of(ttl)).saturating_add(self.fixed)
+    }
+
+    /// The part that grows with the ttl, in ns.
+    fn share_of(self, ttl: Ttl) -> u64 {
         // This can't overflow: half of the longest ttl, 30 days, is far below the limit of 64 bits.
-        let share = ttl.as_micros().saturating_mul(u64::from(self.rate_ppm)) / 1_000;
-        Duration::from_nanos(share).saturating_add(self.fixed)
+        ttl.as_micros() * u64::from(self.rate_ppm) / 1_000
+    }
+
+    fn nanos_left_of(self, ttl: Ttl) -> u64 {
+        let fixed = u64::try_from(self.fixed.as_nanos()).unwrap_or(u64::MAX);
+        (ttl.as_micros() * 1_000 - self.share_of(ttl)).saturating_sub(fixed)
     }
 
     /// What is left of this ttl: how long a holder can rely on its lease.
     pub(crate) fn rest_of(self, ttl: Ttl) -> Duration {
-        ttl.get().saturating_sub(self.of(ttl))
+        Duration::from_nanos(self.nanos_left_of(ttl))
     }
 
     /// Until when a lease granted or extended at or after `since` is certainly live.
     #[must_use]
     pub fn valid_until(self, since: Timestamp, ttl: Ttl) -> Timestamp {
-        since + self.rest_of(ttl)
+        Timestamp::from_nanos(since.as_nanos().saturating_add(self.nanos_left_of(ttl)))
     }
 }
 

@@ -131,7 +131,10 @@ impl Holder {
     /// Appends what [`encode`](Self::encode) returns.
     pub fn encode_to(&self, text: &mut String) {
         // Built without `format!`, which is slower: every acquisition on a server sends this line.
-        text.extend([self.label().unwrap_or(""), "\t", self.host().unwrap_or(""), "\t"]);
+        for part in [self.label(), self.host()] {
+            text.push_str(part.unwrap_or(""));
+            text.push('\t');
+        }
         if let Some(pid) = self.pid() {
             text.push_str(itoa::Buffer::new().format(pid));
         }

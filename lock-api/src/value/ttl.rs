@@ -52,9 +52,7 @@ impl Ttl {
         if ttl > Self::MAX.0 {
             return Err(Error::invalid(field, format_args!("{ttl:?}"), "at most 30 days"));
         }
-        let micros = ttl.as_nanos().div_ceil(1_000);
-        let micros = u64::try_from(micros).unwrap_or(u64::MAX);
-        Ok(Self(Duration::from_micros(micros)))
+        Ok(Self(Duration::new(ttl.as_secs(), ttl.subsec_nanos().next_multiple_of(1_000))))
     }
 
     /// The ttl nearest to `ttl` within the bounds.
@@ -71,7 +69,7 @@ impl Ttl {
     /// The duration in microseconds.
     #[must_use]
     pub fn as_micros(self) -> u64 {
-        u64::try_from(self.0.as_micros()).unwrap_or(u64::MAX)
+        self.0.as_secs() * 1_000_000 + u64::from(self.0.subsec_micros())
     }
 }
 
