@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::{AcquireRequest, FencingToken, LeaseId, Mode, ResumeRequest, Timestamp};
+use leasehold::{AcquireRequest, FencingToken, LeaseId, LockKey, Mode, ResumeRequest, Timestamp};
 
 use crate::{key::Keyspace, scripts::MAX_FAST_TTL};
 
@@ -66,9 +66,7 @@ impl AcquireArgs {
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = &str> {
-        let others = &self.text[self.ends[0] + 1..self.ends[1]];
-        let others = (!others.is_empty()).then(|| others.lines());
-        std::iter::once(self.record()).chain(others.into_iter().flatten())
+        self.text[..self.ends[1]].split_terminator('\n')
     }
 
     pub(crate) fn claim(&self) -> &str {
@@ -99,17 +97,33 @@ pub(crate) enum ReleaseKind {
 }
 
 /// The release of one key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ReleaseArgs {
-    pub(crate) record: String,
+    pub(crate) key: LockKey,
     pub(crate) id: LeaseId,
     pub(crate) kind: ReleaseKind,
-    /// If nothing needs to be remembered of the lease.
-    pub(crate) deletes: Option<AsGranted>,
+    pub(crate) record: Record,
+}
+
+/// What a release knows of the key's record.
+#[derive(Clone, Debug)]
+pub(crate) enum Record {
+    Named(Arc<str>),
+    /// Nothing needs to be remembered of the lease, so the record is deleted.
+    AsGranted(AsGranted),
+}
+
+impl Record {
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Self::Named(name) => name,
+            Self::AsGranted(lease) => lease.args.record(),
+        }
+    }
 }
 
 /// A lease whose token is the server's time of its grant, and that has not changed since.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct AsGranted {
     pub(crate) args: Arc<AcquireArgs>,
     pub(crate) token: FencingToken,
@@ -190,10 +204,10 @@ fn push_time(text: &mut String, time: u64) {
 /// Appends the id in hexadecimal digits. Every operation does this, so it must be faster than
 /// formatting each byte.
 fn push_id(text: &mut String, id: LeaseId) {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
     let mut digits = [0; 32];
     for (two, byte) in digits.chunks_exact_mut(2).zip(id.expose_bytes()) {
-        two.copy_from_slice(&[byte >> 4, byte & 15].map(|digit| DIGITS[usize::from(digit)]));
+        two.copy_from_slice(&[digit(byte >> 4), digit(byte & 15)]);
     }
     text.push_str(str::from_utf8(&digits).unwrap_or_default());
 }

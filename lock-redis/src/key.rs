@@ -18,6 +18,16 @@ const RESERVED: &AsciiSet = &CONTROLS
     .add(b'{')
     .add(b'}');
 
+/// Whether a byte is one of those that most keys consist of. None of them is reserved.
+static USUAL: [bool; 256] = {
+    let (mut usual, mut byte) = ([false; 256], 0_u8);
+    while byte.is_ascii() {
+        usual[byte as usize] = matches!(byte, b'-'..=b':' | b'A'..=b'Z' | b'_' | b'a'..=b'z');
+        byte += 1;
+    }
+    usual
+};
+
 /// The longest prefix, in bytes.
 const MAX_PREFIX: usize = 128;
 
@@ -161,7 +171,7 @@ impl Keyspace {
         }
         text.push_str(&self.prefix);
         text.push_str(":{");
-        if key.bytes().all(|byte| matches!(byte, b'-'..=b':' | b'A'..=b'Z' | b'_' | b'a'..=b'z')) {
+        if key.bytes().all(|byte| USUAL[usize::from(byte)]) {
             text.push_str(key);
         } else {
             text.extend(utf8_percent_encode(key, RESERVED));

@@ -45,14 +45,14 @@ impl Node {
     ) -> Result<Called<T>> {
         self.ensure_watched();
         let (lane, connector) = (&self.lanes[lane], &self.connector);
-        let (runtime, timeout) = (connector.runtime(), connector.response_timeout());
+        let runtime = connector.runtime();
         let now = runtime.now();
         let (is_waiter, mut until) = match resend {
             Resend::Until(until) => (false, until),
             Resend::AsWaiterUntil(until) if until > now => (true, until),
             // A waiter tries once even after its deadline.
             Resend::UntilTimeout | Resend::Never | Resend::AsWaiterUntil(_) => {
-                (false, now + timeout)
+                (false, now + connector.response_timeout())
             }
         };
         let (mut repeated, mut written) = (false, now);
@@ -81,7 +81,7 @@ impl Node {
                 }
                 Err(error) => {
                     if resend == Resend::UntilTimeout && !repeated {
-                        until = written + timeout;
+                        until = written + connector.response_timeout();
                     }
                     let now = runtime.now();
                     if resend == Resend::Never || now >= until {

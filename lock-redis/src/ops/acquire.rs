@@ -89,7 +89,6 @@ impl Core {
         ticket: Option<&Ticket>,
         class: Class,
     ) -> Result<Answered> {
-        let (id, ttl) = (args.request.id(), args.request.ttl());
         // The first round may find that the server has restarted, and the second that its
         // quarantine has just ended. Only a server that restarts each time needs more than three.
         for _ in 0..3 {
@@ -119,18 +118,21 @@ impl Core {
                     self.refusal_log.check_token(token, now);
                     let grant = Grant { token, ttl, since: sent };
                     if !link.roll_call().may_return(&epoch, &grant) {
+                        let id = args.request.id();
                         link.in_background(|it| async move {
                             it.roll_call().before_return(&it, id, &grant).await
                         })
                         .await?;
                     }
                 }
-                AcquireReply::Waiting { .. } if link.roll_call().lists_waiter(sent, ttl) => {}
                 AcquireReply::Waiting { .. } => {
-                    link.in_background(|it| async move {
-                        it.roll_call().list_waiter(&it, sent, ttl).await;
-                    })
-                    .await;
+                    let ttl = args.request.ttl();
+                    if !link.roll_call().lists_waiter(sent, ttl) {
+                        link.in_background(|it| async move {
+                            it.roll_call().list_waiter(&it, sent, ttl).await;
+                        })
+                        .await;
+                    }
                 }
                 AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine => {
                     if link
@@ -147,7 +149,7 @@ impl Core {
                 }
                 AcquireReply::Held { .. } => {}
             }
-            return Ok(Answered { sent, epoch: Arc::clone(&epoch), acquired: reply });
+            return Ok(Answered { sent, epoch, acquired: reply });
         }
         let message = "the server has restarted each time it is asked";
         Err(Error::new(ErrorKind::Unavailable, Effect::None, message))

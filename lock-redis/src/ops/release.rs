@@ -1,14 +1,14 @@
 //! One release. It runs in its caller's future, whose first poll adds it to the connection's queue:
 //! no later operation of this process overtakes it.
 
-use std::{pin::pin, sync::Arc};
+use std::pin::pin;
 
 use futures::future::{BoxFuture, join};
 use leasehold::{Effect, LeaseId, LockKey, Release, Result};
 
 use super::core::Core;
 use crate::{
-    args::{ReleaseArgs, ReleaseKind},
+    args::{Record, ReleaseArgs, ReleaseKind},
     node::{Called, Resend},
     recovery::Releasing,
     reply::Freed,
@@ -25,15 +25,17 @@ impl Core {
         if kind == ReleaseKind::Abandon {
             self.process.abandoned(id);
         }
-        let record = self.keyspace.record(key);
-        let Releasing { empties_note, deletes } = self.process.releasing(id, &record);
-        let deletes = deletes.filter(|_| kind == ReleaseKind::Plain);
-        let args = &Arc::new(ReleaseArgs { record, id, kind, deletes });
-        let releasing = pin!(self.nodes.call(key, &args.record, resend, |link| async move {
-            link.queue().release(Arc::clone(args)).await
+        let Releasing { empties_note, deletes } = self.process.releasing(id, key);
+        let record = match deletes.filter(|_| kind == ReleaseKind::Plain) {
+            Some(lease) => Record::AsGranted(lease),
+            None => Record::Named(self.keyspace.record(key).into()),
+        };
+        let args = &ReleaseArgs { key: key.clone(), id, kind, record };
+        let releasing = pin!(self.nodes.call(key, args.record.name(), resend, |link| async move {
+            link.queue().release(args.clone()).await
         }));
         let released = if empties_note {
-            join(releasing, self.update_note(&args.record)).await.0
+            join(releasing, self.update_note(args.record.name())).await.0
         } else {
             releasing.await
         };

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::{FencingToken, Limit, Mode, Timestamp};
+use leasehold::{FencingToken, Limit, LockKey, Mode, Timestamp};
 
 use super::note::Claim;
 use crate::args::{AcquireArgs, AsGranted, mode};
@@ -63,15 +63,18 @@ impl OwnLease {
         self.is_live(at, now) && (self.cover.sent || now.since(self.since) >= SHORT_HOLD)
     }
 
-    /// The names of its records.
-    pub(super) fn records(&self) -> impl Iterator<Item = &str> {
-        let all = self.args.records().enumerate();
-        all.filter(|(place, _)| self.keys & (1 << place) != 0).map(|(_, record)| record)
+    pub(super) fn keys(&self) -> impl Iterator<Item = &LockKey> {
+        self.own(self.args.request.keys().iter())
     }
 
-    /// The bit of this record in `keys`; zero for another record.
-    pub(super) fn bit(&self, record: &str) -> u64 {
-        self.args.records().position(|it| it == record).map_or(0, |place| 1 << place)
+    /// Of what there is for each key in `args`, that which is for its keys.
+    fn own<T>(&self, each: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+        each.enumerate().filter(|(place, _)| self.keys & (1 << place) != 0).map(|(_, it)| it)
+    }
+
+    /// The bit of this key in `keys`; zero for another key.
+    pub(super) fn bit(&self, key: &LockKey) -> u64 {
+        self.args.request.keys().iter().position(|it| it == key).map_or(0, |place| 1 << place)
     }
 
     /// The end of its minimum hold, if that is still to come.
@@ -81,7 +84,7 @@ impl OwnLease {
 
     /// What to restate on each of its keys, so that it lasts until `until`.
     pub(super) fn claims(&self, now: Timestamp, until: Timestamp) -> impl Iterator<Item = Claim> {
-        self.records().map(move |key| Claim {
+        self.own(self.args.records()).map(move |key| Claim {
             key: key.to_owned(),
             holder: self.args.claim().to_owned(),
             token: self.token.get(),

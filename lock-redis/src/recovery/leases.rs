@@ -12,7 +12,7 @@ use std::{
 };
 
 use foldhash::fast::RandomState;
-use leasehold::{FencingToken, Grant, LeaseId, Timestamp, Ttl, mutex::Mutex};
+use leasehold::{FencingToken, Grant, LeaseId, LockKey, Timestamp, Ttl, mutex::Mutex};
 use tokio::sync::watch;
 
 use super::{
@@ -268,15 +268,15 @@ impl Leases {
     }
 
     /// Called before the release of one key is sent.
-    pub(super) fn releasing(&self, id: LeaseId, record: &str, now: Timestamp) -> Releasing {
+    pub(super) fn releasing(&self, id: LeaseId, key: &LockKey, now: Timestamp) -> Releasing {
         let mut table = self.change();
         let Some(mut lease) = table.remove(id) else {
             // An earlier release had no answer, and may have deleted the record.
-            let open = table.releases.open.get(&id).filter(|open| open.lease.bit(record) != 0);
+            let open = table.releases.open.get(&id).filter(|open| open.lease.bit(key) != 0);
             let deletes = open.and_then(|open| open.lease.as_granted());
             return Releasing { empties_note: false, deletes };
         };
-        let (at, is_noted, bit) = (lease.node, lease.cover.sent, lease.bit(record) & lease.keys);
+        let (at, is_noted, bit) = (lease.node, lease.cover.sent, lease.bit(key) & lease.keys);
         if lease.keys != bit {
             table.held.insert(id, OwnLease { keys: lease.keys & !bit, ..lease.clone() });
         }
@@ -296,10 +296,10 @@ impl Leases {
     pub(super) fn released(
         &self,
         id: LeaseId,
-        record: &str,
+        key: &LockKey,
         now: impl FnOnce() -> Timestamp,
     ) -> Ending {
-        self.table().releases.end(id, record, now)
+        self.table().releases.end(id, key, now)
     }
 
     /// Ends a lease that no caller has received, with its minimum hold.

@@ -83,17 +83,17 @@ impl Process {
     }
 
     /// Called before a holder's release is sent.
-    pub(crate) fn releasing(&self, id: LeaseId, record: &str) -> Releasing {
+    pub(crate) fn releasing(&self, id: LeaseId, key: &LockKey) -> Releasing {
         match self.keeps_list {
-            true => self.leases.releasing(id, record, self.runtime.now()),
+            true => self.leases.releasing(id, key, self.runtime.now()),
             false => Releasing::default(),
         }
     }
 
     /// Called when that release is answered.
-    pub(crate) fn released(&self, id: LeaseId, record: &str) -> Ending {
+    pub(crate) fn released(&self, id: LeaseId, key: &LockKey) -> Ending {
         match self.keeps_list {
-            true => self.leases.released(id, record, || self.runtime.now()),
+            true => self.leases.released(id, key, || self.runtime.now()),
             false => Ending::default(),
         }
     }

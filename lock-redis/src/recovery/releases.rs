@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use foldhash::fast::RandomState;
-use leasehold::{LeaseId, Timestamp};
+use leasehold::{LeaseId, LockKey, Timestamp};
 
 use super::held::OwnLease;
 use crate::args::AsGranted;
@@ -60,11 +60,11 @@ impl Releases {
     pub(super) fn end(
         &mut self,
         id: LeaseId,
-        record: &str,
+        key: &LockKey,
         now: impl FnOnce() -> Timestamp,
     ) -> Ending {
         let Some(mut open) = self.open.remove(&id) else { return Ending::default() };
-        let bit = open.lease.bit(record) & open.unanswered;
+        let bit = open.lease.bit(key) & open.unanswered;
         let ending =
             Ending { was_restated: open.restated && bit != 0, was_missed: open.lease.was_missed };
         open.unanswered &= !bit;
@@ -101,10 +101,10 @@ impl Releases {
             if count == MOST {
                 break;
             }
-            *keep = lease.until > now && !lease.records().all(|key| covered.contains(key));
+            *keep = lease.until > now && !lease.keys().all(|key| covered.contains(key));
             count += usize::from(*keep);
             if *keep && lease.is_exclusive() {
-                covered.extend(lease.records());
+                covered.extend(lease.keys());
             }
         }
         let mut kept = kept.into_iter();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::future::join_all;
+use futures::future::{Either, join_all};
 use leasehold::{Error, LockKey, Result};
 use redis::ConnectionAddr;
 
@@ -61,16 +61,16 @@ impl Nodes {
     }
 
     /// Like [`Node::call`], on the server that has the key. The key's record has the name `record`.
-    pub(crate) async fn call<T: Send, F: Future<Output = Result<T>> + Send>(
+    pub(crate) fn call<T: Send, F: Future<Output = Result<T>> + Send>(
         &self,
         key: &LockKey,
         record: &str,
         resend: Resend,
         send: impl Fn(Link) -> F + Send + Sync,
-    ) -> Result<Called<T>> {
+    ) -> impl Future<Output = Result<Called<T>>> {
         match self {
-            Self::One(node) => node.call(node.lane_of(key), resend, send).await,
-            Self::Cluster(cluster) => Box::pin(cluster.call(slot(record), key, resend, send)).await,
+            Self::One(node) => Either::Left(node.call(node.lane_of(key), resend, send)),
+            Self::Cluster(it) => Either::Right(Box::pin(it.call(slot(record), key, resend, send))),
         }
     }
 

@@ -5,7 +5,7 @@ use redis::Value;
 
 use super::operation::Operation;
 use crate::{
-    args::{micros, push_number},
+    args::{Record, micros, push_number},
     connection::Connection,
     error::unexpected_reply,
     reply,
@@ -28,10 +28,10 @@ pub(super) async fn send(
     for operation in operations {
         match operation {
             Operation::Release(release, _) => {
-                keys.push(release.record.as_str());
-                match &release.deletes {
-                    Some(lease) => lease.push_record(&mut text, head),
-                    None => release.push_id(&mut text),
+                keys.push(release.record.name());
+                match &release.record {
+                    Record::AsGranted(lease) => lease.push_record(&mut text, head),
+                    Record::Named(_) => release.push_id(&mut text),
                 }
             }
             Operation::Acquire(acquiring, _) => {

@@ -70,7 +70,7 @@ impl SendQueue {
     }
 
     /// Adds a release, which is sent in any case.
-    pub(crate) fn release(&self, args: Arc<ReleaseArgs>) -> impl Future<Output = Result<Released>> {
+    pub(crate) fn release(&self, args: ReleaseArgs) -> impl Future<Output = Result<Released>> {
         let grouped = args.kind == ReleaseKind::Plain;
         self.add(Class::Holder, grouped, |caller| Operation::Release(args, caller))
     }

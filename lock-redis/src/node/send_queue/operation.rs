@@ -8,7 +8,7 @@ use redis::Value;
 
 use super::super::state::ServerState;
 use crate::{
-    args::{AcquireArgs, ReleaseArgs, ReleaseKind, Ticket, micros, mode},
+    args::{AcquireArgs, Record, ReleaseArgs, ReleaseKind, Ticket, micros, mode},
     connection::{Connection, Epoch},
     recovery::Ending,
     reply::{self, AcquireReply, Freed},
@@ -19,7 +19,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) enum Operation {
     Acquire(Acquiring, Sender<Result<Option<Decided>>>),
-    Release(Arc<ReleaseArgs>, Sender<Result<Released>>),
+    Release(ReleaseArgs, Sender<Result<Released>>),
     Script(Script, Sender<Result<Value>>),
 }
 
@@ -103,11 +103,13 @@ impl Acquiring {
 async fn send_release(release: &ReleaseArgs, connection: &Connection) -> Result<Value> {
     let (epoch, mut id, mut end) = (connection.epoch(), String::new(), String::new());
     release.push_id(&mut id);
-    release.deletes.iter().for_each(|lease| lease.push_end(&mut end));
+    if let Record::AsGranted(lease) = &release.record {
+        lease.push_end(&mut end);
+    }
     let mark_and_quarantine = [epoch.mark(), " ", &epoch.quarantine_arg()].concat();
     let args = [id.as_bytes(), mark_and_quarantine.as_bytes(), end.as_bytes()];
     let args = if end.is_empty() { &args[..2] } else { &args };
-    connection.run(Op::Release, &[&release.record], args).await
+    connection.run(Op::Release, &[release.record.name()], args).await
 }
 
 impl Operation {
@@ -149,7 +151,7 @@ impl Operation {
                 }
                 let released = reply::released(answer).map(|freed| Released {
                     freed,
-                    ending: process.released(release.id, &release.record),
+                    ending: process.released(release.id, &release.key),
                 });
                 drop(caller.send(released));
             }

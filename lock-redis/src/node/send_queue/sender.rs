@@ -23,6 +23,7 @@ use super::{
     operation::Operation,
 };
 use crate::{
+    args::Record,
     connection::Connection,
     error::{is_no_answer, unsent},
     scripts::Op,
@@ -122,7 +123,7 @@ impl Sender {
         // Records that stay after their release would make a script in bulk cost more, not less.
         let leaves_nothing = |operation: &Operation| match operation {
             Operation::Acquire(it, _) => self.server.roll_call.may_delete(&it.args.request, sent),
-            Operation::Release(it, _) => it.deletes.is_some(),
+            Operation::Release(it, _) => matches!(it.record, Record::AsGranted(_)),
             Operation::Script(..) => false,
         };
         let in_bulk = self.allows_bulk
