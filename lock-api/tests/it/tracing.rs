@@ -1,97 +1,37 @@
 //! What is written down, at which level, with which fields; and never a lease id.
 
-use std::{
-    fmt::Debug,
-    sync::{Arc, Mutex},
-};
-
 use leasehold::{Config, Extension, LockBackend, Locker, Release, Ttl};
 use leasehold_memory::MemoryBackend;
-use tracing::{
-    Event, Level, Subscriber,
-    field::{Field, Visit},
-    span,
-};
-use tracing_subscriber::{Layer, layer::Context, prelude::*};
+use leasehold_test_servers::Log;
 
 use crate::support::{Faulty, manual, ms, poll_times, secs};
 
-/// Everything that is written: `LEVEL message field=value …`, spans too.
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<String>>>);
-
-impl Log {
-    fn lines(&self) -> Vec<String> {
-        self.0.lock().unwrap().clone()
-    }
-
-    fn push(&self, begin: String, record: impl FnOnce(&mut Fields)) {
-        let mut fields = Fields(begin);
-        record(&mut fields);
-        self.0.lock().unwrap().push(fields.0);
-    }
-
-    /// The only line with this beginning.
-    fn one(&self, begin: &str) -> String {
-        let lines: Vec<_> =
-            self.lines().into_iter().filter(|line| line.starts_with(begin)).collect();
-        let [line] = &lines[..] else {
-            panic!("{begin}: {lines:?} of {:#?}", self.lines());
-        };
-        line.clone()
-    }
-}
-
-struct Fields(String);
-
-impl Visit for Fields {
-    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        if field.name() == "message" {
-            self.0 = format!("{} {value:?}{}", self.0, "");
-        } else {
-            self.0.push_str(&format!(" {}={value:?}", field.name()));
-        }
-    }
-}
-
-impl<S: Subscriber> Layer<S> for Log {
-    fn on_new_span(&self, attributes: &span::Attributes<'_>, _: &span::Id, _: Context<'_, S>) {
-        let begin = format!("SPAN {}", attributes.metadata().name());
-        self.push(begin, |fields| attributes.record(fields));
-    }
-
-    fn on_record(&self, _: &span::Id, values: &span::Record<'_>, _: Context<'_, S>) {
-        self.push("RECORD".to_owned(), |fields| values.record(fields));
-    }
-
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        self.push(event.metadata().level().to_string(), |fields| event.record(fields));
-    }
-}
-
-fn listening() -> (Log, tracing::subscriber::DefaultGuard) {
-    let log = Log::default();
-    let subscriber = tracing_subscriber::registry().with(log.clone());
-    (log, tracing::subscriber::set_default(subscriber))
+/// The only line with this beginning.
+fn one(log: &Log, begin: &str) -> String {
+    let lines: Vec<_> = log.lines().into_iter().filter(|line| line.starts_with(begin)).collect();
+    let [line] = &lines[..] else {
+        panic!("{begin}: {lines:?} of {:#?}", log.lines());
+    };
+    line.clone()
 }
 
 #[tokio::test]
 async fn an_acquisition_is_a_span_and_ends_in_an_event_with_token_and_time() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let (locker, _, clock) = manual();
     let guard = locker.acquire("k").await.unwrap();
     let token = guard.token();
-    assert_eq!(log.one("SPAN acquire"), "SPAN acquire key=k");
+    assert_eq!(one(&log, "SPAN acquire"), "SPAN acquire key=k");
     assert_eq!(
-        log.one("DEBUG acquired"),
+        one(&log, "DEBUG acquired"),
         format!("DEBUG acquired key=k token={token} elapsed=0ns")
     );
     assert!(locker.try_acquire("k").await.unwrap().is_none());
-    let not = log.one("DEBUG not acquired");
+    let not = one(&log, "DEBUG not acquired");
     assert!(not.contains("key=k outcome=\"held\" reason=lease elapsed=0ns"), "{not}");
     clock.advance(secs(2)).await;
     guard.release().await.unwrap();
-    assert_eq!(log.one("DEBUG released"), format!("DEBUG released key=k token={token} held=2s"));
+    assert_eq!(one(&log, "DEBUG released"), format!("DEBUG released key=k token={token} held=2s"));
     let recorded: Vec<_> =
         log.lines().into_iter().filter(|line| line.starts_with("RECORD")).collect();
     assert!(recorded.contains(&"RECORD outcome=\"granted\"".to_owned()), "{recorded:?}");
@@ -100,23 +40,23 @@ async fn an_acquisition_is_a_span_and_ends_in_an_event_with_token_and_time() {
 
 #[tokio::test]
 async fn a_loss_is_a_warning_with_its_cause() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let (locker, _, clock) = manual();
     let guard = locker.lock("k").ttl(secs(10)).await.unwrap();
     let token = guard.token();
     clock.advance(secs(20)).await;
-    let lost = log.one("WARN lease lost");
+    let lost = one(&log, "WARN lease lost");
     assert!(
         lost.ends_with(&format!("key=k token={token} held=9.898s cause=\"expired\"")),
         "{lost}"
     );
     locker.revoke("k").await.unwrap();
-    assert_eq!(log.one("INFO"), "INFO revoked key=k leases=0");
+    assert_eq!(one(&log, "INFO"), "INFO revoked key=k leases=0");
 }
 
 #[tokio::test]
 async fn an_unknown_effect_is_told_with_operation_and_key() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let (locker, faults, clock) = manual();
     let guard = locker.acquire("k").await.unwrap();
     faults.freeze(true);
@@ -126,18 +66,18 @@ async fn an_unknown_effect_is_told_with_operation_and_key() {
     });
     clock.advance(secs(2)).await;
     assert!(extending.await.unwrap().is_err());
-    let unknown = log.one("DEBUG effect unknown");
+    let unknown = one(&log, "DEBUG effect unknown");
     assert!(unknown.contains("operation=\"extend\" key=\"k\" kind=\"unavailable\""), "{unknown}");
 }
 
 #[tokio::test]
 async fn a_cancelled_acquisition_is_said() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let (locker, faults, _clock) = manual();
     faults.freeze(true);
     drop(poll_times(locker.acquire("k"), 2).await);
     assert_eq!(
-        log.one("DEBUG acquisition cancelled"),
+        one(&log, "DEBUG acquisition cancelled"),
         "DEBUG acquisition cancelled key=k elapsed=0ns"
     );
 }
@@ -146,7 +86,7 @@ async fn a_cancelled_acquisition_is_said() {
 #[tokio::test]
 async fn a_lease_that_was_over_though_its_holder_believed_in_it_is_a_warning() {
     for dropped in [false, true] {
-        let (log, _listening) = listening();
+        let log = Log::start();
         let (memory, clock) = MemoryBackend::manual(1);
         let locker = Locker::new(memory.clone());
         let guard = locker.acquire("k").await.unwrap();
@@ -157,25 +97,25 @@ async fn a_lease_that_was_over_though_its_holder_believed_in_it_is_a_warning() {
         } else {
             assert_eq!(guard.release().await.unwrap(), Release::NotHeld);
         }
-        assert!(log.one("WARN").contains("over before it was released"));
+        assert!(one(&log, "WARN").contains("over before it was released"));
     }
 }
 
 #[test]
 fn a_guard_that_lives_when_main_returns_leaves_a_warning() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let executor = tokio::runtime::Builder::new_current_thread().build().unwrap();
     executor.block_on(async {
         let _guard = Locker::new(MemoryBackend::manual(1).0).acquire("k").await.unwrap();
     });
     drop(executor);
-    let left = log.one("WARN left locked");
+    let left = one(&log, "WARN left locked");
     assert!(left.contains("`Locker::shutdown`") && left.contains("releases=1"), "{left}");
 }
 
 #[tokio::test]
 async fn a_claim_by_a_temporary_election_leaves_a_warning() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let (locker, _, _clock) = manual();
     let kept = locker.election("kept");
     assert!(kept.clone().claim().await.unwrap());
@@ -183,14 +123,14 @@ async fn a_claim_by_a_temporary_election_leaves_a_warning() {
     assert!(kept.resign_ownership().await.unwrap());
     drop(kept);
     assert!(locker.election("temporary").claim().await.unwrap());
-    assert!(log.one("WARN dropped as the owner").ends_with("key=temporary"));
+    assert!(one(&log, "WARN dropped as the owner").ends_with("key=temporary"));
 }
 
 /// Everything that a lease can go through, at every level: its id is in none of it, not even its
 /// beginning.
 #[tokio::test]
 async fn no_lease_id_is_ever_written() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let (locker, faults, clock) = manual();
     let mut ids = Vec::new();
     let guard = locker.lock("kept").ttl(secs(6)).keep_alive().await.unwrap();
@@ -240,7 +180,7 @@ async fn no_lease_id_is_ever_written() {
 
 #[tokio::test]
 async fn the_levels_are_those_of_the_documentation() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let (memory, _clock) = MemoryBackend::manual(1);
     let locker = Locker::new(memory.clone());
     let guard = locker.acquire("k").await.unwrap();
@@ -251,7 +191,7 @@ async fn the_levels_are_those_of_the_documentation() {
         .lines()
         .into_iter()
         .filter(|line| !line.starts_with("SPAN") && !line.starts_with("RECORD"))
-        .filter(|line| line.starts_with(Level::WARN.as_str()) || line.starts_with("INFO"))
+        .filter(|line| line.starts_with("WARN") || line.starts_with("INFO"))
         .collect();
     assert_eq!(levels.len(), 1, "an ordinary day says nothing aloud: {levels:?}");
     assert!(levels[0].starts_with("WARN lease lost"));
@@ -266,7 +206,7 @@ fn aloud(log: &Log) -> Vec<String> {
 #[tokio::test]
 async fn a_campaign_that_fails_again_and_again_is_a_warning_for_each_cause_and_one_word_at_its_end()
 {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let (locker, faults, clock) = manual();
     let leading = tokio::spawn(locker.election("e").lead(async |_| std::future::pending().await));
     for code in ["OOM", "MISCONF"] {
@@ -286,7 +226,7 @@ async fn a_campaign_that_fails_again_and_again_is_a_warning_for_each_cause_and_o
 
 #[tokio::test]
 async fn the_shutdown_of_a_leader_and_of_a_candidate_says_only_who_has_led() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let (memory, clock) = MemoryBackend::manual(1);
     let lockers = [memory.clone(), memory].map(Locker::new);
     let mut running = Vec::new();
@@ -311,7 +251,7 @@ async fn the_shutdown_of_a_leader_and_of_a_candidate_says_only_who_has_led() {
 
 #[tokio::test]
 async fn each_term_of_a_campaign_or_a_claim_is_logged_at_its_beginning_and_its_end() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let election = manual().0.election("e");
     let leadership = election.campaign().await.unwrap();
     let first = leadership.term();
@@ -326,7 +266,7 @@ async fn each_term_of_a_campaign_or_a_claim_is_logged_at_its_beginning_and_its_e
 
 #[test]
 fn a_duration_that_may_be_meant_as_milliseconds_is_a_warning_wherever_it_is_read() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let read = |text: &str| {
         let lookup = |name: &str| (name == "TTL").then(|| text.to_owned());
         Config::builder().variables(lookup).unwrap().build().unwrap().ttl()
@@ -351,7 +291,7 @@ fn a_duration_that_may_be_meant_as_milliseconds_is_a_warning_wherever_it_is_read
 /// Else it shows with the first call, when the service has long been said to be running.
 #[test]
 fn a_default_ttl_that_the_backend_refuses_is_said_at_the_start() {
-    let (log, _listening) = listening();
+    let log = Log::start();
     let start = |ttl| {
         let backend = Faulty::new(MemoryBackend::manual(1).0);
         backend.faults.longest_ttl.set(Ttl::new(secs(60)).unwrap()).unwrap();
@@ -361,6 +301,6 @@ fn a_default_ttl_that_the_backend_refuses_is_said_at_the_start() {
     start(60);
     assert_eq!(log.lines(), Vec::<String>::new());
     start(61);
-    let line = log.one("WARN the backend refuses leases of the default ttl");
+    let line = one(&log, "WARN the backend refuses leases of the default ttl");
     assert!(line.contains("`max_ttl`") && line.ends_with(" ttl=61s longest=60s"), "{line}");
 }

@@ -1,60 +1,18 @@
 //! What a person reads in the log: what has to be fixed, once, with the server, the cause and the
 //! remedy; and when it is over.
 
-use std::{
-    fmt::{Debug, Write as _},
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::time::Duration;
 
 use leasehold::{AcquireRequest, LockBackend as _, Locker};
 use leasehold_redis::RedisBackend;
-use tracing::{
-    Event, Level, Subscriber,
-    field::{Field, Visit},
-};
-use tracing_subscriber::{Layer, layer::Context, prelude::*};
+use leasehold_test_servers::Log;
 
 use crate::support::{self, RedisServer, exclusive, granted, id, key, resp::Reply, shared, ttl};
 
-/// Every line from `INFO` on, with its fields.
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<String>>>);
-
-impl Log {
-    fn take(&self) -> Vec<String> {
-        std::mem::take(&mut *self.0.lock().unwrap())
-    }
-
-    fn has(&self, words: &str) -> bool {
-        self.0.lock().unwrap().iter().any(|line| line.contains(words))
-    }
-}
-
-/// The log of this thread.
-fn listening() -> (Log, tracing::subscriber::DefaultGuard) {
-    let log = Log::default();
-    let subscriber = tracing_subscriber::registry().with(log.clone());
-    (log, tracing::subscriber::set_default(subscriber))
-}
-
-struct Line(String);
-
-impl Visit for Line {
-    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        write!(self.0, "{}={value:?} ", field.name()).unwrap();
-    }
-}
-
-impl<S: Subscriber> Layer<S> for Log {
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let level = event.metadata().level();
-        if *level <= Level::INFO {
-            let mut line = Line(format!("{level} "));
-            event.record(&mut line);
-            self.0.lock().unwrap().push(line.0);
-        }
-    }
+/// Takes the lines from `INFO` on.
+fn aloud(log: &Log) -> Vec<String> {
+    let is_aloud = |line: &String| ["INFO", "WARN", "ERROR"].iter().any(|it| line.starts_with(it));
+    log.take().into_iter().filter(is_aloud).collect()
 }
 
 #[tokio::test]
@@ -70,16 +28,16 @@ async fn each_refusal_that_needs_a_person_is_a_warning_once() {
         .unwrap();
     granted(&plain, &shared("shared", 1, 2)).await;
     server.command(&["SET", "lh:{foreign}", "something else"]);
-    let (log, _listening) = listening();
+    let log = Log::start();
     let refused = async |backend: &RedisBackend, request: AcquireRequest, words: [&str; 2]| {
         for _ in 0..3 {
             backend.try_acquire(&request).await.unwrap_err();
         }
-        let said = log.take();
+        let said = aloud(&log);
         let [line] = &said[..] else {
             panic!("{words:?}: {said:#?}");
         };
-        assert!(line.starts_with("WARN message=locks are refused"), "{line}");
+        assert!(line.starts_with("WARN locks are refused"), "{line}");
         assert!(line.contains(&address(&server)), "{line}");
         assert!(words.iter().all(|word| line.contains(word)), "{words:?}: {line}");
     };
@@ -101,7 +59,7 @@ fn address(server: &RedisServer) -> String {
 #[tokio::test]
 async fn an_outage_has_a_line_for_each_cause_and_one_for_its_end() {
     let mut server = RedisServer::start();
-    let config = support::builder(&server).response_timeout(Duration::from_millis(500));
+    let config = RedisBackend::builder(server.url()).response_timeout(Duration::from_millis(500));
     let backend = config.runtime(support::runtime()).connect().await.unwrap();
     let locker = Locker::new(backend.clone());
     locker.acquire("k").await.unwrap().release().await.unwrap();
@@ -109,12 +67,12 @@ async fn an_outage_has_a_line_for_each_cause_and_one_for_its_end() {
         !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty()
     })
     .await;
-    let (log, _listening) = listening();
+    let log = Log::start();
     // Every connection, for as long as it takes.
     let ask_until = async |words: &str| {
         support::eventually(words, async || {
             let _healthy = backend.health().await;
-            log.has(words)
+            log.count(words) > 0
         })
         .await;
     };
@@ -135,13 +93,19 @@ async fn an_outage_has_a_line_for_each_cause_and_one_for_its_end() {
     ask_until("SCRIPT KILL").await;
     server.command(&["SCRIPT", "KILL"]);
     ask_until("connected to the server again").await;
+    ask_until("grants new locks again").await;
     for _ in 0..10 {
         backend.health().await.unwrap();
     }
-    let said = log.take();
+    let said = aloud(&log);
     assert!(said.iter().all(|line| line.contains(&address(&server))), "{said:#?}");
-    let [gone, busy, back] = &said[..] else { panic!("{said:#?}") };
-    assert!(gone.starts_with("WARN message=the server can't be reached"), "{gone}");
-    assert!(busy.starts_with("WARN message=the server can't be reached"), "{busy}");
-    assert!(back.starts_with("INFO message=connected to the server again"), "{back}");
+    let (recovery, outage): (Vec<_>, Vec<_>) = said.iter().partition(|it| it.contains("new locks"));
+    let ([gone, busy, back], [restarted, open]) = (&outage[..], &recovery[..]) else {
+        panic!("{said:#?}")
+    };
+    assert!(restarted.starts_with("INFO the server restarted"), "{restarted}");
+    assert!(open.starts_with("INFO the server grants new locks again"), "{open}");
+    assert!(gone.starts_with("WARN the server can't be reached"), "{gone}");
+    assert!(busy.starts_with("WARN the server can't be reached"), "{busy}");
+    assert!(back.starts_with("INFO connected to the server again"), "{back}");
 }
