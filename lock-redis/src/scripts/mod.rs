@@ -5,11 +5,14 @@
 //! parts of this text. What they can't decide is left to `acquire.lua` and `release.lua`, which
 //! read the whole record.
 
+mod op;
 mod plain;
+mod text;
 
-use std::{panic::UnwindSafe, sync::LazyLock, time::Duration};
-
-use redis::Script as Hashed;
+pub(crate) use op::Op;
+pub(crate) use text::{
+    DOUBT, Dialect, GRACE, MAX_FAST_TTL, NOTED_AHEAD, Script, Settings, VOUCHED_FOR,
+};
 
 /// Names the token floor, which is one for all keys, and the epoch.
 const NAMES: &str = "local FLOOR, LIFE = '{{prefix}}:floor', '{{prefix}}:life'\n";
@@ -23,40 +26,6 @@ const NAMES_IN_CLUSTER: &str =
 
 /// In a Cluster, a script that may make a floor gets the name of the epoch as its last argument.
 const LIFE_IN_CLUSTER: &str = "local LIFE = table.remove(ARGV)\n";
-
-/// How many waiters one script grants a key to at most, so that it does not block the server for
-/// long.
-const GRANTS_PER_SCRIPT: &str = "64";
-
-/// How many waiters one script removes at most from a queue because their processes are gone.
-const DEAD_PER_SCRIPT: &str = "2000";
-
-/// How much longer than the retention a record in use is kept. Older versions rely on it: they
-/// renew the record's time to live only with the first grant in each 1000 s of the server's clock.
-const EXTRA_RETENTION: Duration = Duration::from_secs(1_000);
-
-/// The longest ttl that the fast paths grant. They give every record the same time to live, at
-/// least 24 h, and it must outlive the lease.
-pub(crate) const MAX_FAST_TTL: Duration = Duration::from_secs(24 * 60 * 60 - 60);
-
-/// How long the quarantine of a new epoch lasts at least, so that holders can come back.
-pub(crate) const GRACE: Duration = Duration::from_secs(1);
-
-/// With Sentinels or in a Cluster: for how long a primary's grants count after it was vouched for.
-pub(crate) const VOUCHED_FOR: Duration = Duration::from_secs(3);
-
-/// After this long without contact, a process gives up the leases that no confirmed note covers.
-pub(crate) const DOUBT: Duration = Duration::from_secs(4);
-
-/// A note covers the renewals of a lease in advance, up to this ttl. A longer lease is noted with
-/// each grant and renewal, before its holder relies on it.
-pub(crate) const NOTED_AHEAD: Duration = Duration::from_secs(60);
-
-/// A waiter that has waited for longer than this gets an offer, and no whole lease.
-const PROMPT: Duration = Duration::from_millis(250);
-
-/// How long an offer lasts, unless its waiter takes it up.
-const OFFER: Duration = Duration::from_secs(3);
 
 /// The text of the `.lua` files. First the shared parts, in the order in which they build on each
 /// other.
@@ -93,65 +62,6 @@ mod part {
         concat!(include_str!("narrow.lua"), include_str!("restate.lua"));
     pub(super) const RAISE_FLOOR: &str = include_str!("raise_floor.lua");
     pub(super) const GROUP: &str = include_str!("group.lua");
-}
-
-/// An operation that is a script.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Op {
-    Acquire,
-    Extend,
-    Release,
-    /// Reads all leases and waiters of one key.
-    Inspect,
-    /// Reads any number of keys: the exclusive lease of each, or how many permits are taken, and
-    /// how many requests wait.
-    Summary,
-    /// Lets pinned records expire whose leases ended without a release.
-    Sweep,
-    Revoke,
-    Downgrade,
-    /// Replaces an exclusive lease with one for another holder.
-    Resume,
-    /// Raises the fencing token of a lease, so that a lock on several servers (a quorum) has one
-    /// token.
-    RaiseToken,
-    /// Checks whether the server would write a lease now. Changes nothing.
-    Probe,
-    /// Reads or writes a value of a [`FencedRedis`](crate::FencedRedis).
-    Fenced,
-    /// Runs the commands that locks need, to find those that the server forbids in scripts. Changes
-    /// nothing.
-    TryCommands,
-    /// Updates the server's list of processes that may hold leases. After a restart, the server
-    /// waits for them before it grants new leases.
-    RollCall,
-    /// Reads the notes of other processes, as far as they have changed.
-    ReadPieces,
-    /// Stores leases and releases again, after the server may have lost them.
-    RestateLeases,
-    /// Any number of releases, and of exclusive acquires of one key each. Each is decided for
-    /// itself: by a fast path, or else by the whole script.
-    Group,
-    /// The same, but it reads and writes the records of free keys with one command each. That needs
-    /// more permissions, and a sweep.
-    GroupInBulk,
-}
-
-impl Op {
-    /// How many operations there are.
-    pub(crate) const COUNT: usize = Self::GroupInBulk as usize + 1;
-
-    /// Whether the script is called with the names of records, or with a name that it uses like
-    /// one. In a Cluster, the call must then also declare the other names that belong to the same
-    /// lock key.
-    pub(crate) const fn takes_records(self) -> bool {
-        !matches!(self, Self::Probe | Self::Fenced | Self::RollCall | Self::ReadPieces)
-    }
-
-    /// Whether the script may make the token floor, for which it reads whether the epoch is open.
-    pub(crate) const fn reads_epoch(self) -> bool {
-        matches!(self, Self::Acquire | Self::Resume | Self::Group)
-    }
 }
 
 /// The flags of a script. Servers know them from Redis 7 on.
@@ -199,110 +109,6 @@ impl Flags {
             Self::AllowOom | Self::AllowOomAndCrossSlot => format!("redis.call('DEL', {name})\n"),
         }
     }
-}
-
-/// A script, whose text is made when it is first needed. A process uses only a few of them.
-#[derive(Debug)]
-pub(crate) struct Script(LazyLock<Text, Box<dyn FnOnce() -> Text + Send + UnwindSafe>>);
-
-impl Script {
-    fn assemble(parts: &[&str], settings: &Settings, dialect: Dialect) -> Self {
-        let (template, settings) = (parts.concat(), settings.clone());
-        Self(LazyLock::new(Box::new(move || Text::new(&template, &settings, dialect))))
-    }
-
-    /// The whole text.
-    pub(crate) fn source(&self) -> &str {
-        &self.0.source
-    }
-
-    /// The digest under which the server keeps it.
-    pub(crate) fn sha(&self) -> &str {
-        &self.0.sha
-    }
-}
-
-#[derive(Debug)]
-struct Text {
-    source: String,
-    sha: String,
-}
-
-impl Text {
-    /// Writes the settings into the template.
-    fn new(template: &str, settings: &Settings, dialect: Dialect) -> Self {
-        let keep = settings.retention + EXTRA_RETENTION;
-        let linger = if settings.keeps_idle_records { keep } else { settings.tombstone_ttl };
-        let value = |name: &str| {
-            let either = |is_so, yes: &str, no: &str| if is_so { yes } else { no }.to_owned();
-            Some(match name {
-                "in_use" => either(dialect.pinned, "", &format!(", 'PX', '{}'", keep.as_millis())),
-                "if_there" => either(settings.has_quarantine, ", 'XX'", ""),
-                "no_floor" => either(settings.has_quarantine, "'none'", "''"),
-                "pinned" => dialect.pinned.to_string(),
-                "stored_mark" => dialect.stored_mark.to_string(),
-                "cluster" => settings.cluster.to_string(),
-                "prefix" => settings.prefix.clone(),
-                "linger" => linger.as_micros().div_ceil(1_000).to_string(),
-                "keep" => keep.as_millis().to_string(),
-                "tombstone" => settings.tombstone_ttl.as_micros().to_string(),
-                "ordinary" => MAX_FAST_TTL.as_micros().to_string(),
-                "grace" => GRACE.as_micros().to_string(),
-                "vouched" => VOUCHED_FOR.as_micros().to_string(),
-                "doubt" => DOUBT.as_micros().to_string(),
-                "ahead" => NOTED_AHEAD.as_micros().to_string(),
-                "prompt" => PROMPT.as_micros().to_string(),
-                "offer" => OFFER.as_micros().to_string(),
-                "grants" => GRANTS_PER_SCRIPT.to_owned(),
-                "dead" => DEAD_PER_SCRIPT.to_owned(),
-                _ => return None,
-            })
-        };
-        let mut parts = template.split("{{");
-        let mut source = parts.next().unwrap_or_default().to_owned();
-        for part in parts {
-            match part.split_once("}}").and_then(|(name, rest)| Some((value(name)?, rest))) {
-                Some((value, rest)) => source.extend([&value, rest]),
-                // A table within a table.
-                None => source.extend(["{{", part]),
-            }
-        }
-        let sha = Hashed::new(&source).get_hash().to_owned();
-        Self { source, sha }
-    }
-}
-
-/// The settings that are written into the scripts.
-#[derive(Clone, Debug)]
-pub(crate) struct Settings {
-    /// How long the record of a key is kept at least after a grant, unless the lease is released.
-    pub(crate) retention: Duration,
-    /// Whether it is also kept that long after a release. Otherwise it goes with its tombstones.
-    pub(crate) keeps_idle_records: bool,
-    /// How long an id that was given up is remembered.
-    pub(crate) tombstone_ttl: Duration,
-    /// The beginning of every name that the scripts use, except the names of plain keys.
-    pub(crate) prefix: String,
-    /// Whether the locks are plain keys: values that other libraries use as locks too, under the
-    /// same names. Otherwise they are records.
-    pub(crate) plain: bool,
-    /// Whether the server is a node of a Cluster.
-    pub(crate) cluster: bool,
-    /// Whether the client follows the server's epochs.
-    pub(crate) has_quarantine: bool,
-    /// Replaces the part that reads the server's clock. Tests use it to set the time.
-    pub(crate) clock: Option<String>,
-}
-
-/// What the scripts of one server differ in from those of another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Dialect {
-    /// Whether the server knows script flags.
-    pub(crate) flags: bool,
-    /// Whether names in use get no time to live, because the server may evict those that have one.
-    pub(crate) pinned: bool,
-    /// Whether the epoch's mark is a random value on the server, because `INFO` does not show it.
-    pub(crate) stored_mark: bool,
 }
 
 /// All scripts, in one dialect.
@@ -391,7 +197,7 @@ impl Scripts {
         // These are the longest, and the first lock would make them within its deadline. A quorum
         // would do so for one server after the other.
         for op in [Op::Acquire, Op::Group] {
-            LazyLock::force(&scripts.get(op).0);
+            scripts.get(op).sha();
         }
         scripts
     }

@@ -1,0 +1,60 @@
+//! The operations that are scripts.
+
+/// An operation that is a script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Op {
+    Acquire,
+    Extend,
+    Release,
+    /// Reads all leases and waiters of one key.
+    Inspect,
+    /// Reads any number of keys: the exclusive lease of each, or how many permits are taken, and
+    /// how many requests wait.
+    Summary,
+    /// Lets pinned records expire whose leases ended without a release.
+    Sweep,
+    Revoke,
+    Downgrade,
+    /// Replaces an exclusive lease with one for another holder.
+    Resume,
+    /// Raises the fencing token of a lease, so that a lock on several servers (a quorum) has one
+    /// token.
+    RaiseToken,
+    /// Checks whether the server would write a lease now. Changes nothing.
+    Probe,
+    /// Reads or writes a value of a [`FencedRedis`](crate::FencedRedis).
+    Fenced,
+    /// Runs the commands that locks need, to find those that the server forbids in scripts. Changes
+    /// nothing.
+    TryCommands,
+    /// Updates the server's list of processes that may hold leases. After a restart, the server
+    /// waits for them before it grants new leases.
+    RollCall,
+    /// Reads the notes of other processes, as far as they have changed.
+    ReadPieces,
+    /// Stores leases and releases again, after the server may have lost them.
+    RestateLeases,
+    /// Any number of releases, and of exclusive acquires of one key each. Each is decided for
+    /// itself: by a fast path, or else by the whole script.
+    Group,
+    /// The same, but it reads and writes the records of free keys with one command each. That needs
+    /// more permissions, and a sweep.
+    GroupInBulk,
+}
+
+impl Op {
+    /// How many operations there are.
+    pub(crate) const COUNT: usize = Self::GroupInBulk as usize + 1;
+
+    /// Whether the script is called with the names of records, or with a name that it uses like
+    /// one. In a Cluster, the call must then also declare the other names that belong to the same
+    /// lock key.
+    pub(crate) const fn takes_records(self) -> bool {
+        !matches!(self, Self::Probe | Self::Fenced | Self::RollCall | Self::ReadPieces)
+    }
+
+    /// Whether the script may make the token floor, for which it reads whether the epoch is open.
+    pub(crate) const fn reads_epoch(self) -> bool {
+        matches!(self, Self::Acquire | Self::Resume | Self::Group)
+    }
+}
