@@ -189,7 +189,7 @@ impl Leases {
     pub(super) fn wait(&self, ttl: Ttl) -> Waiting<'_> {
         self.uses(ttl.get());
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        Waiting(Some(self))
+        Waiting(self)
     }
 
     fn uses(&self, ttl: Duration) {
@@ -382,19 +382,10 @@ fn revise(held: &mut OwnLease, now: Timestamp) {
 
 /// A registered waiter. Until this is dropped, this process counts as a holder.
 #[derive(Debug)]
-pub(crate) struct Waiting<'a>(Option<&'a Leases>);
-
-impl Waiting<'_> {
-    /// For a process that keeps no list of its leases.
-    pub(super) const fn unlisted() -> Self {
-        Self(None)
-    }
-}
+pub(crate) struct Waiting<'a>(&'a Leases);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if let Some(leases) = self.0 {
-            leases.waiting.fetch_sub(1, Ordering::Relaxed);
-        }
+        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -22,7 +22,7 @@ use crate::config::RedisConfig;
 /// How many revocations are remembered at most, since their messages may never arrive.
 const MOST_ANNOUNCED: usize = 4096;
 
-/// What the roll calls of a backend share. Without quarantine it keeps no list of leases.
+/// What the roll calls of a backend share. Without quarantine no lease is recorded here.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(super) leases: Leases,
@@ -32,7 +32,6 @@ pub(crate) struct Process {
     /// Whether it has voted in a quorum, which passes on no notifications.
     pub(super) votes: AtomicBool,
     announced: Announced,
-    keeps_list: bool,
     pub(crate) runtime: Runtime,
 }
 
@@ -44,7 +43,6 @@ impl Process {
             is_watched: AtomicBool::new(false),
             votes: AtomicBool::new(false),
             announced: Announced::default(),
-            keeps_list: config.quarantine().is_some(),
             runtime: config.runtime.clone(),
         }
     }
@@ -68,41 +66,29 @@ impl Process {
 
     /// Registers a waiter for a lease with this ttl.
     pub(crate) fn wait(&self, ttl: Ttl) -> Waiting<'_> {
-        if self.keeps_list { self.leases.wait(ttl) } else { Waiting::unlisted() }
+        self.leases.wait(ttl)
     }
 
     /// Takes note that a lease will keep only so many permits. From now on others may get the rest,
     /// so the lease must not be restated with more. Returns the old value, in case the server
     /// refuses.
     pub(crate) fn set_permits(&self, id: LeaseId, permits: Option<u32>) -> Option<u32> {
-        if self.keeps_list {
-            self.leases.set_permits(id, permits, self.runtime.now())
-        } else {
-            None
-        }
+        self.leases.set_permits(id, permits, self.runtime.now())
     }
 
     /// Called before a holder's release is sent.
     pub(crate) fn releasing(&self, id: LeaseId, key: &LockKey) -> Releasing {
-        match self.keeps_list {
-            true => self.leases.releasing(id, key, self.runtime.now()),
-            false => Releasing::default(),
-        }
+        self.leases.releasing(id, key, self.runtime.now())
     }
 
     /// Called when that release is answered.
     pub(crate) fn released(&self, id: LeaseId, key: &LockKey) -> Ending {
-        match self.keeps_list {
-            true => self.leases.released(id, key, || self.runtime.now()),
-            false => Ending::default(),
-        }
+        self.leases.released(id, key, || self.runtime.now())
     }
 
     /// Called before a lease is released that no caller has received.
     pub(crate) fn abandoned(&self, id: LeaseId) {
-        if self.keeps_list {
-            self.leases.abandoned(id);
-        }
+        self.leases.abandoned(id);
     }
 
     /// Lets the next heartbeats remove this process from the servers' lists, unless it holds
@@ -113,9 +99,7 @@ impl Process {
 
     /// Removes a lease that nobody holds any more.
     pub(crate) fn lost(&self, id: LeaseId) {
-        if self.keeps_list {
-            self.leases.lost(id);
-        }
+        self.leases.lost(id);
     }
 
     /// Removes a lease that the server no longer has, and notifies its holder.

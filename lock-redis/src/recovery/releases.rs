@@ -12,7 +12,7 @@ use crate::args::AsGranted;
 const MOST: usize = 4096;
 
 /// What a release must know before it is sent.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Releasing {
     /// Whether the note should be written with it: this was its last lease, and the process may end
     /// next.

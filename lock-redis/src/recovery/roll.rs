@@ -227,7 +227,7 @@ impl RollCall {
 
     /// Whether the server may list this process.
     pub(crate) fn may_be_listed(&self) -> bool {
-        !self.unlisted.load(Ordering::SeqCst)
+        self.grace.is_some() && !self.unlisted.load(Ordering::SeqCst)
     }
 
     /// Makes a call. If the server must still learn of leases, these are restated first. Those of
