@@ -1,17 +1,16 @@
 //! A fenced key-value store on Redis.
 
-use std::{pin::pin, sync::Arc};
+use std::pin::pin;
 
 use async_trait::async_trait;
 use leasehold::{
-    Error, FencingToken, LockKey, Result, Runtime,
+    Error, FencingToken, LockKey, Result,
     fenced::{Fence, FencedAccess, FencedStore, StaleFence, checked_name},
 };
 use redis::Value;
 
 use crate::{
-    config::RedisConfig, error::unexpected_reply, key::Keyspace, node::Resend, recovery::Process,
-    scripts::Op, topology::Nodes,
+    backend::RedisBackend, config::RedisConfig, error::unexpected_reply, node::Resend, scripts::Op,
 };
 
 /// A [`FencedStore`] on Redis: each access is one script that compares the fence before it touches
@@ -39,9 +38,7 @@ use crate::{
 /// ```
 #[derive(Debug)]
 pub struct FencedRedis {
-    nodes: Nodes,
-    keyspace: Keyspace,
-    runtime: Runtime,
+    redis: RedisBackend,
 }
 
 impl FencedRedis {
@@ -49,15 +46,17 @@ impl FencedRedis {
     /// hash at `<prefix>:{<name>}:fenced`.
     ///
     /// # Errors
-    /// As [`RedisBackend::connect_with`](crate::RedisBackend::connect_with).
+    /// As [`RedisBackend::connect_with`].
     pub async fn connect(server: impl Into<RedisConfig>) -> Result<Self> {
-        let config = server.into().for_fenced_values();
-        config.validate()?;
-        let keyspace = Keyspace::new(&config.prefix)?;
-        config.runtime.ready()?;
-        let (runtime, process) = (config.runtime.clone(), Arc::new(Process::new(&config)));
-        let nodes = runtime.run(async move { Nodes::connect(&config, &process).await }).await?;
-        Ok(Self { nodes, keyspace, runtime })
+        Ok(Self { redis: server.into().for_fenced_values().connect().await? })
+    }
+
+    /// As [`connect`](Self::connect), but in the background: see [`RedisConfig::connect_lazy`].
+    ///
+    /// # Errors
+    /// As [`RedisConfig::validate`].
+    pub fn connect_lazy(server: impl Into<RedisConfig>) -> Result<Self> {
+        Ok(Self { redis: server.into().for_fenced_values().connect_lazy()? })
     }
 
     /// Runs `fenced.lua`. The operation is `r`, `w` or `d`: read, write or delete.
@@ -68,18 +67,16 @@ impl FencedRedis {
         operation: &'static str,
         value: &[u8],
     ) -> Result<FencedAccess<Option<Vec<u8>>>> {
-        self.runtime.ready()?;
-        let record = format!("{}:fenced", self.keyspace.record(checked_name(name)?));
-        let name = shown(name)?;
+        let (whole_name, name) = (checked_name(name)?.to_owned(), shown(name)?);
         let (token, owner) = (fence.token.to_string(), fence.owner.expose_hex());
         let shared: &[u8] = if fence.shared { b"s" } else { b"" };
         // A write is sent only once, since a late copy could undo a newer write.
         let resend = if operation == "r" { Resend::UntilTimeout } else { Resend::Never };
-        let (nodes, key, value) = (self.nodes.clone(), name.clone(), value.to_vec());
-        let accessing = self.runtime.run(async move {
+        let (key, value) = (name.clone(), value.to_vec());
+        let accessing = self.redis.run(|core| async move {
             let args = &[token.as_bytes(), owner.as_bytes(), operation.as_bytes(), &value, shared];
-            let record = &[record];
-            let calling = nodes.call(&key, &record[0], resend, |link| async move {
+            let record = &[format!("{}:fenced", core.keyspace.record(&whole_name))];
+            let calling = core.nodes.call(&key, &record[0], resend, |link| async move {
                 let accessing = pin!(async { link.queue().script(Op::Fenced, record, args).await });
                 read(&link.run_if_fit(link.runtime().now(), accessing).await?, fence)
             });

@@ -7,6 +7,7 @@ use std::{fmt, sync::Arc};
 use leasehold::{Result, Timestamp};
 use tokio::task::unconstrained;
 
+pub(crate) use self::operations::about;
 use crate::{config::RedisConfig, ops::Core, queue::Queue, startup::Startup};
 
 /// Locks on Redis or Valkey: on one primary, or spread over the primaries of a Cluster.
@@ -33,7 +34,7 @@ use crate::{config::RedisConfig, ops::Core, queue::Queue, startup::Startup};
 /// [`acquire`](leasehold::LockBackend::acquire) leaves the queue in the background.
 #[derive(Clone)]
 pub struct RedisBackend {
-    startup: Arc<Startup>,
+    pub(crate) startup: Arc<Startup>,
 }
 
 impl RedisBackend {
@@ -85,12 +86,12 @@ impl RedisBackend {
         &self,
         operation: impl FnOnce(Arc<Core>) -> F + Send,
     ) -> Result<T> {
-        let core = Arc::clone(&self.queue(None).await?.core);
+        let core = Arc::clone(&self.connected(None).await?.core);
         self.startup.config.runtime.run(operation(core)).await
     }
 
     /// The waiters of this backend, and the [`Core`] with everything else. See [`Startup::wait`].
-    pub(crate) async fn queue(&self, until: Option<Timestamp>) -> Result<&Arc<Queue>> {
+    pub(crate) async fn connected(&self, until: Option<Timestamp>) -> Result<&Arc<Queue>> {
         self.startup.config.runtime.ready()?;
         match self.startup.connected() {
             Some(queue) => Ok(queue),

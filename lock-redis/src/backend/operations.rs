@@ -33,7 +33,10 @@ impl RedisBackend {
 }
 
 /// Adds the operation and the key to an error.
-fn about<'a>(operation: &'static str, key: &'a LockKey) -> impl FnOnce(Error) -> Error + use<'a> {
+pub(crate) fn about<'a>(
+    operation: &'static str,
+    key: &'a LockKey,
+) -> impl FnOnce(Error) -> Error + use<'a> {
     move |error| error.with_operation(operation).with_key(key)
 }
 
@@ -41,7 +44,7 @@ fn about<'a>(operation: &'static str, key: &'a LockKey) -> impl FnOnce(Error) ->
 #[deny(clippy::missing_trait_methods)]
 impl LockBackend for RedisBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        let trying = async { self.queue(None).await?.core.try_acquire(request).await };
+        let trying = async { self.connected(None).await?.core.try_acquire(request).await };
         trying.await.map_err(about("try_acquire", request.key()))
     }
 
@@ -50,7 +53,8 @@ impl LockBackend for RedisBackend {
             // In a box, this does not make the future of every acquire larger.
             return Box::pin(poll_acquire(self, request, deadline)).await;
         }
-        let queue = self.queue(Some(deadline)).await.map_err(about("acquire", request.key()))?;
+        let queue =
+            self.connected(Some(deadline)).await.map_err(about("acquire", request.key()))?;
         queue.acquire(request, deadline).await.map_err(about("acquire", request.key()))
     }
 
@@ -60,7 +64,7 @@ impl LockBackend for RedisBackend {
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        let core = &self.queue(None).await.map_err(about("release", key))?.core;
+        let core = &self.connected(None).await.map_err(about("release", key))?.core;
         // An acquire of this id that had no answer may reach the server after this release. The
         // server must then refuse it.
         let kind = core.sent_ids.release_kind(id);
@@ -124,8 +128,8 @@ impl LockBackend for RedisBackend {
     }
 
     fn first_connection(&self) -> Option<Connecting<'_>> {
-        // With a deadline that has passed, `queue` waits for the first attempt alone.
-        let attempt = async { drop(self.queue(Some(Timestamp::ORIGIN)).await) };
+        // With a deadline that has passed, `connected` waits for the first attempt alone.
+        let attempt = async { drop(self.connected(Some(Timestamp::ORIGIN)).await) };
         self.startup.connected().is_none().then(|| Box::pin(attempt) as Connecting<'_>)
     }
 
@@ -228,7 +232,7 @@ impl HandoverBackend for RedisBackend {
     }
 
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
-        let resuming = async { ops::resume(&self.queue(None).await?.core, request).await };
+        let resuming = async { ops::resume(&self.connected(None).await?.core, request).await };
         resuming.await.map_err(about("resume", request.to().key()))
     }
 }

@@ -13,7 +13,7 @@ use leasehold::{ErrorKind, LockKey, Result, Runtime};
 use redis::{Msg, PushInfo};
 use tokio::sync::{Notify, watch};
 
-use crate::{error, node::Connector};
+use crate::{backend::RedisBackend, error, node::Connector, ops::Core};
 
 /// How long to wait before connecting again, and how long if this user may not subscribe.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -36,8 +36,6 @@ struct Awaited {
 #[derive(Clone)]
 pub(super) struct Freed {
     watched: Arc<watch::Sender<Watched>>,
-    connector: Connector,
-    runtime: Runtime,
     database: i64,
 }
 
@@ -49,11 +47,12 @@ pub(super) struct Watch {
 }
 
 impl Freed {
-    pub(super) fn new(connector: Connector, runtime: Runtime, database: i64) -> Self {
-        Self { watched: Arc::default(), connector, runtime, database }
+    pub(super) fn new(database: i64) -> Self {
+        Self { watched: Arc::default(), database }
     }
 
-    pub(super) fn watch(&self, key: &LockKey) -> Watch {
+    /// A waiter that begins before the backend is connected may get no notification.
+    pub(super) fn watch(&self, key: &LockKey, redis: &RedisBackend) -> Watch {
         let channel = format!("__keyspace@{}__:{key}", self.database);
         let (all, mut freed) = (Arc::clone(&self.watched), Arc::default());
         all.send_if_modified(|watched| {
@@ -65,9 +64,12 @@ impl Freed {
         let watched = self.watched.subscribe();
         // The listening task has the only other receiver. If there is none, the task was not
         // started yet, or has ended with its executor.
-        if self.watched.receiver_count() == 1 && self.runtime.can_spawn() {
-            let (connector, runtime) = (self.connector.clone(), self.runtime.clone());
-            self.runtime.spawn(Box::pin(listen(watched, connector, runtime)));
+        if self.watched.receiver_count() == 1
+            && let Some(connected) = redis.startup.connected()
+            && let Core { nodes, runtime, .. } = &*connected.core
+            && let Some(server) = nodes.all().first().filter(|_| runtime.can_spawn())
+        {
+            runtime.spawn(Box::pin(listen(watched, server.connector().clone(), runtime.clone())));
         }
         Watch { all, channel, freed }
     }

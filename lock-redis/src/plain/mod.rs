@@ -5,7 +5,7 @@ mod freed;
 use std::{
     fmt,
     sync::{
-        Arc, OnceLock, Weak,
+        OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -21,7 +21,11 @@ use leasehold::{
     poll_acquire_woken,
 };
 
-use crate::{backend::RedisBackend, config::RedisConfig, health::Health, ops::Core};
+use crate::{
+    backend::{RedisBackend, about},
+    config::RedisConfig,
+    health::Health,
+};
 use freed::{Freed, Watch};
 
 /// Keys on the server expire at whole milliseconds, and a ttl is rounded up to one.
@@ -81,7 +85,6 @@ const RESOLUTION: Duration = Duration::from_millis(2);
 #[derive(Clone)]
 pub struct PlainRedis {
     pub(crate) redis: RedisBackend,
-    core: Arc<Core>,
     freed: Freed,
 }
 
@@ -93,12 +96,18 @@ impl PlainRedis {
     /// As [`RedisBackend::connect`].
     pub async fn connect(server: impl Into<RedisConfig>) -> Result<Self> {
         let config = server.into().on_plain_keys();
-        let database = config.database()?;
-        let redis = RedisBackend::connect_with(config).await?;
-        let core = Arc::clone(&redis.queue(None).await?.core);
-        let servers = core.nodes.all();
-        let freed = Freed::new(servers[0].connector().clone(), redis.runtime().clone(), database);
-        Ok(Self { redis, core, freed })
+        let freed = Freed::new(config.database()?);
+        Ok(Self { redis: config.connect().await?, freed })
+    }
+
+    /// As [`connect`](Self::connect), but in the background: see [`RedisConfig::connect_lazy`].
+    ///
+    /// # Errors
+    /// As [`RedisConfig::validate`].
+    pub fn connect_lazy(server: impl Into<RedisConfig>) -> Result<Self> {
+        let config = server.into().on_plain_keys();
+        let freed = Freed::new(config.database()?);
+        Ok(Self { redis: config.connect_lazy()?, freed })
     }
 
     /// As [`RedisBackend::health`].
@@ -131,7 +140,8 @@ fn fits(request: &AcquireRequest) -> Result<()> {
 impl LockBackend for PlainRedis {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         fits(request)?;
-        let core = &self.core;
+        let connected = self.redis.connected(None).await;
+        let core = &connected.map_err(about("try_acquire", request.key()))?.core;
         if !core.nodes.same_slot(&core.keyspace.all_of(request.key())) {
             let message = "a Cluster can't keep this key's token beside it: leave out its braces, or put text between them";
             let error = Error::unsupported(message);
@@ -144,7 +154,7 @@ impl LockBackend for PlainRedis {
         let (has_tried, watch) = (AtomicBool::new(false), OnceLock::new());
         // A free key needs no notification, so only the second try subscribes. It follows at once.
         let freed = || {
-            let subscribe = || watch.get_or_init(|| self.freed.watch(request.key()));
+            let subscribe = || watch.get_or_init(|| self.freed.watch(request.key(), &self.redis));
             let watch = has_tried.swap(true, Ordering::Relaxed).then(subscribe);
             OptionFuture::from(watch.map(Watch::until_freed)).map(drop)
         };

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold::{Capability, Effect, ErrorKind, LockBackend as _, Locker, Loss};
-use leasehold_redis::RedisConfig;
+use leasehold::{
+    Capability, Effect, ErrorKind, LockBackend as _, Locker, Loss, fenced::FencedStore as _,
+};
+use leasehold_memory::MemoryBackend;
+use leasehold_redis::{FencedRedis, PlainRedis, RedisConfig};
 
 use crate::support::{RedisServer, cluster::Cluster, defaults, eventually};
 
@@ -28,6 +31,28 @@ async fn a_program_starts_without_its_server_and_locks_once_that_is_there() {
     let admin = Locker::new(defaults(server.url()).connect().await.unwrap());
     admin.revoke("k").await.unwrap();
     assert_ne!(guard.lost().await, Loss::Expired);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plain_keys_and_a_fenced_store_start_without_their_server_too() {
+    let mut server = RedisServer::start();
+    server.kill();
+    let locker = Locker::new(PlainRedis::connect_lazy(server.url()).unwrap());
+    let store = FencedRedis::connect_lazy(server.url()).unwrap();
+    let away = locker.try_acquire("k").await.unwrap_err();
+    assert_eq!((away.kind(), away.effect()), (ErrorKind::Unavailable, Effect::None), "{away}");
+    let fence = Locker::new(MemoryBackend::new()).acquire("k").await.unwrap().fence();
+    let away = store.write("stock", fence, b"7").await.unwrap_err();
+    assert_eq!((away.kind(), away.effect()), (ErrorKind::Unavailable, Effect::None), "{away}");
+
+    let waiting = tokio::spawn(locker.lock("k").wait(WAIT));
+    server.start_again();
+    let guard = waiting.await.unwrap().unwrap();
+    assert_eq!(server.command(&["EXISTS", "k"]).int(), 1);
+    eventually("it stores", async || store.write("stock", guard.fence(), b"41").await.is_ok())
+        .await;
+    let stored = store.read("stock", guard.fence()).await.unwrap().or_lost().unwrap();
+    assert_eq!(stored.as_deref(), Some(&b"41"[..]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
