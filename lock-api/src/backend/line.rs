@@ -9,6 +9,10 @@ use crate::{
     timeout_at,
 };
 
+/// A waiter looks whether the first of its line is late. For each so many arrivals and answers
+/// between the two, it waits a ticket's time longer: those nearer the front look too.
+const NEAR: u64 = 64;
+
 /// The lines of a backend whose server has a queue: one for each key that this process waits for.
 ///
 /// Every waiter takes its own place in the server's queue, and asks again when a message names it.
@@ -98,10 +102,15 @@ impl State {
         self.waiters.first_key_value().map(|(position, _)| *position)
     }
 
-    fn wake_first(&self) {
-        if let Some((_, first)) = self.waiters.first_key_value() {
-            first.notify_one();
-        }
+    /// Wakes the first, and the one that polls if the first is late.
+    fn wake_front(&self) {
+        self.waiters.values().take(2).for_each(|waiter| waiter.notify_one());
+    }
+
+    /// How much later than the second this waiter looks whether the first is late, in tickets.
+    fn distance(&self, position: Position) -> u32 {
+        let second = self.waiters.keys().nth(1).map_or(u64::MAX, |second| second.1);
+        u32::try_from(position.1.saturating_sub(second) / NEAR).unwrap_or(u32::MAX)
     }
 }
 
@@ -131,7 +140,7 @@ impl Line<'_> {
             state.polled = Some((count, answer.clone()));
         }
         self.answer = Some((count, answer));
-        state.wake_first();
+        state.wake_front();
     }
 
     /// Waits until this waiter must poll: it is the first, or the first is late. If the future is
@@ -139,7 +148,7 @@ impl Line<'_> {
     pub async fn turn(&mut self, runtime: &Runtime) {
         let third = self.lines.ticket / 3;
         loop {
-            let (now, due) = {
+            let until = {
                 let (mut lines, now) = (self.lines.waiters.lock(), runtime.now());
                 let Some(state) = lines.get_mut(self.key) else { return };
                 if state.due == Timestamp::ORIGIN {
@@ -152,9 +161,9 @@ impl Line<'_> {
                     (state.due, self.polls) = (now + third, true);
                     return;
                 }
-                (now, due)
+                let ticket = self.lines.ticket;
+                due.min(now + ticket) + ticket.saturating_mul(state.distance(self.position))
             };
-            let until = due.min(now + self.lines.ticket);
             timeout_at(runtime.clock(), until, self.woken.notified()).await;
         }
     }
@@ -195,7 +204,7 @@ impl Drop for Line<'_> {
             // Its poll was granted, or has no answer: either may hold for the next one too.
             state.due = Timestamp::ORIGIN;
         }
-        state.wake_first();
+        state.wake_front();
         if state.waiters.is_empty() {
             lines.remove(self.key);
         }
@@ -204,7 +213,9 @@ impl Drop for Line<'_> {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
+    use std::{cell::Cell, future::poll_fn};
+
+    use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 
     use super::*;
     use crate::{Effect, ErrorKind, VirtualClock};
@@ -283,6 +294,34 @@ mod tests {
         assert_eq!(it.polling(&mut all), [0]);
         drop(all);
         assert!(it.lines.waiters.lock().is_empty());
+    }
+
+    #[test]
+    fn a_long_line_wakes_few_of_its_waiters() {
+        let (it, wakes) = (Fixture::new(), Cell::new(0));
+        let join = |_| {
+            let mut line = it.lines.join(&it.key, Timestamp::MAX);
+            it.answer(&mut line, Standing::NewPlace);
+            line
+        };
+        let mut all: Vec<_> = (0..2_000).map(join).collect();
+        let (first, others) = all.split_at_mut(1);
+        let counted = |line| {
+            let (mut turn, wakes) = (Box::pin(Line::turn(line, &it.runtime)), &wakes);
+            poll_fn(move |context| {
+                wakes.set(wakes.get() + 1);
+                turn.as_mut().poll(context)
+            })
+        };
+        let mut others: FuturesUnordered<_> = others.iter_mut().map(counted).collect();
+        for _ in 0..30 {
+            it.clock.jump_to(it.runtime.now() + SECOND);
+            assert_eq!(it.polling(first), [0]);
+            it.answer(&mut first[0], Standing::SamePlace);
+            assert_eq!(others.next().now_or_never(), None);
+        }
+        // Each is polled once when it begins.
+        assert!((2_000..4_000).contains(&wakes.get()), "{wakes:?}");
     }
 
     #[test]

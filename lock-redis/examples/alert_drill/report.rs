@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// How many lines the log of an ordinary day may have, over all instances. The beginning and the end
-/// of each leader's term have a line besides.
+/// How many lines the log of an ordinary day may have, over all instances. The beginning and the
+/// end of each leader's term have a line besides.
 const FEW: usize = 9;
 
 /// From these texts on, a line differs from lock to lock.

@@ -2,7 +2,10 @@
 
 use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 
-use futures::future::{BoxFuture, Either, select};
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Either, select},
+};
 use leasehold::{
     Acquire, AcquireRequest, ContentionReason, Held, Line, Result, Standing, Timestamp, observe,
     timeout_at,
@@ -96,20 +99,28 @@ async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> 
                 None => place.ask(Class::Waiter, None).await,
             },
             Event::Message(Message::Missed) => place.ask(Class::Waiter, None).await,
-            Event::Message(message) => take_up(place, message).await,
+            Event::Message(message) => {
+                // In a queue that moves fast, each waiter has its message before it could poll.
+                let _if_due = line.turn(runtime).now_or_never();
+                take_up(place, message, line.polls_until()).await
+            }
         };
     }
 }
 
-/// Takes the grant or the offer that a message is about.
-async fn take_up(place: &mut Place, message: Message) -> Result<Answer> {
+/// Takes the grant or the offer that a message is about. `line_until`: as for [`Place::ask`].
+async fn take_up(
+    place: &mut Place,
+    message: Message,
+    line_until: Option<Timestamp>,
+) -> Result<Answer> {
     let accepted = match message {
         Message::Granted(granted) => place.accept(&granted.0, granted.1),
         Message::Called | Message::Missed => None,
     };
     let answer = match accepted {
         Some(grant) => Answer::Granted(grant),
-        None => place.ask(Class::Holder, None).await?,
+        None => place.ask(Class::Holder, line_until).await?,
     };
     if let Answer::Granted(grant) = &answer {
         observe::backend::handed_over(place.queue.core.runtime.now().since(grant.since));
