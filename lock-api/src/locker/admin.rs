@@ -1,13 +1,13 @@
 //! Checking the backend, inspecting keys, and revoking their leases.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, slice};
 
 use futures::future::BoxFuture;
 
-use super::{Locker, core::Core, pending::closed};
+use super::{Locker, pending::closed};
 use crate::{
     AdminBackend, Effect, Error, HealthReport, IntoLockKey, KeyPage, KeyState, KeySummary,
-    ListRequest, ListedKey, LockBackend, LockKey, Result, Revoked, observe,
+    ListRequest, ListedKey, LockBackend, LockKey, Result, Revoked, lease::reaper::Keys, observe,
 };
 
 impl<B: LockBackend + ?Sized> Locker<B> {
@@ -54,7 +54,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// Changes nothing.
     pub async fn inspect(&self, key: impl IntoLockKey) -> Result<KeyState> {
         let key = key.into_lock_key()?;
-        self.look(&key, self.core.backend().inspect(&key)).await
+        self.send("inspect", only(&key), self.core.backend().inspect(&key)).await
     }
 
     /// Reads who holds a key exclusively, or how many of its permits are taken. This costs the same
@@ -67,15 +67,18 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// Changes nothing.
     pub async fn summary(&self, key: impl IntoLockKey) -> Result<KeySummary> {
         let key = key.into_lock_key()?;
-        self.look(&key, self.core.backend().summary(&key)).await
+        self.send("inspect", only(&key), self.core.backend().summary(&key)).await
     }
 
-    /// Asks the backend about `key`, after the releases of what this locker dropped.
-    async fn look<T: Send>(&self, key: &LockKey, looking: BoxFuture<'_, Result<T>>) -> Result<T> {
-        let Core { reaper, .. } = &*self.core;
-        let keys = std::slice::from_ref(key);
-        let looking = reaper.send_after_releases(self.core.runtime(), keys, looking);
-        self.core.within_op_timeout("inspect", looking).await
+    /// Sends a call about `keys`, after the releases of what this locker dropped on them.
+    async fn send<T: Send>(
+        &self,
+        operation: &'static str,
+        keys: Keys<'_>,
+        call: BoxFuture<'_, Result<T>>,
+    ) -> Result<T> {
+        let call = self.core.reaper.send_after_releases(self.core.runtime(), keys, call);
+        self.core.within_op_timeout(operation, call).await
     }
 
     /// Whether any lease of `key` is live at this moment. It may change before you read the answer:
@@ -106,13 +109,13 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         let key = key.into_lock_key()?;
         let admin = self.admin("this backend can't revoke");
         let admin = admin.map_err(|error| error.with_key(&key))?;
-        let revoked = self.core.within_op_timeout("revoke", admin.revoke(&key)).await;
+        let revoked = self.send("revoke", only(&key), admin.revoke(&key)).await;
         revoked.inspect(|revoked| observe::revoked(&key, *revoked))
     }
 
     /// Every key in use that begins with `prefix`, in order and each once, with who holds it and
     /// who waits for it. The prefix is taken literally, so `*` is no wildcard. The empty prefix
-    /// matches all.
+    /// matches all. A lease of this locker whose guard was dropped before is no longer shown.
     ///
     /// The keys are read one after the other: the list as a whole is not of one instant. A key that
     /// is held or waited for during the whole call is in it. For many keys,
@@ -165,10 +168,14 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// Changes nothing.
     pub async fn list_page(&self, request: &ListRequest) -> Result<KeyPage> {
         let admin = self.admin("this backend can't list")?;
-        self.core.within_op_timeout("list", admin.list(request)).await
+        self.send("list", Keys::WithPrefix(request.prefix()), admin.list(request)).await
     }
 
     fn admin(&self, or: &'static str) -> Result<&dyn AdminBackend> {
         self.core.backend().admin().ok_or_else(|| Error::unsupported(or))
     }
+}
+
+const fn only(key: &LockKey) -> Keys<'_> {
+    Keys::These(slice::from_ref(key))
 }

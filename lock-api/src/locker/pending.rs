@@ -15,7 +15,7 @@ use crate::{
     Acquire, Backoff, ContentionReason, Effect, Error, ErrorKind, Grant, Held, LockBackend,
     LockKey, Result, ResumeRequest, Timestamp, TryAcquire,
     backend::poll_acquire_with,
-    lease::{End, record::Record},
+    lease::{End, reaper::Keys, record::Record},
 };
 
 /// The first renewal of a lease comes earlier by a random share of the renewal interval, between 0
@@ -153,7 +153,8 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         let trying = core.backend().try_acquire(request);
         // The reaper sends releases in the background. Those that it has not sent yet go first: one
         // of them may free the key.
-        let trying = pin!(core.reaper.send_after_releases(core.runtime(), request.keys(), trying));
+        let keys = Keys::These(request.keys());
+        let trying = pin!(core.reaper.send_after_releases(core.runtime(), keys, trying));
         let answer = pin!(core.within(timeout, "acquire", trying));
         receive(&self.record, &mut self.needs_release, answer).await
     }

@@ -105,8 +105,23 @@ async fn what_a_locker_dropped_is_free_to_it_on_every_thread() {
     for _ in 0..2_000 {
         drop(locker.try_acquire("k").await.unwrap().expect("the guard before was dropped"));
         assert!(!locker.is_locked("k").await.unwrap());
+        drop(locker.try_acquire("k").await.unwrap());
+        assert!(locker.list("").await.unwrap().is_empty());
         tokio::task::yield_now().await;
     }
+}
+
+#[tokio::test]
+async fn what_a_locker_dropped_is_neither_listed_nor_revoked_by_it() {
+    let locker = Locker::new(MemoryBackend::new());
+    let _held = locker.acquire("job:held").await.unwrap();
+    for prefix in ["", "job:"] {
+        drop(locker.acquire_all(["a", "job:1"]).await.unwrap());
+        let listed = locker.list(prefix).await.unwrap();
+        assert_eq!(listed.iter().map(|it| it.key.as_str()).collect::<Vec<_>>(), ["job:held"]);
+    }
+    drop(locker.acquire("job:1").await.unwrap());
+    assert_eq!(locker.revoke("job:1").await.unwrap().leases, 0);
 }
 
 #[tokio::test]

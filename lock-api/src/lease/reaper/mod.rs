@@ -12,7 +12,10 @@ use futures::{
 };
 use tokio::task::unconstrained;
 
-pub(crate) use self::{count::PendingRelease, releases::Job};
+pub(crate) use self::{
+    count::PendingRelease,
+    releases::{Job, Keys},
+};
 
 use self::releases::{Releases, Releasing, Sending};
 use super::worker::{Worker, alarm};
@@ -65,7 +68,7 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
     pub(crate) async fn send_after_releases<T>(
         &self,
         runtime: &Runtime,
-        keys: &[LockKey],
+        keys: Keys<'_>,
         operation: BoxFuture<'_, T>,
     ) -> T {
         if self.releases.all_sent() {
@@ -78,7 +81,7 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
     async fn release_then_send<T>(
         &self,
         runtime: &Runtime,
-        keys: &[LockKey],
+        keys: Keys<'_>,
         operation: BoxFuture<'_, T>,
     ) -> T {
         let new = self.releases.take_new(keys);

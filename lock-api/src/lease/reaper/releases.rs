@@ -63,6 +63,22 @@ pub(crate) struct Job<B: ?Sized> {
     pub(crate) started: Option<Exclusive<Releasing>>,
 }
 
+/// The keys that an operation is about.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Keys<'a> {
+    These(&'a [LockKey]),
+    WithPrefix(&'a str),
+}
+
+impl Keys<'_> {
+    fn include_any(self, keys: &[LockKey]) -> bool {
+        keys.iter().any(|key| match self {
+            Self::These(these) => these.contains(key),
+            Self::WithPrefix(prefix) => key.as_str().starts_with(prefix),
+        })
+    }
+}
+
 /// One try of a release. `None` if the backend has panicked.
 pub(super) type Releasing = BoxFuture<'static, Option<Result<Release>>>;
 
@@ -94,11 +110,11 @@ impl<B: ?Sized> Releases<B> {
     }
 
     /// Takes the jobs for these keys that were not sent yet.
-    pub(super) fn take_new(&self, keys: &[LockKey]) -> Vec<Sending<'_, B>> {
+    pub(super) fn take_new(&self, keys: Keys<'_>) -> Vec<Sending<'_, B>> {
         let mut queue = self.queue.lock();
         let new = std::mem::take(&mut queue.jobs).into_iter();
         let (theirs, others): (Vec<_>, _) =
-            new.partition(|job| job.started.is_none() && overlap(&job.keys, keys));
+            new.partition(|job| job.started.is_none() && keys.include_any(&job.keys));
         queue.jobs = others.into();
         theirs.into_iter().map(|job| self.send(&mut queue, job)).collect()
     }
@@ -122,8 +138,8 @@ impl<B: ?Sized> Releases<B> {
     }
 
     /// Whether another thread is about to send a release for one of these keys.
-    pub(super) fn is_starting(&self, keys: &[LockKey]) -> bool {
-        self.queue.lock().starting.iter().any(|(_, theirs)| overlap(theirs, keys))
+    pub(super) fn is_starting(&self, keys: Keys<'_>) -> bool {
+        self.queue.lock().starting.iter().any(|(_, theirs)| keys.include_any(theirs))
     }
 
     /// Notes that the release of `id` was sent to the backend.
@@ -186,10 +202,6 @@ impl<B: ?Sized> Queue<B> {
     fn len(&self) -> usize {
         self.jobs.len() + self.retries.len() + self.running
     }
-}
-
-fn overlap(one: &[LockKey], other: &[LockKey]) -> bool {
-    one.iter().any(|key| other.contains(key))
 }
 
 /// A job that is being sent. If that is cut off, for example by the end of the executor, the job
