@@ -1,0 +1,206 @@
+//! The backend: how it is made, and how a call passes the switches. `operations` and `optional` put
+//! the state machine behind the traits.
+
+mod operations;
+mod optional;
+
+use std::{fmt, pin::Pin, sync::Arc};
+
+use leasehold::{
+    IntoLockKey, LeaseId, LockKey, Result, RevocationListeners, Runtime, VirtualClock,
+};
+
+use crate::{
+    keys::Keys,
+    state::Retention,
+    switches::{Call, Switches},
+};
+
+/// A backend that keeps its leases in this process: for programs of one process, and for tests.
+///
+/// Cloning is cheap, and clones are the same backend.
+///
+/// # Guarantees
+/// This backend does all that [`LockBackend`] specifies, except the order of requests for several
+/// keys. Expiry is exact: a lease is dead at the very instant of its end. The operation that frees
+/// a key grants it to the next waiter before it returns. When a lease expires, the first waiter
+/// wakes up by its own timer, and is granted the key. No task is spawned. Tokens grow for as long
+/// as the backend lives. A new backend starts with small ones.
+///
+/// # Not guaranteed
+/// [`acquire`] of *several* keys does not wait in their queues. It tries
+/// again with jittered backoff, and takes all keys or none. Waiters for one of the keys may
+/// overtake it, so guarantee G6 (order) does not hold for it.
+///
+/// # Cancellation safety
+/// A dropped [`acquire`] leaves its queue before the drop returns. If it had
+/// just been granted the key, it releases the lease, whatever its minimum hold, and the next waiter
+/// gets the key. The id of a dropped acquire can't be used again. Every other operation is done in
+/// one poll, unless a [latency](Self::set_latency) is set.
+///
+/// [`LockBackend`]: leasehold::LockBackend
+/// [`acquire`]: leasehold::LockBackend::acquire
+#[derive(Clone)]
+pub struct MemoryBackend {
+    shared: Arc<Shared>,
+    /// Whether this handle does the work of a call that has passed the switches.
+    behind_switches: bool,
+}
+
+/// What the clones of a backend share.
+struct Shared {
+    runtime: Runtime,
+    keys: Keys,
+    revocation_listeners: RevocationListeners,
+    switches: Switches,
+}
+
+/// If a switch is in use, returns from the method with what the switches make of this call.
+macro_rules! switched {
+    ($self:ident.$operation:ident($($argument:expr),*), $keys:expr) => {
+        if $self.is_switched() {
+            let work = |_| async { $self.behind_switches().$operation($($argument),*).await };
+            return $self.switched(stringify!($operation), $keys, work).await;
+        }
+    };
+}
+use switched;
+
+impl MemoryBackend {
+    /// A backend on tokio's time, which tests can pause. Under paused time, call
+    /// `tokio::time::sleep`, not `tokio::time::advance`: `advance` skips the renewals of leases
+    /// with keep-alive, so that they are lost.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::with_runtime(Runtime::tokio())
+    }
+
+    /// A backend that takes its time and randomness from this runtime. It spawns no tasks, so any
+    /// executor will do.
+    #[must_use]
+    pub fn with_runtime(runtime: Runtime) -> Self {
+        Self::with_retention(runtime, Retention::default())
+    }
+
+    /// A backend with this [`Retention`], which says how long the ids of released leases and
+    /// given-up requests are remembered.
+    #[must_use]
+    pub fn with_retention(runtime: Runtime, retention: Retention) -> Self {
+        Self::with_keys(runtime, Keys::new(retention))
+    }
+
+    fn with_keys(runtime: Runtime, keys: Keys) -> Self {
+        let (revocation_listeners, switches) = Default::default();
+        let shared = Arc::new(Shared { runtime, keys, revocation_listeners, switches });
+        Self { shared, behind_switches: false }
+    }
+
+    /// A backend and its clock, which moves only when you advance it. Two runs with the same seed
+    /// behave the same.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use leasehold::{AcquireRequest, LockBackend, LockKey, Ttl};
+    /// use leasehold_memory::MemoryBackend;
+    ///
+    /// # futures::executor::block_on(async {
+    /// let (backend, clock) = MemoryBackend::manual(7);
+    /// let key = LockKey::new("job")?;
+    /// let ttl = Ttl::new(Duration::from_secs(30))?;
+    /// let request = AcquireRequest::new(key.clone(), backend.runtime().lease_id(), ttl);
+    ///
+    /// backend.try_acquire(&request).await?;
+    /// assert!(backend.inspect(&key).await?.is_locked());
+    /// clock.advance(ttl.get()).await;
+    /// assert!(!backend.inspect(&key).await?.is_locked());
+    /// # Ok::<(), leasehold::Error>(())
+    /// # }).unwrap();
+    /// ```
+    #[must_use]
+    pub fn manual(seed: u64) -> (Self, VirtualClock) {
+        let (runtime, clock) = Runtime::manual(seed);
+        (Self::with_runtime(runtime), clock)
+    }
+
+    /// Another backend with a copy of this one's state: the same leases, tokens and given-up ids,
+    /// but no waiters or switches. Later operations on one backend do not affect the other.
+    ///
+    /// For tests of a failover to a replica that lacks the last writes.
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        let Shared { runtime, keys, .. } = &*self.shared;
+        Self::with_keys(runtime.clone(), keys.copy())
+    }
+
+    /// The former name of [`fork`](Self::fork): unlike a clone, a copy shares nothing.
+    #[must_use]
+    #[deprecated(note = "renamed to `fork`")]
+    pub fn copy(&self) -> Self {
+        self.fork()
+    }
+
+    /// How many keys the backend keeps in memory: those that are held, waited for, or were used not
+    /// long ago. For tests and gauges.
+    #[must_use]
+    pub fn keys(&self) -> usize {
+        self.shared.keys.len()
+    }
+
+    /// For tests: ends the leases of this key now, as if they had run out, and returns how many
+    /// there were. Unlike a revocation it notifies nobody: a holder learns of its loss at its next
+    /// renewal or release.
+    ///
+    /// # Errors
+    /// [`Invalid`](leasehold::ErrorKind::Invalid) if `key` is no valid key.
+    pub fn expire(&self, key: impl IntoLockKey) -> Result<usize> {
+        Ok(self.end_leases(&key.into_lock_key()?).len())
+    }
+
+    fn end_leases(&self, key: &LockKey) -> Vec<LeaseId> {
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let ended = keys.with_existing(runtime.clock(), key, |entry, now| {
+            let (ended, wake_ups) = entry.state.revoke(now);
+            (ended, entry.waiters.wakers(&entry.state, &wake_ups))
+        });
+        ended.unwrap_or_default()
+    }
+
+    pub(crate) fn switches(&self) -> &Switches {
+        &self.shared.switches
+    }
+
+    fn is_switched(&self) -> bool {
+        self.switches().are_used() && !self.behind_switches
+    }
+
+    fn behind_switches(&self) -> Self {
+        Self { behind_switches: true, ..self.clone() }
+    }
+
+    /// Boxed, so that the future of a call without switches stays small.
+    #[cold]
+    fn switched<'a, 'k, T: Send + 'a, F: Future<Output = Result<T>> + Send + 'a>(
+        &'a self,
+        operation: &'static str,
+        keys: impl IntoIterator<Item = &'k LockKey>,
+        work: impl FnOnce(bool) -> F + Send + 'a,
+    ) -> Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>> {
+        let call = Call { operation, keys: keys.into_iter().cloned().collect() };
+        Box::pin(self.switches().pass(&self.shared.runtime, call, work))
+    }
+}
+
+impl Default for MemoryBackend {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl fmt::Debug for MemoryBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MemoryBackend")
+            .field("runtime", &self.shared.runtime)
+            .field("keys", &self.keys())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,155 @@
+//! The operations that every backend has.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use leasehold::{
+    Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
+    DowngradeBackend, Effect, Error, Extension, HandoverBackend, HealthReport, KeyState,
+    KeySummary, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, TryAcquire,
+    Ttl, VotingBackend, poll_acquire,
+};
+
+use super::{MemoryBackend, Shared, switched};
+use crate::{state, wait::Wait, waiters::Wakers};
+
+#[async_trait]
+#[deny(clippy::missing_trait_methods)]
+impl LockBackend for MemoryBackend {
+    async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
+        switched!(self.try_acquire(request), request.keys());
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let outcome = if request.keys().len() > 1 {
+            keys.with_all(runtime.clock(), request.keys(), |states, now| {
+                state::try_acquire_all(now, request, states)
+            })
+        } else {
+            keys.with(runtime.clock(), request.key(), |entry, now| {
+                let (outcome, wake_ups) = entry.state.try_acquire(now, request);
+                (outcome, entry.waiters.wakers(&entry.state, &wake_ups))
+            })
+        };
+        outcome.map_err(|refusal| {
+            let error = Error::from(refusal).with_operation("try_acquire");
+            error.with_key(request.key())
+        })
+    }
+
+    async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
+        if self.is_switched() {
+            let work = |fails| async move {
+                let deadline = if fails { Timestamp::ORIGIN } else { deadline };
+                self.behind_switches().acquire(request, deadline).await
+            };
+            return self.switched("acquire", request.keys(), work).await;
+        }
+        if request.keys().len() > 1 {
+            return poll_acquire(self, request, deadline).await;
+        }
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let answer = Wait::new(keys, runtime.clock(), request, deadline).await;
+        // The first switch may have been set during the wait.
+        if self.is_switched()
+            && let Some(error) = self.switches().outage(Effect::Unknown)
+        {
+            return Err(error.with_operation("acquire").with_key(request.key()));
+        }
+        answer
+    }
+
+    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        switched!(self.extend(key, id, ttl), [key]);
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let extension = keys.with_existing(runtime.clock(), key, |entry, now| {
+            let (extension, wake_ups) = entry.state.extend(now, id, ttl);
+            (extension, entry.waiters.wakers(&entry.state, &wake_ups))
+        });
+        Ok(extension.unwrap_or(Extension::Lost))
+    }
+
+    async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
+        switched!(self.release(key, id), [key]);
+        let Shared { runtime, keys, .. } = &*self.shared;
+        Ok(keys.with(runtime.clock(), key, |entry, now| {
+            let (outcome, wake_ups) = entry.state.release(now, id);
+            let mut wakers = entry.waiters.wakers(&entry.state, &wake_ups);
+            entry.waiters.add_wakers_of(id, &mut wakers);
+            (outcome, wakers)
+        }))
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
+        switched!(self.inspect(key), [key]);
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let state = keys.with_existing(runtime.clock(), key, |entry, now| {
+            (entry.state.inspect(now), Wakers::default())
+        });
+        Ok(state.unwrap_or_default())
+    }
+
+    async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
+        switched!(self.summary(key), [key]);
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let summary = keys.with_existing(runtime.clock(), key, |entry, now| {
+            (entry.state.summary(now), Wakers::default())
+        });
+        Ok(summary.unwrap_or_default())
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let expiry_resolution = Duration::ZERO;
+        Capabilities::new(expiry_resolution).with_all([
+            Capability::Queue,
+            Capability::Shared,
+            Capability::SeveralKeys,
+            Capability::MinHold,
+            Capability::Admin,
+            Capability::Batch,
+            Capability::Downgrade,
+        ])
+    }
+
+    fn runtime(&self) -> &Runtime {
+        &self.shared.runtime
+    }
+
+    fn batch(&self) -> Option<&dyn BatchBackend> {
+        Some(self)
+    }
+
+    fn admin(&self) -> Option<&dyn AdminBackend> {
+        Some(self)
+    }
+
+    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+        Some(self)
+    }
+
+    async fn check_health(&self) -> Result<HealthReport> {
+        switched!(self.check_health(), []);
+        Ok(HealthReport::new(Duration::ZERO, Duration::ZERO))
+    }
+
+    fn fence_name(&self, key: &LockKey) -> String {
+        key.as_str().to_owned()
+    }
+
+    fn first_connection(&self) -> Option<Connecting<'_>> {
+        None
+    }
+
+    /// Does nothing: this backend keeps no list of possible holders.
+    async fn sign_off(&self) {}
+
+    fn voter(&self) -> Option<&dyn VotingBackend> {
+        Some(self)
+    }
+
+    fn handover(&self) -> Option<&dyn HandoverBackend> {
+        Some(self)
+    }
+
+    fn inner_backend(&self) -> Option<&dyn LockBackend> {
+        None
+    }
+}

@@ -1,0 +1,126 @@
+//! The optional operations: batches, administration, downgrades, votes and handovers.
+
+use std::sync::Weak;
+
+use async_trait::async_trait;
+use leasehold::{
+    AdminBackend, BatchBackend, Downgrade, DowngradeBackend, Error, ExtendRequest, Extension,
+    FencingToken, HandoverBackend, KeyPage, LeaseId, ListRequest, LockBackend as _, LockKey, Raise,
+    Result, Resume, ResumeRequest, RevocationListener, Revoked, Timestamp, Ttl, VotingBackend,
+};
+
+use super::{MemoryBackend, Shared, switched};
+use crate::{
+    list,
+    state::{Refusal, State, WakeUp},
+    waiters::Wakers,
+};
+
+#[async_trait]
+impl BatchBackend for MemoryBackend {
+    async fn extend_many(
+        &self,
+        leases: &[ExtendRequest],
+        deadline: Timestamp,
+    ) -> Vec<Result<Extension>> {
+        if self.is_switched() {
+            let work = |_| async { Ok(self.behind_switches().extend_many(leases, deadline).await) };
+            let keys = leases.iter().map(|lease| &lease.key);
+            let answers = self.switched("extend_many", keys, work).await;
+            return answers.unwrap_or_else(|error| vec![Err(error); leases.len()]);
+        }
+        let mut outcomes = Vec::with_capacity(leases.len());
+        for lease in leases {
+            outcomes.push(self.extend(&lease.key, lease.id, lease.ttl).await);
+        }
+        outcomes
+    }
+}
+
+#[async_trait]
+impl AdminBackend for MemoryBackend {
+    async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
+        switched!(self.revoke(key), [key]);
+        let revoked = self.end_leases(key);
+        for id in &revoked {
+            self.shared.revocation_listeners.notify_revoked_on(*id, key);
+        }
+        Ok(Revoked { leases: revoked.len() })
+    }
+
+    /// Lists the keys in order, each once. Every page but the last has as many keys as the request
+    /// asks for.
+    async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
+        switched!(self.list(request), []);
+        let Shared { runtime, keys, .. } = &*self.shared;
+        Ok(list::list(keys, runtime.clock(), request))
+    }
+
+    fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
+        self.shared.revocation_listeners.add(listener);
+    }
+}
+
+#[async_trait]
+impl DowngradeBackend for MemoryBackend {
+    async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
+        switched!(self.downgrade(key, id), [key]);
+        self.reduce_lease(key, |state, now| state.downgrade(now, id))
+    }
+
+    async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
+        switched!(self.keep_permits(key, id, permits), [key]);
+        self.reduce_lease(key, |state, now| state.keep_permits(now, id, permits))
+    }
+}
+
+impl MemoryBackend {
+    /// Calls `change`, which lets a lease take less of the key, and wakes the waiters that are
+    /// granted the rest.
+    fn reduce_lease(
+        &self,
+        key: &LockKey,
+        change: impl FnOnce(&mut State, Timestamp) -> (Result<Downgrade, Refusal>, Vec<WakeUp>),
+    ) -> Result<Downgrade> {
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
+            let (outcome, wake_ups) = change(&mut entry.state, now);
+            (outcome, entry.waiters.wakers(&entry.state, &wake_ups))
+        });
+        outcome
+            .unwrap_or(Ok(Downgrade::Lost))
+            .map_err(|refusal| Error::from(refusal).with_operation("downgrade").with_key(key))
+    }
+}
+
+#[async_trait]
+impl VotingBackend for MemoryBackend {
+    /// Raises the fencing token of a lease.
+    async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
+        switched!(self.raise(key, id, token), [key]);
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
+            (entry.state.raise(now, id, token), Wakers::default())
+        });
+        Ok(outcome.unwrap_or(Raise::Lost))
+    }
+}
+
+#[async_trait]
+impl HandoverBackend for MemoryBackend {
+    async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        switched!(self.detach(key, id, ttl), [key]);
+        self.extend(key, id, ttl).await
+    }
+
+    async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
+        switched!(self.resume(request), request.to().keys());
+        let (Shared { runtime, keys, .. }, key) = (&*self.shared, request.to().key());
+        let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
+            (entry.state.take_over(now, request), entry.waiters.wakers(&entry.state, &[]))
+        });
+        outcome
+            .unwrap_or(Ok(Resume::Lost))
+            .map_err(|refusal| Error::from(refusal).with_operation("resume").with_key(key))
+    }
+}
