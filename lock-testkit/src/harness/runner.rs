@@ -67,7 +67,8 @@ use leasehold::mutex::Mutex;
 ///
 /// let harness = Harness::new(Drawing).ttl(Config::default().ttl().get());
 /// let failure = harness.hunt(0, 200).failure.expect("the lease can end before the write");
-/// assert_eq!(failure.after.operations, 4);
+/// // One client is paused. The other gives up twice after a wait of 10 s, and then has the lock.
+/// assert_eq!((failure.after.faults, failure.after.operations), (1, 4));
 /// println!("{failure}");
 /// ```
 #[derive(Debug)]
