@@ -25,6 +25,7 @@ pub(crate) mod store;
 use std::{fs, path::PathBuf, process::ExitCode};
 
 use clap::{Parser, ValueEnum};
+use leasehold::Config;
 use leasehold_testkit::harness::{Harness, Subject};
 
 #[derive(Parser)]
@@ -88,6 +89,11 @@ pub(crate) fn run(arguments: impl Iterator<Item = String>) -> u8 {
     })
 }
 
+/// The services have the default settings, so faults are scaled to the default ttl.
+pub(crate) fn harness<S: Subject>(subject: S) -> Harness<S> {
+    Harness::new(subject).ttl(Config::default().ttl().get())
+}
+
 fn simulate(subject: impl Subject, arguments: &Arguments) -> Result<u8, String> {
     let name = |value: Option<clap::builder::PossibleValue>| {
         value.map_or_else(String::new, |value| value.get_name().to_owned())
@@ -97,7 +103,7 @@ fn simulate(subject: impl Subject, arguments: &Arguments) -> Result<u8, String> 
         name(arguments.service.to_possible_value()),
         name(arguments.variant.to_possible_value()),
     );
-    let harness = Harness::new(subject).command(command);
+    let harness = harness(subject).command(command);
     let hunted = harness.hunt(arguments.seed, arguments.plans);
     let write = |path: &PathBuf, text: String| {
         fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use leasehold::{
-    Locker, async_trait,
+    Config, Locker, async_trait,
     fenced::{Admission, Fence, FenceGate},
 };
 use leasehold_testkit::{
-    harness::{End, SimStore, Subject},
+    harness::{End, Node, SimStore, Subject},
     proptest::strategy::{Just, Strategy},
-    sim::Node,
 };
 
 // The service, as it would run in production.
@@ -102,7 +101,7 @@ impl Subject for Inventory {
         Some(format!("{} left", shelf.count))
     }
     fn service(&self, node: &Node, store: SimStore<Shelf>) -> Shop {
-        Shop { locker: node.locker(), stock: Arc::new(FakeStock(store)) }
+        Shop { locker: node.locker_with(Config::default()), stock: Arc::new(FakeStock(store)) }
     }
     fn operations(&self) -> impl Strategy<Value = Sell> {
         Just(Sell)

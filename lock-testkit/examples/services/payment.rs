@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use leasehold::{Locker, async_trait};
+use leasehold::{Config, Locker, async_trait};
 use leasehold_testkit::{
-    harness::{End, SimStore, Subject},
+    harness::{End, Node, SimStore, Subject},
     proptest::strategy::Strategy,
-    sim::Node,
 };
 
 // The service, as it would run in production.
@@ -105,7 +104,11 @@ impl Subject for Paying {
         Some(format!("charged {:?}, noted {:?}", books.charged, books.paid))
     }
     fn service(&self, node: &Node, store: SimStore<Books>) -> Till {
-        Till { locker: node.locker(), bank: Arc::new(store), idempotent: self.idempotent }
+        Till {
+            locker: node.locker_with(Config::default()),
+            bank: Arc::new(store),
+            idempotent: self.idempotent,
+        }
     }
     fn operations(&self) -> impl Strategy<Value = Pay> {
         (1_u32..3).prop_map(Pay)

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use leasehold::{
-    Locker, async_trait,
+    Config, Locker, async_trait,
     fenced::{Admission, Fence, FenceGate},
 };
 use leasehold_testkit::{
-    harness::{End, SimStore, Subject},
+    harness::{End, Node, SimStore, Subject},
     proptest::strategy::Strategy,
-    sim::Node,
 };
 
 // The service, as it would run in production.
@@ -91,7 +90,7 @@ impl Subject for Deposits {
         Some(format!("balance {}", cell.balance))
     }
     fn service(&self, node: &Node, store: SimStore<Cell>) -> Account {
-        Account { locker: node.locker(), cell: Arc::new(store) }
+        Account { locker: node.locker_with(Config::default()), cell: Arc::new(store) }
     }
     fn operations(&self) -> impl Strategy<Value = Deposit> {
         (1_i64..10).prop_map(Deposit)

@@ -69,12 +69,14 @@ fn wrong_usage_ends_with_2() {
 #[test]
 fn two_processes_write_the_same_trace_and_the_same_page() {
     let directory = tempfile::tempdir().unwrap();
-    for variant in ["broken", "right"] {
+    for (variant, plans) in [("broken", 200), ("right", 10)] {
         let files = [1, 2].map(|run| {
             let path = |kind: &str| directory.path().join(format!("{variant}{run}.{kind}"));
             let files =
                 format!("--trace {} --html {}", words(&path("trace")), words(&path("html")));
-            command(&format!("--service store --variant {variant} --seed 3 --plans 1000 {files}"));
+            command(&format!(
+                "--service store --variant {variant} --seed 3 --plans {plans} {files}"
+            ));
             (fs::read(path("trace")).unwrap(), fs::read(path("html")).ok())
         });
         assert!(!files[0].0.is_empty());

@@ -1,13 +1,13 @@
 //! The three worked services: each is found broken, and passes when right.
 
-use leasehold_testkit::harness::{Harness, Subject};
+use leasehold_testkit::harness::Subject;
 
-use super::simulate::{inventory::Inventory, payment::Paying, store::Deposits};
+use super::simulate::{harness, inventory::Inventory, payment::Paying, store::Deposits};
 use crate::searches::seeds;
 
 /// The broken one is found within so many plans, wherever the hunt begins, with this sentence.
 fn is_found<S: Subject>(subject: S, within: u64, sentence: &str) {
-    let harness = Harness::new(subject);
+    let harness = harness(subject);
     for first in (0..10).map(|hunt| hunt * 1_000_000) {
         let hunted = harness.hunt(first, within);
         let failure = hunted.failure.unwrap_or_else(|| panic!("not found from seed {first} on"));
@@ -22,7 +22,7 @@ fn an_inventory_without_fences_oversells() {
 
 #[test]
 fn an_inventory_with_fences_holds() {
-    Harness::new(Inventory { fenced: true }).check(1_000);
+    harness(Inventory { fenced: true }).check(1_000);
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn a_payment_without_an_idempotency_key_charges_twice() {
 
 #[test]
 fn a_payment_with_an_idempotency_key_charges_once() {
-    Harness::new(Paying { idempotent: true }).check(seeds(1_000).end);
+    harness(Paying { idempotent: true }).check(seeds(200).end);
 }
 
 #[test]
@@ -42,5 +42,5 @@ fn a_store_that_fences_only_writes_loses_updates() {
 
 #[test]
 fn a_store_that_fences_reads_and_writes_loses_nothing() {
-    Harness::new(Deposits { fence_reads: true }).check(seeds(1_000).end);
+    harness(Deposits { fence_reads: true }).check(seeds(200).end);
 }

@@ -11,7 +11,7 @@ use leasehold_testkit::{
 };
 use proptest::strategy::{Just, Strategy};
 
-use super::simulate::{inventory::Inventory, payment::Paying, store::Deposits};
+use super::simulate::{harness, inventory::Inventory, payment::Paying, store::Deposits};
 
 type FailureOf<S> = Failure<<S as Subject>::Op, <S as Subject>::Out>;
 
@@ -38,7 +38,7 @@ fn smaller<Op: Clone>(case: &Case<Op>) -> Vec<Case<Op>> {
 }
 
 fn is_minimal<S: Subject>(subject: S) {
-    let harness = Harness::new(subject);
+    let harness = harness(subject);
     let failure = failure(&harness);
     let check = |case: &Case<S::Op>| harness.run(case).run.finding().map(Finding::check);
     let wrong = check(&failure.case);
@@ -92,7 +92,7 @@ fn a_failure_is_not_made_small_into_another() {
 #[test]
 fn one_seed_gives_one_result() {
     let texts = [(), ()].map(|()| {
-        let failure = failure(&Harness::new(Inventory { fenced: false }));
+        let failure = failure(&harness(Inventory { fenced: false }));
         format!("{failure}{:?}{}", failure.ran.calls, failure.html())
     });
     assert_eq!(texts[0], texts[1]);
@@ -137,7 +137,7 @@ fn a_failure_that_the_seed_does_not_decide_is_told_as_such_and_not_made_small() 
 
 #[test]
 fn the_seed_of_a_report_leads_to_the_same_report_at_once() {
-    let harness = Harness::new(Deposits { fence_reads: false });
+    let harness = harness(Deposits { fence_reads: false });
     let found = failure(&harness);
     let again = harness.hunt(found.first.seed, 1).failure.expect("the same plan");
     assert_eq!(again.to_string(), found.to_string());
@@ -145,18 +145,18 @@ fn the_seed_of_a_report_leads_to_the_same_report_at_once() {
 
 #[test]
 fn a_report_says_what_broke_under_which_plan_and_how_to_have_it_again() {
-    let harness = Harness::new(Inventory { fenced: false }).command("simulate --seed {seed}");
+    let harness = harness(Inventory { fenced: false }).command("simulate --seed {seed}");
     let failure = failure(&harness);
     let report = failure.to_string();
     let seed = failure.first.seed;
     let parts = [
         "oversold: 3 of 2".to_owned(),
         format!("plan: {}", failure.case.plan),
-        "client 1 asks: Sell".to_owned(),
+        "client 2 asks: Sell, Sell\nclient 3 asks: Sell, Sell, Sell".to_owned(),
         "has the answer Sold to Sell".to_owned(),
         format!("fault: {}", failure.case.plan),
         format!("choices: Some(\"{}\".parse().unwrap()),", failure.case.choices.clone().unwrap()),
-        "programs: vec![vec![Sell], vec![Sell], vec![Sell]],".to_owned(),
+        "programs: vec![vec![], vec![Sell, Sell], vec![Sell, Sell, Sell]],".to_owned(),
         format!("seed: {seed}"),
         format!("again: simulate --seed {seed}"),
     ];

@@ -11,7 +11,10 @@ use leasehold_testkit::{
 };
 use proptest::strategy::Strategy;
 
-use super::simulate::inventory::{Inventory, Sell};
+use super::simulate::{
+    harness,
+    inventory::{Inventory, Sell},
+};
 
 /// A counter with a step for each operation, which needs no lock; or it is wrong in some way.
 #[derive(Clone, Copy, PartialEq)]
@@ -126,10 +129,10 @@ fn a_service_that_waits_for_something_foreign_is_told_so() {
 fn the_page_of_a_broken_service_does_not_blame_its_lock() {
     // The second client is granted the lock while the first one has it.
     let plan =
-        "step clock of server by +2 ttl before write 1; pause holder for 500ms before write 1";
+        "step clock of server by +2 ttl before write 1; pause holder for 0.5 ttl before write 1";
     let programs = vec![vec![Sell], vec![Sell]];
     let case = Case { seed: 0, plan: plan.parse().unwrap(), choices: None, programs };
-    let mut ran = Harness::new(Inventory { fenced: true }).run(&case);
+    let mut ran = harness(Inventory { fenced: true }).run(&case);
     assert_eq!(ran.run.findings, []);
     ran.run.findings.push(Finding::Failed("out of paper".to_owned()));
     let (first, size, command) = (case.clone(), Size::default(), String::new());
@@ -246,7 +249,7 @@ fn a_server_whose_clock_is_set_a_ttl_ahead_at_a_grant_raises_no_alarm() {
         // instant.
         let (plan, choices) = (plan.parse().unwrap(), Some(Choices::default()));
         let case = Case { seed: 0, plan, choices, programs: vec![vec![Sell]] };
-        let tried = Harness::new(Inventory { fenced: true }).run(&case);
+        let tried = harness(Inventory { fenced: true }).run(&case);
         assert!(tried.run.is_ok(), "{:?}", tried.run.findings);
     }
 }

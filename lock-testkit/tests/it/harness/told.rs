@@ -7,7 +7,7 @@ use leasehold_testkit::{
 };
 use proptest::strategy::{Just, Strategy};
 
-use super::simulate::{inventory::Inventory, payment::Paying};
+use super::simulate::{harness, inventory::Inventory, payment::Paying};
 
 /// Counts up by reading and writing, with one mistake.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -80,7 +80,7 @@ fn who_works_without_a_lock_or_under_another_one_or_carries_over_is_told_so() {
 
 #[test]
 fn the_page_shows_the_access_that_came_too_late_beside_the_leases_of_the_server() {
-    let hunt = Harness::new(Inventory { fenced: false }).kinds(Kinds::Survivable).hunt(0, 1_000);
+    let hunt = harness(Inventory { fenced: false }).kinds(Kinds::Survivable).hunt(0, 1_000);
     let failure = hunt.failure.expect("broken");
     let text = failure.to_string();
     for part in [
@@ -93,7 +93,7 @@ fn the_page_shows_the_access_that_came_too_late_beside_the_leases_of_the_server(
     let page = failure.html();
     let steps = [
         "<p id=\"story\">The `write` of client ",
-        "<th>lock server</th><th>client 1</th><th>client 2</th><th>client 3</th><th>store</th>",
+        "<th>lock server</th><th>client 2</th><th>client 3</th><th>store</th>",
         ">lease 2 on &quot;stock&quot; to client ",
         "<td class=\"wrong\">write of client ",
         ", which is over: ",
@@ -106,7 +106,7 @@ fn the_page_shows_the_access_that_came_too_late_beside_the_leases_of_the_server(
 
 #[test]
 fn a_store_that_shows_nothing_is_told_of_too() {
-    let failure = *Harness::new(Paying { idempotent: false })
+    let failure = *harness(Paying { idempotent: false })
         .without_cancellations()
         .hunt(0, 1_000)
         .failure
