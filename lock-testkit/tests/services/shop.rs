@@ -3,7 +3,6 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::{body::Body, http::Request};
 use leasehold::Config;
-use leasehold_sample_services::shop::{Shop, Stock, router};
 use leasehold_testkit::{
     harness::{Harness, Scenario, SimStore, Subject},
     proptest::strategy::Just,
@@ -11,7 +10,11 @@ use leasehold_testkit::{
 };
 use tower::ServiceExt as _;
 
-use crate::{TTL, is_caught, once_each, seeds};
+use crate::{
+    TTL,
+    code::shop::{Shop, Stock, router},
+    is_caught, once_each, seeds,
+};
 
 /// The stock after each sale.
 struct FakeStock(SimStore<Vec<u32>>);

@@ -4,20 +4,20 @@ use leasehold::Locker;
 use std::{sync::Arc, time::Duration};
 
 #[async_trait::async_trait]
-pub trait Billing: Send + Sync {
+pub(crate) trait Billing: Send + Sync {
     async fn is_paid(&self, order: u32) -> bool;
     async fn charge(&self, order: u32, idempotency_key: String);
     async fn mark_paid(&self, order: u32);
 }
 
-pub struct Payments {
-    pub locker: Locker,
-    pub billing: Arc<dyn Billing>,
-    pub wrong: bool,
+pub(crate) struct Payments {
+    pub(crate) locker: Locker,
+    pub(crate) billing: Arc<dyn Billing>,
+    pub(crate) wrong: bool,
 }
 
 impl Payments {
-    pub async fn pay(&self, order: u32) -> anyhow::Result<()> {
+    pub(crate) async fn pay(&self, order: u32) -> anyhow::Result<()> {
         for attempt in 0..4 {
             let key = if self.wrong { format!("{order}-{attempt}") } else { order.to_string() };
             let lock = self.locker.lock(format!("order:{order}")).keep_alive();

@@ -2,13 +2,16 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use leasehold::Config;
-use leasehold_sample_services::payment::{Billing, Payments};
 use leasehold_testkit::{
     harness::{Harness, Scenario, SimStore, Subject},
     sim::Node,
 };
 
-use crate::{TTL, is_caught, once_each, seeds};
+use crate::{
+    TTL,
+    code::payment::{Billing, Payments},
+    is_caught, once_each, seeds,
+};
 
 /// The orders that are marked as paid, and the charges by idempotency key.
 struct FakeBilling(SimStore<(Vec<u32>, BTreeMap<String, u32>)>);

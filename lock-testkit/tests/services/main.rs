@@ -3,12 +3,13 @@
 #![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
 
 mod bank;
+mod code;
 mod databases;
 mod invoices;
 mod mailer;
 mod payment;
 mod relay;
-#[path = "../../../src/searches.rs"]
+#[path = "../../src/searches.rs"]
 mod searches;
 mod shop;
 
@@ -54,20 +55,21 @@ fn no_service_needs_more_than_30_lines_of_glue() {
         include_str!("relay.rs"),
         include_str!("shop.rs"),
     ] {
-        let (_, after_imports) = file.split_once("\nuse crate::").unwrap();
+        let (_, last_import) = file.split_once("\nuse crate::").unwrap();
+        let (_, after_imports) = last_import.split_once(';').unwrap();
         let (glue, _) = after_imports.split_once("#[test]").unwrap();
         let code = |line: &&str| !line.trim().is_empty() && !line.trim().starts_with("//");
-        let lines = glue.lines().skip(1).filter(code).count();
+        let lines = glue.lines().filter(code).count();
         assert!((10..=30).contains(&lines), "{lines} lines:{glue}");
     }
 }
 
 #[test]
 fn the_guide_shows_code_that_is_tested() {
-    let guide = include_str!("../../../../docs/simulator.md");
+    let guide = include_str!("../../../docs/simulator.md");
     let (_, part) = guide.split_once("## Your own service").unwrap();
     let tested =
-        [include_str!("../../src/shop.rs"), include_str!("shop.rs"), include_str!("invoices.rs")];
+        [include_str!("code/shop.rs"), include_str!("shop.rs"), include_str!("invoices.rs")];
     let pieces = part.split("```rust\n").skip(1).map(|piece| piece.split("```").next().unwrap());
     let pieces: Vec<_> = pieces.collect();
     assert!(pieces.len() >= 2);

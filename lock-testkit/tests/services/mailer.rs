@@ -2,14 +2,17 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use leasehold::Config;
-use leasehold_sample_services::mailer::{Mailer, Outbox};
 use leasehold_testkit::{
     harness::{Harness, Scenario, SimStore, Subject},
     proptest::strategy::Just,
     sim::Node,
 };
 
-use crate::{TTL, is_caught, once_each, seeds};
+use crate::{
+    TTL,
+    code::mailer::{Mailer, Outbox},
+    is_caught, once_each, seeds,
+};
 
 /// The mails that were sent, of eight.
 struct FakeOutbox(SimStore<Vec<u32>>);

@@ -2,14 +2,17 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use leasehold::Config;
-use leasehold_sample_services::bank::{Accounts, Bank};
 use leasehold_testkit::{
     harness::{Harness, Scenario, SimStore, Subject},
     proptest::sample::select,
     sim::Node,
 };
 
-use crate::{TTL, is_caught, seeds};
+use crate::{
+    TTL,
+    code::bank::{Accounts, Bank},
+    is_caught, seeds,
+};
 
 struct FakeAccounts(SimStore<[i64; 3]>);
 

@@ -2,7 +2,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use leasehold::Config;
-use leasehold_sample_services::relay::{self, Feed};
 use leasehold_testkit::{
     harness::{Harness, Scenario, SimStore, Subject},
     proptest::strategy::Just,
@@ -10,7 +9,11 @@ use leasehold_testkit::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{TTL, is_caught, once_each, seeds};
+use crate::{
+    TTL,
+    code::relay::{self, Feed},
+    is_caught, once_each, seeds,
+};
 
 /// The numbers that were published.
 struct FakeFeed(SimStore<Vec<u32>>);

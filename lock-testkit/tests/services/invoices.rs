@@ -1,5 +1,4 @@
 use leasehold::Config;
-use leasehold_sample_services::invoices;
 use leasehold_test_servers::PostgresServer;
 use leasehold_testkit::{
     harness::{Harness, Scenario, SimStore, Subject},
@@ -9,7 +8,7 @@ use leasehold_testkit::{
 use tokio::sync::Mutex;
 use tokio_postgres::NoTls;
 
-use crate::{TTL, is_caught, seeds};
+use crate::{TTL, code::invoices, is_caught, seeds};
 
 fn harness(server: &'static PostgresServer, wrong: bool) -> Harness<impl Subject> {
     server.sql("CREATE TABLE IF NOT EXISTS invoices (number int)");

@@ -1,6 +1,6 @@
 //! What a template can be, and where a mistake in it is.
 
-#[path = "../../src/template.rs"]
+#[path = "../src/template.rs"]
 mod template;
 
 use template::{FlawKind, Piece, parse};

@@ -1,6 +1,6 @@
 //! What `#[with_lock]` refuses, where, and with which words.
 //!
-//! `TRYBUILD=overwrite cargo test -p leasehold-ui-tests --test refused` writes the messages again.
+//! `TRYBUILD=overwrite cargo test -p leasehold-macros --test refused` writes the messages again.
 
 #[test]
 fn mistakes_are_refused_where_they_were_made() {

@@ -4,12 +4,12 @@ use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 #[async_trait::async_trait]
-pub trait Feed: Send + Sync {
+pub(crate) trait Feed: Send + Sync {
     async fn next_number(&self) -> u32;
     async fn publish(&self, number: u32);
 }
 
-pub async fn run(
+pub(crate) async fn run(
     locker: Locker,
     feed: Arc<dyn Feed>,
     stop: CancellationToken,
