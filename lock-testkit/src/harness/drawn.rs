@@ -89,17 +89,27 @@ impl Drawing {
             .concat()
         };
         (pick(), select(how), select(vec![15, 20, 30])).prop_map(move |(pick, how, tenths)| {
-            plan(
-                self.stop(pick).map(|stop| self.late_holder(stop, how, tenths)).unwrap_or_default(),
-            )
+            let faults = self.stop(pick).map(|stop| {
+                let lead = if unfenced { Duration::ZERO } else { self.lead(stop) };
+                self.late_holder(stop, how, tenths, lead)
+            });
+            plan(faults.unwrap_or_default())
         })
     }
 
-    /// `tenths` is how long it is held up, in tenths of its lease's ttl.
-    fn late_holder(&self, stop: &Stop, how: HoldUp, tenths: u32) -> Vec<Fault> {
+    /// How long the next holder works before it comes to the same access, rounded down to quarters
+    /// of the ttl. Every hold-up has that much to spare.
+    fn lead(&self, stop: &Stop) -> Duration {
+        let quarter = self.ttl / 4;
+        let quarters = self.survey.work_before(stop).as_nanos() / quarter.as_nanos().max(1);
+        quarter.saturating_mul(u32::try_from(quarters).unwrap_or(u32::MAX))
+    }
+
+    /// It is held up for `tenths` of its lease's ttl, and for `lead` more.
+    fn late_holder(&self, stop: &Stop, how: HoldUp, tenths: u32, lead: Duration) -> Vec<Fault> {
         let lease = if stop.ttl > self.ttl * LONGEST { self.ttl } else { stop.ttl.max(self.ttl) };
         let tenths = if how == HoldUp::Crossing { 15 } else { tenths };
-        let (who, span) = (Who::Holder, self.span(lease * tenths / 10));
+        let (who, span) = (Who::Holder, self.span(lease * tenths / 10 + lead));
         let (before, sending) = (stop.trigger(false, stop.nth), stop.trigger(true, stop.nth));
         let (action, when) = match how {
             HoldUp::Pause => (Action::Pause { who, span }, before),

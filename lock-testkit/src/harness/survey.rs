@@ -15,6 +15,8 @@ pub(super) struct Survey {
     /// The requests to the lock server.
     pub(super) requests: Vec<Trigger>,
     pub(super) grants: Vec<Trigger>,
+    /// For each client, from when to when it waited for each of its grants.
+    waits: BTreeMap<u32, Vec<(Duration, Duration)>>,
     /// The longest time for which a client was ready to wait for a key.
     pub(super) longest_wait: Duration,
     /// When the last request of a user was answered.
@@ -62,7 +64,7 @@ impl Survey {
         }
         let (mut ttls, mut last, mut shown) = (BTreeMap::new(), BTreeMap::new(), None);
         let (mut arrivals, mut sent) = (Counts::default(), Counts::default());
-        let mut granted = Counts::default();
+        let (mut granted, mut asked) = (Counts::default(), BTreeMap::new());
         let steps = ran.run.trace.steps().map(|(at_ns, step)| (Duration::from_nanos(at_ns), step));
         for (at, step) in steps.take_while(|(at, _)| *at < horizon) {
             match step {
@@ -98,10 +100,15 @@ impl Survey {
                         nth,
                         client: Some(*client),
                     });
+                    if operation == Operation::Acquire {
+                        asked.insert(*client, at);
+                    }
                     survey.longest_wait = survey.longest_wait.max(about.within);
                 }
                 Step::Granted { client, ttl, .. } => drop(ttls.insert(*client, *ttl)),
                 Step::Hears { client, said: Said::Granted(_), .. } => {
+                    let wait = asked.remove(client).map(|from| (from, at));
+                    survey.waits.entry(*client).or_default().extend(wait);
                     let nth = granted.next(*client);
                     survey.grants.push(Trigger::Grant { nth, client: Some(*client) });
                 }
@@ -123,6 +130,15 @@ impl Survey {
     pub(super) fn ask_at(&self, client: u32, at: Duration) -> Option<(u32, Ask)> {
         let asks = (1..).zip(self.asks.get(&client)?.iter().copied());
         asks.clone().find(|(_, ask)| ask.to >= at).or_else(|| asks.last())
+    }
+
+    /// How long the request of this stop had taken until then, without its waits for keys.
+    pub(super) fn work_before(&self, stop: &Stop) -> Duration {
+        let begun = self.ask_at(stop.client, stop.at).map_or(stop.at, |(_, ask)| ask.from);
+        let waits = self.waits.get(&stop.client).into_iter().flatten();
+        let within = waits.filter(|(from, to)| begun <= *from && *to <= stop.at);
+        let waited = within.map(|(from, to)| *to - *from).sum();
+        stop.at.saturating_sub(begun).saturating_sub(waited)
     }
 
     /// How often this client had come to the point of this name before `at`.

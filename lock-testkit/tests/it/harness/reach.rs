@@ -77,6 +77,26 @@ fn a_lease_that_is_longer_than_the_others_needs_a_fence() {
 }
 
 #[test]
+fn an_access_after_long_work_needs_a_fence() {
+    let service = |fenced, before_the_lock, under_it| {
+        harness(move |it| async move {
+            tokio::time::sleep(before_the_lock).await;
+            let work = async |lease| {
+                tokio::time::sleep(under_it).await;
+                it.append(fence(&lease, fenced)).await
+            };
+            it.locker.lock("log").keep_alive().with(work).await.ok()?
+        })
+    };
+    // One hunt each, since long runs are slow to shrink.
+    for (before, under) in [(Duration::ZERO, TTL * 4), (TTL * 4, Duration::ZERO)] {
+        let failure = service(false, before, under).hunt(0, 200).failure.expect("it is found");
+        assert!(failure.sentence().starts_with("twice"), "{failure}");
+    }
+    service(true, Duration::ZERO, TTL * 4).check(20);
+}
+
+#[test]
 fn an_access_with_a_name_of_its_own_needs_a_fence() {
     report(&harness(|it| async move {
         let work = async |_| it.write("commit", it.read(None).await?, None).await;
