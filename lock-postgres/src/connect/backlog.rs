@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use leasehold::{Error, Result};
+use leasehold::{Error, Result, Timestamp};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -26,6 +26,7 @@ pub(crate) enum Priority {
 pub(super) struct Job {
     pub(super) json: String,
     pub(super) ttl: Option<u64>,
+    pub(super) came: Timestamp,
     priority: Priority,
     keys: usize,
     caller: Option<oneshot::Sender<Result<Answer>>>,
@@ -36,10 +37,11 @@ impl Job {
         priority: Priority,
         op: &Op<'_>,
         caller: Option<oneshot::Sender<Result<Answer>>>,
+        now: Timestamp,
     ) -> Result<Self> {
         let json = serde_json::to_string(op).map_err(|error| unexpected(&error))?;
         let keys = op.page.as_ref().map_or(op.keys.len().max(1), |_| BATCH);
-        Ok(Self { json, ttl: op.ttl, priority, keys, caller })
+        Ok(Self { json, ttl: op.ttl, came: now, priority, keys, caller })
     }
 
     fn is_wanted(&self) -> bool {
@@ -61,6 +63,11 @@ pub(super) struct Backlog {
 impl Backlog {
     pub(super) fn is_empty(&self) -> bool {
         self.queues.iter().all(VecDeque::is_empty)
+    }
+
+    /// Whether there are enough jobs for a whole batch.
+    pub(super) fn fills_batch(&self) -> bool {
+        self.queues.iter().map(VecDeque::len).sum::<usize>() >= BATCH
     }
 
     pub(super) fn push(&mut self, job: Job) {
@@ -104,7 +111,9 @@ mod tests {
         let mut backlog = Backlog::default();
         for priority in [Priority::Waiting, Priority::Usual, Priority::Renewal] {
             for _ in 0..BATCH {
-                backlog.push(Job::new(priority, &Op::named("health"), None).unwrap());
+                backlog.push(
+                    Job::new(priority, &Op::named("health"), None, Timestamp::ORIGIN).unwrap(),
+                );
             }
         }
         let mut shares = || {

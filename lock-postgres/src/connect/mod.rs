@@ -3,6 +3,7 @@
 mod backlog;
 mod cancel;
 mod dialer;
+mod gathering;
 mod link;
 mod listener;
 mod login;

@@ -110,7 +110,7 @@ impl Pipeline {
         caller: Option<oneshot::Sender<Result<Answer>>>,
     ) -> Result<()> {
         self.runtime().ready()?;
-        let job = Job::new(priority, op, caller)?;
+        let job = Job::new(priority, op, caller, self.runtime().now())?;
         let mut jobs = self.jobs.lock();
         // The task may have ended with its executor.
         if jobs.as_ref().is_none_or(mpsc::UnboundedSender::is_closed) && self.runtime().can_spawn()

@@ -22,6 +22,7 @@ use tokio::sync::{Notify, mpsc};
 use super::{
     Link,
     backlog::{Backlog, Job, Priority},
+    gathering::Gathering,
     listener::{listen, send_test},
     redial::Redial,
     settings::Checked,
@@ -52,6 +53,7 @@ pub(super) async fn run(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>)
         was_connected,
         jobs,
         backlog: Backlog::default(),
+        gathering: Gathering::default(),
         test_wanted,
         link: None,
         redial: Redial::new(&settings.dialer, Purpose::Commands),
@@ -77,6 +79,7 @@ struct Worker<'a> {
     was_connected: &'a AtomicBool,
     jobs: mpsc::UnboundedReceiver<Job>,
     backlog: Backlog,
+    gathering: Gathering,
     /// The listener's request for a test message.
     test_wanted: &'a Notify,
     link: Option<Link>,
@@ -124,7 +127,7 @@ impl Worker<'_> {
                     continue;
                 }
                 job = self.jobs.recv() => match job {
-                    Some(job) => self.backlog.push(job),
+                    Some(job) => self.add(job),
                     None => return ControlFlow::Break(()),
                 },
                 () = self.test_wanted.notified() => self.test_wanted.notify_one(),
@@ -133,11 +136,28 @@ impl Worker<'_> {
         }
     }
 
+    fn add(&mut self, job: Job) {
+        self.gathering.came(job.came);
+        self.backlog.push(job);
+    }
+
+    /// Adds the jobs that have come, and those that are worth a short wait.
+    async fn gather(&mut self) {
+        let clock = self.settings.dialer.runtime.clock();
+        loop {
+            while let Ok(job) = self.jobs.try_recv() {
+                self.add(job);
+            }
+            let until = self.gathering.waits_until().filter(|_| !self.backlog.fills_batch());
+            let Some(until) = until else { return };
+            let Some(Some(job)) = timeout_at(clock, until, self.jobs.recv()).await else { return };
+            self.add(job);
+        }
+    }
+
     async fn send_batch(&mut self) {
         let link = self.connection().await;
-        while let Ok(job) = self.jobs.try_recv() {
-            self.backlog.push(job);
-        }
+        self.gather().await;
         let link = match link {
             Ok(link) => link,
             // All of them, so that nothing piles up while the server is away.
@@ -148,8 +168,14 @@ impl Worker<'_> {
             self.link = Some(link);
             return;
         }
+        let runtime = &self.settings.dialer.runtime;
+        let sent = runtime.now();
         match self.call(link, &batch).await {
-            Ok(answers) => batch.into_iter().zip(answers).for_each(|(job, it)| job.answer(Ok(it))),
+            Ok(answers) => {
+                let now = runtime.now();
+                self.gathering.answered(batch.len(), now.since(sent), now);
+                batch.into_iter().zip(answers).for_each(|(job, it)| job.answer(Ok(it)));
+            }
             Err(error) => batch.into_iter().for_each(|job| job.answer(Err(error.clone()))),
         }
     }
@@ -167,7 +193,7 @@ impl Worker<'_> {
 
     /// Says whether there is nothing more to do for now.
     async fn sweep(&mut self) -> bool {
-        let job = Job::new(Priority::Usual, &Op::named("sweep"), None);
+        let job = Job::new(Priority::Usual, &Op::named("sweep"), None, Timestamp::ORIGIN);
         let (Ok(job), Ok(link)) = (job, self.connection().await) else { return true };
         !matches!(self.call(link, &[job]).await.as_deref(), Ok([Answer::Done(false)]))
     }
