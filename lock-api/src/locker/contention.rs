@@ -63,8 +63,9 @@ impl Conflict {
                     ": by another task of this locker, or by the caller of this code (what a caller holds is taken again in a \
                      `Locker::reentrant` scope)"
                 } else {
-                    ": under this host and process id, but not by this locker. That is another locker of this process, a minimum \
-                     hold after its release, or an earlier process that had the same id: its lease ends by itself"
+                    ": under this host and process id, but not by this locker now. That is a lease that has just ended, another \
+                     locker of this process, a minimum hold after its release, or an earlier process that had the same id: its \
+                     lease ends by itself"
                 }
             }
             _ if held.retry_after.is_none() && held.holders.iter().any(Holder::is_foreign) => {
