@@ -42,7 +42,8 @@ async fn health(nodes: &Nodes) -> Result<Health> {
     let mut health = Health { round_trip: Duration::ZERO, quarantine: Duration::ZERO };
     for (node, took) in nodes.iter().zip(join_all(nodes.iter().map(|node| node.probe())).await) {
         health.round_trip = health.round_trip.max(took?);
-        health.quarantine = health.quarantine.max(node.roll_call().remaining_quarantine());
+        let left = node.roll_call().map(|it| it.remaining_quarantine());
+        health.quarantine = health.quarantine.max(left.unwrap_or_default());
     }
     Ok(health)
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Error, Result, Runtime};
+use leasehold::{Error, Result, Runtime, mutex::Mutex};
 use redis::{
     ConnectionAddr,
     aio::{AsyncPushSender, MultiplexedConnection},
@@ -49,14 +49,10 @@ impl Connector {
         let shard = resolver.shard();
         let (address, clock) = (Arc::new(Address::new(address)), ServerClock::default());
         let resolver = Arc::new(resolver);
-        let majority = Arc::clone(&resolver);
-        let roll_call = RollCall::new(
-            config,
-            process,
-            shard.unwrap_or_default(),
-            majority,
-            Arc::clone(&address),
-        )?;
+        let keyspace = Arc::new(Mutex::new(config.keyspace()?));
+        let (number, majority) = (shard.unwrap_or_default(), Arc::clone(&resolver));
+        let roll_call =
+            RollCall::new(config, process, number, majority, &address, &keyspace).map(Arc::new);
         Ok(Self(Arc::new(Inner {
             dialer: Arc::clone(dialer),
             resolver,
@@ -64,6 +60,8 @@ impl Connector {
             script_path: config.script_path(shard.is_some()),
             server: Arc::new(ServerState {
                 address,
+                process: Arc::clone(process),
+                keyspace,
                 roll_call,
                 clock,
                 wrote_in_bulk: false.into(),
@@ -77,7 +75,7 @@ impl Connector {
         let (address, moved) = self.resolve().await?;
         let (ended, pushes) = Ended::new(moved);
         let (socket, info) = self.open(&address, pushes).await?;
-        let keyspace = server.roll_call.keyspace();
+        let keyspace = server.keyspace.lock().clone();
         let declared = resolver.shard().map(|_| keyspace.clone());
         if info.is_of_a_cluster() && declared.is_none() {
             return Err(error::node_of_a_cluster());
@@ -134,8 +132,15 @@ impl Connector {
         &*self.0.resolver
     }
 
-    pub(crate) fn roll_call(&self) -> &RollCall {
-        &self.0.server.roll_call
+    pub(crate) fn roll_call(&self) -> Option<&Arc<RollCall>> {
+        self.0.server.roll_call.as_ref()
+    }
+
+    /// Sets the number of this server in a Cluster. The server has the slot of that number, and the
+    /// names that end with it.
+    pub(crate) fn set_hash_tag(&self, number: usize) {
+        let mut keyspace = self.0.server.keyspace.lock();
+        *keyspace = keyspace.on_node(number);
     }
 
     pub(crate) fn clock(&self) -> &ServerClock {

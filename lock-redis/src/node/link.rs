@@ -51,8 +51,8 @@ impl Link {
         Box::pin(self.runtime().run(step(self.clone())))
     }
 
-    pub(crate) fn roll_call(&self) -> &RollCall {
-        &self.0.server.roll_call
+    pub(crate) fn roll_call(&self) -> Option<&Arc<RollCall>> {
+        self.0.server.roll_call.as_ref()
     }
 
     /// See [`ServerState::compare_clocks`].
@@ -62,19 +62,29 @@ impl Link {
 
     /// The names that this backend uses on this server.
     pub(crate) fn keyspace(&self) -> Keyspace {
-        self.roll_call().keyspace()
+        self.0.server.keyspace.lock().clone()
     }
 
     /// Turns to the epoch that the server is in, and restates the leases of this process there.
     pub(super) async fn enter_epoch(&self, info: &ServerInfo) -> Result<()> {
-        if self.roll_call().grace().is_none() {
-            return Ok(());
-        }
+        let Some(roll_call) = self.roll_call() else { return Ok(()) };
         let mark = match info.mark().filter(|_| !self.dialect().stored_mark) {
             Some(mark) => mark,
-            None => self.roll_call().stored_mark(self).await?,
+            None => roll_call.stored_mark(self).await?,
         };
-        self.roll_call().prepare(self, &mark).await
+        roll_call.prepare(self, &mark).await
+    }
+
+    /// Makes sure that the server knows all leases of this process, if it is to be told.
+    pub(crate) async fn ensure_server_knows_leases(&self) -> Result<()> {
+        let Some(roll_call) = self.roll_call() else { return Ok(()) };
+        roll_call.ensure_server_knows_leases(self).await
+    }
+
+    /// Renews the entry of this process in the server's list, if there is one.
+    pub(crate) async fn beat(&self) -> Result<()> {
+        let Some(roll_call) = self.roll_call() else { return Ok(()) };
+        roll_call.beat(self).await
     }
 
     /// Asks the server again for its epoch. `INFO` shows a restart, and the roll call a flush.
@@ -86,7 +96,8 @@ impl Link {
             return Err(unavailable("the server has become a replica"));
         }
         self.enter_epoch(&info).await?;
-        self.roll_call().check_list(self, began).await
+        let Some(roll_call) = self.roll_call() else { return Ok(()) };
+        roll_call.check_list(self, began).await
     }
 
     /// Runs an operation that is safe only if the server evicts nothing in use. If the server's

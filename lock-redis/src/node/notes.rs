@@ -14,7 +14,8 @@ const TICK: Duration = Duration::from_millis(200);
 impl Node {
     /// Writes the note of this process now. If that fails, [`keep_note`] tries again in a moment.
     pub(crate) async fn update_note(&self) {
-        let updating = async { self.roll_call().update_note(&*self.first_link().await?).await };
+        let Some(roll_call) = self.roll_call() else { return };
+        let updating = async { roll_call.update_note(&*self.first_link().await?).await };
         if let Err(error) = updating.await {
             tracing::debug!(%error, "the note was not updated");
         }
@@ -27,8 +28,8 @@ pub(super) async fn keep_note(weak: Weak<Node>) -> Option<()> {
     let mut changed = runtime.now();
     loop {
         let (node, mut next) = (weak.upgrade()?, runtime.now() + TICK);
-        let mut change = node.roll_call().next_change();
-        let upkeep = node.roll_call().upkeep(&mut changed);
+        let mut change = node.roll_call()?.next_change();
+        let upkeep = node.roll_call()?.upkeep(&mut changed);
         if upkeep == Upkeep::Update {
             node.update_note().await;
         }
@@ -47,10 +48,10 @@ pub(super) async fn give_up_unconfirmed(weak: Weak<Node>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
     loop {
         let node = weak.upgrade()?;
-        let mut change = node.roll_call().next_change();
-        let deadline = node.roll_call().give_up_unconfirmed();
+        let mut change = node.roll_call()?.next_change();
+        let deadline = node.roll_call()?.give_up_unconfirmed();
         if let Some(deadline) = deadline {
-            node.roll_call().keep_contact(deadline).await;
+            node.roll_call()?.keep_contact(deadline).await;
         }
         drop(node);
         if deadline.is_none() {

@@ -65,8 +65,9 @@ impl Node {
         &self.connector
     }
 
-    /// The roll call at this server, which tells it which processes may hold leases.
-    pub(crate) fn roll_call(&self) -> &RollCall {
+    /// The roll call at this server, which tells it which processes may hold leases. `None` without
+    /// quarantine.
+    pub(crate) fn roll_call(&self) -> Option<&Arc<RollCall>> {
         self.connector.roll_call()
     }
 

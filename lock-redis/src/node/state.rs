@@ -2,18 +2,23 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use leasehold::Timestamp;
+use leasehold::{Timestamp, mutex::Mutex};
 
 use crate::{
     connection::{Address, ServerClock},
-    recovery::RollCall,
+    key::Keyspace,
+    recovery::{Process, RollCall},
 };
 
 #[derive(Debug)]
 pub(super) struct ServerState {
     pub(super) address: Arc<Address>,
-    /// The roll call at the server, which tells it which processes may hold leases.
-    pub(super) roll_call: RollCall,
+    pub(super) process: Arc<Process>,
+    /// The names on this server.
+    pub(super) keyspace: Arc<Mutex<Keyspace>>,
+    /// The roll call at the server, which tells it which processes may hold leases. `None` without
+    /// quarantine.
+    pub(super) roll_call: Option<Arc<RollCall>>,
     /// The server's clock, as all its answers show it.
     pub(super) clock: ServerClock,
     /// Whether records without a time to live were written since the last sweep.
@@ -25,7 +30,7 @@ impl ServerState {
     /// If the server's clock stepped forward, leases end early, and their holders are notified. If
     /// it stepped back, leases only end late.
     pub(super) fn compare_clocks(&self, sent: Timestamp, server_time: u64) {
-        let process = self.roll_call.process();
+        let process = &self.process;
         self.clock.compare(sent, process.runtime.clock(), server_time, &process.revocations);
     }
 }

@@ -38,7 +38,7 @@ impl Node {
             return;
         }
         let (running, node) = (Running(Arc::clone(&self.is_watched)), Weak::clone(&self.me));
-        let takes_notes = self.roll_call().takes_notes();
+        let takes_notes = self.roll_call().is_some_and(|it| it.takes_notes());
         self.connector.runtime().spawn(Box::pin(async move {
             let node = || Weak::clone(&node);
             let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
@@ -50,18 +50,25 @@ impl Node {
         }));
     }
 
+    /// Whether the server's list shows that this process holds nothing there.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.roll_call().is_some_and(|it| it.is_idle())
+    }
+
     /// Checks the server once. `ended` is set to notice the end of the connection that was used.
     async fn check(&self, ended: &mut Option<Ended>) -> Result<()> {
         let (resolver, address) = (self.connector.resolver(), self.connector.address());
         let checked = async {
             resolver.watch(address, &*self.first_link().await?).await;
-            self.roll_call().was_located().await;
+            if let Some(roll_call) = self.roll_call() {
+                roll_call.was_located().await;
+            }
             // The server may have moved just now. A new connection restates this process's leases.
             let link = self.first_link().await?;
             *ended = Some(link.ended());
-            self.roll_call().beat(&link).await?;
+            link.beat().await?;
             // An idle process has nothing to lose, and reads the settings with its next acquire.
-            if !self.roll_call().is_idle() {
+            if !self.is_idle() {
                 link.check_settings(link.runtime().now()).await?;
             }
             Ok(())
@@ -85,12 +92,14 @@ impl Drop for Running {
 /// Holds the node only while it checks it, so that it ends when nothing else uses the node.
 async fn watch(weak: Weak<Node>) -> Option<()> {
     let mut node = weak.upgrade()?;
-    let (runtime, is_due) = (node.connector.runtime().clone(), node.roll_call().beat_is_due());
+    let runtime = node.connector.runtime().clone();
+    let is_due = node.roll_call().map(|it| it.beat_is_due()).unwrap_or_default();
     let mut ended = node.first_link().await.ok().map(|link| link.ended());
     let mut failed = false;
     loop {
-        let pause = if failed { AWAY } else { node.roll_call().recheck_after().unwrap_or(BEAT) };
-        let jitter = if node.roll_call().is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
+        let usual = node.roll_call().and_then(|it| it.recheck_after()).unwrap_or(BEAT);
+        let pause = if failed { AWAY } else { usual };
+        let jitter = if node.is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
         drop(node);
         let pause = runtime.sleep(pause.mul_f64(1.0 - jitter));
         let due = async {
@@ -101,7 +110,7 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
         };
         select(pin!(is_due.notified()), pin!(due)).await;
         node = weak.upgrade()?;
-        if node.roll_call().take_list_is_stuck() {
+        if node.roll_call().is_some_and(|it| it.take_list_is_stuck()) {
             node.connector.resolver().move_list();
         }
         let checked = node.check(&mut ended).await;

@@ -93,9 +93,8 @@ impl Core {
         // quarantine has just ended. Only a server that restarts each time needs more than three.
         for _ in 0..3 {
             let mut epoch = link.epoch();
-            if !link.roll_call().is_usable(&epoch) {
-                link.in_background(|it| async move { it.roll_call().ensure_usable(&it).await })
-                    .await?;
+            if let Some(it) = link.roll_call().filter(|it| !it.is_usable(&epoch)).cloned() {
+                link.in_background(|link| async move { it.ensure_usable(&link).await }).await?;
                 epoch = link.epoch();
             }
             let now = self.runtime.now();
@@ -113,32 +112,36 @@ impl Core {
                 link.in_background(|it| async move { it.refresh_epoch().await }).await?;
                 continue;
             };
-            match &mut reply {
-                &mut AcquireReply::Granted { now, token, ttl } => {
-                    self.refusal_log.check_token(token, now);
+            if let AcquireReply::Granted { now, token, .. } = reply {
+                self.refusal_log.check_token(token, now);
+            }
+            match (link.roll_call(), &mut reply) {
+                (Some(roll_call), &mut AcquireReply::Granted { token, ttl, .. }) => {
                     let grant = Grant { token, ttl, since: sent };
-                    if !link.roll_call().may_return(&epoch, &grant) {
-                        let id = args.request.id();
-                        link.in_background(|it| async move {
-                            it.roll_call().before_return(&it, id, &grant).await
+                    if !roll_call.may_return(&epoch, &grant) {
+                        let (it, id) = (Arc::clone(roll_call), args.request.id());
+                        link.in_background(|link| async move {
+                            it.before_return(&link, id, &grant).await
                         })
                         .await?;
                     }
                 }
-                AcquireReply::Waiting { .. } => {
+                (Some(roll_call), AcquireReply::Waiting { .. }) => {
                     let ttl = args.request.ttl();
-                    if !link.roll_call().lists_waiter(sent, ttl) {
-                        link.in_background(|it| async move {
-                            it.roll_call().list_waiter(&it, sent, ttl).await;
-                        })
+                    if !roll_call.lists_waiter(sent, ttl) {
+                        let it = Arc::clone(roll_call);
+                        link.in_background(
+                            |link| async move { it.list_waiter(&link, sent, ttl).await },
+                        )
                         .await;
                     }
                 }
-                AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine => {
+                (Some(roll_call), AcquireReply::Held { held, .. })
+                    if held.reason == ContentionReason::Quarantine =>
+                {
+                    let it = Arc::clone(roll_call);
                     if link
-                        .in_background(
-                            |it| async move { it.roll_call().is_quarantine_over(&it).await },
-                        )
+                        .in_background(|link| async move { it.is_quarantine_over(&link).await })
                         .await
                     {
                         continue;
@@ -147,7 +150,7 @@ impl Core {
                     // The end of the quarantine in this answer may be outdated.
                     held.retry_after = Some(epoch.remaining_quarantine(self.runtime.now()));
                 }
-                AcquireReply::Held { .. } => {}
+                (None, _) | (Some(_), AcquireReply::Held { .. }) => {}
             }
             return Ok(Answered { sent, epoch, acquired: reply });
         }

@@ -14,8 +14,8 @@ use leasehold::{
 use super::{refusal_log::RefusalLog, sent_ids::SentIds};
 use crate::{
     key::Keyspace,
-    node::{Link, Resend},
-    recovery::{Process, SHORT_QUARANTINE},
+    node::Resend,
+    recovery::{Process, RollCall, SHORT_QUARANTINE},
     reply,
     scripts::Op,
     topology::Nodes,
@@ -47,7 +47,7 @@ pub(crate) struct Core {
 enum ExtendAnswer {
     Extended(Vec<Result<Extension>>),
     /// Not sent: it is too soon after a restart or a failover to extend leases on this connection.
-    NotYet(Link),
+    NotYet(Arc<RollCall>),
 }
 
 impl Core {
@@ -81,30 +81,35 @@ impl Core {
         };
         loop {
             let extending = self.nodes.call(&first.key, &records[0], resend, |link| async move {
-                link.roll_call().ensure_usable(&link).await?;
+                if let Some(roll_call) = link.roll_call() {
+                    roll_call.ensure_usable(&link).await?;
+                }
                 let epoch = link.epoch();
-                if !link.roll_call().may_extend(&epoch) {
-                    return Ok(ExtendAnswer::NotYet(link));
+                if let Some(roll_call) = link.roll_call().filter(|it| !it.may_extend(&epoch)) {
+                    return Ok(ExtendAnswer::NotYet(Arc::clone(roll_call)));
                 }
                 let sent = self.runtime.now();
                 let answer = link.queue().script(Op::Extend, records, args).await?;
                 let (now, mut extended) = reply::extended(&answer, records.len())?;
                 link.compare_clocks(sent, now);
+                let Some(roll_call) = link.roll_call() else {
+                    return Ok(ExtendAnswer::Extended(extended));
+                };
                 let lost =
                     extended.iter().zip(leases).filter(|it| matches!(it.0, Ok(Extension::Lost)));
                 let lost: Vec<_> = lost.map(|(_, lease)| lease.id).collect();
-                link.roll_call().check_loss(&link, &lost).await?;
+                roll_call.check_loss(&link, &lost).await?;
                 let results = extended.iter_mut().zip(leases).filter_map(|(extended, lease)| {
                     Some((lease.id, lease.ttl, extended.as_mut().ok()?))
                 });
-                link.roll_call().extended(&link, &epoch, sent, results).await?;
+                roll_call.extended(&link, &epoch, sent, results).await?;
                 Ok(ExtendAnswer::Extended(extended))
             });
-            let link = match extending.await?.answer {
+            let roll_call = match extending.await?.answer {
                 ExtendAnswer::Extended(extended) => return Ok(extended),
-                ExtendAnswer::NotYet(link) => link,
+                ExtendAnswer::NotYet(roll_call) => roll_call,
             };
-            if !link.roll_call().wait_to_extend(until).await {
+            if !roll_call.wait_to_extend(until).await {
                 let message = "the server restarted, and extends no lease yet";
                 return Err(Error::new(ErrorKind::Unavailable, Effect::None, message));
             }
@@ -124,7 +129,7 @@ impl Core {
         let permits_before = self.process.set_permits(id, permits.or(Some(1)));
         let downgrading =
             self.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
-                link.roll_call().ensure_server_knows_leases(&link).await?;
+                link.ensure_server_knows_leases().await?;
                 let epoch = link.epoch();
                 let quarantine = epoch.quarantine_arg();
                 let args = [
@@ -171,7 +176,9 @@ impl Core {
                 reply::revoked(&link.queue().script(Op::Revoke, record, &args).await?)?;
             // Notifies the holders in this process. Others receive a message from the server.
             ids.iter().for_each(|id| self.process.revoked_on(*id, key));
-            if let Err(error) = link.roll_call().list_revoked(&link, &ids, left).await {
+            if let Some(roll_call) = link.roll_call()
+                && let Err(error) = roll_call.list_revoked(&link, &ids, left).await
+            {
                 tracing::debug!(%error, "a revocation is listed with the next roll call");
             }
             Ok(Revoked { leases: ids.len() })

@@ -21,7 +21,7 @@ pub(crate) async fn raise(
     let (hex, digits) = (&id.expose_hex(), &format!("{:016}", token.get()));
     let record = &[core.keyspace.record(key)];
     let raising = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
-        link.roll_call().ensure_server_knows_leases(&link).await?;
+        link.ensure_server_knows_leases().await?;
         let epoch = link.epoch();
         let answer = link
             .queue()
@@ -29,7 +29,10 @@ pub(crate) async fn raise(
             .await?;
         match number(&answer) {
             Some(0) => Ok(Raise::Lost),
-            Some(1) => link.roll_call().raised(&epoch, id, token).map(|()| Raise::Raised),
+            Some(1) => {
+                link.roll_call().map_or(Ok(()), |it| it.raised(&epoch, id, token))?;
+                Ok(Raise::Raised)
+            }
             _ => Err(unexpected_reply(&answer)),
         }
     });

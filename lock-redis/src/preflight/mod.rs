@@ -61,10 +61,10 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     // The check needs a connection of its own, since it begins a transaction there.
     let link = connector.connect().await?;
     let mut facts = gather::facts(&link, runtime).await?;
-    facts.quarantine = link.roll_call().grace();
+    facts.quarantine = link.roll_call().map(|it| it.grace());
     (facts.stores, facts.stored_mark) = (connector.stores(), link.dialect().stored_mark);
-    facts.watched =
-        connector.resolver().setup() == Setup::Sentinels && link.roll_call().takes_notes();
+    facts.watched = connector.resolver().setup() == Setup::Sentinels
+        && link.roll_call().is_some_and(|it| it.takes_notes());
     facts.failover_timeout = facts.failover_timeout.or(connector.resolver().failover_timeout());
     let mut findings = fitness::by_info(&facts);
     findings.extend(fitness::by_settings(&facts));

@@ -149,7 +149,7 @@ impl Listener {
                 }
             }
             match self.node.upgrade() {
-                Some(node) if node.roll_call().is_idle() || !self.is_elsewhere(&node).await => {}
+                Some(node) if node.is_idle() || !self.is_elsewhere(&node).await => {}
                 _ => return,
             }
         }
@@ -211,8 +211,10 @@ impl Listener {
             Some(Push::Revoked(id, Some(key))) => self.core.process.revoked_on(id, &key),
             Some(Push::Revoked(id, None)) => self.core.process.revoked(id),
             Some(Push::NewEpoch) => {
-                if let Some(node) = self.node.upgrade() {
-                    node.roll_call().call_soon();
+                if let Some(node) = self.node.upgrade()
+                    && let Some(roll_call) = node.roll_call()
+                {
+                    roll_call.call_soon();
                 }
             }
             None if text == BEAT => {}

@@ -151,7 +151,9 @@ impl Place {
             return None;
         }
         let roll_call = self.node.as_ref()?.roll_call();
-        roll_call.accept_grant(&message.mark, &self.args, &grant).then_some(grant)
+        roll_call
+            .is_none_or(|it| it.accept_grant(&message.mark, &self.args, &grant))
+            .then_some(grant)
     }
 
     /// Ends the wait with a lease, which the caller receives now.

@@ -135,11 +135,12 @@ async fn next_event(place: &Place, line: &mut Line<'_>, in_quarantine: bool) -> 
         place.node.iter().for_each(|node| queue.ensure_subscribed(node));
     }
     let quarantine = pin!(async {
-        let Some(node) = place.node.as_ref().filter(|_| in_quarantine) else {
+        let roll_call = place.node.as_ref().and_then(|node| node.roll_call());
+        let Some(roll_call) = roll_call.filter(|_| in_quarantine) else {
             return pending().await;
         };
-        while !node.roll_call().quarantine_outlasts(place.deadline) {
-            if node.roll_call().wait_until_open(runtime.now() + IN_QUARANTINE).await {
+        while !roll_call.quarantine_outlasts(place.deadline) {
+            if roll_call.wait_until_open(runtime.now() + IN_QUARANTINE).await {
                 return Event::Message(Message::Missed);
             }
         }

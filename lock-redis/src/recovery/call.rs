@@ -167,7 +167,7 @@ impl RollCall {
             if *call == Call::Heartbeat { listed } else { String::new() },
             micros(lasts[0]).to_string(),
             micros(lasts[1]).to_string(),
-            micros(self.grace.unwrap_or_default().max(epoch.least_quarantine())).to_string(),
+            micros(self.grace.max(epoch.least_quarantine())).to_string(),
             memory.latest(now).to_string(),
             micros(self.older).to_string(),
             if asks { "all" } else { "" }.to_owned(),
@@ -256,7 +256,7 @@ impl RollCall {
         let (notebook, leases) = (&mut memory.notebook, &self.process.leases);
         let drafting = Drafting { node: self.number, now, margin: self.margin };
         let covers = match call {
-            Call::Grant(_) => notebook.add(leases, &mem::take(&mut *self.to_note()), drafting),
+            Call::Grant(_) => notebook.add(leases, &mem::take(&mut *self.to_note.lock()), drafting),
             // The others have no later piece, in case this process does not get to the end.
             Call::Restating => notebook.add(leases, &[], drafting),
             Call::Heartbeat | Call::Update => notebook.update(leases, drafting),
@@ -293,7 +293,7 @@ impl RollCall {
         sent: Timestamp,
     ) {
         let (replicas, now) = (self.majority.replicas(), self.runtime.now());
-        let mut known = self.trust();
+        let mut known = self.trust.lock();
         known.take_if(|trust| trust.mark != epoch.mark());
         let trust = known.get_or_insert_with(|| {
             Trust::new(epoch.mark(), connection.address(), self.majority.setup(), sent)

@@ -60,7 +60,7 @@ impl RollCall {
         let mut memory = self.lock_memory().await?;
         // A later call may have been made in the next epoch.
         let is_checked = memory.last_listed() > since && !connection.epoch().is_over();
-        if self.grace.is_none() || is_checked {
+        if is_checked {
             return Ok(());
         }
         let called = self.call_or_restate(connection, &mut memory, Call::Update).await;

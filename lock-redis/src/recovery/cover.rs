@@ -28,7 +28,7 @@ impl Leases {
     /// Records that the server has stored a note. `is_whole`: all leases were looked at for it.
     pub(super) fn noted(&self, at: usize, covers: &[Covered], is_whole: bool) {
         if is_whole {
-            self.table().unanswered.remove(&at);
+            self.table.lock().unanswered.remove(&at);
         }
         self.each(covers, |held, until| held.cover.noted = until);
     }
@@ -49,13 +49,13 @@ impl Leases {
 
     /// Whether a stored note covers each of these leases to its end.
     pub(super) fn are_noted(&self, ids: &[LeaseId]) -> bool {
-        let table = self.table();
+        let table = self.table.lock();
         ids.iter().filter_map(|id| table.held.get(id)).all(|held| held.until <= held.cover.noted)
     }
 
     /// What the note at this server lacks.
     pub(super) fn lack(&self, at: usize, now: Timestamp, has_replicas: bool) -> Lack {
-        let table = self.table();
+        let table = self.table.lock();
         if table.outdated.contains(&at) || table.unanswered.contains(&at) {
             return Lack::Change;
         }
@@ -78,7 +78,7 @@ impl Leases {
         now: Timestamp,
         trusted: Timestamp,
     ) -> (Vec<LeaseId>, Option<Timestamp>) {
-        let (mut table, mut doubted, mut next) = (self.table(), Vec::new(), None::<Timestamp>);
+        let (mut table, mut doubted, mut next) = (self.table.lock(), Vec::new(), None::<Timestamp>);
         let relied_on = |held: &OwnLease| held.is_live(at, now) && !held.cover.doubted;
         for (id, held) in table.held.iter_mut().filter(|(_, held)| relied_on(held)) {
             let limit = held.cover.confirmed.max(trusted);

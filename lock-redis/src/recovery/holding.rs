@@ -35,7 +35,6 @@ impl RollCall {
     pub(crate) fn may_delete(&self, request: &AcquireRequest, now: Timestamp) -> bool {
         request.has_single_use_id()
             && request.min_hold().is_none()
-            && self.grace.is_some()
             && !self.has_retention
             && now.as_nanos() >= self.older_versions_until.load(Ordering::Relaxed)
     }
@@ -54,7 +53,7 @@ impl RollCall {
 
     /// Whether a grant can be pushed to a waiter with this ttl, whose call was sent at `sent`.
     pub(crate) fn lists_waiter(&self, sent: Timestamp, ttl: Ttl) -> bool {
-        self.grace.is_none() || (self.lists(sent + ttl.get() + ON_ITS_WAY) && self.is_trusted(sent))
+        self.lists(sent + ttl.get() + ON_ITS_WAY) && self.is_trusted(sent)
     }
 
     /// Brings that about. If it fails, the waiter asks for its lease itself.
@@ -65,7 +64,7 @@ impl RollCall {
 
     /// Whether the answer to a write counts that was sent at `sent`.
     fn is_trusted(&self, sent: Timestamp) -> bool {
-        let mut trust = self.trust();
+        let mut trust = self.trust.lock();
         let doubted = trust.as_mut().filter(|trust| trust.has_replicas);
         doubted.is_none_or(|trust| trust.accepted(sent, self.runtime.now()))
     }
@@ -92,7 +91,7 @@ impl RollCall {
     ) -> Result<()> {
         let (began, note_first) = (self.runtime.now(), self.needs_note_first(ttl));
         let to_note = if self.takes_notes { ids } else { &[] };
-        self.to_note().extend(to_note);
+        self.to_note.lock().extend(to_note);
         let mut memory = self.lock_memory().await?;
         // The call of another operation may have done all that.
         if !self.lists(began + ttl)
@@ -100,7 +99,7 @@ impl RollCall {
             || (!self.is_trusted(sent) && memory.last_listed() < began)
         {
             // Again, since a call that failed may have taken them.
-            self.to_note().extend(to_note);
+            self.to_note.lock().extend(to_note);
             self.call_or_restate(connection, &mut memory, Call::Grant(ttl)).await?;
         }
         drop(memory);
@@ -133,7 +132,7 @@ impl RollCall {
     ) -> Result<()> {
         let may_delete = is_plain && self.may_delete(&args.request, grant.since);
         let leases = &self.process.leases;
-        match self.grace.is_none() || leases.granted(self.number, epoch, args, grant, may_delete) {
+        match leases.granted(self.number, epoch, args, grant, may_delete) {
             true => Ok(()),
             false => Err(epoch_over()),
         }
@@ -141,7 +140,7 @@ impl RollCall {
 
     /// Whether the caller may have a lease at once that was recorded in this epoch.
     pub(crate) fn may_return(&self, epoch: &Epoch, grant: &Grant) -> bool {
-        self.grace.is_none() || (!epoch.is_over() && self.is_covered(grant.since, grant.ttl.get()))
+        !epoch.is_over() && self.is_covered(grant.since, grant.ttl.get())
     }
 
     /// Brings about that the caller may have it, or else forgets the lease.
@@ -168,9 +167,6 @@ impl RollCall {
     /// Records a lease that a waiter was granted, by a message from the epoch with this mark.
     /// Returns whether the waiter may have it.
     pub(crate) fn accept_grant(&self, mark: &str, args: &Arc<AcquireArgs>, grant: &Grant) -> bool {
-        if self.grace.is_none() {
-            return true;
-        }
         let epoch = self.epoch();
         let leases = &self.process.leases;
         if epoch.mark() != mark || !leases.granted(self.number, &epoch, args, grant, false) {
@@ -192,9 +188,6 @@ impl RollCall {
         sent: Timestamp,
         leases: impl Iterator<Item = (LeaseId, Ttl, &mut Extension)>,
     ) -> Result<()> {
-        if self.grace.is_none() {
-            return Ok(());
-        }
         let (mut ids, mut longest) = (Vec::new(), Duration::ZERO);
         for (id, ttl, extension) in leases {
             if *extension == Extension::Lost {
@@ -219,9 +212,6 @@ impl RollCall {
 
     /// Records a token that the server raised in this epoch. An error if the epoch is over.
     pub(crate) fn raised(&self, epoch: &Epoch, id: LeaseId, token: FencingToken) -> Result<()> {
-        if self.grace.is_none() {
-            return Ok(());
-        }
         self.process.votes.store(true, Ordering::Relaxed);
         self.process.leases.raised(id, token, self.runtime.now());
         if epoch.is_over() { Err(epoch_over()) } else { Ok(()) }

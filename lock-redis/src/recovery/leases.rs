@@ -25,7 +25,7 @@ use crate::{args::AcquireArgs, connection::Epoch, scripts::DOUBT};
 /// The leases that this process has received, on all servers of a backend.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
-    table: Mutex<Table>,
+    pub(super) table: Mutex<Table>,
     changed: watch::Sender<()>,
     /// How many waiters there are. Each may be granted a lease at any moment.
     waiting: AtomicUsize,
@@ -78,13 +78,9 @@ impl Table {
 }
 
 impl Leases {
-    pub(super) fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock()
-    }
-
     /// The table, for a change that notes may have to follow.
     pub(super) fn change(&self) -> MutexGuard<'_, Table> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         if mem::take(&mut table.watched) {
             self.changed.send_replace(());
         }
@@ -93,7 +89,7 @@ impl Leases {
 
     /// Is notified of the next change.
     pub(super) fn next_change(&self) -> watch::Receiver<()> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.watched = true;
         self.changed.subscribe()
     }
@@ -101,7 +97,7 @@ impl Leases {
     /// Ends an epoch of this server. Its answers no longer count, and in the next epoch the server
     /// knows none of the leases yet.
     pub(super) fn leave(&self, at: usize, epoch: &Epoch) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         epoch.end();
         table.unaware.insert(at);
         table.all().filter(|held| held.node == at).for_each(|held| held.on_server = false);
@@ -110,7 +106,7 @@ impl Leases {
     /// Records leases that were restated in this epoch. If an attempt to restate very many leases
     /// is cut off, the next attempt leaves these out.
     pub(super) fn are_there(&self, epoch: &Epoch, restated: &[Restated]) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         if !epoch.is_over() {
             for lease in restated {
                 let held = match lease.state {
@@ -142,21 +138,21 @@ impl Leases {
     }
 
     pub(super) fn is_held(&self, id: LeaseId) -> bool {
-        self.table().held.contains_key(&id)
+        self.table.lock().held.contains_key(&id)
     }
 
     pub(super) fn is_live(&self, id: LeaseId, now: Timestamp) -> bool {
-        self.table().held.get(&id).is_some_and(|held| held.until > now)
+        self.table.lock().held.get(&id).is_some_and(|held| held.until > now)
     }
 
     /// Marks a lease whose key may have been granted to another. False if it is not held.
     pub(super) fn missed(&self, id: LeaseId) -> bool {
-        self.table().held.get_mut(&id).map(|held| held.was_missed = true).is_some()
+        self.table.lock().held.get_mut(&id).map(|held| held.was_missed = true).is_some()
     }
 
     /// Whether this lease, or its minimum hold, should be on the server.
     pub(super) fn has(&self, id: LeaseId, now: Timestamp) -> bool {
-        let table = self.table();
+        let table = self.table.lock();
         let hold_ends = || table.releases.open.get(&id)?.lease.hold_ends(now);
         table.held.contains_key(&id) || hold_ends().is_some()
     }
@@ -169,13 +165,13 @@ impl Leases {
 
     /// Whether this process has a lease or a minimum hold on this server.
     pub(super) fn has_leases(&self, at: usize, now: Timestamp) -> bool {
-        self.table().all().any(|held| held.is_live(at, now))
+        self.table.lock().all().any(|held| held.is_live(at, now))
     }
 
     /// Whether this server must still learn of a lease. A released one does not count, since its
     /// release is sent anyway.
     pub(super) fn has_news(&self, at: usize) -> bool {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let has_news = table.unaware.contains(&at)
             && table.held.values().any(|held| held.node == at && !held.on_server);
         if !has_news {
@@ -299,7 +295,7 @@ impl Leases {
         key: &LockKey,
         now: impl FnOnce() -> Timestamp,
     ) -> Ending {
-        self.table().releases.end(id, key, now)
+        self.table.lock().releases.end(id, key, now)
     }
 
     /// Ends a lease that no caller has received, with its minimum hold.
@@ -321,7 +317,7 @@ impl Leases {
     /// The longest ttl of this process's leases on that server, and of what it may be waiting for
     /// on any server. Zero if there is neither.
     pub(super) fn longest(&self, at: usize, now: Timestamp) -> Duration {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.held.retain(|_, held| held.until > now);
         table.releases.expire(now);
         let held = table.held.values().filter(|it| it.is_live(at, now)).map(|it| it.ttl).max();
@@ -342,7 +338,7 @@ impl Leases {
     /// The leases that this server must learn of in its current epoch. `new`: the epoch is new, so
     /// it knows neither minimum holds nor releases without an answer.
     pub(super) fn restated(&self, at: usize, now: Timestamp, new: bool) -> Vec<Restated> {
-        let (table, mut all) = (&mut *self.table(), Vec::new());
+        let (table, mut all) = (&mut *self.table.lock(), Vec::new());
         let is_unknown = |held: &OwnLease| held.is_live(at, now) && !held.on_server;
         let mut add = |id, held: &OwnLease, state, until| {
             all.extend(held.claims(now, until).map(|claim| Restated { id, claim, state }));
@@ -363,7 +359,7 @@ impl Leases {
 
     /// The answered releases that this server may have lost.
     pub(super) fn releases(&self, at: usize, now: Timestamp) -> Vec<Claim> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let all = table.releases.compact(now).iter();
         let over = all.filter(|held| held.node == at && held.hold_ends(now).is_none());
         over.flat_map(|held| held.claims(now, now)).collect()

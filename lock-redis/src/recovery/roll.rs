@@ -49,7 +49,7 @@ pub(super) enum Call {
     Restating,
 }
 
-/// The roll call at one server. Without quarantine it does nothing.
+/// The roll call at one server.
 #[derive(Debug)]
 pub(crate) struct RollCall {
     pub(super) process: Arc<Process>,
@@ -57,11 +57,11 @@ pub(crate) struct RollCall {
     pub(super) number: usize,
     /// The epoch of the server that this process is in.
     epoch: Mutex<Arc<Epoch>>,
-    keyspace: Mutex<Keyspace>,
+    keyspace: Arc<Mutex<Keyspace>>,
     /// The name of this process in the lists: a random id, and its description as a holder.
     pub(super) name: String,
-    /// How long the quarantine of a new epoch lasts at least. `None` without quarantine.
-    pub(super) grace: Option<Duration>,
+    /// How long the quarantine of a new epoch lasts at least.
+    pub(super) grace: Duration,
     /// How long an old primary may go on after a failover.
     pub(super) margin: Duration,
     /// How long a process with an older version of this library, which keeps no list, may hold
@@ -86,7 +86,7 @@ pub(crate) struct RollCall {
     /// Whether the last call left this process unlisted, on a server without replicas.
     pub(super) unlisted: AtomicBool,
     /// The leases whose holders wait for the next note.
-    to_note: Mutex<Vec<LeaseId>>,
+    pub(super) to_note: Mutex<Vec<LeaseId>>,
     /// Until when an older version of this library may use the server, in ns of the local clock.
     pub(super) older_versions_until: AtomicU64,
     /// What is remembered between calls. Its lock allows one call at a time.
@@ -100,34 +100,32 @@ pub(crate) struct RollCall {
 }
 
 impl RollCall {
+    /// `None` without quarantine.
     pub(crate) fn new(
         config: &RedisConfig,
         process: &Arc<Process>,
         number: usize,
         majority: Arc<dyn Majority>,
-        address: Arc<Address>,
-    ) -> Result<Self> {
-        let runtime = config.runtime.clone();
-        let whole = config.quarantine();
+        address: &Arc<Address>,
+        keyspace: &Arc<Mutex<Keyspace>>,
+    ) -> Option<Self> {
+        let (whole, runtime) = (config.quarantine()?, config.runtime.clone());
         let id = runtime.lease_id().expose_hex();
-        let epoch = match whole {
-            Some(_) => Epoch::new("", EpochOrigin::New, runtime.now()),
-            None => Epoch::untracked(),
-        };
-        Ok(Self {
+        let epoch = Epoch::new("", EpochOrigin::New, runtime.now());
+        Some(Self {
             process: Arc::clone(process),
             number,
             epoch: Mutex::new(Arc::new(epoch)),
-            keyspace: Mutex::new(config.keyspace()?),
+            keyspace: Arc::clone(keyspace),
             name: format!("{} {}", &id[..16], Holder::this_process().encode()),
-            grace: whole.map(|whole| if config.full_quarantine { whole } else { GRACE }),
+            grace: if config.full_quarantine { whole } else { GRACE },
             margin: config.quarantine_margin.max(LISTED_LONGER),
-            older: whole.unwrap_or_default(),
-            takes_notes: whole.is_some() && !config.full_quarantine,
+            older: whole,
+            takes_notes: !config.full_quarantine,
             stores: config.stores,
             has_retention: config.retention.is_some(),
             majority,
-            address,
+            address: Arc::clone(address),
             unvouched: AtomicBool::new(false),
             asking: sync::Mutex::default(),
             trust: Mutex::default(),
@@ -138,26 +136,15 @@ impl RollCall {
             to_note: Mutex::default(),
             older_versions_until: AtomicU64::new(0),
             memory: sync::Mutex::default(),
-            grants: watch::Sender::new(if whole.is_some() { Grants::Soon } else { Grants::All }),
+            grants: watch::Sender::new(Grants::Soon),
             beat_is_due: Arc::default(),
             list_is_stuck: AtomicBool::new(false),
         })
     }
 
-    pub(crate) fn process(&self) -> &Process {
-        &self.process
-    }
-
     /// The names on this server.
-    pub(crate) fn keyspace(&self) -> Keyspace {
+    pub(super) fn keyspace(&self) -> Keyspace {
         self.keyspace.lock().clone()
-    }
-
-    /// Sets the number of this server in a Cluster. The server has the slot of that number, and the
-    /// names that end with it.
-    pub(crate) fn set_hash_tag(&self, number: usize) {
-        let mut keyspace = self.keyspace.lock();
-        *keyspace = keyspace.on_node(number);
     }
 
     /// Receives a notification when the next heartbeat can't wait.
@@ -175,8 +162,8 @@ impl RollCall {
         self.list_is_stuck.swap(false, Ordering::Relaxed)
     }
 
-    /// How long the quarantine of a new epoch lasts at least. `None` without quarantine.
-    pub(crate) const fn grace(&self) -> Option<Duration> {
+    /// How long the quarantine of a new epoch lasts at least.
+    pub(crate) const fn grace(&self) -> Duration {
         self.grace
     }
 
@@ -192,10 +179,6 @@ impl RollCall {
         *current = Arc::new(epoch);
     }
 
-    pub(super) fn to_note(&self) -> std::sync::MutexGuard<'_, Vec<LeaseId>> {
-        self.to_note.lock()
-    }
-
     /// Waits until no other call is made, and returns what is remembered between calls.
     pub(super) async fn lock_memory(&self) -> Result<sync::MutexGuard<'_, Memory>> {
         let until = self.runtime.now() + self.timeout;
@@ -205,9 +188,6 @@ impl RollCall {
 
     /// Renews the entry of this process in the list.
     pub(crate) async fn beat(&self, connection: &Connection) -> Result<()> {
-        if self.grace.is_none() {
-            return Ok(());
-        }
         let mut memory = self.lock_memory().await?;
         // If the list can't be read, the roll call says why.
         if !self.read_list(connection, &mut memory).await.unwrap_or(false) {
@@ -227,7 +207,7 @@ impl RollCall {
 
     /// Whether the server may list this process.
     pub(crate) fn may_be_listed(&self) -> bool {
-        self.grace.is_some() && !self.unlisted.load(Ordering::SeqCst)
+        !self.unlisted.load(Ordering::SeqCst)
     }
 
     /// Makes a call. If the server must still learn of leases, these are restated first. Those of

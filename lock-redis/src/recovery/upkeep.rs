@@ -1,7 +1,7 @@
 //! What the roll call does between two heartbeats: it keeps the note current, and gives up leases
 //! that the next primary may not know.
 
-use std::{sync::MutexGuard, time::Duration};
+use std::time::Duration;
 
 use leasehold::{Result, Timestamp, timeout_at};
 use tokio::sync::watch;
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::{
     cover::Lack,
     roll::{Call, RollCall},
-    trust::{Setup, Trust},
+    trust::Setup,
 };
 use crate::{connection::Connection, scripts::DOUBT};
 
@@ -31,12 +31,8 @@ pub(crate) enum Upkeep {
 }
 
 impl RollCall {
-    pub(super) fn trust(&self) -> MutexGuard<'_, Option<Trust>> {
-        self.trust.lock()
-    }
-
     pub(super) fn has_replicas(&self) -> bool {
-        self.trust().as_ref().is_some_and(|trust| trust.has_replicas)
+        self.trust.lock().as_ref().is_some_and(|trust| trust.has_replicas)
     }
 
     /// Whether this process writes notes. It does not under a full quarantine, or without any.
@@ -80,7 +76,7 @@ impl RollCall {
     /// Notifies the holders of leases that can no longer be relied on. Returns when the next one
     /// can't, unless there is contact before.
     pub(crate) fn give_up_unconfirmed(&self) -> Option<Timestamp> {
-        let trusted = self.trust().as_ref()?.until()?;
+        let trusted = self.trust.lock().as_ref()?.until()?;
         let (doubted, next) = self.process.leases.doubt(self.number, self.runtime.now(), trusted);
         if !doubted.is_empty() && self.process.notifies_holders() {
             tracing::warn!(
@@ -108,14 +104,14 @@ impl RollCall {
             return;
         }
         let mut answered = self.asking.lock().await;
-        let Some(primary) = self.trust().as_ref().map(|trust| trust.primary.clone()) else {
+        let Some(primary) = self.trust.lock().as_ref().map(|trust| trust.primary.clone()) else {
             return;
         };
         if *answered > began {
             return;
         }
         if let Some(at) = self.majority.vouch_for(&primary, &self.address).await
-            && let Some(trust) = self.trust().as_mut().filter(|trust| trust.primary == primary)
+            && let Some(trust) = self.trust.lock().as_mut().filter(|trust| trust.primary == primary)
         {
             trust.vouch(at);
         }

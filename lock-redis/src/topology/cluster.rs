@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, MutexGuard, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -35,7 +35,7 @@ pub(crate) struct Cluster {
     pub(super) process: Arc<Process>,
     /// The hosts in the url.
     pub(super) seeds: Vec<ConnectionAddr>,
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
     /// When the last search for the map ended. Locked while the map is read from servers.
     pub(super) searched: tokio::sync::Mutex<Option<Timestamp>>,
     pub(super) me: Weak<Self>,
@@ -86,28 +86,24 @@ impl Cluster {
         }
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub(super) fn runtime(&self) -> &Runtime {
         &self.dialer.runtime
     }
 
     /// The primaries.
     pub(super) fn nodes(&self) -> Vec<Arc<Node>> {
-        self.state().primaries.values().cloned().collect()
+        self.state.lock().primaries.values().cloned().collect()
     }
 
     /// The server that has a slot.
     pub(super) fn owner_of(&self, slot: usize) -> Option<Arc<Node>> {
-        let state = self.state();
+        let state = self.state.lock();
         state.primaries.get(&state.map.owner(slot)?).cloned()
     }
 
     /// A slot for which no server is known, if there is one.
     pub(super) fn unserved_slot(&self) -> Option<usize> {
-        let state = self.state();
+        let state = self.state.lock();
         let is_served =
             |slot| state.map.owner(slot).is_some_and(|it| state.primaries.contains_key(&it));
         (0..SLOTS).find(|slot| !is_served(*slot))
@@ -115,7 +111,7 @@ impl Cluster {
 
     /// The error for a slot for which no server is known.
     pub(super) fn unserved(&self, slot: usize) -> Error {
-        let message = match self.state().map.owner(slot) {
+        let message = match self.state.lock().map.owner(slot) {
             Some(_) => format!(
                 "the Cluster announces no address for the server of slot {slot}: look at `CLUSTER SLOTS`, and at that server's `cluster-announce-*` settings"
             ),
@@ -139,7 +135,7 @@ impl Cluster {
             if repeated { error.with_effect(Effect::Unknown) } else { error }
         };
         loop {
-            let reads = self.state().reads;
+            let reads = self.state.lock().reads;
             let node = self.owner_of(slot).ok_or_else(|| failed(self.unserved(slot), repeated))?;
             let error = match node.call(node.lane_of(key), resend, &send).await {
                 Ok(called) => {

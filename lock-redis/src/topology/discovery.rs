@@ -50,14 +50,14 @@ impl Cluster {
             }
         }
         best.ensure_up()?;
-        self.install(&mut self.state(), &best)
+        self.install(&mut self.state.lock(), &best)
     }
 
     /// Reads the map from the server that answered `MOVED`, unless another task has read it since
     /// the count was `reads`.
     pub(super) async fn follow(&self, moved: &Address, reads: u64) {
         let mut searched = self.searched.lock().await;
-        if self.state().reads != reads {
+        if self.state.lock().reads != reads {
             return;
         }
         let address = moved.get();
@@ -70,7 +70,7 @@ impl Cluster {
     /// Reads the map again if it is old, on an existing connection.
     async fn refresh(&self, connection: &Connection) {
         let Ok(_one) = self.searched.try_lock() else { return };
-        if self.runtime().now().since(self.state().updated) < OLD {
+        if self.runtime().now().since(self.state.lock().updated) < OLD {
             return;
         }
         let learned =
@@ -128,7 +128,7 @@ impl Cluster {
             (None, Some(report)) if !known_answers => {
                 let server = report.from.to_string();
                 tracing::warn!(server, "no known node answers: using the new Cluster at this host");
-                self.install(&mut self.state(), &report)
+                self.install(&mut self.state.lock(), &report)
             }
             (None, _) => Ok(()),
         };
@@ -141,7 +141,7 @@ impl Cluster {
     /// Whom a search asks first, and whom next. The hosts in the url are among the first, since all
     /// known nodes may have new addresses.
     fn candidates(&self, suspect: &ConnectionAddr) -> (Vec<ConnectionAddr>, Vec<ConnectionAddr>) {
-        let mut members: Vec<_> = (self.state().map.members())
+        let mut members: Vec<_> = (self.state.lock().map.members())
             .filter_map(|member| member.address(suspect))
             .filter(|address| address != suspect && !self.seeds.contains(address))
             .collect();
@@ -170,13 +170,13 @@ impl Cluster {
     }
 
     fn is_foreign(&self, report: &Report) -> bool {
-        !self.state().map.shares_a_node(&report.ranges)
+        !self.state.lock().map.shares_a_node(&report.ranges)
     }
 
     /// Updates the map, unless the report is foreign or outdated.
     fn learn(&self, report: &Report) -> Result<()> {
         report.ensure_up()?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.map.shares_a_node(&report.ranges) {
             return Err(foreign_node());
         }
@@ -197,7 +197,7 @@ impl Cluster {
             let node = match (before.remove(&shard.number), address) {
                 (Some(node), address) => {
                     address.into_iter().for_each(|it| node.connector().address().set(it));
-                    node.roll_call().set_hash_tag(shard.tag);
+                    node.connector().set_hash_tag(shard.tag);
                     node
                 }
                 (None, Some(address)) => {
@@ -209,7 +209,7 @@ impl Cluster {
                         address,
                         resolver,
                     )?;
-                    connector.roll_call().set_hash_tag(shard.tag);
+                    connector.set_hash_tag(shard.tag);
                     Node::begin_to_connect(&connector, self.config.lanes)
                 }
                 (None, None) => continue,
@@ -228,7 +228,7 @@ impl Cluster {
     /// before it knew them, its replica could grant their keys to others.
     fn restate_at(&self, node: Arc<Node>) {
         self.runtime().spawn(Box::pin(async move {
-            let restating = async { node.roll_call().beat(&*node.first_link().await?).await };
+            let restating = async { node.first_link().await?.beat().await };
             if let Err(error) = restating.await {
                 tracing::debug!(%error, "leases that moved to a server are restated there later");
             }
@@ -260,7 +260,7 @@ impl Majority for Shard {
     async fn vouch_for(&self, primary: &ConnectionAddr, address: &Address) -> Option<Timestamp> {
         let cluster = self.cluster.upgrade()?;
         let (id, mut missing) = {
-            let state = cluster.state();
+            let state = cluster.state.lock();
             let shard = state.map.shards.iter().find(|shard| shard.number == self.number)?;
             let id = (address.get() == *primary).then(|| shard.primary.id.clone())?;
             (id, state.map.shards.len() / 2 + 1)
@@ -289,10 +289,10 @@ impl Resolver for Shard {
     async fn resolve(&self, address: &Address) -> Result<()> {
         let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
         let mut searched = cluster.searched.lock().await;
-        if cluster.runtime().now().since(cluster.state().updated) >= RECENT {
+        if cluster.runtime().now().since(cluster.state.lock().updated) >= RECENT {
             cluster.search(&mut searched, &address.get()).await;
         }
-        if cluster.state().primaries.contains_key(&self.number) {
+        if cluster.state.lock().primaries.contains_key(&self.number) {
             return Ok(());
         }
         Err(unavailable("another node of the Cluster has these keys").with_code("MOVED"))
@@ -305,7 +305,7 @@ impl Resolver for Shard {
         let answer = report::command("SLOTS").query_async(socket).await;
         let ranges = slots::read(&answer.map_err(error::connecting)?).unwrap_or_default();
         match self.cluster.upgrade() {
-            Some(cluster) if cluster.state().map.shares_a_node(&ranges) => Ok(()),
+            Some(cluster) if cluster.state.lock().map.shares_a_node(&ranges) => Ok(()),
             _ => Err(foreign_node()),
         }
     }
@@ -322,11 +322,11 @@ impl Resolver for Shard {
 
     fn move_list(&self) {
         let Some(cluster) = self.cluster.upgrade() else { return };
-        let state = &mut *cluster.state();
+        let state = &mut *cluster.state.lock();
         state.map.pass_over(self.number, cluster.runtime().now());
         for shard in &state.map.shards {
             if let Some(node) = state.primaries.get(&shard.number) {
-                node.roll_call().set_hash_tag(shard.tag);
+                node.connector().set_hash_tag(shard.tag);
             }
         }
     }

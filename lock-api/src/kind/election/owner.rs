@@ -1,8 +1,6 @@
 //! The owner lock: one of many processes is the owner, and each process checks whether it is the
 //! owner before it acts.
 
-use std::sync::MutexGuard;
-
 use tokio::{sync, task::unconstrained};
 
 use super::{Election, Leadership};
@@ -15,7 +13,7 @@ pub(super) struct Owner<B: LockBackend + ?Sized> {
     changing: sync::Mutex<()>,
     leadership: Mutex<Option<Leadership<B>>>,
     /// The lease of the latest term of `run` or `lead`, which may be over.
-    running: Mutex<Option<Lease<B>>>,
+    pub(super) running: Mutex<Option<Lease<B>>>,
 }
 
 impl<B: LockBackend + ?Sized> Election<B> {
@@ -91,7 +89,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     pub fn owner_term(&self) -> Option<FencingToken> {
         let term = |lease: &Lease<B>| lease.is_valid().then(|| lease.token());
         let claimed = self.owner.leadership.lock().as_deref().and_then(term);
-        claimed.or_else(|| self.owner.running().as_ref().and_then(term))
+        claimed.or_else(|| self.owner.running.lock().as_ref().and_then(term))
     }
 
     /// The current owner, as the backend sees it: the label that the owner gave itself, its host
@@ -156,10 +154,6 @@ impl<B: LockBackend + ?Sized> Owner<B> {
     async fn change(&self) -> sync::MutexGuard<'_, ()> {
         // Under a `block_on` within a task, tokio's budget is never refilled.
         unconstrained(self.changing.lock()).await
-    }
-
-    pub(super) fn running(&self) -> MutexGuard<'_, Option<Lease<B>>> {
-        self.running.lock()
     }
 }
 

@@ -122,7 +122,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
         let request = self.candidacy().wait_forever();
         let closing = request.closing();
         let leading = request.with(|lease| async move {
-            *self.owner.running() = Some(lease.clone());
+            *self.owner.running.lock() = Some(lease.clone());
             let _logged = Term::begin(&lease);
             match select(pin!(closing), pin!(body(lease))).await {
                 Either::Left(_) => Err(Error::new(

@@ -90,11 +90,13 @@ impl Acquiring {
             return Ok(None);
         };
         server.compare_clocks(sent, reply.now());
-        if let AcquireReply::Granted { token, ttl, .. } = reply {
+        if let AcquireReply::Granted { token, ttl, .. } = reply
+            && let Some(roll_call) = &server.roll_call
+        {
             // Only the fast paths answer with the time alone.
             let is_plain = !matches!(answer, Value::Array(_));
             let grant = Grant { token, ttl, since: sent };
-            server.roll_call.granted(&self.epoch, &self.args, &grant, is_plain)?;
+            roll_call.granted(&self.epoch, &self.args, &grant, is_plain)?;
         }
         Ok(Some(Decided { sent, reply }))
     }
@@ -144,7 +146,7 @@ impl Operation {
                 drop(caller.send(acquiring.record(answer, sent, server)));
             }
             Self::Release(release, caller) => {
-                let process = server.roll_call.process();
+                let process = &server.process;
                 if release.kind == ReleaseKind::Abandon {
                     // Again, since its grant may have been recorded after its caller was gone.
                     process.abandoned(release.id);

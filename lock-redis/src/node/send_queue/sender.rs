@@ -122,7 +122,10 @@ impl Sender {
         operations.sort_by_key(|operation| !matches!(operation, Operation::Release(..)));
         // Records that stay after their release would make a script in bulk cost more, not less.
         let leaves_nothing = |operation: &Operation| match operation {
-            Operation::Acquire(it, _) => self.server.roll_call.may_delete(&it.args.request, sent),
+            Operation::Acquire(it, _) => {
+                let roll_call = self.server.roll_call.as_ref();
+                roll_call.is_some_and(|roll_call| roll_call.may_delete(&it.args.request, sent))
+            }
             Operation::Release(it, _) => matches!(it.record, Record::AsGranted(_)),
             Operation::Script(..) => false,
         };
