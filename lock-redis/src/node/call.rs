@@ -37,57 +37,62 @@ impl Node {
     /// its time is up. A refusal is an answer.
     ///
     /// The operation must be idempotent, or have [`Resend::Never`].
-    pub(crate) async fn call<T, F: Future<Output = Result<T>>>(
+    #[expect(clippy::manual_async_fn, reason = "an `async fn` stores its arguments twice")]
+    pub(crate) fn call<T, F: Future<Output = Result<T>>>(
         &self,
         lane: usize,
         resend: Resend,
         send: impl Fn(Link) -> F,
-    ) -> Result<Called<T>> {
-        self.ensure_watched();
-        let (lane, connector) = (&self.lanes[lane], &self.connector);
-        let runtime = connector.runtime();
-        let now = runtime.now();
-        let (is_waiter, mut until) = match resend {
-            Resend::Until(until) => (false, until),
-            Resend::AsWaiterUntil(until) if until > now => (true, until),
-            // A waiter tries once even after its deadline.
-            Resend::UntilTimeout | Resend::Never | Resend::AsWaiterUntil(_) => {
-                (false, now + connector.response_timeout())
-            }
-        };
-        let (mut repeated, mut written) = (false, now);
-        loop {
-            let link = match lane.try_link() {
-                Some(link) => link,
-                // In a box, this rare case does not make the future of every operation larger.
-                // Under a `block_on` within a task, tokio's budget is never refilled.
-                None => {
-                    let link = Box::pin(unconstrained(lane.link(is_waiter, until))).await;
-                    written = runtime.now();
-                    link.map_err(|error| unsure(error, repeated))?
+    ) -> impl Future<Output = Result<Called<T>>> {
+        async move {
+            self.ensure_watched();
+            let (lane, connector) = (&self.lanes[lane], &self.connector);
+            let runtime = connector.runtime();
+            let now = runtime.now();
+            let (is_waiter, mut until) = match resend {
+                Resend::Until(until) => (false, until),
+                Resend::AsWaiterUntil(until) if until > now => (true, until),
+                // A waiter tries once even after its deadline.
+                Resend::UntilTimeout | Resend::Never | Resend::AsWaiterUntil(_) => {
+                    (false, now + connector.response_timeout())
                 }
             };
-            let answer = if repeated {
-                let answer = within(runtime, until, send(link)).await;
-                answer.unwrap_or_else(|| Err(silent()))
-            } else {
-                send(link).await
-            };
-            match answer {
-                Ok(answer) => return Ok(Called { answer, repeated }),
-                Err(error) if is_unsent(&error) && runtime.now() < until => written = runtime.now(),
-                Err(error) if error.effect() == Effect::None || !error.is_retryable() => {
-                    return Err(unsure(error, repeated));
-                }
-                Err(error) => {
-                    if resend == Resend::UntilTimeout && !repeated {
-                        until = written + connector.response_timeout();
+            let (mut repeated, mut written) = (false, now);
+            loop {
+                let link = match lane.try_link() {
+                    Some(link) => link,
+                    // In a box, this rare case does not make the future of every operation larger.
+                    // Under a `block_on` within a task, tokio's budget is never refilled.
+                    None => {
+                        let link = Box::pin(unconstrained(lane.link(is_waiter, until))).await;
+                        written = runtime.now();
+                        link.map_err(|error| unsure(error, repeated))?
                     }
-                    let now = runtime.now();
-                    if resend == Resend::Never || now >= until {
-                        return Err(error);
+                };
+                let answer = if repeated {
+                    let answer = within(runtime, until, send(link)).await;
+                    answer.unwrap_or_else(|| Err(silent()))
+                } else {
+                    send(link).await
+                };
+                match answer {
+                    Ok(answer) => return Ok(Called { answer, repeated }),
+                    Err(error) if is_unsent(&error) && runtime.now() < until => {
+                        written = runtime.now();
                     }
-                    (repeated, written) = (true, now);
+                    Err(error) if error.effect() == Effect::None || !error.is_retryable() => {
+                        return Err(unsure(error, repeated));
+                    }
+                    Err(error) => {
+                        if resend == Resend::UntilTimeout && !repeated {
+                            until = written + connector.response_timeout();
+                        }
+                        let now = runtime.now();
+                        if resend == Resend::Never || now >= until {
+                            return Err(error);
+                        }
+                        (repeated, written) = (true, now);
+                    }
                 }
             }
         }
