@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::{Either, select};
 use leasehold::{Error, Result, Timestamp, mutex::Mutex, observe, timeout_at};
-use tokio::sync::watch;
+use tokio::{sync::watch, task::yield_now};
 
 use super::{
     backoff::{LONGEST_PAUSE, ReconnectBackoff},
@@ -111,7 +111,8 @@ impl Lane {
                 // Another server has the keys now.
                 Some(Err(cause)) if has_moved(&cause) => return Err(cause),
                 // The attempt failed, was cut off, or its executor hangs. Another one follows.
-                Some(Err(_)) | None if runtime.now() < until => {}
+                // An executor that shuts down cuts each one off at once: this must not spin then.
+                Some(Err(_)) | None if runtime.now() < until => yield_now().await,
                 Some(Err(cause)) => return Err(cause),
                 None => {
                     return Err(attempt.error_or("the server did not answer in time to connect"));

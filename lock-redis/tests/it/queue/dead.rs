@@ -65,3 +65,13 @@ fn who_listens_to_a_pattern_does_not_hear_for_a_process_that_is_gone() {
         server.command(&["DEL", "lh:{k}", "lh:{k}:w"]);
     }
 }
+
+/// The task that sends ends before most of them, so they find no connection to leave on.
+#[test]
+fn an_executor_with_many_waiters_ends_at_once() {
+    let (_server, holder, ending) = two(|server| patient(server).response_timeout(SOON));
+    hold(&holder, "k");
+    let _waiting: Vec<_> = (0..20).map(|ahead| ending.queue(&exclusive("k"), ahead)).collect();
+    let ((), took) = timed(&holder, || drop(ending));
+    assert!(took < SOON, "{took:?}");
+}
