@@ -18,7 +18,7 @@ const FRESH: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     all: BTreeMap<String, Copy>,
-    /// When the list was read.
+    /// When the list was read, or that was left to others.
     read: Option<Timestamp>,
     /// The same as an argument of `roll.lua`. Empty unless each process came with its note.
     pub(super) origin: String,
@@ -51,10 +51,17 @@ impl Copy {
 }
 
 impl Copies {
-    /// Whether this process should ask for the whole list this time.
-    pub(super) fn are_due(&self, now: Timestamp, entropy: &dyn Entropy) -> bool {
-        self.read.is_none_or(|read| now.since(read) >= FRESH)
-            && (self.all.is_empty() || entropy.unit() * (self.all.len() as f64) < REMEMBER)
+    /// Whether this process should ask for the whole list this time. A draw that it loses lasts as
+    /// long as a reading: heartbeats are many times as frequent while the server is closed.
+    pub(super) fn are_due(&mut self, now: Timestamp, entropy: &dyn Entropy) -> bool {
+        if self.read.is_some_and(|read| now.since(read) < FRESH) {
+            return false;
+        }
+        let is_drawn = self.all.is_empty() || entropy.unit() * (self.all.len() as f64) < REMEMBER;
+        if !is_drawn {
+            self.read = Some(now);
+        }
+        is_drawn
     }
 
     /// Replaces the list: each process, until when it may hold leases, and its note.
