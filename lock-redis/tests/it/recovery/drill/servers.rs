@@ -136,7 +136,8 @@ impl Servers {
             }
             (Self::Cluster(cluster), Event::Planned) => {
                 cluster.nodes[SHARDS].server.command(&["CLUSTER", "FAILOVER"]);
-                cluster.until_replaced(SHARDS, 0);
+                // A node that misses the news may take seconds, which are no part of the pause.
+                self.until_promoted();
             }
             (Self::Cluster(cluster), _) => {
                 cluster.kill(0);
