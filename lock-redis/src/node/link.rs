@@ -75,7 +75,7 @@ impl Link {
         roll_call.prepare(self, &mark).await
     }
 
-    /// Makes sure that the server knows all leases of this process, if it is to be told.
+    /// Makes sure that the server knows all leases of this process, if there is a roll call.
     pub(crate) async fn ensure_server_knows_leases(&self) -> Result<()> {
         let Some(roll_call) = self.roll_call() else { return Ok(()) };
         roll_call.ensure_server_knows_leases(self).await
