@@ -23,8 +23,15 @@ pub(crate) struct Errand(Arc<Errands>);
 
 #[derive(Debug, Default)]
 struct Errands {
-    open: Mutex<usize>,
+    state: Mutex<State>,
     none_open: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    open: usize,
+    /// Whether the thread waits. To notify it is a system call even if it does not.
+    is_awaited: bool,
 }
 
 struct AwaitedOnDrop(Arc<Errands>);
@@ -33,7 +40,7 @@ impl Errand {
     /// An errand of the calling thread; `None` if that is ending.
     pub(super) fn begin() -> Option<Self> {
         let errands = OF_THIS_THREAD.try_with(|own| Arc::clone(&own.0)).ok()?;
-        *errands.open() += 1;
+        errands.state().open += 1;
         Some(Self(errands))
     }
 }
@@ -50,21 +57,24 @@ pub(super) fn wait() {
 }
 
 impl Errands {
-    fn open(&self) -> MutexGuard<'_, usize> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn wait(&self) {
-        drop(self.none_open.wait_timeout_while(self.open(), TIMEOUT, |open| *open > 0));
+        let mut state = self.state();
+        state.is_awaited = true;
+        drop(self.none_open.wait_timeout_while(state, TIMEOUT, |state| state.open > 0));
+        self.state().is_awaited = false;
         observe::flush(TIMEOUT);
     }
 }
 
 impl Drop for Errand {
     fn drop(&mut self) {
-        let mut open = self.0.open();
-        *open -= 1;
-        if *open == 0 {
+        let mut state = self.0.state();
+        state.open -= 1;
+        if state.open == 0 && state.is_awaited {
             self.0.none_open.notify_one();
         }
     }

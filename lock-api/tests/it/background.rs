@@ -148,3 +148,15 @@ fn the_end_of_a_thread_or_of_the_locker_waits_for_the_guards_that_were_dropped()
     drop(locker);
     assert!(!is_locked());
 }
+
+#[tokio::test]
+async fn a_dropped_guard_is_released_while_its_executor_is_blocked() {
+    let memory = MemoryBackend::with_runtime(Runtime::background());
+    let backend = Faulty::new(memory.clone());
+    // The release yields, and tokio wakes it only when the task that has polled it yields too.
+    backend.faults.rounds.store(1, std::sync::atomic::Ordering::SeqCst);
+    let (locker, other) = (Locker::new(backend), Locker::new(memory));
+    drop(locker.acquire("k").await.unwrap());
+    let waiting = thread::spawn(move || block_on(other.lock("k").wait(secs(10))).map(drop));
+    waiting.join().unwrap().unwrap();
+}

@@ -1,9 +1,15 @@
 //! Releases what was dropped: guards, and acquisitions whose caller is gone.
 
+mod bell;
 mod count;
 mod releases;
 
-use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{
+    panic::AssertUnwindSafe,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
 
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -50,16 +56,24 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
     /// Hands over an id; never blocks.
     ///
     /// With a background thread, the release is polled once here. That only queues it at a server's
-    /// backend, ahead of the caller's next operation, with which it may share a round trip.
+    /// backend, ahead of the caller's next operation, with which it may share a round trip. The
+    /// task sleeps on until the release wakes it: with its answer, or else through its timeout.
     pub(crate) fn hand_over(&self, mut job: Job<B>, runtime: &Runtime) {
+        let bell = &self.releases.bell;
+        let (rings, mut will_ring) = (bell.rings(), false);
         if runtime.is_background() {
-            let mut releasing = release(&job);
-            if let Some(released) = releasing.as_mut().now_or_never() {
-                releasing = Box::pin(ready(released));
+            let (mut releasing, waker) = (release(&job), Waker::from(Arc::clone(bell)));
+            match releasing.poll_unpin(&mut Context::from_waker(&waker)) {
+                Poll::Ready(released) => releasing = Box::pin(ready(released)),
+                Poll::Pending => will_ring = true,
             }
             job.started = Some(Exclusive::new(releasing));
         }
         self.releases.push(job);
+        // The answer may have come before the job was in the queue.
+        if !will_ring || bell.rings() != rings {
+            bell.ring();
+        }
     }
 
     /// Sends `operation` on these keys, but first the releases of dropped leases on them. If the
@@ -176,7 +190,7 @@ async fn run<B: LockBackend + ?Sized>(left: Left<B>, runtime: Runtime) {
         let next_tries = next_tries.filter(|_| on_their_way.len() < IN_FLIGHT);
         tokio::select! {
             biased;
-            () = releases.wake.notified() => {}
+            () = releases.bell.rung() => {}
             Some(()) = on_their_way.next() => {}
             () = alarm(&runtime, next_tries) => {}
         }

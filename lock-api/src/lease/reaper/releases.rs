@@ -11,9 +11,8 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use tokio::sync::Notify;
 
-use super::count::Count;
+use super::{bell::Bell, count::Count};
 use crate::{
     LeaseId, LockKey, Release, Result, Runtime, Timestamp,
     lease::retry::Retries,
@@ -26,8 +25,8 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Releases<B: ?Sized> {
     queue: Mutex<Queue<B>>,
-    /// Notified when there is something to do.
-    pub(super) wake: Notify,
+    /// Rings when there is something to do.
+    pub(super) bell: Arc<Bell>,
     closed: AtomicBool,
     pub(super) count: Count,
 }
@@ -83,15 +82,15 @@ impl Keys<'_> {
 pub(super) type Releasing = BoxFuture<'static, Option<Result<Release>>>;
 
 impl<B: ?Sized> Releases<B> {
+    /// Adds a job. The caller sees to it that the bell rings.
     pub(super) fn push(&self, job: Job<B>) {
         self.queue.lock().jobs.push_back(job);
-        self.wake.notify_one();
     }
 
     /// Notes that no more jobs will be handed over.
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::Release);
-        self.wake.notify_one();
+        self.bell.ring();
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -191,7 +190,7 @@ impl<B: ?Sized> Default for Releases<B> {
         let (jobs, retries, starting) = (VecDeque::new(), Retries::default(), Vec::new());
         Self {
             queue: Mutex::new(Queue { jobs, retries, running: 0, starting }),
-            wake: Notify::new(),
+            bell: Arc::default(),
             closed: AtomicBool::new(false),
             count: Count::default(),
         }
@@ -245,7 +244,7 @@ impl<B: ?Sized> Drop for Sending<'_, B> {
         queue.jobs.extend(cut_off);
         drop(queue);
         if wake {
-            self.releases.wake.notify_one();
+            self.releases.bell.ring();
         }
         self.releases.count.one_ended();
     }
