@@ -58,23 +58,19 @@ impl Driver<'_> {
     }
 
     /// The machines that are not paused, and have code that may wait for a timer of tokio.
-    fn ticking(&self) -> impl Iterator<Item = &Machine> {
+    fn ticking(&self) -> impl Iterator<Item = &Arc<Machine>> {
         let ticks = |(client, machine): &(&u32, &Arc<Machine>)| {
             (self.bodies.contains_key(client) || machine.has_tasks())
                 && !self.executor.is_paused(**client)
         };
-        self.machines.iter().filter(ticks).map(|(_, machine)| &**machine)
+        self.machines.iter().filter(ticks).map(|(_, machine)| machine)
     }
 
-    /// When a machine must next look at its timers.
-    pub(super) fn next_tick(&self) -> Option<Timestamp> {
-        self.ticking().map(Machine::next_tick).min()
-    }
-
-    /// Lets one machine look at its timers, if one is due. Returns whether one was.
-    pub(super) fn tick(&self) -> bool {
-        let now = self.world.now();
-        self.ticking().find(|machine| machine.next_tick() <= now).map(Machine::turn).is_some()
+    /// The machine that must next look at its timers, and when. Of those that are due, it is the
+    /// first.
+    pub(super) fn next_tick(&self, now: Timestamp) -> Option<(Timestamp, Arc<Machine>)> {
+        let ticks = self.ticking().map(|machine| (machine.next_tick().max(now), machine));
+        ticks.min_by_key(|(at, _)| *at).map(|(at, machine)| (at, Arc::clone(machine)))
     }
 
     /// Since when nothing has run, if no timer or message of the simulation is left either. What

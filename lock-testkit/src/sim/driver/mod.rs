@@ -191,10 +191,17 @@ impl Driver<'_> {
             self.happen(event);
             return None;
         }
-        if self.tick() {
+        let (tick, event) = (self.next_tick(now), self.next_event());
+        // Most of a run is such looks at timers, with nothing to do on the way there.
+        if let Some((at, machine)) = &tick
+            && (*at == now || *at <= end && event.is_none_or(|event| *at < event))
+        {
+            self.pass_time_until(*at);
+            self.busy += u32::from(*at > now);
+            machine.turn();
             return None;
         }
-        match self.next_event().into_iter().chain(self.next_tick()).min() {
+        match event.into_iter().chain(tick.map(|(at, _)| at)).min() {
             None => Some(Stop::Idle),
             Some(next) if next > end => {
                 self.pass_time_until(end);
