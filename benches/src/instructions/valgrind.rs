@@ -37,11 +37,24 @@ impl Count {
     }
 
     /// Of this program, as a worker with these arguments.
+    ///
+    /// Valgrind runs one thread at a time. If a thread that is woken could take over at once, it
+    /// would sleep again after each answer, more or less often as the machine is busy. So the
+    /// worker gets one core, and a scheduling policy without such preemption.
     pub(super) fn of_worker(self, arguments: &[&str]) -> Outcome<f64> {
-        let mut valgrind = self.command();
-        valgrind.arg(std::env::current_exe()?).arg(super::WORKER).args(arguments);
-        self.read(&valgrind.output().map_err(|error| missing(&error))?)
+        let (valgrind, mut worker) = (self.command(), Command::new("taskset"));
+        worker.args(["--cpu-list", &first_core()?, "chrt", "--batch", "0"]);
+        worker.arg(valgrind.get_program()).args(valgrind.get_args());
+        worker.arg(std::env::current_exe()?).arg(super::WORKER).args(arguments);
+        self.read(&worker.output().map_err(|error| format!("can't run `taskset`: {error}"))?)
     }
+}
+
+/// The number of a core that this process may use.
+fn first_core() -> Outcome<String> {
+    let status = std::fs::read_to_string("/proc/self/status")?;
+    let (_, cores) = status.split_once("Cpus_allowed_list:").ok_or("no list of cores")?;
+    Ok(cores.trim_start().chars().take_while(char::is_ascii_digit).collect())
 }
 
 pub(super) fn missing(error: &std::io::Error) -> String {
