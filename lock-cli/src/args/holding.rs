@@ -162,15 +162,9 @@ pub(crate) struct Lease {
 pub(crate) struct Guard {
     #[arg(value_parser = time)]
     pub(crate) kill_after: Duration,
-    /// The command's process group, if it has its own.
+    /// Whether the command has a process group of its own.
     #[arg(long)]
-    pub(crate) group: Option<i32>,
-    /// Its first process.
-    #[arg(long)]
-    pub(crate) first: Option<i32>,
-    /// When that began, in clock ticks.
-    #[arg(long)]
-    pub(crate) started: Option<u64>,
+    pub(crate) grouped: bool,
 }
 
 #[cfg(unix)]

@@ -107,7 +107,8 @@ async fn run_under_lease(
     let (since, token) = (runtime.now(), guard.token());
     let held_back = crate::log::hold_back();
     // This process may have been stopped since the grant.
-    let started = guard.is_valid().then(|| start(program, &guard, signals, terms.kill_after));
+    let started =
+        guard.is_valid().then(|| start(program, &guard, runtime, signals, terms.kill_after));
     let ended = match started {
         None => Ok((End::Stopped { loss: Some(Loss::Expired), wholly: true }, None)),
         Some(Ok(job)) => {
@@ -189,12 +190,14 @@ async fn leave(
 fn start(
     program: &Program,
     guard: &Guard,
+    runtime: &Runtime,
     signals: &Signals,
     kill_after: Duration,
 ) -> Result<Job, Failure> {
     let command = command::command(program, guard);
     let name = command.as_std().get_program().to_string_lossy().into_owned();
-    Job::start(command, signals, kill_after).map_err(|error| {
+    let left = || guard.valid_until().since(runtime.now());
+    Job::start(command, signals, kill_after, left).map_err(|error| {
         let status = match error.kind() {
             io::ErrorKind::NotFound => status::NOT_FOUND,
             _ => status::NOT_RUN,

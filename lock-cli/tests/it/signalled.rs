@@ -106,6 +106,21 @@ fn if_leasehold_is_killed_all_of_the_command_ends_before_the_next_runs() {
     drop(next);
 }
 
+#[test]
+fn a_command_is_guarded_from_its_first_moment() {
+    let place = Place::new();
+    // Which of the two processes is faster is a matter of chance.
+    let start = |round: usize| {
+        let (key, signal) = (format!("k{round}"), ["KILL", "STOP"][round % 2]);
+        let script = format!("trap '' TERM; kill -{signal} $PPID; echo $$ > {key}; exec sleep 60");
+        let running = place.start(&["run", "--ttl", "3s", "-k", "0.1", &key, "-c", &script]);
+        (place.line(&key), running)
+    };
+    for (pid, _running) in &(0..20).map(start).collect::<Vec<_>>() {
+        until("the command has ended", || !runs(pid));
+    }
+}
+
 /// A master that reloads at HUP and drains at TERM, and a worker that any signal ends.
 const SERVICE: &str = "sleep 60 & echo $! >> workers
     for name in HUP USR1 WINCH TERM; do trap \"echo $name >> seen\" $name; done

@@ -103,3 +103,15 @@ fn ctrl_z_while_the_command_starts_does_not_hang() {
         place.line(&format!("done{round}"));
     }
 }
+
+/// `leasehold` gives a command a second to stop, and then looks at its processes for each signal.
+#[test]
+fn the_end_of_a_command_that_ignores_ctrl_z_stops_nobody() {
+    let place = Place::new();
+    let job = "trap '' TSTP; (sleep 1.3; echo > $1) & until [ -e $1 ]; do kill -TSTP 0; done";
+    fs::write(place.file("job"), job).unwrap();
+    let rounds = "set -m; for i in 1 2 3; do $L run k sh job $i || break; done; echo $i $? > ended";
+    let _shell = place.script(true, &format!("{rounds}; jobs -s > stopped; echo > done"));
+    place.line("done");
+    assert_eq!((&*place.line("ended"), &*place.read("stopped")), ("3 0", ""));
+}

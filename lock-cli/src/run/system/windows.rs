@@ -77,6 +77,7 @@ impl Job {
         command: Command,
         _signals: &Signals,
         _kill_after: Duration,
+        _left: impl FnOnce() -> Duration,
     ) -> io::Result<Self> {
         CommandWrap::from(command).wrap(KillOnDrop).wrap(JobObject).spawn().map(Self)
     }

@@ -1,8 +1,9 @@
 //! A second process, which ends the command if `leasehold` can't: at once if that is killed, and at
 //! the end of the lease if it stands still.
 //!
-//! The two share a socket. `leasehold` writes when the lease ends, again and again. The guardian
-//! writes one byte before it kills the command at that time.
+//! It starts before the command, so that no moment is unguarded. The two share a socket, to which
+//! `leasehold` writes [`Message`]s. The guardian writes one byte before it kills the command at the
+//! end of the lease.
 
 use std::{
     env,
@@ -36,6 +37,32 @@ use crate::{
 /// How often KILL is sent at most, since a process that is being started can escape it.
 const KILLS: usize = 50;
 
+/// What `leasehold` tells its guardian.
+enum Message {
+    /// When the lease ends, on the [`shared_clock`]. This is sent again and again.
+    Deadline(Duration),
+    /// The command's first process, and when that began.
+    First(Pid, u64),
+}
+
+impl Message {
+    /// A process or 0, and a time.
+    fn encode(self) -> [u8; 16] {
+        let (pid, time) = match self {
+            Self::Deadline(at) => (0, u64::try_from(at.as_nanos()).unwrap_or(u64::MAX)),
+            Self::First(pid, started) => (pid.as_raw_nonzero().get().cast_unsigned(), started),
+        };
+        (u128::from(pid) << 64 | u128::from(time)).to_le_bytes()
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "each cast takes one part")]
+    fn decode(bytes: [u8; 16]) -> Self {
+        let both = u128::from_le_bytes(bytes);
+        let (pid, time) = (Pid::from_raw((both >> 64) as i32), both as u64);
+        pid.map_or(Self::Deadline(Duration::from_nanos(time)), |pid| Self::First(pid, time))
+    }
+}
+
 /// The guardian of a command. Dropping this ends it. If this process is killed, nothing is dropped,
 /// and the guardian ends the command.
 pub(super) struct Guardian {
@@ -45,22 +72,11 @@ pub(super) struct Guardian {
 }
 
 impl Guardian {
-    /// Starts the guardian of `command`, which runs as `first`, and if `grouped` in that group.
-    pub(super) fn of(
-        command: &Command,
-        first: Pid,
-        grouped: bool,
-        kill_after: Duration,
-    ) -> io::Result<Self> {
+    /// Starts the guardian of `command`, which will run in a group of its own if `grouped`.
+    pub(super) fn of(command: &Command, grouped: bool, kill_after: Duration) -> io::Result<Self> {
         let mut guardian = Command::new(own_program()?);
         guardian.arg0(Guard::NAME).arg(format!("{}ms", kill_after.as_millis()));
-        if grouped {
-            guardian.arg(format!("--group={}", first.as_raw_nonzero()));
-        }
-        if let Some(first) = Process::read(first) {
-            guardian.arg(format!("--first={}", first.pid.as_raw_nonzero()));
-            guardian.arg(format!("--started={}", first.started));
-        }
+        guardian.args(grouped.then_some("--grouped"));
         let set = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
         let (socket, its_socket) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
@@ -85,8 +101,16 @@ impl Guardian {
     pub(super) fn set_deadline(&mut self, left: impl FnOnce() -> Duration) {
         // In this order, so that a pause in between makes the deadline earlier.
         let (now, left) = (shared_clock(), left());
-        let deadline = u64::try_from((now + left).as_nanos()).unwrap_or(u64::MAX);
-        let _it_has_ended = self.socket.write_all(&deadline.to_le_bytes());
+        self.send(Message::Deadline(now + left));
+    }
+
+    /// Names the command's first process. Until then, the command is known by its variables alone.
+    pub(super) fn set_first(&mut self, first: Pid) {
+        self.send(Message::First(first, Process::read(first).map_or(0, |it| it.started)));
+    }
+
+    fn send(&mut self, message: Message) {
+        let _it_has_ended = self.socket.write_all(&message.encode());
     }
 
     /// Whether it has killed the command at its deadline.
@@ -119,13 +143,17 @@ fn own_program() -> io::Result<PathBuf> {
 pub(crate) async fn guard(args: &Guard) -> u8 {
     let Ok(socket) = io::stdin().as_fd().try_clone_to_owned() else { return status::SYSTEM };
     let (mut socket, runtime) = (UnixStream::from(socket), Runtime::tokio());
-    let mut command = Orphans::of(args);
-    if deadline_passes(&mut socket) {
+    let mut command = Orphans::new(args.grouped);
+    if deadline_passes(&mut socket, &mut command) {
         if command.signal(None) {
             let _it_has_ended = socket.write_all(&[0]);
             command.kill(&runtime).await;
         }
         return 0;
+    }
+    if command.known.is_empty() {
+        // Its variables show a moment after its `exec` has closed the socket.
+        runtime.sleep(LOOK).await;
     }
     if !command.signal(Some(Signal::TERM)) {
         return 0;
@@ -142,9 +170,9 @@ pub(crate) async fn guard(args: &Guard) -> u8 {
     0
 }
 
-/// Waits until the latest deadline has passed. Returns `false` if the first process ends before.
-fn deadline_passes(socket: &mut UnixStream) -> bool {
-    let (mut deadline, mut message) = (Duration::MAX, [0; 8]);
+/// Waits until the latest deadline has passed. Returns `false` if `leasehold` ends before.
+fn deadline_passes(socket: &mut UnixStream, command: &mut Orphans) -> bool {
+    let (mut deadline, mut message) = (Duration::MAX, [0; 16]);
     loop {
         // Even after the deadline, a later one may wait to be read. Long timeouts of a socket end
         // up to an eighth too late, so the last one is short.
@@ -152,7 +180,10 @@ fn deadline_passes(socket: &mut UnixStream) -> bool {
         let timeout = (left / 2).clamp(Duration::from_millis(1), Duration::from_secs(60));
         match socket.set_read_timeout(Some(timeout)).and_then(|()| socket.read_exact(&mut message))
         {
-            Ok(()) => deadline = Duration::from_nanos(u64::from_le_bytes(message)),
+            Ok(()) => match Message::decode(message) {
+                Message::Deadline(at) => deadline = at,
+                Message::First(pid, started) => command.add_first(pid, started),
+            },
             Err(error) if error.kind() != ErrorKind::WouldBlock => return false,
             Err(_) if left.is_zero() => return true,
             Err(_) => {}
@@ -162,6 +193,8 @@ fn deadline_passes(socket: &mut UnixStream) -> bool {
 
 /// The processes of a command. If its `leasehold` is gone, they have no common ancestor.
 struct Orphans {
+    /// Whether the first process leads a group.
+    grouped: bool,
     /// `None` once it is empty: its number may then belong to another group.
     group: Option<Pid>,
     /// Key and token, which the command has passed on to its processes.
@@ -171,13 +204,15 @@ struct Orphans {
 }
 
 impl Orphans {
-    fn of(args: &Guard) -> Self {
+    fn new(grouped: bool) -> Self {
         let variable = |name| format!("{name}={}", env::var(name).unwrap_or_default());
-        Self {
-            group: args.group.and_then(Pid::from_raw),
-            variables: [KEY, TOKEN].map(variable).into(),
-            known: args.first.and_then(Pid::from_raw).zip(args.started).into_iter().collect(),
-        }
+        let variables = [KEY, TOKEN].map(variable).into();
+        Self { grouped, group: None, variables, known: Vec::new() }
+    }
+
+    fn add_first(&mut self, pid: Pid, started: u64) {
+        self.group = self.grouped.then_some(pid);
+        self.known.push((pid, started));
     }
 
     async fn kill(&mut self, runtime: &Runtime) {

@@ -61,11 +61,12 @@ impl Job {
     ///
     /// If this process is killed, the whole command gets TERM, and KILL later. On Linux the first
     /// process also gets TERM when the thread that has started it ends. So call this on the main
-    /// thread.
+    /// thread. `left` tells how much is left of the lease.
     pub(in crate::run) fn start(
         command: Command,
         signals: &Signals,
         kill_after: Duration,
+        left: impl FnOnce() -> Duration,
     ) -> io::Result<Self> {
         // Before the start: if this signal were ignored, the command's status would be lost.
         let child_changed = unix::signal(SignalKind::child())?;
@@ -79,12 +80,18 @@ impl Job {
         if grouped {
             command.process_group(0);
         }
+        let mut guardian = Guardian::of(&command, grouped, kill_after).ok();
+        if let Some(guardian) = &mut guardian {
+            guardian.set_deadline(left);
+        }
         let mut command = CommandWrap::from(command);
         #[cfg(target_os = "linux")]
         command.wrap(process_wrap::std::PropagateThreadDeath::default());
         let first = Pid::from_raw(command.spawn()?.id().cast_signed());
         let first = first.ok_or_else(|| io::Error::other("the command has no process"))?;
-        let guardian = Guardian::of(command.command(), first, grouped, kill_after).ok();
+        if let Some(guardian) = &mut guardian {
+            guardian.set_first(first);
+        }
         Ok(Self {
             first,
             status: None,
@@ -130,22 +137,24 @@ impl Job {
         }
         let now = runtime.now();
         let waited = now.since(*self.asked_to_stop.get_or_insert(now));
-        if self.is_stopped || waited >= TO_STOP && !self.declines_to_stop() {
+        if self.is_stopped || waited >= TO_STOP && self.must_be_stopped() {
             self.stop_with_terminal(lease);
             return Duration::ZERO;
         }
         again.min(TO_STOP)
     }
 
-    /// Whether the command has received Ctrl-Z, and all of it goes on anyway.
-    fn declines_to_stop(&self) -> bool {
-        if self.stop_requests.by_access() {
+    /// Whether to stop a command that has not stopped by itself. Not if it has received Ctrl-Z, and
+    /// all of it goes on anyway.
+    fn must_be_stopped(&self) -> bool {
+        let by_access = self.stop_requests.by_access();
+        let Some(listed) = self.processes() else { return by_access || self.status.is_some() };
+        // The command may be over. This is asked again once the child is reaped.
+        if listed.is_empty() || listed.iter().any(|it| it.ended && it.parent == Some(getpid())) {
             return false;
         }
-        self.processes().map_or(self.status.is_none(), |listed| {
-            let has_received = |it: &Process| !it.ended && it.group == Some(getpgrp());
-            listed.iter().any(has_received) && !listed.iter().any(|it| it.stopped)
-        })
+        let has_received = |it: &Process| !it.ended && it.group == Some(getpgrp());
+        by_access || !listed.iter().any(has_received) || listed.iter().any(|it| it.stopped)
     }
 
     /// Stops this process, so that its shell gets the terminal back. Nobody renews the lease then.
