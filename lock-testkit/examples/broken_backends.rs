@@ -1,7 +1,7 @@
 //! Tests every broken backend, and prints which check caught its bug.
 //!
-//! `cargo run -p leasehold-testkit --example broken_backends [-- --programs N]`: at most `N`
-//! programs for each hunt (default 4000). One row for each bug: name, guarantee, check, median
+//! `cargo run --release -p leasehold-testkit --example broken_backends [-- --programs N]`: at most
+//! `N` programs for each hunt (default 4000). One row for each bug: name, guarantee, check, median
 //! number of programs. The exit status is 1 if a bug survives or a correct backend is rejected, 2
 //! for wrong usage.
 

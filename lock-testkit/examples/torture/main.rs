@@ -1,8 +1,8 @@
 //! Runs generated programs of lock operations, checks what was recorded, and shrinks what fails.
 //!
 //! ```text
-//! cargo run -p leasehold-testkit --example torture                    # in memory, 10 s
-//! cargo run -p leasehold-testkit --example torture -- --redis redis://127.0.0.1:6379 --seconds 60
+//! cargo run --release -p leasehold-testkit --example torture          # in memory, 10 s
+//! cargo run --release -p leasehold-testkit --example torture -- --redis redis://127.0.0.1:6379 --seconds 60
 //! cargo run --release -p leasehold-testkit --example torture -- --programs 1000000 --seconds 3600    # a million
 //! cargo run -p leasehold-testkit --example torture -- --replay 'try a x 20ms; +20ms extend 1 20ms'
 //! ```
