@@ -143,12 +143,14 @@ async fn what_is_written_in_bulk_and_never_released_is_swept() {
     let server = RedisServer::start();
     let locker = connect(defaults(server.url())).await;
     let keys: Vec<_> = (0..64).map(|number| format!("k{number}")).collect();
-    let guards =
-        join_all(keys.iter().map(|key| locker.lock(key).ttl(Duration::from_secs(1)))).await;
+    let ttl = Duration::from_secs(5);
+    let guards = join_all(keys.iter().map(|key| locker.lock(key).ttl(ttl))).await;
     guards.into_iter().for_each(|guard| std::mem::forget(guard.unwrap()));
     let is_pinned = |key: &String| server.command(&["PTTL", &format!("lh:{{{key}}}")]).int() == -1;
     assert_eq!(keys.iter().any(is_pinned), server.calls("msetnx") > 0);
-    // The first sweep comes after 3 s, and the next 20 s later.
-    locker.runtime().sleep(Duration::from_secs(5)).await;
+    locker.runtime().sleep(ttl).await;
+    // Any process that writes in bulk sweeps, 3 s after its start and then every 20 s.
+    let next = connect(defaults(server.url())).await;
+    left_by_pairs(&next, &[]).await;
     until("each has a time to live", || !keys.iter().any(is_pinned));
 }

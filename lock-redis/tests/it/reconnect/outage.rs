@@ -23,6 +23,15 @@ fn later(
     })
 }
 
+/// Returns when the backend knows that its server is gone, and so writes nothing to it any more.
+async fn kill_noticeably(server: &mut RedisServer, backend: &RedisBackend) {
+    server.kill();
+    // Its thread reads its sockets before it fires a timer, and runs woken tasks before the next.
+    for _ in 0..2 {
+        backend.runtime().sleep(Duration::from_millis(5)).await;
+    }
+}
+
 #[tokio::test]
 async fn who_waits_is_granted_as_soon_as_a_restarted_server_answers() {
     let mut server = RedisServer::start();
@@ -52,7 +61,7 @@ async fn a_restart_that_is_shorter_than_an_answer_may_take_goes_unseen() {
     let backend = defaults(server.url()).connect().await.unwrap();
     let mine = exclusive("mine");
     granted(&backend, &mine).await;
-    server.kill();
+    kill_noticeably(&mut server, &backend).await;
     let starting = later(server, RedisServer::start_again);
     let request = exclusive("k");
     backend.try_acquire(&request).await.unwrap();
@@ -83,9 +92,8 @@ async fn a_wait_that_never_reaches_the_server_ends_at_its_deadline_and_says_why(
     let backend =
         defaults(server.url()).response_timeout(Duration::from_millis(100)).connect().await;
     let backend = backend.unwrap();
-    server.kill();
+    kill_noticeably(&mut server, &backend).await;
     let clock = backend.runtime().clone();
-    clock.sleep(Duration::from_millis(10)).await;
     let deadline = clock.now() + Duration::from_secs(1);
     let error = backend.acquire(&exclusive("k"), deadline).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error:?}");
