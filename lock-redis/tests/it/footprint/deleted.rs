@@ -144,8 +144,12 @@ async fn what_is_written_in_bulk_and_never_released_is_swept() {
     let locker = connect(defaults(server.url())).await;
     let keys: Vec<_> = (0..64).map(|number| format!("k{number}")).collect();
     let ttl = Duration::from_secs(5);
-    let guards = join_all(keys.iter().map(|key| locker.lock(key).ttl(ttl))).await;
-    guards.into_iter().for_each(|guard| std::mem::forget(guard.unwrap()));
+    let mut guards = join_all(keys.iter().map(|key| locker.lock(key).ttl(ttl)));
+    // A server that keeps up would get them one by one.
+    server.pause();
+    assert!(futures::poll!(&mut guards).is_pending());
+    server.resume();
+    guards.await.into_iter().for_each(|guard| std::mem::forget(guard.unwrap()));
     let is_pinned = |key: &String| server.command(&["PTTL", &format!("lh:{{{key}}}")]).int() == -1;
     assert_eq!(keys.iter().any(is_pinned), server.calls("msetnx") > 0);
     locker.runtime().sleep(ttl).await;
