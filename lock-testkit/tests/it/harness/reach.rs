@@ -93,7 +93,7 @@ fn an_access_after_long_work_needs_a_fence() {
         let failure = service(false, before, under).hunt(0, 200).failure.expect("it is found");
         assert!(failure.sentence().starts_with("twice"), "{failure}");
     }
-    service(true, Duration::ZERO, TTL * 4).check(crate::searches::seeds(10).end);
+    service(true, Duration::ZERO, TTL * 4).check(crate::searches::seeds(20).end);
 }
 
 #[test]
