@@ -17,6 +17,8 @@
 mod locker;
 #[doc(hidden)]
 pub mod mutex;
+#[doc(hidden)]
+pub mod opaque;
 
 #[cfg(feature = "macros")]
 #[doc(hidden)]

@@ -16,6 +16,7 @@ use leasehold::{
     fenced::{Admission, Fence, FenceGate, FencedAccess, StaleFence},
     mutex::Mutex,
     observe::{Metric, MetricKind, MetricUnit, backend::Link},
+    opaque::Opaque,
     runtime::{OsEntropy, SeededEntropy, SystemClock, TokioSpawn},
     wrap::{Prefix, QuorumBackend, Timeout},
 };
@@ -94,6 +95,7 @@ fn every_public_type_is_send_and_sync() {
         MetricUnit,
         Mode,
         Mutex<u8>,
+        Opaque<u8>,
         OsEntropy,
         Prefix<MemoryBackend>,
         QuorumBackend,
