@@ -162,8 +162,7 @@ local function serve(r, mark, mine)
         elseif not deaf[w.channel] then
           w.mark = mark
           local next_token = mint({r})
-          -- A waiter may have stopped since it came. It gets an offer: a short lease, which asking again makes whole.
-          local offer = w.ttl > {{ahead}} or at - w.since > {{prompt}}
+          local offer = gets_offer(r.key .. ':w', place, r.tail, w.since, w.channel, w.ttl)
           heard = tell(w.channel, offer and 'look ' .. w.id
             or string.format('grant %s %d %s %d %s %s', w.id, next_token, now, w.ttl, mark, r.key))
           if heard then

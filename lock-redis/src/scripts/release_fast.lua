@@ -25,7 +25,7 @@ if v and sub(v, 131, 165) == ARGV[1] and sub(v, 49, 64) > now then
       -- As `waits` and `serve` in `queue.lua`.
       if holder and (sub(text, 1, 16) > now or (call('ZSCORE', key .. ':t', channel) or 0) - now > 0) then
         local message = 'grant ' .. id .. ' ' .. token .. ' ' .. now .. ' ' .. ttl .. ' ' .. ARGV[2] .. key
-        if tonumber(ttl) > {{ahead}} or now - sub(text, 18, 33) > {{prompt}} then
+        if gets_offer(queue, head, tail, sub(text, 18, 33), channel, tonumber(ttl)) then
           message, ttl = 'look ' .. id, math.min(ttl, {{offer}})
         end
         -- As `tell` in `queue.lua`.

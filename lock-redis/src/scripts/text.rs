@@ -32,7 +32,7 @@ pub(crate) const DOUBT: Duration = Duration::from_secs(4);
 /// each grant and renewal, before its holder relies on it.
 pub(crate) const NOTED_AHEAD: Duration = Duration::from_secs(60);
 
-/// A waiter that has waited for longer than this gets an offer, and no whole lease.
+/// A waiter whose process was last seen longer ago than this gets an offer, and no whole lease.
 const PROMPT: Duration = Duration::from_millis(250);
 
 /// How long an offer lasts, unless its waiter takes it up.

@@ -20,6 +20,7 @@ use crate::{
 
 mod clock_steps;
 mod in_groups;
+mod offers;
 mod two_ways;
 
 /// Where the vectors' time begins, in µs.
