@@ -42,7 +42,7 @@ pub mod record;
 #[cfg(feature = "history")]
 #[cfg_attr(not(semver), doc(hidden))]
 pub mod report;
-#[cfg(feature = "harness")]
+#[cfg(feature = "history")]
 #[cfg_attr(not(semver), doc(hidden))]
 pub mod selftest;
 #[cfg(feature = "harness")]
