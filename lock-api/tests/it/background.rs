@@ -52,6 +52,21 @@ fn the_thread_ends_with_the_last_clone_of_its_runtime() {
     assert_eq!(ended.recv_timeout(secs(30)), Err(mpsc::RecvTimeoutError::Disconnected));
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn the_thread_sleeps_again_after_work_in_quick_succession() {
+    let runtime = Runtime::background();
+    let own = block_on(runtime.run(async { std::fs::canonicalize("/proc/thread-self") })).unwrap();
+    for _ in 0..5_000 {
+        block_on(runtime.run(async {}));
+    }
+    let deadline = runtime.now() + secs(10);
+    while !std::fs::read_to_string(own.join("status")).unwrap().contains("(sleeping)") {
+        assert!(runtime.now() < deadline, "it still polls");
+        thread::yield_now();
+    }
+}
+
 #[test]
 fn a_task_is_dropped_when_the_drop_of_its_caller_returns() {
     let (runtime, held, (started, has_started)) =
