@@ -1,7 +1,7 @@
 //! What an operation on Redis costs the client and the server.
 //!
 //! All tasks run on one thread. With the backend on that thread too, they form the same groups in
-//! every run. On its own thread, the groups are smaller while the machine is busy.
+//! every run. On its own thread, their sizes vary.
 
 use std::{
     os::unix::net::UnixStream,
