@@ -1,5 +1,5 @@
--- Whether the waiter at `place`, which came at `since`, gets an offer: a short lease, which asking again makes whole. That is for one
--- that may have stopped. Its process has not if it has just added this waiter, or one of the last in the queue.
+-- Whether the waiter at `place`, which came at `since`, gets an offer: a short lease, which asking again makes whole. It gets one if its
+-- process may have stopped: that is, unless the process has just added this waiter, or one of the last four.
 local function gets_offer(queue, place, tail, since, channel, ttl)
   if ttl > {{ahead}} then return true end
   if now - since <= {{prompt}} then return false end
