@@ -119,7 +119,11 @@ impl VirtualClock {
     pub fn jump_to(&self, instant: Timestamp) {
         let mut timers = self.0.timers.lock();
         self.0.now.fetch_max(instant.as_nanos(), Ordering::AcqRel);
-        let later = timers.pending.split_off(&(self.look(), u64::MAX));
+        let last_due = (self.look(), u64::MAX);
+        if timers.pending.first_key_value().is_none_or(|(first, _)| *first > last_due) {
+            return;
+        }
+        let later = timers.pending.split_off(&last_due);
         let due = std::mem::replace(&mut timers.pending, later);
         drop(timers);
         for waker in due.into_values() {

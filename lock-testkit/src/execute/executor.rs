@@ -94,6 +94,11 @@ impl<'a> Executor<'a> {
         }
     }
 
+    /// Whether a task was woken, and has not been polled since.
+    pub(crate) fn has_woken(&self) -> bool {
+        !self.ready.queue.lock().is_empty()
+    }
+
     /// The panic of the last task that panicked.
     pub(crate) fn take_panic(&mut self) -> Box<dyn Any + Send> {
         self.panic.take().unwrap_or_else(|| Box::new(()))

@@ -46,7 +46,7 @@ const MILLION: i128 = 1_000_000;
 impl View {
     fn local(self, truth: Timestamp) -> Timestamp {
         let passed = i128::from(truth.as_nanos()) - i128::from(self.truth);
-        let passed = (passed * (MILLION + i128::from(self.ppm))).div_euclid(MILLION);
+        let passed = passed + floor(passed * i128::from(self.ppm), MILLION);
         Timestamp::from_nanos(narrow(i128::from(self.local) + passed))
     }
 
@@ -56,8 +56,16 @@ impl View {
             return local;
         }
         let left = i128::from(local.as_nanos()) - i128::from(self.local);
-        let left = -(-left * MILLION).div_euclid(MILLION + i128::from(self.ppm));
+        let left = left - floor(left * i128::from(self.ppm), MILLION + i128::from(self.ppm));
         Timestamp::from_nanos(narrow(i128::from(self.truth) + left))
+    }
+}
+
+/// The quotient, rounded down. A run divides at every step, and 64 bits are several times faster.
+fn floor(dividend: i128, divisor: i128) -> i128 {
+    match (i64::try_from(dividend), i64::try_from(divisor)) {
+        (Ok(dividend), Ok(divisor)) => dividend.div_euclid(divisor).into(),
+        _ => dividend.div_euclid(divisor),
     }
 }
 

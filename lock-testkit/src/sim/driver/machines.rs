@@ -3,9 +3,14 @@
 use std::sync::Arc;
 
 use leasehold::Timestamp;
+use smallvec::SmallVec;
 
 use super::Driver;
-use crate::sim::{machine::Machine, outcome::Finding, trace::Step};
+use crate::sim::{
+    machine::{Machine, Turn},
+    outcome::Finding,
+    trace::Step,
+};
 
 impl Driver<'_> {
     /// Starts the code of a client, and its machine if that is down.
@@ -58,7 +63,7 @@ impl Driver<'_> {
     }
 
     /// The machines that are not paused, and have code that may wait for a timer of tokio.
-    fn ticking(&self) -> impl Iterator<Item = &Arc<Machine>> {
+    pub(super) fn ticking(&self) -> impl Iterator<Item = &Arc<Machine>> {
         let ticks = |(client, machine): &(&u32, &Arc<Machine>)| {
             (self.bodies.contains_key(client) || machine.has_tasks())
                 && !self.executor.is_paused(**client)
@@ -66,11 +71,32 @@ impl Driver<'_> {
         self.machines.iter().filter(ticks).map(|(_, machine)| machine)
     }
 
-    /// The machine that must next look at its timers, and when. Of those that are due, it is the
-    /// first.
-    pub(super) fn next_tick(&self, now: Timestamp) -> Option<(Timestamp, Arc<Machine>)> {
-        let ticks = self.ticking().map(|machine| (machine.next_tick().max(now), machine));
-        ticks.min_by_key(|(at, _)| *at).map(|(at, machine)| (at, Arc::clone(machine)))
+    /// Moves time from one look at a machine's timers to the next, until a task is woken or
+    /// `allowed` refuses the instant. Returns whether there was a look.
+    ///
+    /// Most of a run is such looks, and one that wakes nobody changes nothing for the others.
+    pub(super) fn tick_while(&mut self, allowed: impl Fn(Timestamp) -> bool) -> bool {
+        let (mut now, mut busy, mut ticked) = (self.world.now(), self.busy, false);
+        let mut ticks: SmallVec<[_; 8]> =
+            self.ticking().map(|machine| (machine.next_tick().max(now), machine)).collect();
+        // Of the machines that are due at one instant, the first comes first.
+        while let Some((at, machine)) = ticks.iter_mut().min_by_key(|(at, _)| *at)
+            && allowed(*at)
+        {
+            busy = if *at > now { 1 } else { busy + u32::from(ticked) };
+            (now, ticked) = (*at, true);
+            self.world.truth.jump_to(now);
+            if machine.turn() == Turn::Ran
+                || self.executor.has_woken()
+                || self.machines.values().any(|machine| machine.has_woken())
+            {
+                break;
+            }
+            *at = machine.next_tick().max(now);
+        }
+        drop(ticks);
+        self.busy = busy;
+        ticked
     }
 
     /// Since when nothing has run, if no timer or message of the simulation is left either. What

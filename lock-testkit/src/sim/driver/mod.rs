@@ -191,25 +191,19 @@ impl Driver<'_> {
             self.happen(event);
             return None;
         }
-        let (tick, event) = (self.next_tick(now), self.next_event());
-        // Most of a run is such looks at timers, with nothing to do on the way there.
-        if let Some((at, machine)) = &tick
-            && (*at == now || *at <= end && event.is_none_or(|event| *at < event))
-        {
-            self.pass_time_until(*at);
-            self.busy += u32::from(*at > now);
-            machine.turn();
+        let next = self.next_event();
+        if self.tick_while(|at| at == now || at <= end && next.is_none_or(|next| at < next)) {
             return None;
         }
-        match event.into_iter().chain(tick.map(|(at, _)| at)).min() {
-            None => Some(Stop::Idle),
-            Some(next) if next > end => {
-                self.pass_time_until(end);
-                Some(Stop::Late)
-            }
-            Some(next) => {
+        match next {
+            Some(next) if next <= end => {
                 self.pass_time_until(next);
                 None
+            }
+            None if self.ticking().next().is_none() => Some(Stop::Idle),
+            _ => {
+                self.pass_time_until(end);
+                Some(Stop::Late)
             }
         }
     }

@@ -14,7 +14,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{Clock as _, Timestamp, mutex::Mutex};
 use tokio::{
-    runtime::{Builder, EnterGuard, Handle, Runtime},
+    runtime::{Builder, EnterGuard, Handle, Runtime, RuntimeMetrics},
     task::JoinHandle,
 };
 
@@ -28,6 +28,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 pub(super) struct Machine {
     /// `None` only while it is dropped.
     tokio: Option<Runtime>,
+    metrics: RuntimeMetrics,
     host: Arc<Host>,
     gate: Arc<Gate>,
     ttl: Duration,
@@ -40,9 +41,19 @@ struct State {
     /// An empty task at the end of tokio's queue. Tokio does not say whether a task is ready, but
     /// if this one runs, none was.
     probe: Option<JoinHandle<()>>,
+    last_turn: Turn,
     turn_is_queued: bool,
     /// The messages of the tasks that panicked.
     panics: Vec<String>,
+}
+
+/// What came of [`Machine::turn`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Turn {
+    /// A task of the runtime may have run.
+    Ran,
+    /// None was ready.
+    Quiet,
 }
 
 /// Makes the runtime the current one for code that the simulator's executor polls.
@@ -69,14 +80,21 @@ impl Times {
     fn runs(&mut self, now: Timestamp) {
         (self.ran, self.tick) = (now, self.tick.min(now + MILLISECOND));
     }
+
+    /// Notes a look at the timers, and sets the next.
+    fn looks(&mut self, now: Timestamp, ttl: Duration) {
+        let idle = now.since(self.ran);
+        self.tick = now + (idle / 16).min(idle.max(ttl) / 100).max(MILLISECOND);
+    }
 }
 
 impl Host {
     /// Makes this runtime the current one whenever `task` is polled.
     pub(super) fn of(self: Arc<Self>, mut task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
         let hosted = poll_fn(move |context| {
-            let _current = self.enter();
-            self.times().runs(self.clock.now());
+            let now = self.clock.now();
+            let _current = self.enter_at(now);
+            self.times().runs(now);
             task.as_mut().poll(context)
         });
         tokio::task::unconstrained(hosted).boxed()
@@ -84,7 +102,11 @@ impl Host {
 
     /// Makes this runtime the current one, with its clock set to the client's.
     pub(super) fn enter(&self) -> EnterGuard<'_> {
-        let (current, now) = (self.handle.enter(), self.clock.now());
+        self.enter_at(self.clock.now())
+    }
+
+    fn enter_at(&self, now: Timestamp) -> EnterGuard<'_> {
+        let current = self.handle.enter();
         let passed = now.since(std::mem::replace(&mut self.times().set, now));
         if !passed.is_zero() {
             // The first poll moves the clock.
@@ -112,8 +134,21 @@ impl Machine {
             clock,
             times: Mutex::new(Times { set: now, ran: now, tick: now + MILLISECOND }),
         });
-        let state = State { fired: now, probe: None, turn_is_queued: false, panics: Vec::new() };
-        Self { tokio: Some(tokio), host, gate, ttl, state: Mutex::new(state) }
+        let state = State {
+            fired: now,
+            probe: None,
+            last_turn: Turn::Ran,
+            turn_is_queued: false,
+            panics: Vec::new(),
+        };
+        Self {
+            metrics: tokio.metrics(),
+            tokio: Some(tokio),
+            host,
+            gate,
+            ttl,
+            state: Mutex::new(state),
+        }
     }
 
     pub(super) const fn host(&self) -> &Arc<Host> {
@@ -121,7 +156,12 @@ impl Machine {
     }
 
     pub(super) fn has_tasks(&self) -> bool {
-        self.host.handle.metrics().num_alive_tasks() > 0
+        self.metrics.num_alive_tasks() > 0
+    }
+
+    /// Whether a task was woken from outside the runtime.
+    pub(super) fn has_woken(&self) -> bool {
+        self.metrics.global_queue_depth() > 0
     }
 
     /// For how long no code of the client has run.
@@ -147,15 +187,16 @@ impl Machine {
 
     /// A task for the simulator's executor, if a task of tokio may be ready.
     pub(super) fn wanted_turn(self: &Arc<Self>) -> Option<BoxFuture<'static, ()>> {
-        let ready = self.host.handle.metrics().global_queue_depth() > 0;
-        (ready && !std::mem::replace(&mut self.state().turn_is_queued, true)).then(|| {
-            let machine = Arc::clone(self);
-            async move {
-                machine.state().turn_is_queued = false;
-                machine.turn();
-            }
-            .boxed()
-        })
+        (self.has_woken() && !std::mem::replace(&mut self.state().turn_is_queued, true)).then(
+            || {
+                let machine = Arc::clone(self);
+                async move {
+                    machine.state().turn_is_queued = false;
+                    machine.turn();
+                }
+                .boxed()
+            },
+        )
     }
 
     /// The true instant of the next look at the timers, for which the driver calls
@@ -170,26 +211,39 @@ impl Machine {
     }
 
     /// Fires the timers that are due, and polls one task of the client at most.
-    pub(super) fn turn(&self) {
-        let (_current, now) = (self.host.enter(), self.host.clock.now());
-        let idle = self.idle();
-        let step = (idle / 16).min(idle.max(self.ttl) / 100).max(MILLISECOND);
-        self.host.times().tick = now + step;
+    pub(super) fn turn(&self) -> Turn {
+        let now = self.host.clock.now();
+        let _current = self.host.enter_at(now);
+        self.host.times().looks(now, self.ttl);
         let mut state = self.state();
+        state.last_turn = self.poll_tasks(&mut state, now);
+        state.last_turn
+    }
+
+    fn poll_tasks(&self, state: &mut State, now: Timestamp) -> Turn {
         // Timers fire after the poll, so the tasks that they wake need another one.
-        let polls = if std::mem::replace(&mut state.fired, now) < now { 2 } else { 1 };
+        let mut polls = if std::mem::replace(&mut state.fired, now) < now { 2 } else { 1 };
         if !self.has_tasks() {
-            return self.poll_one();
+            self.poll_one();
+            return Turn::Quiet;
         }
+        if state.last_turn == Turn::Quiet && !self.has_woken() {
+            // No task is ready, so this poll needs no probe.
+            self.poll_one();
+            polls -= 1;
+        }
+        // A probe of an earlier turn counts as a task.
+        let turn = if state.probe.is_some() { Turn::Ran } else { Turn::Quiet };
         for _ in 0..polls {
             let probe = state.probe.take().unwrap_or_else(|| self.host.handle.spawn(async {}));
             state.panics.extend(panics::during(|| self.poll_one()));
             if !probe.is_finished() {
                 state.probe = Some(probe);
                 self.host.times().runs(now);
-                return;
+                return Turn::Ran;
             }
         }
+        turn
     }
 
     fn poll_one(&self) {
