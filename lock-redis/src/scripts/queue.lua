@@ -84,20 +84,24 @@ local function drop_queue(r)
   r.count, r.dirty = 0, true
 end
 
--- Whether its process receives it now; false where the count is not known. Nobody is told before that: `PUBLISH` counts whoever
--- listens to a pattern, too, and in a Cluster it reaches those who listen to other servers. It is not replicated: subscribers of a
--- replica, after a failover for one, are not counted here, and would receive a grant that is not made. Servers without `set_repl`
--- or `acl_check_cmd` do without.
-local function tell(channel, text)
-  if select(2, pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)) == false then
-    if {{cluster}} then return false end
-  elseif redis.pcall('PUBSUB', 'NUMSUB', channel)[2] == 0 then
-    return false
-  end
+-- Whether a process listens on this channel; in a Cluster, false where the count is not known. Nobody is told before that: `PUBLISH`
+-- counts whoever listens to a pattern, too, and in a Cluster it reaches those who listen to other servers.
+local function listens(channel)
+  if select(2, pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)) == false then return not {{cluster}} end
+  return redis.pcall('PUBSUB', 'NUMSUB', channel)[2] ~= 0
+end
+
+-- Whether the process receives it now. It is not replicated: subscribers of a replica, after a failover for one, are not counted here,
+-- and would receive a grant that is not made. Servers without `set_repl` or `acl_check_cmd` do without.
+local function publish(channel, text)
   pcall(redis.set_repl, redis.REPL_NONE)
   local heard = redis.pcall('PUBLISH', channel, text)
   pcall(redis.set_repl, redis.REPL_ALL)
   return type(heard) == 'number' and heard > 0
+end
+
+local function tell(channel, text)
+  return listens(channel) and publish(channel, text)
 end
 
 -- Looks for a waiter with a limit, and takes out those who no longer wait on the way. Whoever left without a word is counted no more.
@@ -159,11 +163,11 @@ local function serve(r, mark, mine)
         local heard = false
         if granted >= {{grants}} then
           if not deaf[w.channel] and tell(w.channel, 'look ' .. w.id) then break end
-        elseif not deaf[w.channel] then
+        elseif not deaf[w.channel] and listens(w.channel) then
           w.mark = mark
           local next_token = mint({r})
           local offer = gets_offer(r.key .. ':w', place, r.tail, w.since, w.channel, w.ttl)
-          heard = tell(w.channel, offer and 'look ' .. w.id
+          heard = publish(w.channel, offer and 'look ' .. w.id
             or string.format('grant %s %d %s %d %s %s', w.id, next_token, now, w.ttl, mark, r.key))
           if heard then
             if offer then w.ttl = math.min(w.ttl, {{offer}}) end

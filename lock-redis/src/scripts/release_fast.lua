@@ -24,14 +24,14 @@ if v and sub(v, 131, 165) == ARGV[1] and sub(v, 49, 64) > now then
       if last >= now then token = string.format('%016d', last + 1) end
       -- As `waits` and `serve` in `queue.lua`.
       if holder and (sub(text, 1, 16) > now or (call('ZSCORE', key .. ':t', channel) or 0) - now > 0) then
-        local message = 'grant ' .. id .. ' ' .. token .. ' ' .. now .. ' ' .. ttl .. ' ' .. ARGV[2] .. key
-        if gets_offer(queue, head, tail, sub(text, 18, 33), channel, tonumber(ttl)) then
-          message, ttl = 'look ' .. id, math.min(ttl, {{offer}})
-        end
         -- As `tell` in `queue.lua`.
         local heard = select(2, pcall(redis.acl_check_cmd, 'PUBSUB', 'NUMSUB', channel)) == false
           and ({{cluster}} and 0 or 1) or redis.pcall('PUBSUB', 'NUMSUB', channel)[2]
         if heard ~= 0 then
+          local message = 'grant ' .. id .. ' ' .. token .. ' ' .. now .. ' ' .. ttl .. ' ' .. ARGV[2] .. key
+          if gets_offer(queue, head, tail, sub(text, 18, 33), channel, tonumber(ttl)) then
+            message, ttl = 'look ' .. id, math.min(ttl, {{offer}})
+          end
           pcall(redis.set_repl, redis.REPL_NONE)
           heard = redis.pcall('PUBLISH', channel, message)
           pcall(redis.set_repl, redis.REPL_ALL)

@@ -66,8 +66,7 @@ fn a_waiter_whose_process_is_gone_is_passed_over_but_keeps_its_place() {
 fn a_waiter_that_is_passed_over_costs_later_handovers_no_more_than_the_first() {
     let (server, holder, gone) = two(patient);
     let mut held = hold(&holder, "k");
-    // With this ttl it gets an offer whatever its age, so that time changes nothing.
-    let _waiting = gone.queue(&AcquireRequest::new(key("k"), id(), ttl(3_600_000)), 0);
+    let _waiting = gone.queue(&exclusive("k"), 0);
     server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     let mut looks = Vec::new();
     for _ in 0..20 {
