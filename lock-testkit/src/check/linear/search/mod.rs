@@ -249,11 +249,7 @@ impl<'a, M: Model> Search<'a, M> {
                 let window = self.window(op, from_ns, closed);
                 self.model.step(state, &recorded.op, recorded.ret.as_ref(), window, &mut next);
                 if let Some(after) = next.pop() {
-                    debug_assert!(
-                        next.is_empty() && after == *state,
-                        "{:?} is not pure",
-                        recorded.op
-                    );
+                    assert!(next.is_empty() && after == *state, "{:?} is not pure", recorded.op);
                     next.clear();
                     from_ns = from_ns.max(recorded.invoked.at_ns);
                     self.take(op);
