@@ -65,7 +65,7 @@ pub trait Model {
     ///
     /// This is a property of the operation and its outcome, never of one state: writing 3 into a
     /// register that happens to hold 3 is *not* pure. A wrong `true` makes the checker raise false
-    /// alarms; debug builds assert `step(s) == [s]` for each pure step taken.
+    /// alarms; the checker asserts `step(s) == [s]` for each pure step taken.
     ///
     /// `false` is always right. It is the only right answer where `step` reads its window: the
     /// checker places a pure operation as early as it fits, and the operations after it can't take
