@@ -7,7 +7,7 @@ use std::{
 
 use leasehold::{
     Backoff, Effect, Error, ErrorKind, Result, RevocationListener, Timestamp, mutex::Mutex,
-    observe, timeout_at,
+    observe, opaque::Opaque, timeout_at,
 };
 use tokio::sync::watch;
 
@@ -66,7 +66,7 @@ impl Startup {
         // A request may still reach the server this long after it was sent.
         let max_transit = config.max_transit();
         let core = Arc::new(Core {
-            nodes: Nodes::connect(config, &self.process).await?,
+            nodes: Opaque::new(Nodes::connect(config, &self.process).await?),
             refusal_log: RefusalLog::new(config.server.addresses()?, config.runtime.clone()),
             process: Arc::clone(&self.process),
             keyspace: config.keyspace()?,

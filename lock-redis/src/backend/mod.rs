@@ -4,6 +4,7 @@ mod operations;
 
 use std::{fmt, sync::Arc};
 
+use futures::FutureExt as _;
 use leasehold::{Result, Timestamp};
 use tokio::task::unconstrained;
 
@@ -96,7 +97,7 @@ impl RedisBackend {
         match self.startup.connected() {
             Some(queue) => Ok(queue),
             // Under a `block_on` within a task, tokio's budget is never refilled.
-            None => Box::pin(unconstrained(self.startup.wait(until))).await,
+            None => unconstrained(self.startup.wait(until)).boxed().await,
         }
     }
 }

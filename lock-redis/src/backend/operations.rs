@@ -6,6 +6,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use futures::FutureExt as _;
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Capability, Connecting,
     Downgrade, DowngradeBackend, Error, ExtendRequest, Extension, FencingToken, HandoverBackend,
@@ -51,7 +52,7 @@ impl LockBackend for RedisBackend {
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
         if request.keys().len() > 1 {
             // In a box, this does not make the future of every acquire larger.
-            return Box::pin(poll_acquire(self, request, deadline)).await;
+            return poll_acquire(self, request, deadline).boxed().await;
         }
         let queue =
             self.connected(Some(deadline)).await.map_err(about("acquire", request.key()))?;

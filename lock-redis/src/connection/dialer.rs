@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use leasehold::{Effect, Error, ErrorKind, Result, Runtime, timeout_at};
 use redis::{
     AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ProtocolVersion, PushInfo,
@@ -145,7 +146,7 @@ impl Dialer {
         let user = login.username().filter(|user| *user != "default" && login.password().is_none());
         let auth = user.map(|user| redis::cmd("AUTH").arg(user).arg("").clone());
         let info = self.info.clone().set_addr(at.clone()).set_redis_settings(login);
-        let connecting = Box::pin(async {
+        let connecting: BoxFuture<'_, _> = Box::pin(async {
             let mut socket = self.transport.connect(info, &config).await?;
             if let Some(auth) = auth {
                 auth.exec_async(&mut socket).await?;

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use leasehold::{Error, Result, Runtime, Timestamp, mutex::Mutex};
 use redis::{Cmd, ConnectionAddr, RedisError, ServerErrorKind, Value, aio::MultiplexedConnection};
 
@@ -166,7 +167,7 @@ impl Connection {
     ) -> Result<Value> {
         match &self.0.declared {
             Some(keyspace) if op.takes_records() => {
-                Box::pin(self.run_declared(keyspace, op, keys, args)).await
+                self.run_declared(keyspace, op, keys, args).boxed().await
             }
             _ => self.run_with(op, keys, args).await,
         }

@@ -3,6 +3,7 @@
 
 use std::pin::Pin;
 
+use futures::FutureExt as _;
 use leasehold::{Effect, Error, ErrorKind, Result, Runtime, Timestamp, timeout_at};
 use tokio::task::unconstrained;
 
@@ -64,7 +65,7 @@ impl Node {
                     // In a box, this rare case does not make the future of every operation larger.
                     // Under a `block_on` within a task, tokio's budget is never refilled.
                     None => {
-                        let link = Box::pin(unconstrained(lane.link(is_waiter, until))).await;
+                        let link = unconstrained(lane.link(is_waiter, until)).boxed().await;
                         written = runtime.now();
                         link.map_err(|error| unsure(error, repeated))?
                     }

@@ -8,7 +8,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold::{
     Downgrade, Effect, Error, ErrorKind, ExtendRequest, Extension, KeyState, LeaseId, LockKey,
-    Result, Revoked, Runtime, Ttl,
+    Result, Revoked, Runtime, Ttl, opaque::Opaque,
 };
 
 use super::{refusal_log::RefusalLog, sent_ids::SentIds};
@@ -24,7 +24,7 @@ use crate::{
 /// What all parts of a backend share.
 pub(crate) struct Core {
     /// The servers, with the connections to them.
-    pub(crate) nodes: Nodes,
+    pub(crate) nodes: Opaque<Nodes>,
     /// The leases of this process.
     pub(crate) process: Arc<Process>,
     /// The names of keys on the server.

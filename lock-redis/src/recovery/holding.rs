@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use leasehold::{
     AcquireRequest, Effect, Extension, FencingToken, Grant, LeaseId, Result, Timestamp, Ttl,
 };
@@ -47,7 +48,7 @@ impl RollCall {
             return Ok(());
         }
         let (no_write, no_lease) = (Timestamp::ORIGIN, Duration::ZERO);
-        let vouching = Box::pin(self.ensure_recoverable(connection, no_write, no_lease, &[]));
+        let vouching = self.ensure_recoverable(connection, no_write, no_lease, &[]).boxed();
         vouching.await.map_err(|error| error.with_effect(Effect::None))
     }
 
@@ -204,7 +205,7 @@ impl RollCall {
             }
         }
         if !ids.is_empty() && !self.is_covered(sent, longest) {
-            let covered = Box::pin(self.ensure_recoverable(connection, sent, longest, &ids)).await;
+            let covered = self.ensure_recoverable(connection, sent, longest, &ids).boxed().await;
             covered.map_err(|error| error.with_effect(Effect::Unknown))?;
         }
         if epoch.is_over() { Err(epoch_over()) } else { Ok(()) }

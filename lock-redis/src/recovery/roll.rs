@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use leasehold::{
     Effect, Error, Holder, LeaseId, Result, Runtime, Timestamp, mutex::Mutex, timeout_at,
 };
@@ -247,7 +248,7 @@ impl RollCall {
             self.call_or_restate(connection, &mut memory, Call::Heartbeat).await
         };
         // The caller's own operation was not sent yet.
-        Box::pin(settling).await.map_err(|error| error.with_effect(Effect::None))
+        settling.boxed().await.map_err(|error| error.with_effect(Effect::None))
     }
 
     /// Whether the server lists this process until then.

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use futures::future::{Either, join_all};
+use futures::{
+    FutureExt as _,
+    future::{Either, join_all},
+};
 use leasehold::{Error, LockKey, Result};
 use redis::ConnectionAddr;
 
@@ -61,16 +64,16 @@ impl Nodes {
     }
 
     /// Like [`Node::call`], on the server that has the key. The key's record has the name `record`.
-    pub(crate) fn call<T: Send, F: Future<Output = Result<T>> + Send>(
-        &self,
-        key: &LockKey,
+    pub(crate) fn call<'a, T: Send + 'a, F: Future<Output = Result<T>> + Send + 'a>(
+        &'a self,
+        key: &'a LockKey,
         record: &str,
         resend: Resend,
-        send: impl Fn(Link) -> F + Send + Sync,
+        send: impl Fn(Link) -> F + Send + Sync + 'a,
     ) -> impl Future<Output = Result<Called<T>>> {
         match self {
             Self::One(node) => Either::Left(node.call(node.lane_of(key), resend, send)),
-            Self::Cluster(it) => Either::Right(Box::pin(it.call(slot(record), key, resend, send))),
+            Self::Cluster(it) => Either::Right(it.call(slot(record), key, resend, send).boxed()),
         }
     }
 
