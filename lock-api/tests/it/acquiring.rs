@@ -8,7 +8,7 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{self, assert_untouched, manual, ms, secs};
+use crate::support::{self, assert_untouched, manual, ms, secs, spawn};
 
 #[tokio::test]
 async fn a_released_key_is_free_and_its_next_token_is_greater() {
@@ -51,7 +51,7 @@ async fn what_a_caller_did_not_mean_is_said() {
     clock.advance(secs(31)).await;
     let error = guard.release().await.unwrap().or_lost().unwrap_err();
     assert!(error.is_lease_lost(), "{error}");
-    let body = tokio::spawn(locker.with("k", async |_| std::future::pending::<()>().await));
+    let body = spawn(locker.with("k", async |_| std::future::pending::<()>().await));
     clock.advance(secs(31)).await;
     let error = body.await.unwrap().unwrap_err();
     assert!(error.to_string().contains("`keep_alive`"), "{error}");
@@ -62,7 +62,7 @@ async fn a_timed_acquire_ends_at_its_deadline_exactly() {
     let (locker, _, clock) = manual();
     let _guard = locker.acquire("k").await.unwrap();
     let waiter = locker.clone();
-    let waiting = tokio::spawn(async move {
+    let waiting = spawn(async move {
         let started = waiter.runtime().now();
         let error = waiter.lock("k").wait(ms(1500)).await.unwrap_err();
         (error.kind(), waiter.runtime().now().since(started))
@@ -78,7 +78,7 @@ async fn a_waiter_gets_the_key_when_it_is_released_and_when_it_runs_out() {
     for released in [true, false] {
         let guard = locker.lock("k").ttl(secs(2)).await.unwrap();
         let waiter = locker.clone();
-        let waiting = tokio::spawn(async move { waiter.lock("k").wait_forever().await.unwrap() });
+        let waiting = spawn(async move { waiter.lock("k").wait_forever().await.unwrap() });
         clock.advance(ms(10)).await;
         if released {
             guard.release().await.unwrap();
@@ -173,7 +173,7 @@ async fn a_silent_backend_is_an_error_with_an_unknown_effect_and_leaves_nothing(
     let (locker, faults, clock) = manual();
     faults.mute(true);
     let asking = locker.clone();
-    let asking = tokio::spawn(async move { asking.try_acquire("k").await.unwrap_err() });
+    let asking = spawn(async move { asking.try_acquire("k").await.unwrap_err() });
     clock.advance(secs(1)).await;
     faults.mute(false);
     let error = asking.await.unwrap();
@@ -202,7 +202,7 @@ async fn with_can_be_spawned_and_returns_what_the_body_returned() {
     let locker = Locker::new(MemoryBackend::new());
     let spawned = {
         let locker = locker.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let body = async |lease: leasehold::Lease| {
                 tokio::task::yield_now().await;
                 assert!(lease.is_valid());

@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use leasehold::{Backoff, Effect, Error, ErrorKind};
 
-use crate::support::{Faults, assert_untouched, manual, ms, poll_times, secs};
+use crate::support::{Faults, assert_untouched, manual, ms, poll_times, secs, spawn};
 
 const HOLD: Duration = secs(600);
 
@@ -21,7 +21,7 @@ async fn a_wait_whose_grant_has_run_out_asks_again_if_it_has_time_left() {
         let missed = locker.summary("k").await.unwrap().exclusive.unwrap().token;
         clock.advance(secs(33)).await;
 
-        let waiting = tokio::spawn(waiting);
+        let waiting = spawn(waiting);
         clock.advance(secs(1)).await;
         let got = waiting.await.unwrap();
         if has_time {
@@ -41,7 +41,7 @@ async fn grants_that_always_come_too_late_are_asked_for_with_pauses_and_all_give
     let (locker, faults, clock) = manual();
     clock.advance(secs(60)).await;
     *faults.tamper.lock().unwrap() = Some(|grant| grant.since = grant.since.before(secs(30)));
-    let waiting = tokio::spawn(locker.lock("k").backoff(Backoff::default()));
+    let waiting = spawn(locker.lock("k").backoff(Backoff::default()));
     clock.advance(secs(10)).await;
     assert_eq!(waiting.await.unwrap().unwrap_err().kind(), ErrorKind::Unavailable);
     let tries = Faults::count(&faults.tries);
@@ -58,10 +58,10 @@ async fn a_job_that_must_run_once_waits_for_the_server_but_not_for_the_key() {
     let skip = |error: Error| assert!(error.is_contended(), "{error}");
     let (plain, fast, single) = (once(), once().fail_fast(), once().try_acquire());
     let hosts = [
-        tokio::spawn(async move { plain.await.map_err(skip).is_ok() }),
-        tokio::spawn(async move { fast.await.map_err(skip).is_ok() }),
-        tokio::spawn(async move { single.await.unwrap().is_some() }),
-        tokio::spawn(async move { in_scope.await.map_err(skip).is_ok() }),
+        spawn(async move { plain.await.map_err(skip).is_ok() }),
+        spawn(async move { fast.await.map_err(skip).is_ok() }),
+        spawn(async move { single.await.unwrap().is_some() }),
+        spawn(async move { in_scope.await.map_err(skip).is_ok() }),
     ];
     clock.advance(secs(9)).await;
     assert!(hosts.iter().all(|host| !host.is_finished()));
@@ -77,7 +77,7 @@ async fn it_waits_for_the_server_for_the_usual_wait_and_half_of_its_hold_at_most
     for (hold, waits) in [(HOLD, secs(10)), (secs(4), secs(2))] {
         let (locker, faults, clock) = manual();
         faults.refuse(Some("LOADING"));
-        let job = tokio::spawn(locker.lock("job").min_hold(hold));
+        let job = spawn(locker.lock("job").min_hold(hold));
         clock.advance(waits - ms(1)).await;
         assert!(!job.is_finished());
         clock.advance(ms(1)).await;
@@ -101,7 +101,7 @@ async fn other_single_tries_and_lasting_refusals_do_not_wait_for_the_server() {
 async fn a_job_whose_grant_was_lost_on_its_way_finds_it_again() {
     let (locker, faults, clock) = manual();
     faults.mute(true);
-    let job = tokio::spawn(locker.lock("job").min_hold(HOLD));
+    let job = spawn(locker.lock("job").min_hold(HOLD));
     clock.advance(ms(500)).await;
     let granted = locker.summary("job").await.unwrap().exclusive.unwrap().token;
     faults.mute(false);
@@ -113,7 +113,7 @@ async fn a_job_whose_grant_was_lost_on_its_way_finds_it_again() {
 async fn a_job_whose_id_the_backend_gave_up_goes_on_under_a_new_one() {
     let (locker, faults, clock) = manual();
     faults.freeze(true);
-    let job = tokio::spawn(locker.lock("job").min_hold(HOLD));
+    let job = spawn(locker.lock("job").min_hold(HOLD));
     clock.advance(ms(500)).await;
     faults.freeze(false);
     faults.spent.store(true, Ordering::SeqCst);
@@ -125,7 +125,7 @@ async fn a_job_whose_id_the_backend_gave_up_goes_on_under_a_new_one() {
 async fn a_shutdown_ends_the_wait_for_the_server() {
     let (locker, faults, clock) = manual();
     faults.refuse(Some("LOADING"));
-    let job = tokio::spawn(locker.lock("job").min_hold(HOLD));
+    let job = spawn(locker.lock("job").min_hold(HOLD));
     clock.advance(secs(1)).await;
     assert!(locker.shutdown(secs(5)).await.is_clean());
     assert_eq!(job.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);

@@ -10,6 +10,8 @@ use leasehold::{
 use leasehold_memory::MemoryBackend;
 use tokio::sync::Notify;
 
+use crate::support::spawn;
+
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
@@ -126,7 +128,7 @@ const fn id(byte: u8) -> leasehold::LeaseId {
 async fn polling_ends_exactly_at_the_deadline() {
     let (backend, clock, request) = held(Ttl::MAX).await;
     let deadline = clock.now() + ms(12_345);
-    let polling = tokio::spawn(async move {
+    let polling = spawn(async move {
         let policy = Backoff::default();
         let outcome = poll_acquire_with(&backend, &request, deadline, &policy).await;
         (outcome.unwrap(), backend.runtime().now())
@@ -143,7 +145,7 @@ async fn polling_ends_exactly_at_the_deadline() {
 async fn polling_looks_again_when_the_lease_is_known_to_end() {
     let ttl = Ttl::new(Duration::from_micros(1_003)).unwrap();
     let (backend, clock, request) = held(ttl).await;
-    let polling = tokio::spawn(async move {
+    let polling = spawn(async move {
         let slow = Backoff::new(Duration::from_secs(60), Duration::from_secs(60)).unwrap();
         let outcome = poll_acquire_with(&backend, &request, Timestamp::MAX, &slow).await;
         (outcome.unwrap(), backend.runtime().now())
@@ -161,7 +163,7 @@ async fn polling_looks_again_when_it_is_woken() {
     let (backend, freed) = (Arc::new(backend), Arc::new(Notify::new()));
     let (polls, hears) = (Arc::clone(&backend), Arc::clone(&freed));
     let waits = request.clone();
-    let polling = tokio::spawn(async move {
+    let polling = spawn(async move {
         let slow = Backoff::new(Duration::from_secs(60), Duration::from_secs(60)).unwrap();
         let woken = || hears.notified();
         poll_acquire_woken(&polls, &waits, Timestamp::MAX, &slow, woken).await.unwrap()
@@ -195,7 +197,7 @@ async fn polling_looks_again_when_it_is_woken() {
 #[tokio::test]
 async fn polling_gives_up_after_its_attempts() {
     let (backend, clock, request) = held(Ttl::MAX).await;
-    let polling = tokio::spawn(async move {
+    let polling = spawn(async move {
         let policy = Backoff::new(ms(10), ms(10)).unwrap().with_attempts(3).unwrap();
         let outcome = poll_acquire_with(&backend, &request, Timestamp::MAX, &policy).await;
         (outcome.unwrap(), backend.runtime().now())

@@ -9,7 +9,7 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{Faulty, key, manual, ms, secs};
+use crate::support::{Faulty, key, manual, ms, secs, spawn};
 
 /// What somebody on another machine asks of the same backend.
 fn of_bob(name: &str, mode: Mode) -> AcquireRequest {
@@ -70,7 +70,7 @@ async fn who_only_waits_is_in_the_way_too() {
     let (locker, backend, clock) = shared();
     bob_takes(&backend, "b", Mode::READ).await;
     let (request, deadline) = (of_bob("b", Mode::Exclusive), clock.now() + secs(9));
-    let waiting = tokio::spawn(async move { backend.acquire(&request, deadline).await });
+    let waiting = spawn(async move { backend.acquire(&request, deadline).await });
     clock.settle().await;
     let both = locker.lock_all(["a", "b"]).mode(Mode::READ).fail_fast().await.unwrap_err();
     assert_eq!(both.key().unwrap().as_str(), "b");

@@ -4,14 +4,14 @@
 use leasehold::{LockBackend as _, Locker, Release};
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{self, assert_untouched, manual, secs};
+use crate::support::{self, assert_untouched, manual, secs, spawn};
 
 #[tokio::test]
 async fn finished_work_is_finished_though_the_server_is_silent_at_its_release() {
     let (locker, faults, clock) = manual();
     let guard = locker.acquire("k").await.unwrap();
     faults.freeze(true);
-    let finishing = tokio::spawn(guard.finish());
+    let finishing = spawn(guard.finish());
     clock.advance(secs(2)).await;
     assert!(finishing.is_finished(), "within the timeout of one operation");
     finishing.await.unwrap().unwrap();
@@ -28,7 +28,7 @@ async fn work_under_a_lease_that_was_over_is_not_finished_well() {
         let guard = locker.lock("k").ttl(secs(5)).await.unwrap();
         clock.advance(secs(6)).await;
         faults.freeze(frozen);
-        let finishing = tokio::spawn(guard.finish());
+        let finishing = spawn(guard.finish());
         clock.advance(secs(2)).await;
         let lost = finishing.await.unwrap().unwrap_err();
         assert!(lost.is_lease_lost() && lost.key().unwrap().as_str() == "k", "{lost}");
@@ -82,7 +82,7 @@ async fn a_lease_that_runs_out_during_its_release_was_held_to_the_end() {
     let guard = locker.lock("k").ttl(secs(5)).await.unwrap();
     clock.advance(secs(4)).await;
     faults.freeze(true);
-    let finishing = tokio::spawn(guard.finish());
+    let finishing = spawn(guard.finish());
     clock.advance(secs(4)).await;
     finishing.await.unwrap().unwrap();
 }
@@ -135,7 +135,7 @@ async fn a_release_without_an_answer_holds_up_nobody() {
             clock.settle().await;
             faults.mute(false);
         }
-        let trying = tokio::spawn({
+        let trying = spawn({
             let locker = locker.clone();
             async move { locker.try_acquire("k").await.unwrap().is_some() }
         });

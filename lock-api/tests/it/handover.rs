@@ -6,7 +6,7 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{assert_untouched, manual, poll_times, secs};
+use crate::support::{assert_untouched, manual, poll_times, secs, spawn};
 
 #[tokio::test]
 async fn a_detached_lock_outlives_the_shutdown_of_its_giver() {
@@ -64,7 +64,7 @@ async fn a_resume_waits_for_the_server_and_survives_a_lost_answer() {
     let away = locker.resume(handover.clone()).fail_fast().await.unwrap_err();
     assert_eq!((away.kind(), away.effect()), (ErrorKind::Unavailable, Effect::None));
 
-    let resuming = tokio::spawn(locker.resume(handover));
+    let resuming = spawn(locker.resume(handover));
     clock.advance(secs(2)).await;
     faults.refuse(None);
     faults.mute(true);

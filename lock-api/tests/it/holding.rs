@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use leasehold::{Config, Downgrade, Effect, Extension, Guard, Locker, Loss, Timestamp};
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{self, Faults, Faulty, assert_untouched, manual, ms, secs};
+use crate::support::{self, Faults, Faulty, assert_untouched, manual, ms, secs, spawn};
 
 #[tokio::test]
 async fn a_kept_lease_outlives_its_ttl_and_ends_with_its_guard() {
@@ -37,7 +37,7 @@ async fn a_lease_without_keep_alive_is_lost_at_valid_until_and_expiring_before()
     assert_eq!(valid_until, locker.runtime().now() + ms(9_898), "1 % and 2 ms off");
     let seen = |what: &'static str, future: futures::future::BoxFuture<'static, ()>| {
         let runtime = locker.runtime().clone();
-        tokio::spawn(async move {
+        spawn(async move {
             future.await;
             (what, runtime.now())
         })
@@ -63,7 +63,7 @@ async fn loss_is_told_on_time_while_the_server_is_frozen() {
     faults.freeze(true);
     let lost = guard.lost();
     let runtime = locker.runtime().clone();
-    let told = tokio::spawn(async move { (lost.await, runtime.now()) });
+    let told = spawn(async move { (lost.await, runtime.now()) });
     clock.advance(secs(30)).await;
     let (loss, at) = told.await.unwrap();
     assert_eq!((loss, at), (Loss::Expired, renewed_until));
@@ -102,7 +102,7 @@ async fn with_stops_the_body_at_the_local_deadline_and_returns_the_loss() {
     let (locker, faults, clock) = manual();
     let went_on = Arc::new(AtomicBool::new(false));
     let (body, seen) = (locker.clone(), Arc::clone(&went_on));
-    let with = tokio::spawn(async move {
+    let with = spawn(async move {
         let runtime = body.runtime().clone();
         let stopped = body.lock("k").ttl(secs(5)).keep_alive().with(async |_| {
             runtime.sleep(secs(100)).await;

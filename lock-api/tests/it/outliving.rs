@@ -6,7 +6,7 @@ use futures::{FutureExt as _, executor::block_on};
 use leasehold::{Extension, Guard, Locker, Loss, VirtualClock};
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{Faulty, assert_untouched, manual, ms, secs};
+use crate::support::{Faulty, assert_untouched, manual, ms, secs, spawn};
 
 fn executor() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap()
@@ -37,7 +37,7 @@ fn a_lease_is_kept_by_the_next_executor_that_works_under_it() {
 fn a_loss_is_told_although_no_background_task_is_left() {
     let (guard, clock) = without_background();
     executor().block_on(async {
-        let lost = tokio::spawn(guard.lost());
+        let lost = spawn(guard.lost());
         clock.advance(secs(5)).await;
         assert!(lost.is_finished());
     });
@@ -47,7 +47,7 @@ fn a_loss_is_told_although_no_background_task_is_left() {
 fn the_coming_end_is_told_although_no_background_task_is_left() {
     let (guard, clock) = without_background();
     executor().block_on(async {
-        let expiring = tokio::spawn(guard.expiring());
+        let expiring = spawn(guard.expiring());
         clock.settle().await;
         assert!(!expiring.is_finished());
         clock.advance(secs(4)).await;
@@ -76,7 +76,7 @@ fn who_waits_for_a_loss_keeps_a_lease_alive_on_a_new_executor() {
     let guard = second.block_on(guard.acquire()).unwrap();
     drop(first);
     second.block_on(async {
-        let lost = tokio::spawn(guard.lost());
+        let lost = spawn(guard.lost());
         clock.advance(secs(60)).await;
         assert!(!lost.is_finished() && guard.is_valid());
     });

@@ -6,14 +6,14 @@ use leasehold::{Backoff, Effect, ErrorKind, Guard, Locker, Result, wrap::Timeout
 use leasehold_memory::MemoryBackend;
 use tokio::task::JoinHandle;
 
-use crate::support::{Faults, Faulty, manual, ms, secs};
+use crate::support::{Faults, Faulty, manual, ms, secs, spawn};
 
 #[tokio::test]
 async fn a_lost_answer_does_not_end_a_polled_wait_without_end() {
     let (locker, faults, clock) = manual();
     let held = locker.acquire("k").await.unwrap();
     let waiter = locker.clone();
-    let waiting = tokio::spawn(async move {
+    let waiting = spawn(async move {
         waiter.lock("k").ttl(secs(5)).wait_forever().backoff(Backoff::default()).await
     });
     clock.advance(secs(1)).await;
@@ -33,7 +33,7 @@ async fn waiting_by_backoff_tries_as_often_as_its_policy_says() {
     let before = Faults::count(&faults.tries);
     let policy = Backoff::new(ms(100), secs(1)).unwrap().with_jitter(0.0).unwrap();
     let waiter = locker.clone();
-    let waiting = tokio::spawn(async move {
+    let waiting = spawn(async move {
         let policy = policy.with_attempts(5).unwrap();
         waiter.lock("k").wait(secs(20)).backoff(policy).await.unwrap_err().kind()
     });
@@ -53,7 +53,7 @@ async fn a_polled_wait_outlives_a_backend_that_is_away_for_a_moment() {
     let locker = Locker::new(Timeout::new(faulty, ms(200)).unwrap());
     let wait = |locker: Locker, wait| {
         let policy = Backoff::new(ms(100), ms(100)).unwrap();
-        tokio::spawn(async move { locker.lock("k").wait(wait).backoff(policy).await })
+        spawn(async move { locker.lock("k").wait(wait).backoff(policy).await })
     };
     let held = locker.acquire("k").await.unwrap();
     let (patient, hasty) = (wait(locker.clone(), secs(20)), wait(locker.clone(), secs(2)));
@@ -68,7 +68,7 @@ async fn a_polled_wait_outlives_a_backend_that_is_away_for_a_moment() {
     faults.freeze(false);
     held.release().await.unwrap();
     let finish = async |waiter: JoinHandle<Result<Guard>>| waiter.await.unwrap()?.finish().await;
-    let both = tokio::spawn(async move { tokio::try_join!(finish(patient), finish(latecomer)) });
+    let both = spawn(async move { tokio::try_join!(finish(patient), finish(latecomer)) });
     clock.advance(secs(1)).await;
     assert!(both.is_finished());
     both.await.unwrap().unwrap();
@@ -84,7 +84,7 @@ async fn a_reader_that_hears_late_of_its_grant_is_no_sign_of_lost_data() {
     let locker = Locker::new(Timeout::new(faulty, ms(200)).unwrap());
     let writer = locker.write("k").await.unwrap();
     let policy = Backoff::new(ms(300), ms(300)).unwrap();
-    let late = tokio::spawn(locker.read("k").wait_forever().backoff(policy).acquire());
+    let late = spawn(locker.read("k").wait_forever().backoff(policy).acquire());
     clock.advance(ms(10)).await;
     faults.mute(true);
     drop(writer);

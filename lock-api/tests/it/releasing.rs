@@ -2,7 +2,7 @@
 
 use leasehold::Effect;
 
-use crate::support::{Faults, assert_untouched, manual, secs};
+use crate::support::{Faults, assert_untouched, manual, secs, spawn};
 
 #[tokio::test]
 async fn dropping_a_guard_releases_in_the_background() {
@@ -26,7 +26,7 @@ async fn a_guard_can_be_dropped_outside_of_any_runtime() {
 async fn a_failed_release_never_masks_the_result_of_the_body() {
     let (locker, faults, clock) = manual();
     let asking = locker.clone();
-    let with = tokio::spawn(async move {
+    let with = spawn(async move {
         asking.with("k", async |_| faults.freeze(true)).await.unwrap();
         faults.freeze(false);
     });
@@ -41,7 +41,7 @@ async fn a_release_that_failed_is_tried_again_until_the_backend_is_back() {
         (locker.acquire("a").await.unwrap(), locker.acquire("b").await.unwrap());
     faults.freeze(true);
     drop(dropped);
-    let releasing = tokio::spawn(released.release());
+    let releasing = spawn(released.release());
     clock.advance(secs(10)).await;
     assert_eq!(releasing.await.unwrap().unwrap_err().effect(), Effect::Unknown);
     faults.freeze(false);

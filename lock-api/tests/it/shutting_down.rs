@@ -8,19 +8,19 @@ use std::{
 use leasehold::{Effect, ErrorKind, Locker, Loss, Release, Timestamp};
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{assert_untouched, key, manual, ms, poll_now, secs};
+use crate::support::{assert_untouched, key, manual, ms, poll_now, secs, spawn};
 
 #[tokio::test]
 async fn a_shutdown_waits_for_bodies_and_then_is_clean() {
     let (locker, _, clock) = manual();
     let body = locker.clone();
-    let working = tokio::spawn(async move {
+    let working = spawn(async move {
         let runtime = body.runtime().clone();
         body.lock("k").ttl(secs(5)).keep_alive().with(async |_| runtime.sleep(secs(20)).await).await
     });
     clock.settle().await;
     let closing = locker.clone();
-    let closing = tokio::spawn(async move {
+    let closing = spawn(async move {
         let report = closing.shutdown(secs(60)).await;
         (report, closing.runtime().now())
     });
@@ -39,13 +39,13 @@ async fn a_shutdown_dequeues_every_waiter_and_grants_nothing_more() {
     let waiters: Vec<_> = (0..20)
         .map(|_| {
             let waiter = locker.clone();
-            tokio::spawn(async move { waiter.lock("k").wait_forever().await.unwrap_err().kind() })
+            spawn(async move { waiter.lock("k").wait_forever().await.unwrap_err().kind() })
         })
         .collect();
     clock.settle().await;
     assert_eq!(locker.inspect("k").await.unwrap().waiters.len(), 20);
     let closing = locker.clone();
-    let closing = tokio::spawn(async move { closing.shutdown(secs(5)).await });
+    let closing = spawn(async move { closing.shutdown(secs(5)).await });
     clock.settle().await;
     assert!(locker.inspect("k").await.unwrap().waiters.is_empty());
     for waiter in waiters {
@@ -64,7 +64,7 @@ async fn at_its_timeout_a_shutdown_takes_the_rest_away_and_says_so() {
     let (locker, _, clock) = manual();
     let guard = locker.lock("stuck").keep_alive().await.unwrap();
     let closing = locker.clone();
-    let closing = tokio::spawn(async move { closing.shutdown(secs(5)).await });
+    let closing = spawn(async move { closing.shutdown(secs(5)).await });
     clock.advance(ms(4_499)).await;
     assert!(guard.is_valid());
     clock.advance(secs(2)).await;
@@ -83,7 +83,7 @@ async fn the_next_owner_does_not_meet_one_who_is_about_to_stop() {
     let (closing, other) = (Locker::new(Arc::clone(&server)), Locker::new(server));
     let guards =
         [closing.acquire("heeded").await.unwrap(), closing.acquire("stuck").await.unwrap()];
-    let ending = tokio::spawn(async move { closing.shutdown(secs(5)).await });
+    let ending = spawn(async move { closing.shutdown(secs(5)).await });
     clock.advance(ms(4_500)).await;
     let [heeded, stuck] = guards;
     assert_eq!((heeded.loss(), stuck.loss()), (Some(Loss::Shutdown), Some(Loss::Shutdown)));
@@ -104,7 +104,7 @@ async fn a_shutdown_without_patience_gives_the_same_notice() {
     let server = Arc::new(memory);
     let (closing, other) = (Locker::new(Arc::clone(&server)), Locker::new(server));
     let stuck = closing.acquire("k").await.unwrap();
-    let ending = tokio::spawn(async move { closing.shutdown(Duration::ZERO).await });
+    let ending = spawn(async move { closing.shutdown(Duration::ZERO).await });
     clock.advance(ms(499)).await;
     assert_eq!(stuck.loss(), Some(Loss::Shutdown));
     assert!(other.is_locked("k").await.unwrap(), "its holder works on what it was at");
@@ -121,7 +121,7 @@ async fn a_second_shutdown_gives_the_same_notice_and_the_same_report() {
     let _stuck = closing.lock("k").keep_alive().await.unwrap();
     let both = [secs(10), secs(30)].map(|timeout| {
         let closing = closing.clone();
-        tokio::spawn(async move { closing.shutdown(timeout).await })
+        spawn(async move { closing.shutdown(timeout).await })
     });
     clock.advance(ms(9_900)).await;
     assert!(other.is_locked("k").await.unwrap(), "its holder has time to stop");
@@ -130,7 +130,7 @@ async fn a_second_shutdown_gives_the_same_notice_and_the_same_report() {
         assert_eq!(ended.await.unwrap().taken_away, [key("k")]);
     }
     // And a third one does not wait for a holder that was notified long ago.
-    let last = tokio::spawn(async move { closing.shutdown(secs(60)).await });
+    let last = spawn(async move { closing.shutdown(secs(60)).await });
     clock.advance(secs(1)).await;
     assert!(last.is_finished());
 }
@@ -141,7 +141,7 @@ async fn a_shutdown_ends_in_time_though_the_server_is_silent() {
     let guard = locker.lock("k").await.unwrap();
     faults.freeze(true);
     let closing = locker.clone();
-    let closing = tokio::spawn(async move {
+    let closing = spawn(async move {
         let report = closing.shutdown(secs(5)).await;
         (report, closing.runtime().now())
     });
@@ -161,7 +161,7 @@ async fn a_waiter_is_no_guard_that_was_taken_away() {
     assert!(poll_now(waiting.as_mut()).is_none());
     clock.settle().await;
     let closing = locker.clone();
-    let closing = tokio::spawn(async move { closing.shutdown(Duration::ZERO).await });
+    let closing = spawn(async move { closing.shutdown(Duration::ZERO).await });
     clock.advance(secs(1)).await;
     assert_eq!(closing.await.unwrap().taken_away, [key("k")]);
     assert_untouched(&locker, "k").await;
@@ -172,7 +172,7 @@ async fn a_shutdown_waits_for_a_release_that_is_on_its_way() {
     let (locker, faults, _) = manual();
     let guard = locker.acquire("k").await.unwrap();
     faults.rounds.store(3, Ordering::SeqCst);
-    let releasing = tokio::spawn(guard.release());
+    let releasing = spawn(guard.release());
     tokio::task::yield_now().await;
     assert!(locker.shutdown(secs(5)).await.is_clean());
     assert_untouched(&locker, "k").await;
@@ -184,10 +184,10 @@ async fn a_release_without_an_answer_is_in_the_report() {
     let (locker, faults, clock) = manual();
     let guard = locker.acquire("k").await.unwrap();
     faults.freeze(true);
-    let releasing = tokio::spawn(guard.release());
+    let releasing = spawn(guard.release());
     clock.settle().await;
     let closing = locker.clone();
-    let closing = tokio::spawn(async move { closing.shutdown(secs(5)).await });
+    let closing = spawn(async move { closing.shutdown(secs(5)).await });
     clock.advance(secs(10)).await;
     assert_eq!(closing.await.unwrap().unconfirmed, 1);
     assert!(releasing.await.unwrap().is_err());
@@ -199,7 +199,7 @@ async fn a_grant_that_arrives_after_a_shutdown_began_is_given_back() {
     let guard = locker.acquire("k").await.unwrap();
     let waiter = locker.clone();
     let waiter = waiter.lock("k").min_hold(secs(20)).wait_forever();
-    let waiter = tokio::spawn(waiter.acquire());
+    let waiter = spawn(waiter.acquire());
     clock.settle().await;
     let mut closing = Box::pin(locker.shutdown(secs(5)));
     assert!(poll_now(closing.as_mut()).is_none());
@@ -223,13 +223,13 @@ async fn with_nothing_held_a_shutdown_does_not_wait_for_a_server_that_is_away() 
     clock.advance(secs(10)).await;
     faults.refuse(None);
     faults.freeze(true);
-    let candidate = tokio::spawn(locker.lock("k").wait_forever().acquire());
+    let candidate = spawn(locker.lock("k").wait_forever().acquire());
     clock.settle().await;
     faults.freeze(false);
     faults.refuse(Some("AWAY"));
     let began = locker.runtime().now();
     let closing = locker.clone();
-    let closing = tokio::spawn(async move {
+    let closing = spawn(async move {
         let report = closing.shutdown(secs(10)).await;
         (report, closing.runtime().now())
     });
@@ -247,7 +247,7 @@ async fn a_shutdown_waits_for_a_release_that_failed_in_its_guard() {
     faults.refuse(Some("LOADING"));
     guard.finish().await.unwrap();
     let own = locker.clone();
-    let shutdown = tokio::spawn(async move { own.shutdown(secs(20)).await });
+    let shutdown = spawn(async move { own.shutdown(secs(20)).await });
     clock.advance(secs(5)).await;
     faults.refuse(None);
     clock.advance(secs(5)).await;

@@ -4,7 +4,7 @@ use leasehold::{Config, Extension, LockBackend, Locker, Release, Ttl};
 use leasehold_memory::MemoryBackend;
 use leasehold_test_servers::Log;
 
-use crate::support::{Faulty, manual, ms, poll_times, secs};
+use crate::support::{Faulty, manual, ms, poll_times, secs, spawn};
 
 /// The only line with this beginning.
 fn one(log: &Log, begin: &str) -> String {
@@ -60,7 +60,7 @@ async fn an_unknown_effect_is_told_with_operation_and_key() {
     let (locker, faults, clock) = manual();
     let guard = locker.acquire("k").await.unwrap();
     faults.freeze(true);
-    let extending = tokio::spawn({
+    let extending = spawn({
         let lease = guard.lease().clone();
         async move { lease.extend(secs(20)).await }
     });
@@ -163,7 +163,7 @@ async fn no_lease_id_is_ever_written() {
     faults.mute(false);
     let guard = locker.lock("body").await.unwrap();
     ids.push(guard.id());
-    let ending = tokio::spawn(async move { locker.shutdown(ms(1)).await });
+    let ending = spawn(async move { locker.shutdown(ms(1)).await });
     clock.advance(secs(5)).await;
     drop(ending.await.unwrap());
     let text = log.lines().join("\n");
@@ -208,7 +208,7 @@ async fn a_campaign_that_fails_again_and_again_is_a_warning_for_each_cause_and_o
 {
     let log = Log::start();
     let (locker, faults, clock) = manual();
-    let leading = tokio::spawn(locker.election("e").lead(async |_| std::future::pending().await));
+    let leading = spawn(locker.election("e").lead(async |_| std::future::pending().await));
     for code in ["OOM", "MISCONF"] {
         faults.refuse(Some(code));
         clock.advance(secs(600)).await;
@@ -231,9 +231,8 @@ async fn the_shutdown_of_a_leader_and_of_a_candidate_says_only_who_has_led() {
     let lockers = [memory.clone(), memory].map(Locker::new);
     let mut running = Vec::new();
     for locker in &lockers {
-        running.push(tokio::spawn(
-            locker.election("e").lead(async |_| std::future::pending::<()>().await),
-        ));
+        running
+            .push(spawn(locker.election("e").lead(async |_| std::future::pending::<()>().await)));
         clock.settle().await;
     }
     // The candidate first, as in a rolling deployment.

@@ -8,7 +8,7 @@ use std::{
 use futures::{executor::LocalPool, task::LocalSpawnExt as _};
 use leasehold::{Clock, Timestamp, VirtualClock, sleep, timeout_at};
 
-use crate::support;
+use crate::support::{self, spawn};
 
 const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -23,7 +23,7 @@ type Log = Arc<Mutex<Vec<String>>>;
 /// A task that notes when it woke.
 fn note(clock: &VirtualClock, log: &Log, name: &'static str, deadline: Timestamp) {
     let (clock, log) = (clock.clone(), Arc::clone(log));
-    tokio::spawn(async move {
+    spawn(async move {
         clock.sleep_until(deadline).await;
         log.lock().unwrap().push(format!("{name}@{}", clock.now()));
     });
@@ -75,7 +75,7 @@ async fn equal_deadlines_wake_in_the_order_in_which_they_began() {
 async fn a_task_that_sleeps_again_on_the_way_is_woken_again() {
     let (clock, log) = (VirtualClock::new(), Log::default());
     let (ticking, ticks) = (clock.clone(), Arc::clone(&log));
-    tokio::spawn(async move {
+    spawn(async move {
         for _ in 0..3 {
             sleep(&ticking, secs(5)).await;
             ticks.lock().unwrap().push(ticking.now().to_string());
@@ -155,14 +155,14 @@ async fn a_dropped_advance_leaves_time_where_it_was() {
 async fn passed_on(clock: &VirtualClock) -> Timestamp {
     let (first, mut last) = tokio::sync::oneshot::channel();
     let waking = clock.clone();
-    tokio::spawn(async move {
+    spawn(async move {
         waking.sleep_until(at(1)).await;
         let _gone = first.send(());
     });
     for _ in 0..20 {
         let (next, after) = tokio::sync::oneshot::channel();
         let before = std::mem::replace(&mut last, after);
-        tokio::spawn(async move {
+        spawn(async move {
             before.await.unwrap();
             // Some work, in which nobody reads the clock.
             std::hint::black_box((0..40_000_u64).map(std::hint::black_box).sum::<u64>());
@@ -171,7 +171,7 @@ async fn passed_on(clock: &VirtualClock) -> Timestamp {
     }
     let (told, reading) = tokio::sync::oneshot::channel();
     let clock = clock.clone();
-    tokio::spawn(async move {
+    spawn(async move {
         last.await.unwrap();
         let _gone = told.send(clock.now());
     });
@@ -186,7 +186,7 @@ fn whoever_was_woken_has_run_before_time_goes_on_whatever_the_threads() {
         for spawned in [false, true] {
             let clock = VirtualClock::new();
             let turning = async move {
-                let ended = tokio::spawn({
+                let ended = spawn({
                     let clock = clock.clone();
                     async move { passed_on(&clock).await }
                 });
@@ -220,7 +220,7 @@ async fn a_lease_is_renewed_on_four_threads_as_on_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_that_never_rests_does_not_stop_the_clock() {
     let clock = VirtualClock::new();
-    let restless = tokio::spawn(async {
+    let restless = spawn(async {
         loop {
             tokio::task::yield_now().await;
         }
@@ -260,11 +260,11 @@ async fn advancing_beside_one_that_reads_the_clock_at_every_poll_comes_to_an_end
 #[tokio::test]
 async fn a_result_that_is_ready_at_its_deadline_counts() {
     let clock = VirtualClock::new();
-    let in_time = tokio::spawn({
+    let in_time = spawn({
         let clock = clock.clone();
         async move { timeout_at(&clock, at(1), clock.sleep_until(at(1))).await }
     });
-    let too_late = tokio::spawn({
+    let too_late = spawn({
         let clock = clock.clone();
         async move { timeout_at(&clock, at(1), clock.sleep_until(at(2))).await }
     });
@@ -312,7 +312,7 @@ fn an_executor_that_runs_its_tasks_itself_jumps_from_deadline_to_deadline() {
 #[tokio::test]
 async fn the_end_of_time_can_be_reached_although_somebody_waits_for_it() {
     let clock = VirtualClock::new();
-    let waiting = tokio::spawn(clock.sleep_until(Timestamp::MAX));
+    let waiting = spawn(clock.sleep_until(Timestamp::MAX));
     let advanced = support::poll_times(clock.advance(Duration::MAX), 1_000).await;
     assert!(advanced.is_some() && waiting.is_finished());
 }

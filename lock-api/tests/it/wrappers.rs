@@ -8,7 +8,7 @@ use leasehold::{
 };
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{Faulty, key, manual, ms, secs};
+use crate::support::{Faulty, key, manual, ms, secs, spawn};
 
 fn prefixed(server: &Arc<MemoryBackend>, prefix: &str) -> Locker {
     Locker::new(Prefix::new(Arc::clone(server), prefix).unwrap())
@@ -75,7 +75,7 @@ async fn a_timeout_turns_silence_into_an_unknown_effect() {
     faults.freeze(true);
     let asking = Arc::clone(&bounded);
     let id = bounded.runtime().lease_id();
-    let asking = tokio::spawn(async move { asking.release(&key("k"), id).await.unwrap_err() });
+    let asking = spawn(async move { asking.release(&key("k"), id).await.unwrap_err() });
     clock.advance(ms(199)).await;
     assert!(!asking.is_finished());
     clock.advance(ms(1)).await;
@@ -118,7 +118,7 @@ async fn a_downgrade_goes_through_wrappers_to_the_key_it_means() {
     faulty.faults.freeze(true);
     let bounded = Timeout::new(faulty, ms(200)).unwrap();
     let id = bounded.runtime().lease_id();
-    let asking = tokio::spawn(async move {
+    let asking = spawn(async move {
         bounded.downgrader().unwrap().downgrade(&key("k"), id).await.unwrap_err()
     });
     clock.advance(ms(200)).await;

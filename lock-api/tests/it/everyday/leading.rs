@@ -12,6 +12,8 @@ use futures::FutureExt as _;
 use leasehold::{ErrorKind, FencingToken, Lease, Locker};
 use leasehold_memory::MemoryBackend;
 
+use crate::support::spawn;
+
 const HOUR: Duration = Duration::from_secs(3_600);
 
 #[tokio::test]
@@ -21,7 +23,7 @@ async fn a_leaders_work_can_have_state_of_its_own_and_be_spawned() {
     let election = locker.election("scheduler");
     let mut terms: Vec<FencingToken> = Vec::new();
     let revoking = locker.clone();
-    let leading = tokio::spawn(election.lead(async move |lease: Lease| {
+    let leading = spawn(election.lead(async move |lease: Lease| {
         terms.push(lease.token());
         if terms.len() < 3 {
             revoking.revoke("scheduler").await.unwrap();
@@ -42,11 +44,11 @@ async fn a_spawned_block_can_lead() {
         if lease.is_valid() { jobs.len() } else { 0 }
     }
     let election = Locker::new(MemoryBackend::new()).election("scheduler");
-    let leading = tokio::spawn(async move {
+    let leading = spawn(async move {
         let [borrowed, spawned, boxed] = [1, 2, 3].map(|count| vec![0; count]);
         let ran = election.run(async |lease| work(&borrowed, &lease).await).await;
         let spawned = election.lead(async move |lease| work(&spawned, &lease).await);
-        let spawned = tokio::spawn(spawned).await.unwrap();
+        let spawned = spawn(spawned).await.unwrap();
         let boxed = election.lead(async move |lease| work(&boxed, &lease).await).boxed().await;
         [ran, spawned, boxed].map(Result::unwrap)
     });
@@ -88,18 +90,18 @@ async fn a_shutdown_stops_a_leader_at_once_and_lets_the_next_one_lead() {
     let (locker, next) = (Locker::new(backend.clone()), Locker::new(backend));
     let stopped = Arc::new(AtomicBool::new(false));
     let (election, work) = (locker.election("scheduler"), Stopped(Arc::clone(&stopped)));
-    let leading = tokio::spawn(election.lead(async move |_| {
+    let leading = spawn(election.lead(async move |_| {
         let _work = &work;
         std::future::pending::<()>().await;
     }));
     let other = locker.election("reports");
     let running =
-        tokio::spawn(async move { other.run(async |_| std::future::pending::<()>().await).await });
+        spawn(async move { other.run(async |_| std::future::pending::<()>().await).await });
     clock.settle().await;
     assert!(next.election("scheduler").try_campaign().await.unwrap().is_none());
 
     // The clock does not move: whatever waits for it does not end.
-    let closing = tokio::spawn(async move { locker.shutdown(HOUR).await });
+    let closing = spawn(async move { locker.shutdown(HOUR).await });
     clock.settle().await;
     assert!(closing.is_finished(), "it waits for the leaders");
     let report = closing.await.unwrap();

@@ -9,7 +9,7 @@ use leasehold::{Election, ErrorKind, FencingToken, Locker, Release, Timestamp, V
 use leasehold_memory::MemoryBackend;
 
 use super::POLLS;
-use crate::support::{Faults, Faulty, assert_untouched, manual, ms, poll_times, secs};
+use crate::support::{Faults, Faulty, assert_untouched, manual, ms, poll_times, secs, spawn};
 
 type Process = (Locker<Faulty>, Arc<Faults>);
 
@@ -32,7 +32,7 @@ async fn losers_keep_campaigning_and_lead_in_the_order_in_which_they_came() {
     for number in 0..5_u32 {
         let (election, order, runtime) =
             (locker.election("e"), Arc::clone(&order), locker.runtime().clone());
-        candidates.push(tokio::spawn(async move {
+        candidates.push(spawn(async move {
             let leadership = election.campaign().await.unwrap();
             order.lock().unwrap().push((number, leadership.term()));
             runtime.sleep(secs(100)).await;
@@ -56,11 +56,11 @@ async fn a_leader_that_can_not_renew_stops_before_another_can_start() {
     let ([(one, cut), (other, _)], clock) = two();
     let leadership = one.election("e").ttl(secs(10)).campaign().await.unwrap();
     let (lost, runtime) = (leadership.lost(), one.runtime().clone());
-    let stopped = tokio::spawn(async move {
+    let stopped = spawn(async move {
         lost.await;
         runtime.now()
     });
-    let next = tokio::spawn(async move {
+    let next = spawn(async move {
         let next = other.election("e").campaign().await.unwrap();
         (other.runtime().now(), next)
     });
@@ -79,7 +79,7 @@ async fn resigning_and_dropping_hand_over_at_once() {
     for resigns in [true, false] {
         let election = locker.election("e");
         let leadership = election.campaign().await.unwrap();
-        let next = tokio::spawn({
+        let next = spawn({
             let election = election.clone();
             async move { election.campaign().await.unwrap() }
         });
@@ -116,7 +116,7 @@ async fn an_observer_sees_each_leader_once_and_that_nobody_leads() {
     let (locker, faults, clock) = manual();
     let seen = Arc::new(Mutex::new(Vec::new()));
     let (watched, seeing) = (locker.election("e"), Arc::clone(&seen));
-    let observer = tokio::spawn(async move {
+    let observer = spawn(async move {
         let mut changes = watched.observe_every(ms(100)).unwrap();
         loop {
             let change = changes.next().await;
@@ -150,7 +150,7 @@ async fn the_same_candidate_leading_again_is_a_change() {
     assert_eq!(changes.next().await.unwrap().unwrap().term, first.term());
     first.resign().await.unwrap();
     let second = election.campaign().await.unwrap();
-    let next = tokio::spawn(async move { changes.next().await });
+    let next = spawn(async move { changes.next().await });
     clock.advance(secs(1)).await;
     assert_eq!(next.await.unwrap().unwrap().unwrap().term, second.term());
 }
@@ -160,7 +160,7 @@ async fn a_loop_survives_losing_and_leads_again_under_a_greater_term() {
     let ([(one, cut), (other, _)], clock) = two();
     let log = Arc::new(Mutex::new(Vec::new()));
     let (logging, runtime) = (Arc::clone(&log), one.runtime().clone());
-    let running = tokio::spawn(async move {
+    let running = spawn(async move {
         let election = one.election("e").ttl(secs(10));
         let times = AtomicUsize::new(0);
         election
@@ -175,7 +175,7 @@ async fn a_loop_survives_losing_and_leads_again_under_a_greater_term() {
     });
     clock.advance(secs(60)).await;
     let next = other.clone();
-    let next = tokio::spawn(async move { next.election("e").campaign().await.unwrap() });
+    let next = spawn(async move { next.election("e").campaign().await.unwrap() });
     clock.settle().await;
     cut.forget_leases(true);
     clock.advance(secs(10)).await;
@@ -198,7 +198,7 @@ async fn a_loop_stands_in_the_queue_for_as_long_as_another_leads() {
     let (locker, _, clock) = manual();
     let leader = locker.election("e").campaign().await.unwrap();
     let standby = locker.clone();
-    let standing = tokio::spawn(async move { standby.election("e").run(async |_| ()).await });
+    let standing = spawn(async move { standby.election("e").run(async |_| ()).await });
     clock.advance(secs(100)).await;
     assert_eq!(locker.inspect("e").await.unwrap().waiters[0].waited, secs(100));
     leader.resign().await.unwrap();
@@ -222,11 +222,9 @@ async fn a_loop_ends_when_the_locker_is_shut_down_under_its_body() {
     let (locker, _, clock) = manual();
     let election = locker.election("e");
     let running =
-        tokio::spawn(
-            async move { election.run(async |_| std::future::pending::<()>().await).await },
-        );
+        spawn(async move { election.run(async |_| std::future::pending::<()>().await).await });
     clock.settle().await;
-    let closing = tokio::spawn(async move { locker.shutdown(secs(0)).await });
+    let closing = spawn(async move { locker.shutdown(secs(0)).await });
     clock.advance(secs(1)).await;
     assert_eq!(closing.await.unwrap().taken_away.len(), 1);
     assert_eq!(running.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);

@@ -10,7 +10,7 @@ use leasehold_memory::MemoryBackend;
 use proptest::{collection::vec, prelude::*};
 
 use super::play;
-use crate::support::{assert_untouched, manual, ms, poll_times, secs};
+use crate::support::{assert_untouched, manual, ms, poll_times, secs, spawn};
 
 #[tokio::test]
 async fn readers_share_and_a_writer_is_alone() {
@@ -34,7 +34,7 @@ async fn a_writer_does_not_starve_behind_readers_that_never_end() {
     let readers: Vec<_> = (0..2_u64)
         .map(|number| {
             let (locker, stop) = (locker.clone(), Arc::clone(&stop));
-            tokio::spawn(async move {
+            spawn(async move {
                 locker.runtime().sleep(secs(number * 5)).await;
                 while !stop.load(Ordering::SeqCst) {
                     let reader = locker.read("doc").wait_forever().keep_alive().await.unwrap();
@@ -47,7 +47,7 @@ async fn a_writer_does_not_starve_behind_readers_that_never_end() {
     clock.advance(secs(102)).await;
     let writing = locker.clone();
     let asked = locker.runtime().now();
-    let writer = tokio::spawn(async move {
+    let writer = spawn(async move {
         let writer = writing.write("doc").wait_forever().await.unwrap();
         let waited = writing.runtime().now().since(asked);
         writer.release().await.unwrap();
@@ -67,11 +67,11 @@ async fn a_reader_that_comes_after_a_waiting_writer_waits_behind_it() {
     let (locker, _, clock) = manual();
     let reader = locker.read("doc").await.unwrap();
     let writing = locker.clone();
-    let writer = tokio::spawn(async move { writing.write("doc").await.unwrap() });
+    let writer = spawn(async move { writing.write("doc").await.unwrap() });
     clock.settle().await;
     assert!(locker.read("doc").try_acquire().await.unwrap().is_none());
     let reading = locker.clone();
-    let late = tokio::spawn(async move { reading.read("doc").await.unwrap() });
+    let late = spawn(async move { reading.read("doc").await.unwrap() });
     clock.settle().await;
     reader.release().await.unwrap();
     let writer = writer.await.unwrap();
@@ -115,7 +115,7 @@ async fn never_beside_a_writer(visits: Vec<Visit>) {
         .into_iter()
         .map(|Visit { writes, comes, stays }| {
             let (locker, inside) = (locker.clone(), Arc::clone(&inside));
-            tokio::spawn(async move {
+            spawn(async move {
                 locker.runtime().sleep(ms(comes)).await;
                 let request = if writes { locker.write("doc") } else { locker.read("doc") };
                 let guard = request.ttl(secs(60)).wait_forever().await.unwrap();
@@ -169,7 +169,7 @@ async fn waiting_readers_come_in_when_the_writer_downgrades_and_a_waiting_writer
     let mut guard = locker.write("doc").await.unwrap();
     let wait = |writes: bool| {
         let locker = locker.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let request = if writes { locker.write("doc") } else { locker.read("doc") };
             request.wait_forever().await.unwrap()
         })
@@ -220,7 +220,7 @@ async fn a_downgrade_without_an_answer_is_unknown_and_can_be_repeated() {
     let (locker, faults, clock) = manual();
     let mut guard = locker.write("doc").ttl(secs(60)).await.unwrap();
     faults.mute(true);
-    let asking = tokio::spawn(async move {
+    let asking = spawn(async move {
         let error = guard.downgrade().await.unwrap_err();
         (guard, error)
     });

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use leasehold::{ErrorKind, Locker, Loss, Mode, ReentrantScope, Release};
 
 use super::POLLS;
-use crate::support::{Faults, Faulty, assert_untouched, manual, ms, poll_times, secs};
+use crate::support::{Faults, Faulty, assert_untouched, manual, ms, poll_times, secs, spawn};
 
 #[tokio::test]
 async fn a_held_key_is_taken_again_onto_the_same_lease_without_asking() {
@@ -73,7 +73,7 @@ async fn a_scope_handed_to_a_task_is_the_same_holder_there() {
     let scope = locker.reentrant();
     let outer = scope.acquire("k").await.unwrap();
     let (same, runtime) = (scope.clone(), locker.runtime().clone());
-    let inner = tokio::spawn(async move {
+    let inner = spawn(async move {
         let inner = same.acquire("k").await.unwrap();
         runtime.sleep(secs(5)).await;
         inner.release().await.unwrap()
@@ -93,9 +93,8 @@ async fn two_who_come_at_once_share_one_lease() {
     let (locker, faults, clock) = manual();
     let stranger = locker.acquire("k").await.unwrap();
     let scope = locker.reentrant();
-    let take = |scope: ReentrantScope<Faulty>| {
-        tokio::spawn(async move { scope.acquire("k").await.unwrap() })
-    };
+    let take =
+        |scope: ReentrantScope<Faulty>| spawn(async move { scope.acquire("k").await.unwrap() });
     let (one, other) = (take(scope.clone()), take(scope.clone()));
     clock.settle().await;
     assert_eq!(locker.inspect("k").await.unwrap().waiters.len(), 1);
@@ -112,9 +111,9 @@ async fn who_waits_behind_another_of_its_scope_times_out_on_time() {
     let _stranger = locker.lock("k").keep_alive().await.unwrap();
     let scope = locker.reentrant();
     let (patient, hasty) = (scope.clone(), scope.clone());
-    let patient = tokio::spawn(async move { patient.lock("k").wait(secs(60)).await });
+    let patient = spawn(async move { patient.lock("k").wait(secs(60)).await });
     clock.settle().await;
-    let hasty = tokio::spawn(async move { hasty.lock("k").wait(secs(2)).await });
+    let hasty = spawn(async move { hasty.lock("k").wait(secs(2)).await });
     clock.advance(ms(1_999)).await;
     assert!(!hasty.is_finished());
     clock.advance(ms(1)).await;

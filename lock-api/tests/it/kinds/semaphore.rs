@@ -10,7 +10,7 @@ use proptest::{collection::vec, prelude::*};
 use tokio::task::JoinHandle;
 
 use super::{POLLS, play};
-use crate::support::{Faulty, assert_untouched, manual, ms, poll_times, secs};
+use crate::support::{Faulty, assert_untouched, manual, ms, poll_times, secs, spawn};
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -99,7 +99,7 @@ async fn those_who_wait_all_get_in_and_never_too_many_at_once() {
         .map(|number| {
             let (gpus, inside, runtime) =
                 (gpus.clone(), Arc::clone(&inside), locker.runtime().clone());
-            tokio::spawn(async move {
+            spawn(async move {
                 let permits = number % 3 + 1;
                 let permit = gpus.permits(permits).wait_forever().keep_alive().await.unwrap();
                 let now = inside.fetch_add(permits, Ordering::SeqCst) + permits;
@@ -136,7 +136,7 @@ async fn who_waits_for_many_permits_is_not_passed_by_those_who_want_one() {
     let gpus = locker.semaphore("gpu", 3);
     let first = gpus.acquire().await.unwrap();
     let many = gpus.clone();
-    let many = tokio::spawn(async move { many.acquire_many(3).await.unwrap() });
+    let many = spawn(async move { many.acquire_many(3).await.unwrap() });
     clock.settle().await;
     assert_eq!(gpus.available().await.unwrap(), 2, "free, but promised");
     assert!(gpus.try_acquire().await.unwrap().is_none());
@@ -213,7 +213,7 @@ async fn a_limit_is_raised_under_load_by_processes_that_take_a_permit_under_both
     // Before, between and after: which of the two limits a process knows.
     let start = |(knows_old, knows_new): (bool, bool)| {
         let (locker, inside, most) = (locker.clone(), Arc::clone(&inside), Arc::clone(&most));
-        tokio::spawn(async move {
+        spawn(async move {
             let (old, new) = (locker.semaphore("gpu", 2), locker.semaphore("gpu:3", 3));
             loop {
                 let _old =
@@ -247,7 +247,7 @@ async fn a_limit_is_raised_under_load_by_processes_that_take_a_permit_under_both
 async fn permits_with_a_minimum_hold_are_a_rate_limit() {
     let (locker, _faults, clock) = manual();
     let (limiter, began) = (locker.semaphore("api", 2), locker.runtime().now());
-    let calls = tokio::spawn(async move {
+    let calls = spawn(async move {
         let mut times = Vec::new();
         for _ in 0..5 {
             limiter.permits(1).min_hold(secs(1)).await.unwrap().finish().await.unwrap();
@@ -264,7 +264,7 @@ async fn with_a_minimum_hold_a_reader_waits_and_a_writer_does_not() {
     let (locker, _faults, clock) = manual();
     let writer = locker.write("k").await.unwrap();
     assert!(locker.write("k").min_hold(secs(1)).await.unwrap_err().is_contended());
-    let reader = tokio::spawn(locker.read("k").min_hold(secs(1)).acquire());
+    let reader = spawn(locker.read("k").min_hold(secs(1)).acquire());
     clock.advance(secs(1)).await;
     writer.finish().await.unwrap();
     assert!(reader.await.unwrap().unwrap().is_valid());

@@ -9,7 +9,7 @@ use leasehold::{Effect, ErrorKind, Extension, Locker, Loss, Mode, Release, Virtu
 use proptest::{collection::vec, prelude::*};
 
 use super::{POLLS, play};
-use crate::support::{Faults, Faulty, assert_untouched, manual, ms, poll_times, secs};
+use crate::support::{Faults, Faulty, assert_untouched, manual, ms, poll_times, secs, spawn};
 
 /// How the backend takes several keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ async fn a_wait_ends_at_its_deadline_and_leaves_nothing() {
         let (locker, _, clock) = start(how);
         let holder = locker.acquire("b").await.unwrap();
         let waiting = locker.clone();
-        let waiting = tokio::spawn(async move {
+        let waiting = spawn(async move {
             let asked = waiting.runtime().now();
             let error = waiting.lock_all(["a", "b", "c"]).wait(ms(1_500)).await.unwrap_err();
             (error.kind(), waiting.runtime().now().since(asked))
@@ -107,7 +107,7 @@ async fn a_wait_longer_than_the_ttl_ends_with_all_keys_held() {
         let (locker, _, clock) = start(how);
         let holder = locker.lock("c").ttl(secs(60)).await.unwrap();
         let waiting = locker.clone();
-        let waiting = tokio::spawn(async move {
+        let waiting = spawn(async move {
             waiting.lock_all(["a", "b", "c"]).ttl(secs(3)).wait_forever().await.unwrap()
         });
         for _ in 0..20 {
@@ -135,7 +135,7 @@ async fn what_is_held_is_renewed_over_many_short_waits() {
         holders.push(locker.lock(name).ttl(secs(60)).await.unwrap());
     }
     let waiting = locker.clone();
-    let waiting = tokio::spawn(async move {
+    let waiting = spawn(async move {
         waiting.lock_all(["a", "b", "c", "d", "e"]).ttl(secs(3)).wait_forever().await
     });
     for holder in holders {
@@ -152,9 +152,10 @@ async fn a_key_lost_while_the_next_is_awaited_gives_the_others_back() {
         let (locker, _, clock) = start(how);
         let holder = locker.lock("c").ttl(secs(60)).await.unwrap();
         let waiting = locker.clone();
-        let waiting = tokio::spawn(async move {
-            waiting.lock_all(["a", "b", "c"]).wait_forever().await.unwrap_err()
-        });
+        let waiting =
+            spawn(
+                async move { waiting.lock_all(["a", "b", "c"]).wait_forever().await.unwrap_err() },
+            );
         clock.advance(secs(1)).await;
         assert_eq!(locker.revoke("b").await.unwrap().leases, 1);
         clock.settle().await;
@@ -173,9 +174,10 @@ async fn what_could_not_be_given_back_may_still_be_held() {
     let (locker, faults, clock) = start(How::OneByOne);
     let _holder = locker.acquire("b").await.unwrap();
     let waiting = locker.clone();
-    let waiting = tokio::spawn(async move {
-        waiting.lock_all(["a", "b"]).wait(secs(1)).await.unwrap_err().effect()
-    });
+    let waiting =
+        spawn(
+            async move { waiting.lock_all(["a", "b"]).wait(secs(1)).await.unwrap_err().effect() },
+        );
     clock.advance(ms(900)).await;
     faults.freeze(true);
     clock.advance(secs(5)).await;
@@ -201,7 +203,7 @@ async fn losing_one_key_is_told_stops_the_body_and_ends_the_set() {
         assert_all_untouched(&locker).await;
 
         let body = locker.clone();
-        let with = tokio::spawn(async move {
+        let with = spawn(async move {
             body.lock_all(["a", "b"]).with(async |_| std::future::pending::<()>().await).await
         });
         clock.settle().await;
@@ -343,7 +345,7 @@ async fn money_stays(how: How, transfers: Vec<Transfer>) {
         .into_iter()
         .map(|Transfer { from, to, comes, takes }| {
             let (locker, accounts) = (locker.clone(), Arc::clone(&accounts));
-            tokio::spawn(async move {
+            spawn(async move {
                 locker.runtime().sleep(ms(comes)).await;
                 let keys = [from, to].map(|number| format!("account:{number}"));
                 let both = locker.lock_all(keys).ttl(secs(60)).wait_forever().await.unwrap();

@@ -5,7 +5,7 @@ use leasehold::{Extension, LockBackend as _, Locker, Loss};
 use leasehold_memory::MemoryBackend;
 
 use super::seen;
-use crate::support::{self, Faulty, manual, poll_times, secs};
+use crate::support::{self, Faulty, manual, poll_times, secs, spawn};
 
 /// What ends a lease, and what it counts as.
 async fn ends(
@@ -112,7 +112,7 @@ async fn a_body_that_panics_leaves_no_active_lease() {
 #[tokio::test]
 async fn a_body_stopped_by_a_loss_leaves_no_active_lease() {
     ends("lost", Some("expired"), async |locker, clock, _| {
-        let body = tokio::spawn(async move {
+        let body = spawn(async move {
             locker.with("k", async |_lease| std::future::pending::<()>().await).await
         });
         clock.advance(secs(60)).await;
@@ -125,7 +125,7 @@ async fn a_body_stopped_by_a_loss_leaves_no_active_lease() {
 async fn a_shutdown_leaves_no_active_lease() {
     ends("lost", Some("shutdown"), async |locker, clock, _| {
         let guard = locker.acquire("k").await.unwrap();
-        let ending = tokio::spawn(async move { locker.shutdown(secs(1)).await });
+        let ending = spawn(async move { locker.shutdown(secs(1)).await });
         clock.advance(secs(2)).await;
         assert_eq!(ending.await.unwrap().taken_away.len(), 1);
         drop(guard);

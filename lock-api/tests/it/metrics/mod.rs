@@ -23,7 +23,7 @@ use metrics_util::{
 };
 
 use crate::{
-    support::{self, manual, ms, poll_times, secs},
+    support::{self, manual, ms, poll_times, secs, spawn},
     values::ERROR_KINDS,
 };
 
@@ -107,7 +107,7 @@ async fn every_outcome_of_an_acquisition_counts_once_with_its_wait() {
         let (locker, faults, clock) = manual();
         let guard = locker.acquire("k").await.unwrap();
         assert!(locker.try_acquire("k").await.unwrap().is_none());
-        let waiting = tokio::spawn({
+        let waiting = spawn({
             let locker = locker.clone();
             async move { locker.lock("k").wait(secs(3)).await.map(drop) }
         });
@@ -115,7 +115,7 @@ async fn every_outcome_of_an_acquisition_counts_once_with_its_wait() {
         assert!(waiting.await.unwrap().unwrap_err().is_contended());
         drop(poll_times(locker.acquire("k"), 3).await);
         faults.freeze(true);
-        let frozen = tokio::spawn({
+        let frozen = spawn({
             let locker = locker.clone();
             async move { locker.try_acquire("other").await.map(drop) }
         });
@@ -234,7 +234,7 @@ async fn a_handover_shows_its_queue_and_its_latency() {
         let guard = locker.acquire("k").await.unwrap();
         let wait = || {
             let locker = locker.clone();
-            tokio::spawn(async move { locker.acquire("k").await.map(drop) })
+            spawn(async move { locker.acquire("k").await.map(drop) })
         };
         let waiting = [wait(), wait()];
         clock.settle().await;
@@ -307,7 +307,7 @@ async fn a_shutdown_loses_no_answer() {
     seen(async |mut seen| {
         let (locker, _, clock) = manual();
         let guard = locker.acquire("k").await.unwrap();
-        let waiting = tokio::spawn(locker.lock("k").wait_forever().acquire());
+        let waiting = spawn(locker.lock("k").wait_forever().acquire());
         clock.settle().await;
         let mut closing = std::pin::pin!(locker.shutdown(secs(5)));
         assert!(support::poll_now(closing.as_mut()).is_none());

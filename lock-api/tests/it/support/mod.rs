@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use leasehold::{
     Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, Downgrade, DowngradeBackend,
     ExtendRequest, Extension, HandoverBackend, KeyPage, KeyState, LeaseId, ListRequest,
@@ -24,6 +25,7 @@ use leasehold::{
     Revoked, Runtime, Timestamp, TryAcquire, Ttl, VirtualClock, async_trait,
 };
 use leasehold_memory::MemoryBackend;
+use tokio::task::JoinHandle;
 
 pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -35,6 +37,13 @@ pub(crate) const fn secs(seconds: u64) -> Duration {
 
 pub(crate) fn key(name: &str) -> LockKey {
     LockKey::new(name).unwrap()
+}
+
+/// `tokio::spawn`, which is compiled once for each type of output instead of each task.
+pub(crate) fn spawn<T: Send + 'static>(
+    task: impl Future<Output = T> + Send + 'static,
+) -> JoinHandle<T> {
+    tokio::spawn(task.boxed())
 }
 
 /// A locker on a clock turned by hand, over a backend with faults.
