@@ -12,6 +12,8 @@ use leasehold_testkit::{
 use redis::{AsyncCommands as _, RedisConnectionInfo, aio::MultiplexedConnection};
 use tokio_postgres::NoTls;
 
+use crate::session::Session;
+
 /// Counts by `GET` and `SET`, with the lock or without it.
 fn counter(server: &Arc<RedisServer>, locks: bool) -> Harness<impl Subject<Op = ()> + use<>> {
     let (port, server) = (server.listen(), Arc::clone(server));
@@ -83,7 +85,8 @@ fn numbering(server: &'static PostgresServer, fenced: bool) -> Harness<impl Subj
         "WITH admitted AS (UPDATE fence SET token = $1 WHERE token <= $1 RETURNING 1)
         SELECT (SELECT coalesce(max(number), 0) + 1 FROM numbers) FROM admitted";
     const WRITE: &str = "INSERT INTO numbers SELECT $2 FROM fence WHERE token = $1 FOR SHARE";
-    let empty = || drop(server.sql("DELETE FROM numbers; UPDATE fence SET token = 0"));
+    let (before, after) = (Session::open(server), Session::open(server));
+    let empty = move || drop(before.sql("DELETE FROM numbers; UPDATE fence SET token = 0"));
     let start = move |node: Node, store: SimStore<()>| async move {
         let config: tokio_postgres::Config = server.url().parse().unwrap();
         let connected = config.connect_raw(store.postgres(server.port()), NoTls).await;
@@ -100,9 +103,9 @@ fn numbering(server: &'static PostgresServer, fenced: bool) -> Harness<impl Subj
         };
         locker.with("numbers", work).await.ok()?
     });
-    let numbers = numbers.holds(|_| {
-        let twice = server.sql("SELECT number FROM numbers GROUP BY 1 HAVING count(*) > 1");
-        if twice.is_empty() { Ok(()) } else { Err(format!("used twice: {twice}")) }
+    let numbers = numbers.holds(move |_| {
+        let twice = after.sql("SELECT number FROM numbers GROUP BY 1 HAVING count(*) > 1");
+        if twice.is_empty() { Ok(()) } else { Err(format!("used twice: {twice:?}")) }
     });
     Harness::new(numbers).points(&["db"]).ttl(crate::TTL)
 }

@@ -8,11 +8,12 @@ use leasehold_testkit::{
 use tokio::sync::Mutex;
 use tokio_postgres::NoTls;
 
-use crate::{TTL, code::invoices, is_caught, seeds};
+use crate::{TTL, code::invoices, is_caught, seeds, session::Session};
 
 fn harness(server: &'static PostgresServer, wrong: bool) -> Harness<impl Subject> {
     server.sql("CREATE TABLE IF NOT EXISTS invoices (number int)");
-    let empty = || drop(server.sql("DELETE FROM invoices"));
+    let (before, after) = (Session::open(server), Session::open(server));
+    let empty = move || drop(before.sql("DELETE FROM invoices"));
     let start = move |node: Node, store: SimStore<()>| async move {
         let config: tokio_postgres::Config = server.url().parse().unwrap();
         let stream = store.postgres(server.port());
@@ -23,9 +24,9 @@ fn harness(server: &'static PostgresServer, wrong: bool) -> Harness<impl Subject
     let invoices = Scenario::new(empty, start, Just(()), move |service, ()| async move {
         invoices::issue(&service.0, &mut *service.1.lock().await, wrong).await.ok()
     })
-    .holds(|_| {
-        let twice = server.sql("SELECT number FROM invoices GROUP BY 1 HAVING count(*) > 1");
-        if twice.is_empty() { Ok(()) } else { Err(format!("used twice: {twice}")) }
+    .holds(move |_| {
+        let twice = after.sql("SELECT number FROM invoices GROUP BY 1 HAVING count(*) > 1");
+        if twice.is_empty() { Ok(()) } else { Err(format!("used twice: {twice:?}")) }
     });
     Harness::new(invoices).points(&["db"]).ttl(TTL).unfenced()
 }

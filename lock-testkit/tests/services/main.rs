@@ -11,6 +11,7 @@ mod payment;
 mod relay;
 #[path = "../../src/searches.rs"]
 mod searches;
+mod session;
 mod shop;
 
 use std::{collections::BTreeSet, time::Duration};
