@@ -83,6 +83,13 @@ impl Node {
             .collect()
     }
 
+    /// The epoch of another server's claims, as far as it knows.
+    fn epoch_of(&self, other: &Self) -> String {
+        let nodes = self.server.command(&["CLUSTER", "NODES"]).text();
+        let line = nodes.lines().find(|line| line.starts_with(&other.id)).unwrap();
+        line.split(' ').nth(6).unwrap().to_owned()
+    }
+
     /// Whether it takes one server for a primary with slots, and the other one for its replica.
     fn knows_the_pair(&self, primary: &Self, replica: &Self) -> bool {
         self.slots().iter().any(|(_, ids)| *ids == [primary.id.as_str(), &replica.id])
@@ -300,14 +307,13 @@ impl Moving<'_> {
         for node in [to, from].into_iter().chain(others) {
             node.server.command(&["CLUSTER", "SETSLOT", &slot, "NODE", &to.id]);
         }
-        // Who has not heard of the last move would claim the next slot with too small an epoch.
+        // A server that lacks the new owner's epoch believes a late claim of the old owner. Before
+        // Redis 7.2 it can later convince the new owner of that, and then nobody has the slot.
+        let number = slot.parse().unwrap();
         until("all know of the move", || {
-            let epochs = cluster.nodes.iter().map(|node| {
-                let info = node.server.command(&["CLUSTER", "INFO"]).text();
-                let epoch = info.lines().find(|line| line.starts_with("cluster_current_epoch"));
-                epoch.map(str::to_owned)
-            });
-            epochs.collect::<std::collections::BTreeSet<_>>().len() == 1
+            let epoch = to.epoch_of(to);
+            let knows = |node: &Node| node.epoch_of(to) == epoch && node.sees([number; 2], &to.id);
+            cluster.nodes.iter().all(knows)
         });
     }
 }
