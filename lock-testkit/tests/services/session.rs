@@ -1,5 +1,5 @@
-//! A connection for the statements before and after each run. With a `psql` for each, the runs take
-//! twice as long.
+//! A connection for the statements before and after each run. Two `psql` would cost nearly as much
+//! as the run.
 
 use std::thread;
 
