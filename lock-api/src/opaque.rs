@@ -5,7 +5,8 @@ use std::{borrow::Borrow, fmt, ops::Deref, sync::Arc};
 /// An `Arc` that is `Send` and `Sync` by its own type.
 ///
 /// To prove the future of an `#[async_trait]` method `Send`, the compiler walks through every type
-/// that it can reach, many times and without a cache. Here that walk ends.
+/// that it can reach, many times and without a cache. Here that walk ends. It also ends at a
+/// `dyn Future + Send`, which is why rare paths use `.boxed()` and not `Box::pin`.
 pub struct Opaque<T>(Arc<dyn Borrow<T> + Send + Sync>);
 
 impl<T: Send + Sync + 'static> Opaque<T> {

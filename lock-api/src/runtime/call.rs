@@ -6,7 +6,7 @@
 use std::{
     future::poll_fn,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    pin::{Pin, pin},
+    pin::pin,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
@@ -37,27 +37,24 @@ pub(super) trait Due: Send + Sync {
 }
 
 /// A call is its task's waker: waking it puts it among the jobs of the thread.
-struct Call<F: Future> {
-    state: Mutex<State<F>>,
+struct Call<T> {
+    state: Mutex<State<T>>,
     is_queued: AtomicBool,
     /// Weak, since a waker that is left on the thread must not keep the thread running.
     jobs: Weak<Jobs>,
 }
 
-struct State<F: Future> {
+struct State<T> {
     /// `None` once it has ended, or its caller is gone.
-    task: Option<F>,
-    output: Option<thread::Result<F::Output>>,
+    task: Option<BoxFuture<'static, T>>,
+    output: Option<thread::Result<T>>,
     caller: Option<Waker>,
     /// The span of the caller, who also drops it.
     parent: Parent,
 }
 
 /// Has `task` polled by `thread`, as [`Runtime::run`](super::Runtime::run) says.
-pub(super) async fn call<F>(task: F, thread: &Thread) -> F::Output
-where
-    F: Future<Output: Send> + Unpin + Send + 'static,
-{
+pub(super) async fn call<T: Send + 'static>(task: BoxFuture<'static, T>, thread: &Thread) -> T {
     let caller = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
     let (caller, parent) = (Some(caller), Parent::current());
     let state = Mutex::new(State { task: Some(task), output: None, caller, parent });
@@ -79,7 +76,7 @@ where
     output.await.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-impl<F: Future<Output: Send> + Unpin + Send + 'static> Wake for Call<F> {
+impl<T: Send + 'static> Wake for Call<T> {
     fn wake(self: Arc<Self>) {
         if !self.is_queued.swap(true, Ordering::AcqRel)
             && let Some(jobs) = self.jobs.upgrade()
@@ -89,7 +86,7 @@ impl<F: Future<Output: Send> + Unpin + Send + 'static> Wake for Call<F> {
     }
 }
 
-impl<F: Future<Output: Send> + Unpin + Send + 'static> Due for Call<F> {
+impl<T: Send + 'static> Due for Call<T> {
     fn poll(self: Arc<Self>) -> Option<Waker> {
         // A swap, so that the poll sees what was done before each wake that found the call queued.
         self.is_queued.swap(false, Ordering::AcqRel);
@@ -100,8 +97,7 @@ impl<F: Future<Output: Send> + Unpin + Send + 'static> Due for Call<F> {
         let poll = AssertUnwindSafe(|| {
             // All calls share the budget of one task of tokio. A call that found it used up could
             // be overtaken by a later one.
-            let polled =
-                pin!(unconstrained(Pin::new(&mut task))).poll(&mut Context::from_waker(&waker));
+            let polled = pin!(unconstrained(&mut task)).poll(&mut Context::from_waker(&waker));
             if polled.is_pending() {
                 state.task = Some(task);
             } else {
@@ -119,12 +115,12 @@ impl<F: Future<Output: Send> + Unpin + Send + 'static> Due for Call<F> {
 }
 
 /// The caller's side of a call.
-struct Caller<'a, F: Future> {
-    call: Arc<Call<F>>,
+struct Caller<'a, T> {
+    call: Arc<Call<T>>,
     thread: &'a Thread,
 }
 
-impl<F: Future> Drop for Caller<'_, F> {
+impl<T> Drop for Caller<'_, T> {
     /// The task or its output is dropped here and not later on the thread, so that it has cleaned
     /// up before whatever its caller does next.
     fn drop(&mut self) {
