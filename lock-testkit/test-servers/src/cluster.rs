@@ -65,6 +65,11 @@ impl Node {
         self.server.command(&["CONFIG", "SET", "cluster-replica-no-failover", not_at_all]);
     }
 
+    /// Tells it where a slot goes to, comes from or belongs.
+    fn set_slot(&self, slot: usize, state: &str, other: &Self) {
+        self.server.command(&["CLUSTER", "SETSLOT", &slot.to_string(), state, &other.id]);
+    }
+
     /// Its url.
     pub fn url(&self) -> String {
         format!("redis://127.0.0.1:{}", self.port)
@@ -263,9 +268,8 @@ impl Cluster {
     /// Begins to move a slot.
     pub fn open(&self, slot: usize, to: usize) -> Moving<'_> {
         let (cluster, from, to) = (self, &self.nodes[self.owner(slot)], &self.nodes[to]);
-        let slot = slot.to_string();
-        to.server.command(&["CLUSTER", "SETSLOT", &slot, "IMPORTING", &from.id]);
-        from.server.command(&["CLUSTER", "SETSLOT", &slot, "MIGRATING", &to.id]);
+        to.set_slot(slot, "IMPORTING", from);
+        from.set_slot(slot, "MIGRATING", to);
         Moving { cluster, slot, from, to }
     }
 }
@@ -274,7 +278,7 @@ impl Cluster {
 #[derive(Debug)]
 pub struct Moving<'a> {
     cluster: &'a Cluster,
-    slot: String,
+    slot: usize,
     from: &'a Node,
     to: &'a Node,
 }
@@ -282,8 +286,8 @@ pub struct Moving<'a> {
 impl Moving<'_> {
     /// Some of the names that are still to be carried over.
     pub fn keys(&self, most: usize) -> Vec<String> {
-        let most = most.to_string();
-        let keys = self.from.server.command(&["CLUSTER", "GETKEYSINSLOT", &self.slot, &most]);
+        let (slot, most) = (self.slot.to_string(), most.to_string());
+        let keys = self.from.server.command(&["CLUSTER", "GETKEYSINSLOT", &slot, &most]);
         keys.list().into_iter().map(Reply::text).collect()
     }
 
@@ -305,14 +309,13 @@ impl Moving<'_> {
         let others = cluster.nodes[..cluster.primaries].iter();
         let others = others.filter(|node| node.id != to.id && node.id != from.id);
         for node in [to, from].into_iter().chain(others) {
-            node.server.command(&["CLUSTER", "SETSLOT", &slot, "NODE", &to.id]);
+            node.set_slot(slot, "NODE", to);
         }
         // A server that lacks the new owner's epoch believes a late claim of the old owner. Before
         // Redis 7.2 it can later convince the new owner of that, and then nobody has the slot.
-        let number = slot.parse().unwrap();
         until("all know of the move", || {
             let epoch = to.epoch_of(to);
-            let knows = |node: &Node| node.epoch_of(to) == epoch && node.sees([number; 2], &to.id);
+            let knows = |node: &Node| node.epoch_of(to) == epoch && node.sees([slot; 2], &to.id);
             cluster.nodes.iter().all(knows)
         });
     }

@@ -85,7 +85,8 @@ fn numbering(server: &'static PostgresServer, fenced: bool) -> Harness<impl Subj
         "WITH admitted AS (UPDATE fence SET token = $1 WHERE token <= $1 RETURNING 1)
         SELECT (SELECT coalesce(max(number), 0) + 1 FROM numbers) FROM admitted";
     const WRITE: &str = "INSERT INTO numbers SELECT $2 FROM fence WHERE token = $1 FOR SHARE";
-    let (before, after) = (Session::open(server), Session::open(server));
+    let before = Session::open(server);
+    let after = before.clone();
     let empty = move || drop(before.sql("DELETE FROM numbers; UPDATE fence SET token = 0"));
     let start = move |node: Node, store: SimStore<()>| async move {
         let config: tokio_postgres::Config = server.url().parse().unwrap();

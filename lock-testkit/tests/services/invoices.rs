@@ -12,7 +12,8 @@ use crate::{TTL, code::invoices, is_caught, seeds, session::Session};
 
 fn harness(server: &'static PostgresServer, wrong: bool) -> Harness<impl Subject> {
     server.sql("CREATE TABLE IF NOT EXISTS invoices (number int)");
-    let (before, after) = (Session::open(server), Session::open(server));
+    let before = Session::open(server);
+    let after = before.clone();
     let empty = move || drop(before.sql("DELETE FROM invoices"));
     let start = move |node: Node, store: SimStore<()>| async move {
         let config: tokio_postgres::Config = server.url().parse().unwrap();

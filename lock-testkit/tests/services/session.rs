@@ -1,7 +1,7 @@
 //! A connection for the statements before and after each run. Two `psql` would cost nearly as much
 //! as the run.
 
-use std::thread;
+use std::{sync::Arc, thread};
 
 use futures::executor::block_on;
 use leasehold_test_servers::PostgresServer;
@@ -9,7 +9,8 @@ use tokio::runtime::Builder;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 /// A session outside of the simulation, with a thread of its own.
-pub(crate) struct Session(Client);
+#[derive(Clone)]
+pub(crate) struct Session(Arc<Client>);
 
 impl Session {
     pub(crate) fn open(server: &PostgresServer) -> Self {
@@ -17,7 +18,7 @@ impl Session {
         let runtime = runtime.unwrap();
         let (client, connection) = runtime.block_on(tokio_postgres::connect(&url, NoTls)).unwrap();
         thread::spawn(move || runtime.block_on(connection));
-        Self(client)
+        Self(Arc::new(client))
     }
 
     /// Runs SQL, and returns the first column of its rows.
