@@ -18,12 +18,12 @@ BEGIN
         keys := ARRAY[ops #>> '{0,keys,0}'];
         locked := pg_advisory_xact_lock(1279806541, hashtext(keys[1])) IS NOT NULL;
     ELSE
-        keys := ARRAY(SELECT op #>> '{keys,0}' FROM jsonb_array_elements(ops) AS op);
+        keys := ARRAY(SELECT jsonb_array_elements(ops) #>> '{keys,0}');
         SELECT array_agg(k) FILTER (WHERE uses > 1),
             bool_and(pg_advisory_xact_lock(1279806541, hashtext(k)) IS NOT NULL)
         INTO repeated, locked
         FROM (SELECT k COLLATE "C", count(*) AS uses
-            FROM jsonb_array_elements(ops) AS op, jsonb_array_elements_text(op -> 'keys') AS k
+            FROM jsonb_array_elements_text(jsonb_path_query_array(ops, '$[*].keys[*]')) AS k
             GROUP BY 1 ORDER BY hashtext(k COLLATE "C")) AS sorted;
     END IF;
     SELECT m.timeline, m.closed_until, m.floor, date_part('epoch', m.failover_wait) * 1000000
@@ -43,24 +43,28 @@ BEGIN
     IF quarantine = 0 AND ops @> '[{"op":"acquire"}]' THEN
         FOR n, drawn IN
             INSERT INTO leasehold.claims
-            SELECT (op ->> 'id')::uuid,
+            SELECT asked.id,
                 greatest(now, closed.token + 1, (SELECT m.floor + 1 FROM leasehold.settings() m)),
                 greatest(now, closed.token + 1), now + (op -> 'ttl')::bigint, now,
                 (op -> 'ttl')::bigint, (op ->> 'hold')::bigint, (op -> 'permits')::bigint,
-                (op ->> 'lim')::bigint, 'held', true, op #>> '{keys,0}', op ->> 'holder',
-                op ->> 'client'
-            FROM jsonb_array_elements(ops) AS op LEFT JOIN LATERAL (
-                SELECT token, low, older FROM leasehold.claims
-                WHERE key = op #>> '{keys,0}' AND NOT open AND token > 0 AND token > floor
-                ORDER BY token DESC LIMIT 1) AS closed ON true
-            WHERE op ->> 'op' = 'acquire' AND op #> '{keys,1}' IS NULL
-                AND array_position(repeated, op #>> '{keys,0}') IS NULL AND closed.older IS NULL
+                (op ->> 'lim')::bigint, 'held', true, k, op ->> 'holder', op ->> 'client'
+            FROM (SELECT op, op #>> '{keys,0}' AS k, (op ->> 'id')::uuid AS id
+                FROM jsonb_array_elements(ops) AS op
+                WHERE op ->> 'op' = 'acquire' AND op #> '{keys,1}' IS NULL OFFSET 0) AS asked
+            -- A scan reads all that matches in its page of the index, whatever its limit is. For a
+            -- busy key that is hundreds of claims, so the last 0.1 s are tried first.
+            LEFT JOIN LATERAL (
+                SELECT c.* FROM (VALUES (greatest(floor, now - 100000)), (floor)) AS tried (bound),
+                    LATERAL (SELECT token, low, older FROM leasehold.claims
+                        WHERE key = k AND NOT open AND token > 0 AND token > bound
+                        ORDER BY token DESC LIMIT 1) AS c
+                LIMIT 1) AS closed ON true
+            WHERE array_position(repeated, k) IS NULL AND closed.older IS NULL
                 AND (SELECT token FROM leasehold.claims
-                    WHERE key = op #>> '{keys,0}' AND open AND token > 0
-                        AND token >= coalesce(closed.low, 0)
+                    WHERE key = k AND open AND token > 0 AND token >= coalesce(closed.low, 0)
                     ORDER BY token DESC LIMIT 1) IS NULL
                 AND NOT EXISTS (SELECT FROM leasehold.claims
-                    WHERE id = (op ->> 'id')::uuid AND key = op #>> '{keys,0}' OFFSET 0)
+                    WHERE id = asked.id AND key = k OFFSET 0)
             RETURNING array_position(keys, key), token
         LOOP
             answers[n] := leasehold.granted(drawn, 0);
