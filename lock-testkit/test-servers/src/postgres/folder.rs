@@ -20,11 +20,13 @@ pub(super) const PID: &str = "pid";
 const NOBODY: u32 = 65_534;
 
 /// Waits for the end of its input, which also comes if this process is killed or has the folder in
-/// a `static`. Then it stops the server and removes the folder.
+/// a `static`. Then it stops the server and removes the folder. A background job inherits that
+/// SIGQUIT is ignored, and an old PgBouncer leaves it so. That one ends by SIGTERM.
 const CLEAN_UP: &str = r#"
 trap '' INT TERM HUP
 read -r _
 if [ -e "$1/pid" ] && read -r pid <"$1/pid" && kill -QUIT "$pid"; then
+    kill -TERM "$pid"
     kill -CONT "$pid"
     for _ in 1 2 3 4 5 6 7 8 9 10; do kill -0 "$pid" && sleep 0.1; done
 fi
