@@ -305,18 +305,17 @@ impl Moving<'_> {
 
     /// Ends the move, when all names are there.
     pub fn close(self) {
-        let Self { cluster, slot, from, to } = self;
-        let others = cluster.nodes[..cluster.primaries].iter();
-        let others = others.filter(|node| node.id != to.id && node.id != from.id);
-        for node in [to, from].into_iter().chain(others) {
-            node.set_slot(slot, "NODE", to);
-        }
-        // A server that lacks the new owner's epoch believes a late claim of the old owner. Before
-        // Redis 7.2 it can later convince the new owner of that, and then nobody has the slot.
+        let Self { cluster, slot, to, .. } = self;
+        to.set_slot(slot, "NODE", to);
+        // The others hear of it on the bus before they are told. In Redis 7.0, one that is told
+        // first can later give a slot of its own up to a stale claim, and then nobody has it.
         until("all know of the move", || {
             let epoch = to.epoch_of(to);
             let knows = |node: &Node| node.epoch_of(to) == epoch && node.sees([slot; 2], &to.id);
             cluster.nodes.iter().all(knows)
         });
+        for node in cluster.nodes[..cluster.primaries].iter().filter(|node| node.id != to.id) {
+            node.set_slot(slot, "NODE", to);
+        }
     }
 }
