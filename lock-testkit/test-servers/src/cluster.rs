@@ -307,8 +307,8 @@ impl Moving<'_> {
     pub fn close(self) {
         let Self { cluster, slot, to, .. } = self;
         to.set_slot(slot, "NODE", to);
-        // The others hear of it on the bus before they are told. In Redis 7.0, one that is told
-        // first can later give a slot of its own up to a stale claim, and then nobody has it.
+        // The others must receive it by gossip first. In Redis 7.0, one that gets `SETSLOT` first
+        // can later give a slot of its own up to a stale claim, and then nobody has it.
         until("all know of the move", || {
             let epoch = to.epoch_of(to);
             let knows = |node: &Node| node.epoch_of(to) == epoch && node.sees([slot; 2], &to.id);
