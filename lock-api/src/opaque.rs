@@ -6,7 +6,8 @@ use std::{borrow::Borrow, fmt, ops::Deref, sync::Arc};
 ///
 /// To prove the future of an `#[async_trait]` method `Send`, the compiler walks through every type
 /// that it can reach, many times and without a cache. Here that walk ends. It also ends at a
-/// `dyn Future + Send`, which is why rare paths use `.boxed()` and not `Box::pin`.
+/// `dyn Future + Send`, which is why rare paths use `.boxed()` and not `Box::pin`. A large one
+/// returns a `BoxFuture`: an `async fn` is also compiled again in each unit that awaits it.
 pub struct Opaque<T>(Arc<dyn Borrow<T> + Send + Sync>);
 
 impl<T: Send + Sync + 'static> Opaque<T> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use leasehold::Result;
 
 use crate::{backend::RedisBackend, topology::Nodes};
@@ -36,14 +36,17 @@ impl RedisBackend {
 }
 
 /// The slowest answer and the longest quarantine of all servers, or the first error.
-async fn health(nodes: &Nodes) -> Result<Health> {
-    nodes.ensure_all_slots_are_served()?;
-    let nodes = nodes.all();
-    let mut health = Health { round_trip: Duration::ZERO, quarantine: Duration::ZERO };
-    for (node, took) in nodes.iter().zip(join_all(nodes.iter().map(|node| node.probe())).await) {
-        health.round_trip = health.round_trip.max(took?);
-        let left = node.roll_call().map(|it| it.remaining_quarantine());
-        health.quarantine = health.quarantine.max(left.unwrap_or_default());
-    }
-    Ok(health)
+fn health(nodes: &Nodes) -> BoxFuture<'_, Result<Health>> {
+    Box::pin(async move {
+        nodes.ensure_all_slots_are_served()?;
+        let nodes = nodes.all();
+        let mut health = Health { round_trip: Duration::ZERO, quarantine: Duration::ZERO };
+        for (node, took) in nodes.iter().zip(join_all(nodes.iter().map(|node| node.probe())).await)
+        {
+            health.round_trip = health.round_trip.max(took?);
+            let left = node.roll_call().map(|it| it.remaining_quarantine());
+            health.quarantine = health.quarantine.max(left.unwrap_or_default());
+        }
+        Ok(health)
+    })
 }

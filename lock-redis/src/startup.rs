@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use leasehold::{
     Backoff, Effect, Error, ErrorKind, Result, RevocationListener, Timestamp, mutex::Mutex,
     observe, opaque::Opaque, timeout_at,
@@ -61,35 +62,37 @@ impl Startup {
     }
 
     /// One attempt to connect, with all checks of the server.
-    pub(crate) async fn connect(&self) -> Result<Arc<Queue>> {
-        let config = &self.config;
-        // A request may still reach the server this long after it was sent.
-        let max_transit = config.max_transit();
-        let core = Arc::new(Core {
-            nodes: Opaque::new(Nodes::connect(config, &self.process).await?),
-            refusal_log: RefusalLog::new(config.server.addresses()?, config.runtime.clone()),
-            process: Arc::clone(&self.process),
-            keyspace: config.keyspace()?,
-            sent_ids: SentIds::new(config.runtime.clone(), max_transit),
-            max_ttl: config.longest_ttl(),
-            ticket_ttl: config.ticket_ttl,
-            response_timeout: config.response_timeout,
-            max_transit,
-            runtime: config.runtime.clone(),
-        });
-        if config.quarantine().is_some() {
-            // A server that has just restarted is in quarantine, mostly for about a second, and
-            // would refuse the first lock.
-            let until = core.runtime.now() + SHORT_QUARANTINE;
-            for roll_call in core.nodes.reached().await.iter().filter_map(|it| it.roll_call()) {
-                roll_call.wait_for_short_quarantine(until).await;
+    pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Arc<Queue>>> {
+        Box::pin(async move {
+            let config = &self.config;
+            // A request may still reach the server this long after it was sent.
+            let max_transit = config.max_transit();
+            let core = Arc::new(Core {
+                nodes: Opaque::new(Nodes::connect(config, &self.process).await?),
+                refusal_log: RefusalLog::new(config.server.addresses()?, config.runtime.clone()),
+                process: Arc::clone(&self.process),
+                keyspace: config.keyspace()?,
+                sent_ids: SentIds::new(config.runtime.clone(), max_transit),
+                max_ttl: config.longest_ttl(),
+                ticket_ttl: config.ticket_ttl,
+                response_timeout: config.response_timeout,
+                max_transit,
+                runtime: config.runtime.clone(),
+            });
+            if config.quarantine().is_some() {
+                // A server that has just restarted is in quarantine, mostly for about a second, and
+                // would refuse the first lock.
+                let until = core.runtime.now() + SHORT_QUARANTINE;
+                for roll_call in core.nodes.reached().await.iter().filter_map(|it| it.roll_call()) {
+                    roll_call.wait_for_short_quarantine(until).await;
+                }
             }
-        }
-        let queue = self.connected.get_or_init(|| Queue::new(core));
-        if self.process.is_watched() {
-            queue.listen_for_revocations();
-        }
-        Ok(Arc::clone(queue))
+            let queue = self.connected.get_or_init(|| Queue::new(core));
+            if self.process.is_watched() {
+                queue.listen_for_revocations();
+            }
+            Ok(Arc::clone(queue))
+        })
     }
 
     /// Tells `listener` of revocations, from the moment at which the backend is connected.

@@ -136,32 +136,36 @@ impl Dialer {
     }
 
     /// Connects and logs in, within the `connection_timeout`.
-    async fn connect(
-        &self,
-        at: &ConnectionAddr,
+    fn connect<'a>(
+        &'a self,
+        at: &'a ConnectionAddr,
         login: RedisConnectionInfo,
         config: AsyncConnectionConfig,
-    ) -> Result<MultiplexedConnection> {
-        // The `redis` crate leaves out a user who has no password, and stays the default user.
-        let user = login.username().filter(|user| *user != "default" && login.password().is_none());
-        let auth = user.map(|user| redis::cmd("AUTH").arg(user).arg("").clone());
-        let info = self.info.clone().set_addr(at.clone()).set_redis_settings(login);
-        let connecting: BoxFuture<'_, _> = Box::pin(async {
-            let mut socket = self.transport.connect(info, &config).await?;
-            if let Some(auth) = auth {
-                auth.exec_async(&mut socket).await?;
-            }
-            Ok(socket)
-        });
-        let timeout = self.connection_timeout;
-        let connected = timeout_at(self.runtime.clock(), self.runtime.now() + timeout, connecting);
-        let Some(connected) = connected.await else {
-            let hint = if self.is_tls() { "; a port without TLS needs `redis://`" } else { "" };
-            let message =
-                format!("no connection within the connection_timeout of {timeout:?}{hint}");
-            return Err(unavailable(message));
-        };
-        connected.map_err(error::connecting)
+    ) -> BoxFuture<'a, Result<MultiplexedConnection>> {
+        Box::pin(async move {
+            // The `redis` crate leaves out a user who has no password, and stays the default user.
+            let user =
+                login.username().filter(|user| *user != "default" && login.password().is_none());
+            let auth = user.map(|user| redis::cmd("AUTH").arg(user).arg("").clone());
+            let info = self.info.clone().set_addr(at.clone()).set_redis_settings(login);
+            let connecting: BoxFuture<'_, _> = Box::pin(async {
+                let mut socket = self.transport.connect(info, &config).await?;
+                if let Some(auth) = auth {
+                    auth.exec_async(&mut socket).await?;
+                }
+                Ok(socket)
+            });
+            let timeout = self.connection_timeout;
+            let connected =
+                timeout_at(self.runtime.clock(), self.runtime.now() + timeout, connecting);
+            let Some(connected) = connected.await else {
+                let hint = if self.is_tls() { "; a port without TLS needs `redis://`" } else { "" };
+                let message =
+                    format!("no connection within the connection_timeout of {timeout:?}{hint}");
+                return Err(unavailable(message));
+            };
+            connected.map_err(error::connecting)
+        })
     }
 
     /// The settings for a server, with the current credentials.

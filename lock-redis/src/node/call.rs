@@ -3,7 +3,6 @@
 
 use std::pin::Pin;
 
-use futures::FutureExt as _;
 use leasehold::{Effect, Error, ErrorKind, Result, Runtime, Timestamp, timeout_at};
 use tokio::task::unconstrained;
 
@@ -62,10 +61,9 @@ impl Node {
             loop {
                 let link = match lane.try_link() {
                     Some(link) => link,
-                    // In a box, this rare case does not make the future of every operation larger.
                     // Under a `block_on` within a task, tokio's budget is never refilled.
                     None => {
-                        let link = unconstrained(lane.link(is_waiter, until)).boxed().await;
+                        let link = unconstrained(lane.link(is_waiter, until)).await;
                         written = runtime.now();
                         link.map_err(|error| unsure(error, repeated))?
                     }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use leasehold::{Error, Result, Timestamp, mutex::Mutex, observe, timeout_at};
 use tokio::{sync::watch, task::yield_now};
 
@@ -89,40 +89,44 @@ impl Lane {
     /// Returns the connection, or waits for the next one, at most until `until`. If all attempts
     /// have failed for longer than an answer may take, only waiters go on waiting. Other operations
     /// then fail after a moment.
-    pub(super) async fn link(&self, is_waiter: bool, until: Timestamp) -> Result<Link> {
-        let mut attempt = match self.current() {
-            Ok(link) => return Ok(link),
-            Err(attempt) => attempt,
-        };
-        let runtime = self.connector.runtime();
-        let futile = !is_waiter
-            && self.backoff.failing_for(runtime, self.longest_attempt())
-                > self.connector.response_timeout();
-        let until = if futile { until.min(runtime.now() + WAIT_WHILE_FAILING) } else { until };
-        loop {
-            let result = async {
-                let result = attempt.result.wait_for(Option::is_some).await;
-                result.ok().and_then(|result| result.clone())
-            };
-            let latest_end = attempt.begun + self.longest_attempt();
-            match timeout_at(runtime.clock(), until.min(latest_end), result).await.flatten() {
-                Some(Ok(link)) => return Ok(link),
-                Some(Err(cause)) if !cause.is_retryable() => return Err(cause),
-                // Another server has the keys now.
-                Some(Err(cause)) if has_moved(&cause) => return Err(cause),
-                // The attempt failed, was cut off, or its executor hangs. Another one follows.
-                // An executor that shuts down cuts each one off at once: this must not spin then.
-                Some(Err(_)) | None if runtime.now() < until => yield_now().await,
-                Some(Err(cause)) => return Err(cause),
-                None => {
-                    return Err(attempt.error_or("the server did not answer in time to connect"));
-                }
-            }
-            attempt = match self.current() {
+    pub(super) fn link(&self, is_waiter: bool, until: Timestamp) -> BoxFuture<'_, Result<Link>> {
+        Box::pin(async move {
+            let mut attempt = match self.current() {
                 Ok(link) => return Ok(link),
                 Err(attempt) => attempt,
             };
-        }
+            let runtime = self.connector.runtime();
+            let futile = !is_waiter
+                && self.backoff.failing_for(runtime, self.longest_attempt())
+                    > self.connector.response_timeout();
+            let until = if futile { until.min(runtime.now() + WAIT_WHILE_FAILING) } else { until };
+            loop {
+                let result = async {
+                    let result = attempt.result.wait_for(Option::is_some).await;
+                    result.ok().and_then(|result| result.clone())
+                };
+                let latest_end = attempt.begun + self.longest_attempt();
+                match timeout_at(runtime.clock(), until.min(latest_end), result).await.flatten() {
+                    Some(Ok(link)) => return Ok(link),
+                    Some(Err(cause)) if !cause.is_retryable() => return Err(cause),
+                    // Another server has the keys now.
+                    Some(Err(cause)) if has_moved(&cause) => return Err(cause),
+                    // The attempt failed, was cut off, or its executor hangs. Another one follows.
+                    // An executor that shuts down cuts each one off at once: this must not spin then.
+                    Some(Err(_)) | None if runtime.now() < until => yield_now().await,
+                    Some(Err(cause)) => return Err(cause),
+                    None => {
+                        return Err(
+                            attempt.error_or("the server did not answer in time to connect")
+                        );
+                    }
+                }
+                attempt = match self.current() {
+                    Ok(link) => return Ok(link),
+                    Err(attempt) => attempt,
+                };
+            }
+        })
     }
 
     /// Returns the connection, or the attempt to make one. If the last attempt has failed, was cut

@@ -5,7 +5,7 @@ mod permissions;
 mod quorum;
 mod seen;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use leasehold::{Result, Runtime};
 
 use crate::{
@@ -48,13 +48,15 @@ impl RedisBackend {
 }
 
 /// Checks each server of a backend.
-pub(crate) async fn look(backend: &RedisBackend) -> Result<Vec<Seen>> {
-    let looking = backend.run(|core| async move {
-        let (all, runtime) = (core.nodes.all().into_iter(), &core.runtime);
-        let each = all.map(|node| async move { check(node.connector(), runtime).await });
-        join_all(each).await.into_iter().collect()
-    });
-    looking.await
+pub(crate) fn look(backend: &RedisBackend) -> BoxFuture<'_, Result<Vec<Seen>>> {
+    Box::pin(async move {
+        let looking = backend.run(|core| async move {
+            let (all, runtime) = (core.nodes.all().into_iter(), &core.runtime);
+            let each = all.map(|node| async move { check(node.connector(), runtime).await });
+            join_all(each).await.into_iter().collect()
+        });
+        looking.await
+    })
 }
 
 async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {

@@ -2,6 +2,7 @@
 
 use std::{mem, sync::atomic::Ordering, time::Duration};
 
+use futures::future::BoxFuture;
 use leasehold::{Result, Timestamp};
 
 use super::{
@@ -45,47 +46,52 @@ struct Statement {
 impl RollCall {
     /// Makes a roll call, and further ones for as long as the server wants pieces of notes that
     /// this process has.
-    pub(super) async fn call(
-        &self,
-        connection: &Connection,
-        epoch: &Epoch,
-        memory: &mut Memory,
+    pub(super) fn call<'a>(
+        &'a self,
+        connection: &'a Connection,
+        epoch: &'a Epoch,
+        memory: &'a mut Memory,
         call: Call,
-    ) -> Result<()> {
-        let mut sent = self.runtime.now();
-        let lasts = self.listing(sent, call);
-        let (head, covers, names_leases) = self.next_note(memory, sent, call, lasts[1]);
-        let stored = memory.notebook.stored.max(memory.notebook.pieces.first() - 1);
-        let brings = names_leases.then(|| (self.name.clone(), stored)).into_iter().collect();
-        let mut statement = Statement { call, lasts, head, brings };
-        let rolled = loop {
-            let mut rolled = self.send(connection, epoch, memory, &statement, sent).await?;
-            let lacks = rolled.wanted.iter().find(|(name, _)| *name == self.name).map(|it| it.1);
-            if names_leases {
-                memory.notebook.stored = lacks.unwrap_or_else(|| memory.notebook.pieces.last());
-            }
-            rolled.wanted.retain(|(name, last)| self.pieces(memory, name, *last).next().is_some());
-            if call == Call::Restating || rolled.wanted.is_empty() {
-                break rolled;
-            }
-            // Renewals wait for a new connection, so a long note follows when that is in use.
-            let own = lacks.into_iter().flat_map(|last| memory.notebook.pieces.from(last + 1));
-            let is_long = own.map(|(_, text)| text.len()).sum::<usize>() > ROOM;
-            if is_long && !epoch.is_settled() && !matches!(call, Call::Grant(_)) {
-                self.process.leases.change().outdated.insert(self.number);
-                self.judge_primary(connection, epoch, &rolled, None, sent);
-                return Ok(());
-            }
-            if rolled.wanted == statement.brings {
-                return Err(unavailable("the server does not store the pieces of a note"));
-            }
-            (statement.call, statement.brings) = (Call::Update, rolled.wanted);
-            sent = self.runtime.now();
-        };
-        let is_whole = self.takes_notes && matches!(call, Call::Heartbeat | Call::Update);
-        self.process.leases.noted(self.number, &covers, is_whole);
-        self.judge_primary(connection, epoch, &rolled, is_whole.then_some(covers), sent);
-        Ok(())
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let mut sent = self.runtime.now();
+            let lasts = self.listing(sent, call);
+            let (head, covers, names_leases) = self.next_note(memory, sent, call, lasts[1]);
+            let stored = memory.notebook.stored.max(memory.notebook.pieces.first() - 1);
+            let brings = names_leases.then(|| (self.name.clone(), stored)).into_iter().collect();
+            let mut statement = Statement { call, lasts, head, brings };
+            let rolled = loop {
+                let mut rolled = self.send(connection, epoch, memory, &statement, sent).await?;
+                let lacks =
+                    rolled.wanted.iter().find(|(name, _)| *name == self.name).map(|it| it.1);
+                if names_leases {
+                    memory.notebook.stored = lacks.unwrap_or_else(|| memory.notebook.pieces.last());
+                }
+                rolled
+                    .wanted
+                    .retain(|(name, last)| self.pieces(memory, name, *last).next().is_some());
+                if call == Call::Restating || rolled.wanted.is_empty() {
+                    break rolled;
+                }
+                // Renewals wait for a new connection, so a long note follows when that is in use.
+                let own = lacks.into_iter().flat_map(|last| memory.notebook.pieces.from(last + 1));
+                let is_long = own.map(|(_, text)| text.len()).sum::<usize>() > ROOM;
+                if is_long && !epoch.is_settled() && !matches!(call, Call::Grant(_)) {
+                    self.process.leases.change().outdated.insert(self.number);
+                    self.judge_primary(connection, epoch, &rolled, None, sent);
+                    return Ok(());
+                }
+                if rolled.wanted == statement.brings {
+                    return Err(unavailable("the server does not store the pieces of a note"));
+                }
+                (statement.call, statement.brings) = (Call::Update, rolled.wanted);
+                sent = self.runtime.now();
+            };
+            let is_whole = self.takes_notes && matches!(call, Call::Heartbeat | Call::Update);
+            self.process.leases.noted(self.number, &covers, is_whole);
+            self.judge_primary(connection, epoch, &rolled, is_whole.then_some(covers), sent);
+            Ok(())
+        })
     }
 
     /// One call of `roll.lua`.

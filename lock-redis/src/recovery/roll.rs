@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{
     Effect, Error, Holder, LeaseId, Result, Runtime, Timestamp, mutex::Mutex, timeout_at,
 };
@@ -214,25 +214,27 @@ impl RollCall {
     /// Makes a call. If the server must still learn of leases, these are restated first. Those of
     /// absent processes follow as soon as it asks for them: this process may not live until its
     /// next heartbeat.
-    pub(super) async fn call_or_restate(
-        &self,
-        connection: &Connection,
-        memory: &mut Memory,
+    pub(super) fn call_or_restate<'a>(
+        &'a self,
+        connection: &'a Connection,
+        memory: &'a mut Memory,
         call: Call,
-    ) -> Result<()> {
-        let epoch = connection.epoch();
-        if epoch.is_over() {
-            return Err(epoch_over());
-        }
-        // A lease that has moved here with its slot is unknown to the server until it is restated.
-        if epoch.is_settled() && !self.process.leases.has_news(self.number) {
-            self.call(connection, &epoch, memory, call).await?;
-        } else {
-            self.report(connection, &epoch, memory, call).await?;
-        }
-        self.restate_for_absent(connection, memory).await?;
-        log::report_awaited(connection.address(), &self.keyspace(), &epoch, self.margin);
-        Ok(())
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let epoch = connection.epoch();
+            if epoch.is_over() {
+                return Err(epoch_over());
+            }
+            // A lease that has moved here with its slot is unknown to the server until it is restated.
+            if epoch.is_settled() && !self.process.leases.has_news(self.number) {
+                self.call(connection, &epoch, memory, call).await?;
+            } else {
+                self.report(connection, &epoch, memory, call).await?;
+            }
+            self.restate_for_absent(connection, memory).await?;
+            log::report_awaited(connection.address(), &self.keyspace(), &epoch, self.margin);
+            Ok(())
+        })
     }
 
     /// Makes sure that the server knows all leases of this process. Otherwise returns why it can't.
