@@ -44,7 +44,8 @@ struct Schedule {
     /// first comes first.
     events: BTreeMap<(Timestamp, u64), LeaseId>,
     last_number: u64,
-    /// When the task's timer will wake the task.
+    /// When the task's timer will wake the task. It is not put off when its lease ends, or each
+    /// brief lease would wake the task to set it again.
     alarm: Option<Timestamp>,
     /// Revocations before this instant may have been missed.
     listening_since: Timestamp,
@@ -102,6 +103,9 @@ impl Keeper {
         let revocation_missed = since < schedule.listening_since;
         schedule.revocation_missed |= revocation_missed;
         let wake_sooner = schedule.update(id);
+        if wake_sooner {
+            schedule.alarm = schedule.first_event();
+        }
         drop(schedule);
         if wake_sooner || revocation_missed {
             self.shared.wake.notify_one();
@@ -258,9 +262,14 @@ impl Schedule {
     }
 
     /// Returns when the task must wake for the next event, if there is one.
-    fn set_alarm(&mut self) -> Option<Timestamp> {
-        self.alarm = self.events.first_key_value().map(|((at, _), _)| *at);
+    fn set_alarm(&mut self, now: Timestamp) -> Option<Timestamp> {
+        let planned = self.alarm.filter(|alarm| *alarm > now + TICK);
+        self.alarm = self.first_event().into_iter().chain(planned).min();
         self.alarm
+    }
+
+    fn first_event(&self) -> Option<Timestamp> {
+        self.events.first_key_value().map(|((at, _), _)| *at)
     }
 
     /// Every lease whose next event is due, or nearly due, with the planned instant of that event.
@@ -278,7 +287,8 @@ async fn run<B: LockBackend + ?Sized>(shared: Arc<Shared>, backend: Weak<B>, run
     shared.schedule.lock().resume();
     let (mut renewals, mut confirmations) = (FuturesUnordered::new(), FuturesUnordered::new());
     loop {
-        let (due, to_confirm) = (shared.tick(runtime.now()), shared.take_leases_to_confirm());
+        let now = runtime.now();
+        let (due, to_confirm) = (shared.tick(now), shared.take_leases_to_confirm());
         if !due.is_empty() || !to_confirm.is_empty() {
             let Some(backend) = backend.upgrade() else { return };
             for batch in batches(due) {
@@ -293,7 +303,7 @@ async fn run<B: LockBackend + ?Sized>(shared: Arc<Shared>, backend: Weak<B>, run
             if schedule.keeper_dropped {
                 return;
             }
-            schedule.set_alarm()
+            schedule.set_alarm(now)
         };
         tokio::select! {
             biased;

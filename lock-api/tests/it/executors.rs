@@ -1,6 +1,9 @@
 //! The same locker on other executors: the clock is turned by hand, no tokio runtime exists.
 
 use std::{
+    cell::Cell,
+    future::poll_fn,
+    rc::Rc,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -77,4 +80,27 @@ fn two_runs_with_one_seed_are_the_same_byte_for_byte() {
     assert_eq!(first.lines().count(), 20, "{first}");
     assert_eq!(first, run(42));
     assert_ne!(first, run(43), "the seed decides the ids");
+}
+
+#[test]
+fn leases_that_end_before_their_first_event_wake_the_lockers_tasks_once() {
+    let queue = Arc::new(Queue::default());
+    let runtime = Runtime::manual(1).0.with_spawner(Arc::<Queue>::clone(&queue));
+    let locker = Locker::typed(MemoryBackend::with_runtime(runtime));
+    let (mut pool, polls) = (LocalPool::new(), Rc::new(Cell::new(0)));
+    let polls_after_each_pair = [(); 20].map(|()| {
+        pool.run_until(async { locker.acquire("k").await?.finish().await }).unwrap();
+        for Task(mut task) in std::mem::take(&mut *queue.0.lock().unwrap()) {
+            let polls = Rc::clone(&polls);
+            let counted = poll_fn(move |context| {
+                polls.set(polls.get() + 1);
+                task.as_mut().poll(context)
+            });
+            pool.spawner().spawn_local(counted).unwrap();
+        }
+        pool.run_until_stalled();
+        polls.take()
+    });
+    assert!(polls_after_each_pair[0] > 0);
+    assert_eq!(polls_after_each_pair[1..], [0; 19]);
 }
