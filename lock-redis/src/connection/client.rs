@@ -1,19 +1,28 @@
 //! Makes one connection, with the settings for its socket and its certificates.
 
-use std::time::Duration;
+use std::{io, pin::Pin, time::Duration};
 
-use leasehold::Result;
-#[cfg(feature = "tls")]
-use redis::ConnectionAddr;
-use redis::{
-    AsyncConnectionConfig, Client, ConnectionInfo, RedisResult,
-    aio::MultiplexedConnection,
-    io::tcp::{TcpSettings, socket2::TcpKeepalive},
+use futures::{
+    FutureExt as _,
+    future::{ready, select_ok},
 };
+use leasehold::{Result, Runtime};
+use redis::{
+    AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisResult,
+    aio::{AsyncStream, MultiplexedConnection},
+    io::tcp::{
+        TcpSettings,
+        socket2::{SockRef, TcpKeepalive},
+    },
+};
+use tokio::net::{TcpStream, lookup_host};
 
+use super::socket::Socket;
 #[cfg(feature = "tls")]
 use super::tls::Tls;
 use crate::config::RedisConfig;
+
+type Stream = Pin<Box<dyn AsyncStream + Send + Sync>>;
 
 /// TCP settings by which the kernel notices a dead peer: by unacknowledged data, or by probes on an
 /// idle connection. Unacknowledged data must not arrive much later. So the kernel drops it after
@@ -30,7 +39,7 @@ pub(super) fn tcp(user_timeout: Duration) -> TcpSettings {
     tcp
 }
 
-/// Connects with this crate's TLS, or else by the `redis` crate.
+/// Opens sockets. TLS whose settings come from the `redis` crate is left to that.
 pub(super) struct Transport {
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
@@ -65,12 +74,54 @@ impl Transport {
     pub(super) async fn connect(
         &self,
         info: ConnectionInfo,
-        config: &AsyncConnectionConfig,
-    ) -> RedisResult<MultiplexedConnection> {
-        #[cfg(feature = "tls")]
-        if let (Some(tls), ConnectionAddr::TcpTls { host, port, .. }) = (&self.tls, info.addr()) {
-            return Box::pin(tls.connect((host, *port), &info, config)).await;
-        }
-        Client::open(info)?.get_multiplexed_async_connection_with_config(config).await
+        config: AsyncConnectionConfig,
+        runtime: &Runtime,
+    ) -> RedisResult<Socket> {
+        let Some(stream) = self.open(&info).await? else {
+            let client = Client::open(info)?;
+            let commands = client.get_multiplexed_async_connection_with_config(&config).await?;
+            let drives_itself = ready(()).boxed();
+            return Ok(Socket::new(commands, drives_itself, runtime));
+        };
+        let (commands, driver) =
+            MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
+        Ok(Socket::new(commands, driver.boxed(), runtime))
     }
+
+    /// `None` if only the `redis` crate can open it.
+    async fn open(&self, info: &ConnectionInfo) -> io::Result<Option<Stream>> {
+        let settings = info.tcp_settings();
+        Ok(Some(match (info.addr(), self) {
+            (ConnectionAddr::Tcp(host, port), _) => {
+                Box::pin(open_tcp(host, *port, settings).await?)
+            }
+            #[cfg(feature = "tls")]
+            (ConnectionAddr::TcpTls { host, port, .. }, Self { tls: Some(tls) }) => {
+                Box::pin(tls.secure(host, open_tcp(host, *port, settings).await?).await?)
+            }
+            #[cfg(unix)]
+            (ConnectionAddr::Unix(path), _) => {
+                Box::pin(tokio::net::UnixStream::connect(path).await?)
+            }
+            _ => return Ok(None),
+        }))
+    }
+}
+
+/// Connects to whichever address of the host answers first.
+async fn open_tcp(host: &str, port: u16, settings: &TcpSettings) -> io::Result<TcpStream> {
+    let addresses = lookup_host((host, port)).await?;
+    let attempts: Vec<_> = addresses.map(|address| TcpStream::connect(address).boxed()).collect();
+    if attempts.is_empty() {
+        return Err(io::Error::other("the host has no address"));
+    }
+    let (stream, _slower) = select_ok(attempts).await?;
+    stream.set_nodelay(settings.nodelay())?;
+    let socket = SockRef::from(&stream);
+    settings.keepalive().map_or(Ok(()), |probes| socket.set_tcp_keepalive(probes))?;
+    #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
+    socket.set_tcp_user_timeout(settings.user_timeout())?;
+    #[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
+    socket.set_linger(Some(Duration::ZERO))?;
+    Ok(stream)
 }

@@ -9,12 +9,14 @@ use futures::future::BoxFuture;
 use leasehold::{Effect, Error, ErrorKind, Result, Runtime, timeout_at};
 use redis::{
     AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ProtocolVersion, PushInfo,
-    RedisConnectionInfo, Value,
-    aio::{AsyncPushSender, MultiplexedConnection},
+    RedisConnectionInfo, Value, aio::AsyncPushSender,
 };
 use tokio::sync::mpsc;
 
-use super::client::{Transport, tcp};
+use super::{
+    client::{Transport, tcp},
+    socket::Socket,
+};
 use crate::{
     config::{Credentials, Provider, RedisConfig},
     error::{self, unavailable},
@@ -74,10 +76,10 @@ impl Dialer {
         &self,
         address: &ConnectionAddr,
         pushes: impl AsyncPushSender,
-    ) -> Result<(MultiplexedConnection, ServerInfo)> {
+    ) -> Result<(Socket, ServerInfo)> {
         let config = self.connection_config().set_push_sender(pushes);
         let mut socket = self.connect(address, self.server_login().await?, config).await?;
-        let info = ServerInfo::read(&mut socket, Some(&self.name)).await?;
+        let info = ServerInfo::read(&mut socket.commands, Some(&self.name)).await?;
         Ok((socket, info))
     }
 
@@ -123,7 +125,7 @@ impl Dialer {
         let mut socket = self.connect(at, login, self.connection_config()).await?;
         let mut answers = Vec::new();
         for command in commands {
-            answers.push(command.query_async(&mut socket).await.map_err(error::command)?);
+            answers.push(command.query_async(&mut socket.commands).await.map_err(error::command)?);
         }
         Ok(answers)
     }
@@ -141,20 +143,20 @@ impl Dialer {
         at: &'a ConnectionAddr,
         login: RedisConnectionInfo,
         config: AsyncConnectionConfig,
-    ) -> BoxFuture<'a, Result<MultiplexedConnection>> {
+    ) -> BoxFuture<'a, Result<Socket>> {
         Box::pin(async move {
             // The `redis` crate leaves out a user who has no password, and stays the default user.
             let user =
                 login.username().filter(|user| *user != "default" && login.password().is_none());
             let auth = user.map(|user| redis::cmd("AUTH").arg(user).arg("").clone());
             let info = self.info.clone().set_addr(at.clone()).set_redis_settings(login);
-            let connecting: BoxFuture<'_, _> = Box::pin(async {
-                let mut socket = self.transport.connect(info, &config).await?;
+            let connecting = async {
+                let mut socket = self.transport.connect(info, config, &self.runtime).await?;
                 if let Some(auth) = auth {
-                    auth.exec_async(&mut socket).await?;
+                    auth.exec_async(&mut socket.commands).await?;
                 }
                 Ok(socket)
-            });
+            };
             let timeout = self.connection_timeout;
             let connected =
                 timeout_at(self.runtime.clock(), self.runtime.now() + timeout, connecting);

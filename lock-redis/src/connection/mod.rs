@@ -6,6 +6,7 @@ mod dialer;
 mod epoch;
 mod multiplexed;
 mod scan;
+mod socket;
 #[cfg(feature = "tls")]
 mod tls;
 
@@ -14,3 +15,4 @@ pub(crate) use dialer::{Dialer, Messages};
 pub(crate) use epoch::{BEAT, Epoch, EpochOrigin, Grants, LastAnswer, who};
 pub(crate) use leasehold::ServerClock;
 pub(crate) use multiplexed::Connection;
+pub(crate) use socket::Socket;

@@ -9,11 +9,11 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{Error, Result, Runtime, Timestamp, mutex::Mutex};
-use redis::{Cmd, ConnectionAddr, RedisError, ServerErrorKind, Value, aio::MultiplexedConnection};
+use redis::{Cmd, ConnectionAddr, RedisError, ServerErrorKind, Value};
 
-use super::{address::Ended, epoch::Epoch};
+use super::{address::Ended, epoch::Epoch, socket::Socket};
 use crate::{
     error,
     info::ServerInfo,
@@ -39,7 +39,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 pub(crate) struct Connection(Arc<Inner>);
 
 struct Inner {
-    socket: MultiplexedConnection,
+    socket: Socket,
     address: ConnectionAddr,
     ended: Ended,
     abandoned: AtomicBool,
@@ -63,7 +63,7 @@ impl Connection {
     /// Runs these scripts on an open socket. `declared` is given if the server is part of a
     /// Cluster.
     pub(crate) fn new(
-        socket: MultiplexedConnection,
+        socket: Socket,
         address: ConnectionAddr,
         ended: Ended,
         scripts: Arc<Scripts>,
@@ -104,9 +104,14 @@ impl Connection {
         &self.0.runtime
     }
 
+    /// See [`Socket::host`].
+    pub(crate) fn host(&self, guest: BoxFuture<'static, ()>) {
+        self.0.socket.host(guest);
+    }
+
     /// Asks again what the server says of itself.
     pub(crate) async fn server_info(&self) -> Result<ServerInfo> {
-        ServerInfo::read(&mut self.0.socket.clone(), None).await
+        ServerInfo::read(&mut self.0.socket.commands.clone(), None).await
     }
 
     /// The epoch of the server, as far as this process knows.
@@ -231,7 +236,7 @@ impl Connection {
 
     async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
         let before = self.0.timeouts.so_far();
-        let answer = command.query_async(&mut self.0.socket.clone()).await;
+        let answer = command.query_async(&mut self.0.socket.commands.clone()).await;
         let Err(error) = answer else {
             self.0.timeouts.reset();
             return answer;

@@ -10,17 +10,11 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use futures::{FutureExt as _, future::select_ok};
 use leasehold::{Result, mutex::Mutex};
-use redis::{
-    AsyncConnectionConfig, ConnectionInfo, RedisResult,
-    aio::MultiplexedConnection,
-    io::tcp::{TcpSettings, socket2::SockRef},
-};
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::{TcpStream, lookup_host},
+    net::TcpStream,
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
@@ -40,22 +34,10 @@ impl Tls {
         Ok(Self { given: given.clone(), current: Mutex::new((loaded, config)) })
     }
 
-    /// Connects and logs in. The caller bounds how long that takes.
-    pub(super) async fn connect(
-        &self,
-        (host, port): (&str, u16),
-        info: &ConnectionInfo,
-        config: &AsyncConnectionConfig,
-    ) -> RedisResult<MultiplexedConnection> {
+    /// Makes the handshake with `host`.
+    pub(super) async fn secure(&self, host: &str, stream: TcpStream) -> io::Result<Stream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let socket = tcp(host, port, info.tcp_settings()).await?;
-        let stream = TlsConnector::from(self.config()).connect(name, socket).await?;
-        let (settings, stream) = (info.redis_settings(), Stream(stream));
-        let (connection, driver) =
-            MultiplexedConnection::new_with_config(settings, stream, config.clone()).await?;
-        // It ends with the last clone of the connection, and runs where the socket is registered.
-        tokio::spawn(driver);
-        Ok(connection)
+        TlsConnector::from(self.config()).connect(name, stream).await.map(Stream)
     }
 
     /// The configuration for the files as they are now. While a certificate and its key are being
@@ -76,29 +58,11 @@ impl Tls {
     }
 }
 
-/// Connects to whichever address of the host answers first.
-async fn tcp(host: &str, port: u16, settings: &TcpSettings) -> io::Result<TcpStream> {
-    let addresses = lookup_host((host, port)).await?;
-    let attempts: Vec<_> = addresses.map(|address| TcpStream::connect(address).boxed()).collect();
-    if attempts.is_empty() {
-        return Err(io::Error::other("the host has no address"));
-    }
-    let (stream, _slower) = select_ok(attempts).await?;
-    stream.set_nodelay(settings.nodelay())?;
-    let socket = SockRef::from(&stream);
-    settings.keepalive().map_or(Ok(()), |probes| socket.set_tcp_keepalive(probes))?;
-    #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
-    socket.set_tcp_user_timeout(settings.user_timeout())?;
-    #[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
-    socket.set_linger(Some(std::time::Duration::ZERO))?;
-    Ok(stream)
-}
-
 /// A stream whose failed writes report the server's alert, if it sent one.
 ///
 /// In TLS 1.3 a server refuses a client's certificate after the client has finished the handshake.
 /// The first write may then fail with a broken pipe, while the reason waits to be read.
-struct Stream(TlsStream<TcpStream>);
+pub(super) struct Stream(TlsStream<TcpStream>);
 
 impl Stream {
     fn with_reason<T>(

@@ -137,11 +137,11 @@ async fn listen_once(
         let new: Vec<_> = now.difference(&channels).cloned().collect();
         let old: Vec<_> = channels.difference(&now).cloned().collect();
         if !new.is_empty() {
-            connection.subscribe(&new).await.map_err(error::connecting)?;
+            connection.commands.subscribe(&new).await.map_err(error::connecting)?;
             tell(watched, &new);
         }
         if !old.is_empty() {
-            connection.unsubscribe(&old).await.map_err(error::connecting)?;
+            connection.commands.unsubscribe(&old).await.map_err(error::connecting)?;
         }
         channels = now;
     }

@@ -11,7 +11,7 @@ use futures::{
     future::{Either, join_all, select},
 };
 use leasehold::{Backoff, ErrorKind, Result, mutex::Mutex, observe};
-use redis::{Msg, PushInfo, Value, aio::MultiplexedConnection};
+use redis::{Msg, PushInfo, Value};
 use tokio::sync::watch;
 
 use super::{
@@ -19,6 +19,7 @@ use super::{
     waiters::{Message, REMEMBERED, Waiters},
 };
 use crate::{
+    connection::Socket,
     node::{Link, Node},
     ops::{self, Core},
 };
@@ -138,11 +139,11 @@ impl Listener {
 
     /// Waits until the subscription must be replaced: its connection is dead, or stuck with an old
     /// message in it, or leads to another server than the commands do.
-    async fn fails(&self, mut connection: MultiplexedConnection) {
+    async fn fails(&self, mut connection: Socket) {
         loop {
             self.core.runtime.sleep(self.core.ticket_ttl).await;
             let mut silent = 0;
-            while redis::cmd("PING").query_async::<Value>(&mut connection).await.is_err() {
+            while redis::cmd("PING").query_async::<Value>(&mut connection.commands).await.is_err() {
                 silent += 1;
                 if silent == 2 {
                     return;

@@ -54,7 +54,7 @@ impl SendQueue {
             server: Arc::clone(server),
             allows_bulk: settings.allows_bulk,
         };
-        dialer.runtime.spawn(Box::pin(sender.run()));
+        connection.host(Box::pin(sender.run()));
         Self { backlog, connection: connection.clone(), script_path }
     }
 
