@@ -30,6 +30,15 @@ const BACKOFF: u32 = 50;
 thread_local! {
     /// When the last pause ended. `None` during a pause.
     static RESUMED: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// Whether a task has said that the next pause is short.
+    static ANNOUNCED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Makes a background thread poll through its next pause, whatever the last ones were like. For a
+/// task on it that knows that work is about to come.
+#[doc(hidden)]
+pub fn announce_short_pause() {
+    ANNOUNCED.set(true);
 }
 
 /// Makes each poll of this task end a pause.
@@ -60,7 +69,7 @@ async fn poll_through_pauses(pause_begins: Arc<Notify>) {
         pause_begins.notified().await;
         let Some(resumed) = RESUMED.take() else { continue };
         pauses.ended(resumed.duration_since(began));
-        began = Instant::now();
+        (began, pauses.is_announced) = (Instant::now(), ANNOUNCED.take());
         while RESUMED.get().is_none() && pauses.polls(began) && began.elapsed() < SHORT {
             thread::yield_now();
             pauses.yielded(began, Instant::now());
@@ -74,6 +83,7 @@ async fn poll_through_pauses(pause_begins: Arc<Notify>) {
 #[derive(Default)]
 struct Pauses {
     score: u32,
+    is_announced: bool,
     not_before: Option<Instant>,
 }
 
@@ -94,7 +104,8 @@ impl Pauses {
     }
 
     fn polls(&self, now: Instant) -> bool {
-        self.score >= STREAK && self.not_before.is_none_or(|instant| now >= instant)
+        (self.is_announced || self.score >= STREAK)
+            && self.not_before.is_none_or(|instant| now >= instant)
     }
 }
 
@@ -124,11 +135,14 @@ mod tests {
 
     #[test]
     fn it_sleeps_for_a_while_after_others_have_kept_the_core() {
-        let (mut pauses, began) = (Pauses { score: STREAK, not_before: None }, Instant::now());
-        let after = |millis| began + Duration::from_millis(millis);
-        pauses.yielded(began, after(1));
-        assert!(pauses.polls(after(1)));
-        pauses.yielded(began, after(3));
-        assert_eq!([152, 153].map(|millis| pauses.polls(after(millis))), [false, true]);
+        for (score, is_announced) in [(STREAK, false), (0, true)] {
+            let (mut pauses, began) =
+                (Pauses { score, is_announced, not_before: None }, Instant::now());
+            let after = |millis| began + Duration::from_millis(millis);
+            pauses.yielded(began, after(1));
+            assert!(pauses.polls(after(1)));
+            pauses.yielded(began, after(3));
+            assert_eq!([152, 153].map(|millis| pauses.polls(after(millis))), [false, true]);
+        }
     }
 }

@@ -26,8 +26,11 @@ BEGIN
             FROM jsonb_array_elements_text(jsonb_path_query_array(ops, '$[*].keys[*]')) AS k
             GROUP BY 1 ORDER BY hashtext(k COLLATE "C")) AS sorted;
     END IF;
-    SELECT m.timeline, m.closed_until, m.floor, date_part('epoch', m.failover_wait) * 1000000
-    INTO STRICT timeline, closed_until, floor, failover_wait FROM leasehold.settings() m;
+    -- `settings` is written out in this function, which saves each query a step of its plan.
+    SELECT m.timeline, m.closed_until, m.floor,
+        (date_part('epoch', m.failover_wait) * 1000000)::bigint
+    INTO STRICT timeline, closed_until, floor, failover_wait
+    FROM leasehold.meta m ORDER BY swept DESC LIMIT 1;
     IF timeline IS NOT NULL THEN -- otherwise even preparing the next line may be refused
         IF timeline <> leasehold.timeline() THEN
             PERFORM leasehold.begin_quarantine(timeline);
@@ -44,7 +47,8 @@ BEGIN
         FOR n, drawn IN
             INSERT INTO leasehold.claims
             SELECT asked.id,
-                greatest(now, closed.token + 1, (SELECT m.floor + 1 FROM leasehold.settings() m)),
+                greatest(now, closed.token + 1,
+                    (SELECT m.floor + 1 FROM leasehold.meta m ORDER BY swept DESC LIMIT 1)),
                 greatest(now, closed.token + 1), now + (op -> 'ttl')::bigint, now,
                 (op -> 'ttl')::bigint, (op ->> 'hold')::bigint, (op -> 'permits')::bigint,
                 (op ->> 'lim')::bigint, 'held', true, k, op ->> 'holder', op ->> 'client'
@@ -52,9 +56,9 @@ BEGIN
                 FROM jsonb_array_elements(ops) AS op
                 WHERE op ->> 'op' = 'acquire' AND op #> '{keys,1}' IS NULL OFFSET 0) AS asked
             -- A scan reads all that matches in its page of the index, whatever its limit is. For a
-            -- busy key that is hundreds of claims, so the last 0.1 s are tried first.
+            -- busy key that is hundreds of claims, so the last 30 ms are tried first.
             LEFT JOIN LATERAL (
-                SELECT c.* FROM (VALUES (greatest(floor, now - 100000)), (floor)) AS tried (bound),
+                SELECT c.* FROM (VALUES (greatest(floor, now - 30000)), (floor)) AS tried (bound),
                     LATERAL (SELECT token, low, older FROM leasehold.claims
                         WHERE key = k AND NOT open AND token > 0 AND token > bound
                         ORDER BY token DESC LIMIT 1) AS c
@@ -144,10 +148,13 @@ BEGIN
         SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
     END IF;
     done := leasehold.apply(batch::json);
-    batch := to_json(done);
-    COMMIT;
-    -- NOTIFY takes a lock for the whole server until its commit, which must not wait for a disk.
-    IF done.messages IS NOT NULL THEN
+    batch := to_json(done)::text;
+    -- Before the commit, since the first expression of a transaction costs most.
+    IF done.messages IS NULL THEN
+        COMMIT;
+    ELSE
+        COMMIT;
+        -- NOTIFY locks the whole server until its commit, which must not wait for a disk.
         SET LOCAL synchronous_commit = off;
         SET LOCAL lock_timeout = 0;
         PERFORM pg_notify(split_part(message, ' ', 1), message) FROM unnest(done.messages) message

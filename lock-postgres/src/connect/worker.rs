@@ -15,6 +15,7 @@ use futures::{FutureExt as _, future::OptionFuture};
 use leasehold::{
     Error, Result, ServerClock, Timestamp,
     observe::{self, backend::Link as Purpose},
+    runtime::announce_short_pause,
     timeout_at,
 };
 use tokio::sync::{Notify, mpsc};
@@ -175,6 +176,9 @@ impl Worker<'_> {
                 let now = runtime.now();
                 self.gathering.answered(batch.len(), now.since(sent), now);
                 batch.into_iter().zip(answers).for_each(|(job, it)| job.answer(Ok(it)));
+                if self.gathering.waits_until().is_some() {
+                    announce_short_pause();
+                }
             }
             Err(error) => batch.into_iter().for_each(|job| job.answer(Err(error.clone()))),
         }

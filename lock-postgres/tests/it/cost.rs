@@ -132,7 +132,7 @@ async fn a_pair_costs_little_and_at_most_twice_the_pages_beside_an_old_snapshot(
     println!("after 5,000 pairs beside an old snapshot: {later} pages");
     assert!(later <= pages * 2);
 
-    // An acquire looks among the claims of the last 0.1 s first.
+    // An acquire looks among the claims of the last moment first. This rest is far longer.
     RUNTIME.sleep(Duration::from_millis(200)).await;
     let (rested, _) = cost_of_a_pair(&measuring, 0).await;
     println!("and after a rest: {rested} pages");
