@@ -112,7 +112,7 @@ impl Lane {
                     // Another server has the keys now.
                     Some(Err(cause)) if has_moved(&cause) => return Err(cause),
                     // The attempt failed, was cut off, or its executor hangs. Another one follows.
-                    // An executor that shuts down cuts each one off at once: this must not spin then.
+                    // An executor that shuts down cuts each off at once: this must not spin then.
                     Some(Err(_)) | None if runtime.now() < until => yield_now().await,
                     Some(Err(cause)) => return Err(cause),
                     None => {

@@ -225,7 +225,7 @@ impl RollCall {
             if epoch.is_over() {
                 return Err(epoch_over());
             }
-            // A lease that has moved here with its slot is unknown to the server until it is restated.
+            // The server knows a lease that has moved here with its slot only once it is restated.
             if epoch.is_settled() && !self.process.leases.has_news(self.number) {
                 self.call(connection, &epoch, memory, call).await?;
             } else {
