@@ -169,7 +169,14 @@ fn what_a_blocked_log_and_recorder_miss_is_counted() {
         drop(blocked);
         let dropped = EVENTS - Output::lines("one of many").len() as u64;
         assert!(dropped > 0);
-        assert_eq!(Output::lines(&format!("too slow count={dropped}u64")).len(), 1);
+        // The thread that delivers may start after the first drop. Then two warnings share the sum.
+        let count_in = |line: &String| {
+            let (count, _) = line.split_once("too slow count=")?.1.split_once("u64")?;
+            count.parse::<u64>().ok()
+        };
+        let warnings = Output::lines("too slow");
+        assert!(warnings.len() <= 2, "{warnings:?}");
+        assert_eq!(warnings.iter().map(count_in).sum::<Option<u64>>(), Some(dropped));
         let counted = |kind| Output::count("leasehold_dropped_total", kind);
         assert_eq!(counted("event") + counted("metric"), dropped);
     });
