@@ -9,14 +9,17 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 SET plan_cache_mode = force_generic_plan SET lock_timeout = '1s' AS $$
 DECLARE
     ops jsonb := batch; size int := jsonb_array_length(ops);
-    keys text[];     -- the first key of each operation
+    lone jsonb;      -- the only operation, if it has only the key `lone_key`
+    lone_key text;
+    keys text[];     -- otherwise the first key of each operation
     repeated text[]; -- the keys of more than one
     locked boolean; durable boolean; timeline text; closed_until bigint; floor bigint;
     present text; n int; drawn bigint; o leasehold.op; r leasehold.result;
 BEGIN
     IF size = 1 AND ops #> '{0,keys,1}' IS NULL THEN -- an expression costs a fraction of a query
-        keys := ARRAY[ops #>> '{0,keys,0}'];
-        locked := pg_advisory_xact_lock(1279806541, hashtext(keys[1])) IS NOT NULL;
+        lone := ops -> 0;
+        lone_key := lone #>> '{keys,0}';
+        locked := pg_advisory_xact_lock(1279806541, hashtext(lone_key)) IS NOT NULL;
     ELSE
         keys := ARRAY(SELECT jsonb_array_elements(ops) #>> '{keys,0}');
         SELECT array_agg(k) FILTER (WHERE uses > 1),
@@ -40,10 +43,38 @@ BEGIN
     now := leasehold.clock();
     quarantine := greatest(closed_until - now, 0);
 
-    -- The two usual operations take one statement each for the whole batch. That does not change
-    -- the order of any key's operations, and leaves every other case to the loop below.
-    -- A new id takes one key that has no open claim. This is `locate` and `claim` in one snapshot.
-    IF quarantine = 0 AND ops @> '[{"op":"acquire"}]' THEN
+    -- The two usual operations take one statement each. All others are left to the loop below.
+    -- - A new id takes one key that has no open claim: `locate` and `claim` in one snapshot.
+    -- - An exclusive lease ends, and nobody waits behind it.
+    -- A lone one needs neither a list nor a cursor, which would cost it a twelfth more.
+    IF lone ->> 'op' = 'acquire' THEN
+        INSERT INTO leasehold.claims
+        SELECT (lone ->> 'id')::uuid, greatest(now, closed.token + 1, latest.floor + 1),
+            greatest(now, closed.token + 1), now + (lone -> 'ttl')::bigint, now,
+            (lone -> 'ttl')::bigint, (lone ->> 'hold')::bigint, (lone -> 'permits')::bigint,
+            (lone ->> 'lim')::bigint, 'held', true, lone_key, lone ->> 'holder', lone ->> 'client'
+        FROM (SELECT m.floor FROM leasehold.meta m ORDER BY swept DESC LIMIT 1) AS latest
+        LEFT JOIN (SELECT token, low, older FROM leasehold.claims
+            WHERE key = lone_key AND NOT open AND token > 0 AND token > floor
+            ORDER BY token DESC LIMIT 1) AS closed ON true
+        WHERE quarantine = 0 AND closed.older IS NULL
+            AND (SELECT token FROM leasehold.claims
+                WHERE key = lone_key AND open AND token > 0 AND token >= coalesce(closed.low, 0)
+                ORDER BY token DESC LIMIT 1) IS NULL
+            AND NOT EXISTS (SELECT FROM leasehold.claims
+                WHERE id = (lone ->> 'id')::uuid AND key = lone_key)
+        RETURNING ARRAY[leasehold.granted(token, 0)] INTO answers;
+    ELSIF lone ->> 'op' = 'release' THEN
+        UPDATE leasehold.claims own
+        SET open = false, ends = now + leasehold.memory(), low = token, older = NULL
+        WHERE id = (lone ->> 'id')::uuid AND key = lone_key
+            AND open AND state = 'held' AND lim = 0 AND hold IS NULL AND ends > now
+            AND NOT EXISTS (SELECT FROM leasehold.claims
+                WHERE key = own.key AND open AND token > 0 AND token > own.token OFFSET 0)
+        RETURNING ARRAY['{"done": true}'::json] INTO answers;
+    END IF;
+    -- The same for all of a batch. That does not change the order of any key's operations.
+    IF lone IS NULL AND quarantine = 0 AND ops @> '[{"op":"acquire"}]' THEN
         FOR n, drawn IN
             INSERT INTO leasehold.claims
             SELECT asked.id,
@@ -72,11 +103,9 @@ BEGIN
             RETURNING array_position(keys, key), token
         LOOP
             answers[n] := leasehold.granted(drawn, 0);
-            durable := true;
         END LOOP;
     END IF;
-    -- An exclusive lease ends, and nobody waits behind it.
-    IF ops @> '[{"op":"release"}]' THEN
+    IF lone IS NULL AND ops @> '[{"op":"release"}]' THEN
         FOR n IN
             UPDATE leasehold.claims
             SET open = false, ends = now + leasehold.memory(), low = token, older = NULL
@@ -92,9 +121,9 @@ BEGIN
             RETURNING array_position(keys, key)
         LOOP
             answers[n] := '{"done": true}';
-            durable := true;
         END LOOP;
     END IF;
+    durable := durable OR answers IS NOT NULL;
 
     FOR n IN 1..size LOOP
         CONTINUE WHEN answers[n] IS NOT NULL;

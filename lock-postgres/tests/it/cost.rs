@@ -80,15 +80,17 @@ async fn one_connection_keeps_ten_thousand_leases_alive() {
 
 /// The pages that an acquire and its release read, and the bytes of WAL that they write.
 async fn cost_of_a_pair(session: &Client, lim: u32) -> (u64, u64) {
-    cost_of(session, &["acquire", "release"], lim).await
+    cost_of(session, &["acquire", "release"], lim, "").await
 }
 
-async fn cost_of(session: &Client, ops: &[&str], lim: u32) -> (u64, u64) {
+/// Each operation is in a batch of its own, which `more` continues.
+async fn cost_of(session: &Client, ops: &[&str], lim: u32, more: &str) -> (u64, u64) {
     let (id, mut pages, mut bytes) = (RUNTIME.lease_id().expose_hex(), 0, 0);
     for op in ops {
-        let batch = serde_json::json!([{"op": op, "keys": ["a"], "id": id, "lim": lim, "permits": 1,
-            "ttl": 30_000_000, "holder": "\tsome-host\t12345", "client": "leasehold_polls_0123456789abcdef"}]);
-        let cost = cost_of_a_query(session, &format!("SELECT leasehold.apply('{batch}')")).await;
+        let op = serde_json::json!({"op": op, "keys": ["a"], "id": id, "lim": lim, "permits": 1,
+            "ttl": 30_000_000, "holder": "\tsome-host\t12345", "client": "leasehold_polls_0123456789abcdef"});
+        let cost =
+            cost_of_a_query(session, &format!("SELECT leasehold.apply('[{op}{more}]')")).await;
         (pages, bytes) = (pages + cost.0, bytes + cost.1);
     }
     (pages, bytes)
@@ -132,10 +134,12 @@ async fn a_pair_costs_little_and_at_most_twice_the_pages_beside_an_old_snapshot(
     println!("after 5,000 pairs beside an old snapshot: {later} pages");
     assert!(later <= pages * 2);
 
-    // An acquire looks among the claims of the last moment first. This rest is far longer.
+    // A batch looks among the claims of the last moment first. This rest is far longer.
+    let in_a_batch = || cost_of(&measuring, &["acquire", "release"], 0, r#",{"op":"health"}"#);
+    in_a_batch().await; // which plans its statements
     RUNTIME.sleep(Duration::from_millis(200)).await;
-    let (rested, _) = cost_of_a_pair(&measuring, 0).await;
-    println!("and after a rest: {rested} pages");
+    let (rested, _) = in_a_batch().await;
+    println!("and in a batch, after a rest: {rested} pages");
     assert!(rested <= pages * 2);
 }
 
@@ -192,7 +196,7 @@ async fn beside_a_long_holder_and_an_old_snapshot_no_call_reads_the_dead_rows() 
     };
     let costs = async || {
         let pair = median_cost(&measuring, 9).await.0;
-        [pair, cost_of(&measuring, &["inspect"], 0).await.0]
+        [pair, cost_of(&measuring, &["inspect"], 0, "").await.0]
     };
     measuring.batch_execute(&pairs(3, "acquire")).await.unwrap();
     costs().await;
