@@ -152,9 +152,8 @@ async fn unanswered<T>(server: &RedisServer, calls: impl Future<Output = T>) -> 
 fn connection(server: &RedisServer) -> String {
     let mut ids = Vec::new();
     until("it has one connection", || {
-        let clients = server.command(&["CLIENT", "LIST"]).text();
-        let others = clients.lines().filter(|client| !client.contains(" cmd=client"));
-        ids = others.map(|client| client.split(' ').next().unwrap().to_owned()).collect();
+        let id = |client: String| client.split(' ').next().unwrap().to_owned();
+        ids = support::connections(server).into_iter().map(id).collect();
         ids.len() == 1
     });
     ids.remove(0)

@@ -8,17 +8,15 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use leasehold::{ErrorKind, LockBackend as _, Locker};
+use leasehold::{ErrorKind, Locker};
 use leasehold_redis::{Credentials, RedisBackend, RedisConfig};
 
-use crate::support::{RedisServer, builder, exclusive, granted};
+use crate::support::{RedisServer, builder, connections, eventually, exclusive, granted};
 
 /// Which names its connections have, in order.
 fn names(server: &RedisServer) -> Vec<String> {
-    let clients = server.command(&["CLIENT", "LIST"]).text();
-    let names = clients.lines().filter(|client| !client.contains(" cmd=client"));
-    let name = |client: &str| Some(client.split_once(" name=")?.1.split(' ').next()?.to_owned());
-    let mut names: Vec<_> = names.filter_map(name).collect();
+    let name = |client: String| Some(client.split_once(" name=")?.1.split(' ').next()?.to_owned());
+    let mut names: Vec<_> = connections(server).into_iter().filter_map(name).collect();
     names.sort();
     names
 }
@@ -27,15 +25,13 @@ fn names(server: &RedisServer) -> Vec<String> {
 async fn every_connection_has_the_programs_name_or_the_given_one() {
     let server = RedisServer::start();
     let locker = Locker::new(builder(&server).connect().await.unwrap());
-    let named = builder(&server).client_name("checkout-7").lanes(1).connect().await.unwrap();
+    let _named = builder(&server).client_name("checkout-7").lanes(1).connect().await.unwrap();
     let guard = locker.lock("k").await.unwrap();
     let program = std::env::current_exe().unwrap();
     let program = program.file_name().unwrap().to_str().unwrap();
-    let clock = named.runtime().clone();
-    // The locker has one for commands, and one that listens.
-    while names(&server).len() < 3 {
-        clock.sleep(Duration::from_millis(5)).await;
-    }
+    // The locker has one for commands, and one that listens, which it names before it subscribes.
+    eventually("it listens", async || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty())
+        .await;
     assert_eq!(names(&server), ["checkout-7", program, program]);
     drop(guard);
     let error = RedisConfig::new("redis://localhost").client_name("a name").validate().unwrap_err();

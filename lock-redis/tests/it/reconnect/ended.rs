@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use leasehold::{AdminBackend as _, Extension, LockBackend as _, Locker, Release};
 
-use crate::support::{RedisServer, builder, exclusive, granted, key, long, server::until};
-
-/// How many connections there are beside the one that asks.
-fn connections(server: &RedisServer) -> usize {
-    server.command(&["CLIENT", "LIST"]).text().lines().count() - 1
-}
+use crate::support::{
+    RedisServer, builder, connections, exclusive, granted, key, long, server::until,
+};
 
 /// A service that was quiet for longer than the server keeps a connection.
 #[tokio::test]
@@ -24,7 +21,7 @@ async fn the_first_calls_after_a_quiet_time_do_not_fail() {
     granted(&backend, &other).await;
     for noticed in [false, true] {
         // Nothing here runs meanwhile: a closed connection is found by writing to it.
-        until("the server has closed all connections", || connections(&server) == 0);
+        until("the server has closed all connections", || connections(&server).is_empty());
         if noticed {
             backend.runtime().sleep(Duration::from_millis(10)).await;
             // Never sent twice: so it was not sent on a connection that had ended.
@@ -38,7 +35,7 @@ async fn the_first_calls_after_a_quiet_time_do_not_fail() {
         assert!(backend.inspect(mine.key()).await.unwrap().is_locked());
         assert!(!locker.list("mine").await.unwrap().is_empty());
     }
-    until("the server has closed all connections", || connections(&server) == 0);
+    until("the server has closed all connections", || connections(&server).is_empty());
     assert_eq!(backend.release(mine.key(), mine.id()).await.unwrap(), Release::Released);
 }
 
@@ -64,11 +61,11 @@ async fn a_listing_has_a_connection_beside_those_of_locks() {
     let server = RedisServer::start();
     let backend = builder(&server).lanes(1).connect().await.unwrap();
     granted(&backend, &exclusive("k")).await;
-    assert_eq!(connections(&server), 1);
+    assert_eq!(connections(&server).len(), 1);
     let locker = Locker::new(backend);
     for _ in 0..2 {
         assert_eq!(locker.list("").await.unwrap().len(), 1);
-        assert_eq!(connections(&server), 2);
+        assert_eq!(connections(&server).len(), 2);
     }
 }
 
@@ -87,7 +84,7 @@ async fn connections_close_with_the_last_locker() {
     assert!(locker.shutdown(Duration::from_secs(5)).await.is_clean());
     drop(locker);
     let dropped = runtime.now();
-    while connections(&server) > 0 {
+    while !connections(&server).is_empty() {
         runtime.sleep(Duration::from_millis(5)).await;
         assert!(runtime.now().since(dropped) < Duration::from_secs(10), "they stay");
     }

@@ -59,6 +59,13 @@ pub fn step(server: &RedisServer, by: Duration) {
     server.command(&["SET", "step", &by.as_micros().to_string()]);
 }
 
+/// The lines of `CLIENT LIST`, without the test's own connections. One that is just being made may
+/// be missing: while its last command is `CLIENT SETNAME`, it looks like one of those.
+pub fn connections(server: &RedisServer) -> Vec<String> {
+    let clients = server.command(&["CLIENT", "LIST"]).text();
+    clients.lines().filter(|client| !client.contains(" cmd=client")).map(str::to_owned).collect()
+}
+
 pub fn key(text: &str) -> LockKey {
     LockKey::new(text).unwrap()
 }
