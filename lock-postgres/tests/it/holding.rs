@@ -37,10 +37,15 @@ async fn a_waiter_whose_process_died_costs_the_next_about_three_seconds() {
     let (backend, relay) = (connect(database.url()).await, database.relay());
     let (held, dead, next) = (request("a", LONG), request("a", LONG), request("a", LONG));
     granted(&backend, &held).await;
-    let dying = connect(relay.url()).await;
+    let dying = connect(format!("{}&application_name=dying", relay.url())).await;
     tokio::spawn(async move { dying.acquire(&dead, Timestamp::MAX).await });
     until_waiters(&backend, held.key(), 1).await;
+    let watcher = session(&database.url()).await;
+    let its = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'dying'";
+    assert_eq!(number(&watcher, its).await, 1);
     drop(relay);
+    // A question that is still on its way would take the offer, and so hold the key for its ttl.
+    until("its session has ended", || async { number(&watcher, its).await == 0 }).await;
 
     backend.release(held.key(), held.id()).await.unwrap();
     let began = RUNTIME.now();
