@@ -143,9 +143,12 @@ async fn a_quorum_on_plain_keys_respects_other_libraries() {
     let set = |server: &RedisServer, value| {
         server.try_command(&["SET", "order:7", value, "NX", "PX", "30000"]).text()
     };
+    // A call returns with the majority: the last server may be later.
+    let votes = || servers.iter().map(|it| it.command(&["EXISTS", "order:7"]).int()).sum::<i64>();
+    eventually("all have voted", async || votes() == 3).await;
     assert!(servers.iter().all(|server| set(server, "redlock") != "OK"));
     assert_eq!(quorum.release(lease.key(), lease.id()).await.unwrap(), Release::Released);
-    quorum.runtime().sleep(SECOND / 10).await;
+    eventually("all have released", async || votes() == 0).await;
     assert!(servers[1..].iter().all(|server| set(server, "redlock") == "OK"));
     let rival = exclusive("order:7");
     let held = crate::support::held(&quorum, &rival).await;
