@@ -2,10 +2,11 @@
 
 use std::{collections::VecDeque, mem, task::Waker, time::Duration};
 
-use super::operation::Operation;
-use crate::config::ScriptPath;
-
 use leasehold::mutex::Mutex;
+use tokio::runtime::Handle;
+
+use super::{delivery::WORTH_A_TASK, operation::Operation};
+use crate::config::ScriptPath;
 
 /// How many operations one script takes at most, so that it does not block the server for long.
 const GROUP: usize = 64;
@@ -56,6 +57,8 @@ struct State {
     answered: u64,
     /// Wakes the sender, if it has found nothing to send.
     sender: Option<Waker>,
+    /// The executor of a caller that has lately been one of several.
+    executor: Option<Handle>,
     is_closed: bool,
     /// Whether the sender is gone, as it is with its executor.
     is_over: bool,
@@ -88,6 +91,7 @@ impl Backlog {
             fastest: Duration::MAX,
             answered: 0,
             sender: None,
+            executor: None,
             is_closed: false,
             is_over: false,
         };
@@ -103,6 +107,9 @@ impl Backlog {
         }
         state.classes[class as usize].push_back(Entry { operation, grouped });
         state.is_urgent |= !grouped || self.group == 1;
+        if state.executor.is_none() && state.waiting() + state.in_flight >= WORTH_A_TASK {
+            state.executor = Handle::try_current().ok();
+        }
         let sender = if state.is_due() { state.sender.take() } else { None };
         drop(state);
         sender.into_iter().for_each(Waker::wake);
@@ -167,6 +174,11 @@ impl Backlog {
         }
     }
 
+    /// Takes an executor on which callers of the next answers probably run.
+    pub(super) fn take_executor(&self) -> Option<Handle> {
+        self.state.lock().executor.take()
+    }
+
     pub(super) fn answered(&self) -> u64 {
         self.state.lock().answered
     }
@@ -221,6 +233,15 @@ mod tests {
         add(&backlog, Class::Renewal, Op::Extend, 1);
         let next = [&[Op::Extend][..], &[Op::Release; 47], &[Op::Acquire; 16]].concat();
         assert_eq!(take(&backlog), next);
+    }
+
+    #[tokio::test]
+    async fn only_a_crowd_leaves_its_executor_and_that_is_taken_once() {
+        let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
+        add(&backlog, Class::Holder, Op::Release, WORTH_A_TASK - 1);
+        assert!(backlog.take_executor().is_none());
+        add(&backlog, Class::Holder, Op::Release, 1);
+        assert_eq!([(); 2].map(|()| backlog.take_executor().is_some()), [true, false]);
     }
 
     #[test]

@@ -2,9 +2,11 @@
 //!
 //! A caller adds its [`operation`] and awaits the answer, and holds nothing meanwhile. One task,
 //! the [`sender`], takes what the [`backlog`] lets through, sends it alone or in a [`group`], and
-//! records the answers in their order. So a caller that is blocked or gone holds up nobody.
+//! records the answers in their order before their [`delivery`]. So a caller that is blocked or
+//! gone holds up nobody.
 
 mod backlog;
+mod delivery;
 mod group;
 mod operation;
 mod sender;
@@ -20,6 +22,7 @@ pub(crate) use operation::{Acquiring, Decided, Released};
 
 use self::{
     backlog::Backlog,
+    delivery::Outbox,
     operation::{Operation, Script},
     sender::Sender,
 };
@@ -53,6 +56,7 @@ impl SendQueue {
             connection: connection.clone(),
             server: Arc::clone(server),
             allows_bulk: settings.allows_bulk,
+            outbox: Outbox::default(),
         };
         connection.host(Box::pin(sender.run()));
         Self { backlog, connection: connection.clone(), script_path }

@@ -6,7 +6,7 @@ use futures::channel::oneshot::Sender;
 use leasehold::{Error, Grant, Result, Timestamp};
 use redis::Value;
 
-use super::super::state::ServerState;
+use super::{super::state::ServerState, delivery::Delivery};
 use crate::{
     args::{AcquireArgs, Record, ReleaseArgs, ReleaseKind, Ticket, micros, mode},
     connection::{Connection, Epoch},
@@ -136,14 +136,13 @@ impl Operation {
         }
     }
 
-    /// Records its answer, and passes that on. So a lease is noted and restated even while its
-    /// caller is blocked.
-    pub(super) fn answer(self, answer: &Value, sent: Timestamp, server: &ServerState) {
+    /// Records its answer. So a lease is noted and restated even while its caller is blocked.
+    pub(super) fn record(self, answer: &Value, sent: Timestamp, server: &ServerState) -> Delivery {
         match self {
-            // Its caller gives the id up.
-            Self::Acquire(_, caller) if caller.is_canceled() => {}
+            // Nobody reads this answer: its caller gives the id up.
+            Self::Acquire(_, caller) if caller.is_canceled() => Delivery::Acquire(caller, Ok(None)),
             Self::Acquire(acquiring, caller) => {
-                drop(caller.send(acquiring.record(answer, sent, server)));
+                Delivery::Acquire(caller, acquiring.record(answer, sent, server))
             }
             Self::Release(release, caller) => {
                 let process = &server.process;
@@ -155,9 +154,9 @@ impl Operation {
                     freed,
                     ending: process.released(release.id, &release.key),
                 });
-                drop(caller.send(released));
+                Delivery::Release(caller, released)
             }
-            Self::Script(_, caller) => drop(caller.send(Ok(answer.clone()))),
+            Self::Script(_, caller) => Delivery::Script(caller, Ok(answer.clone())),
         }
     }
 

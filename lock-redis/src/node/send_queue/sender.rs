@@ -19,6 +19,7 @@ use tokio::task::unconstrained;
 use super::super::state::ServerState;
 use super::{
     backlog::{Backlog, Entry},
+    delivery::{Outbox, WORTH_A_TASK},
     group::{self, Answers},
     operation::Operation,
 };
@@ -34,6 +35,7 @@ pub(super) struct Sender {
     pub(super) connection: Connection,
     pub(super) server: Arc<ServerState>,
     pub(super) allows_bulk: bool,
+    pub(super) outbox: Outbox,
 }
 
 /// One script, with its answer.
@@ -147,7 +149,7 @@ impl Sender {
             Ok(answer) if !grouped => {
                 return operations
                     .into_iter()
-                    .for_each(|it| it.answer(&answer, sent, &self.server));
+                    .for_each(|it| it.record(&answer, sent, &self.server).pass());
             }
             Ok(answer) => match Answers::read(&answer) {
                 Ok(answers) => return self.record_group(operations, answers, sent),
@@ -168,12 +170,18 @@ impl Sender {
 
     fn record_group(&self, operations: Vec<Operation>, mut answers: Answers<'_>, sent: Timestamp) {
         let mut undecided = Vec::new();
-        for (number, operation) in (1..).zip(operations) {
-            match answers.of(number) {
-                Some(answer) => operation.answer(answer, sent, &self.server),
-                None => undecided.push(operation),
-            }
-        }
+        // On any other runtime, this task runs among its callers.
+        let wants_help =
+            operations.len() >= WORTH_A_TASK && self.connection.runtime().is_background();
+        let executor = wants_help.then(|| self.backlog.take_executor()).flatten();
+        let recorded = (1..).zip(operations).filter_map(|(number, operation)| {
+            let Some(answer) = answers.of(number) else {
+                undecided.push(operation);
+                return None;
+            };
+            Some(operation.record(answer, sent, &self.server))
+        });
+        self.outbox.pass(recorded, executor);
         if !undecided.is_empty() {
             self.backlog.add_alone(undecided);
         }

@@ -1,0 +1,115 @@
+//! Passes recorded answers to their callers.
+//!
+//! A worker that is woken for one answer often takes the sender's core, runs that one caller, and
+//! sleeps again. So a task on the callers' executor helps with the answers of a group: it wakes
+//! them from within. The sender never waits for that task, since its executor may be blocked.
+
+use std::{iter, sync::Arc, vec};
+
+use futures::channel::oneshot::Sender;
+use leasehold::{Result, mutex::Mutex};
+use redis::Value;
+use tokio::runtime::Handle;
+
+use super::operation::{Decided, Released};
+
+/// How many answers it takes for the help to be worth a task.
+pub(super) const WORTH_A_TASK: usize = 4;
+
+/// An answer that is in the books, with the way to its caller.
+pub(super) enum Delivery {
+    Acquire(Sender<Result<Option<Decided>>>, Result<Option<Decided>>),
+    Release(Sender<Result<Released>>, Result<Released>),
+    Script(Sender<Result<Value>>, Result<Value>),
+}
+
+impl Delivery {
+    pub(super) fn pass(self) {
+        match self {
+            Self::Acquire(caller, answer) => drop(caller.send(answer)),
+            Self::Release(caller, answer) => drop(caller.send(answer)),
+            Self::Script(caller, answer) => drop(caller.send(answer)),
+        }
+    }
+}
+
+/// The answers of a group that are still to be passed. Only the helping task has a clone.
+#[derive(Clone, Default)]
+pub(super) struct Outbox(Arc<Mutex<vec::IntoIter<Delivery>>>);
+
+impl Outbox {
+    /// Passes all of them, with the help of `executor` if there is one.
+    pub(super) fn pass(&self, answers: impl Iterator<Item = Delivery>, executor: Option<Handle>) {
+        // One task at a time: they would pile up on an executor that stands still.
+        let Some(executor) = executor.filter(|_| Arc::strong_count(&self.0) == 1) else {
+            return answers.for_each(Delivery::pass);
+        };
+        let mut all = Vec::with_capacity(answers.size_hint().1.unwrap_or_default());
+        all.extend(answers);
+        *self.0.lock() = all.into_iter();
+        let outbox = self.clone();
+        executor.spawn(async move { outbox.pass_rest() });
+        self.pass_rest();
+    }
+
+    fn pass_rest(&self) {
+        iter::from_fn(|| self.0.lock().next()).for_each(Delivery::pass);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Wake, Waker};
+
+    use futures::{
+        FutureExt as _,
+        channel::oneshot::{Receiver, channel},
+    };
+    use tokio::runtime::{Builder, Runtime};
+
+    use super::*;
+
+    fn group() -> (Vec<Delivery>, Vec<Receiver<Result<Value>>>) {
+        let ends = iter::repeat_with(channel).take(WORTH_A_TASK);
+        ends.map(|(caller, answer)| (Delivery::Script(caller, Ok(Value::Okay)), answer)).unzip()
+    }
+
+    fn have_arrived(answers: &mut [Receiver<Result<Value>>]) -> bool {
+        answers.iter_mut().all(|it| matches!(it.try_recv(), Ok(Some(Ok(Value::Okay)))))
+    }
+
+    #[test]
+    fn an_executor_that_stands_still_holds_up_no_answer_and_gets_one_task() {
+        let (outbox, still) = (Outbox::default(), Builder::new_current_thread().build().unwrap());
+        for _ in 0..3 {
+            let (deliveries, mut answers) = group();
+            outbox.pass(deliveries.into_iter(), Some(still.handle().clone()));
+            assert!(have_arrived(&mut answers));
+        }
+        assert_eq!(still.metrics().num_alive_tasks(), 1);
+    }
+
+    /// Takes the core of whoever wakes it, and runs its executor.
+    struct Worker(Runtime, Mutex<Vec<Receiver<Result<Value>>>>);
+
+    impl Wake for Worker {
+        fn wake(self: Arc<Self>) {
+            self.0.block_on(tokio::task::yield_now());
+            assert!(have_arrived(&mut std::mem::take(&mut *self.1.lock())));
+        }
+    }
+
+    #[test]
+    fn a_worker_that_takes_the_senders_core_gets_all_answers_of_the_group() {
+        let (outbox, executor) = (Outbox::default(), Builder::new_current_thread().build());
+        let worker = Arc::new(Worker(executor.unwrap(), Mutex::default()));
+        let waker = Waker::from(Arc::clone(&worker));
+        for _ in 0..2 {
+            let (deliveries, mut answers) = group();
+            *worker.1.lock() = answers.split_off(1);
+            assert!(answers[0].poll_unpin(&mut Context::from_waker(&waker)).is_pending());
+            outbox.pass(deliveries.into_iter(), Some(worker.0.handle().clone()));
+            assert!(worker.1.lock().is_empty() && have_arrived(&mut answers));
+        }
+    }
+}
