@@ -20,11 +20,11 @@ impl Effort {
 
     /// How often whatever is compared runs in turns.
     pub(crate) fn rounds(self) -> usize {
-        self.pick(7, 1)
+        self.pick(21, 1)
     }
 
     /// How long each of them runs in a round.
     pub(crate) fn round(self) -> Duration {
-        Duration::from_millis(self.pick(300, 50))
+        Duration::from_millis(self.pick(100, 50))
     }
 }
