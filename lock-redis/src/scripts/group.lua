@@ -13,21 +13,26 @@ local values = {{bulk}} and call('MGET', unpack(KEYS))
 if values and values.err then values = nil end
 
 -- A record that is still as it was granted is deleted: nobody waits, and the floor has its token. What is done leaves `KEYS`.
-if releases > 0 then
-  local names = {unpack(KEYS)}
+for i = 1, releases do
+  local mine = ARGV[i + 1]
+  if #mine > 35 and mine == (values and values[i] or call('GET', KEYS[i])) then done, ARGV[i + 1] = done + 1, false end
+end
+if done == count then
+  redis.call('DEL', unpack(KEYS))
+  return 0
+elseif done > 0 then
+  local names, n = {unpack(KEYS)}, 0
   for i = 1, releases do
-    local mine = ARGV[i + 1]
-    if #mine > 35 and mine == (values and values[i] or call('GET', KEYS[i])) then
-      done = done + 1
-      names[done], KEYS[i] = KEYS[i], false
+    if not ARGV[i + 1] then
+      n = n + 1
+      names[n], KEYS[i] = KEYS[i], false
     end
   end
-  if done > 0 then redis.call('DEL', unpack(names, 1, done)) end
-  if done == count then return 0 end
+  redis.call('DEL', unpack(names, 1, n))
 end
 
 {{clock}}
-local head, reply, floor, terms, ttl, gap, granted, decide = ARGV[1], now
+local head, reply, floor, terms, ttl, granted, decide = ARGV[1], now
 
 -- The server has lost its data, behind a proxy that kept the connection.
 if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, 7) then
@@ -92,8 +97,7 @@ for i = 1, count do
       local claim = ARGV[2 * i - releases + 1]
       if ARGV[2 * i - releases] ~= terms then
         terms, granted = ARGV[2 * i - releases], nil
-        gap = find(terms, ' ', 1, true)
-        ttl = gap and sub(terms, 1, gap - 1) or terms
+        ttl = string.match(terms, '%d+')
       end
       -- Free, and known to this epoch.
       if v == false and floor < now or v and find(v, '0000000000000000', 49, true) == 49 and find(v, head, 1, true) == 1
@@ -103,7 +107,7 @@ for i = 1, count do
         local gone = v and sub(v, 99, 146) or '------------------------------------------------'
         done = call('SET', key, head .. ' ' .. now .. granted .. now .. ' ' .. gone .. claim{{in_use}}).ok
       end
-      args = done or {claim, ttl, head, gap and sub(terms, gap + 1) or ''}
+      args = done or {claim, ttl, head, sub(terms, #ttl + 2)}
     end
     if not done then
       -- Made only where it is needed: what a function shares with its surroundings is costly.
