@@ -36,7 +36,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// Changes nothing.
     pub async fn health(&self) -> Result<HealthReport> {
         let core = &self.core;
-        if core.closing.is_cancelled() {
+        if core.closing.has_begun() {
             return Err(closed(Effect::None).with_operation("health"));
         }
         let checking = core.backend().check_health();

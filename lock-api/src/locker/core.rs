@@ -2,9 +2,7 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
-use tokio_util::sync::CancellationToken;
-
-use super::seen_tokens::SeenTokens;
+use super::{closing::Closing, seen_tokens::SeenTokens};
 use crate::{
     Config, Error, LockBackend, Result, Runtime, Timestamp,
     lease::{
@@ -27,8 +25,7 @@ pub(super) struct Core<B: LockBackend + ?Sized> {
     /// Releases what was dropped, in the background.
     pub(super) reaper: Reaper<B>,
     pub(super) seen_tokens: SeenTokens,
-    /// Cancelled by the first shutdown: nothing is granted from then on.
-    pub(super) closing: CancellationToken,
+    pub(super) closing: Closing,
     config: Config,
     runtime: Runtime,
     backend: Arc<B>,
@@ -42,7 +39,7 @@ impl<B: LockBackend + ?Sized> Core<B> {
             keeper: Keeper::default(),
             reaper: Reaper::default(),
             seen_tokens: SeenTokens::default(),
-            closing: CancellationToken::new(),
+            closing: Closing::default(),
             config,
             runtime: backend.runtime().clone(),
             backend,

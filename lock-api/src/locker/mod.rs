@@ -8,6 +8,7 @@ mod with;
 
 mod acquiring;
 mod admin;
+mod closing;
 mod contention;
 mod core;
 mod downgrade;

@@ -55,7 +55,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         let pending = Self { core, record, started, needs_release: false };
         // Checked after the registration, so that a shutdown that begins later finds the lease and
         // waits for its end.
-        if core.closing.is_cancelled() {
+        if core.closing.has_begun() {
             return Err(closed(Effect::None).with_key(pending.key()));
         }
         Ok(pending)
@@ -209,7 +209,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
     fn granted(&mut self, grant: &Grant, arrived: Timestamp) -> Result<TimedGuard<B>> {
         self.needs_release = true;
         // A shutdown that has already begun could miss a guard that is made now.
-        if self.core.closing.is_cancelled() {
+        if self.core.closing.has_begun() {
             return Err(closed(Effect::Unknown).with_key(self.key()));
         }
         self.core.seen_tokens.check(self.record.request(), grant, self.started, arrived)?;

@@ -183,7 +183,7 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
 
     /// Ready once the locker is being shut down.
     pub(crate) fn closing(&self) -> impl Future<Output = ()> + Send + use<B, T> {
-        self.core.closing.clone().cancelled_owned()
+        self.core.closing.begun()
     }
 
     /// The mode of the lease, and how many permits it takes.

@@ -49,7 +49,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     pub async fn shutdown(&self, timeout: Duration) -> ShutdownReport {
         let core = &self.core;
         core.start();
-        core.closing.cancel();
+        core.closing.begin();
         core.keeper.leases().iter().for_each(|lease| lease.close());
         let deadline = core.runtime().now() + timeout;
         let before = core.reaper.unconfirmed();
