@@ -10,15 +10,15 @@ use redis::{Value, from_redis_value_ref};
 
 use crate::error::{caught, unexpected_reply};
 
-/// The answer of `acquire.lua`.
+/// The answer of `acquire.lua`. [`Held`] is boxed, or every grant would be as large.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireReply {
     /// Granted with this token, for `ttl` from the server's `now`.
     Granted { now: u64, token: FencingToken, ttl: Ttl },
     /// Not granted.
-    Held { now: u64, held: Held },
+    Held { now: u64, held: Box<Held> },
     /// The request is in the queue, behind `ahead` others. `is_new`: it had no place before.
-    Waiting { now: u64, ahead: u64, held: Held, is_new: bool },
+    Waiting { now: u64, ahead: u64, held: Box<Held>, is_new: bool },
 }
 
 impl AcquireReply {
@@ -337,7 +337,7 @@ fn mode(permits: u32, limit: u32) -> Mode {
 }
 
 /// Reads the reason, the time until it can change (empty if unknown), and the holders.
-fn held(parts: &[Value]) -> Option<Held> {
+fn held(parts: &[Value]) -> Option<Box<Held>> {
     let reason = match number(parts.first()?)? {
         1 => ContentionReason::Lease,
         2 => ContentionReason::Queue,
@@ -346,7 +346,8 @@ fn held(parts: &[Value]) -> Option<Held> {
     };
     let holders = parts.get(2..)?.iter().filter_map(text).map(Holder::decode);
     let holders = holders.filter(|holder| *holder != Holder::anonymous());
-    Some(Held { reason, retry_after: parts.get(1).and_then(micros), holders: holders.collect() })
+    let retry_after = parts.get(1).and_then(micros);
+    Some(Box::new(Held { reason, retry_after, holders: holders.collect() }))
 }
 
 fn reused() -> Error {

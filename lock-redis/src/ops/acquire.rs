@@ -34,7 +34,7 @@ impl Core {
                 self.sent_ids.remember_min_hold(request);
                 Ok(TryAcquire::Granted(Grant { token, ttl, since: answered.sent }))
             }
-            AcquireReply::Held { held, .. } => Ok(TryAcquire::Held(held)),
+            AcquireReply::Held { held, .. } => Ok(TryAcquire::Held(*held)),
             AcquireReply::Waiting { .. } => {
                 let message = "the server put a request that does not wait into the queue";
                 Err(Error::new(ErrorKind::Internal, Effect::Unknown, message))

@@ -37,7 +37,7 @@ pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resum
         AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine => {
             let message =
                 "the server is in quarantine after a start or a failover, and resumes no locks yet";
-            Err(Error::new(ErrorKind::Unavailable, Effect::None, message).with_held(held))
+            Err(Error::new(ErrorKind::Unavailable, Effect::None, message).with_held(*held))
         }
         AcquireReply::Held { .. } | AcquireReply::Waiting { .. } => Ok(Resume::Lost),
     }

@@ -114,7 +114,7 @@ impl Place {
         // If the key has moved, the waiter's place has moved too.
         self.node = self.queue.core.nodes.of(self.args.record());
         let ask_again = self.queue.core.runtime.now() + self.pause(&held, ahead);
-        Ok(Answer::NotYet(standing(held), ask_again))
+        Ok(Answer::NotYet(standing(*held), ask_again))
     }
 
     fn failed(&mut self, error: Error) -> Error {

@@ -88,7 +88,8 @@ impl Sender {
             return entries.into_iter().for_each(|entry| entry.operation.fail(error.clone()));
         }
         // What only has to come after the earlier operations splits no group.
-        entries.sort_by_key(
+        move_to_end(
+            &mut entries,
             |it| matches!(&it.operation, Operation::Script(script, _) if script.op != Op::Extend),
         );
         let size = entries.len().div_ceil(entries.len().div_ceil(self.backlog.group));
@@ -121,7 +122,7 @@ impl Sender {
         sent: Timestamp,
     ) -> BoxFuture<'_, Answered> {
         // An acquire in the same group then finds a released key free.
-        operations.sort_by_key(|operation| !matches!(operation, Operation::Release(..)));
+        move_to_end(&mut operations, |it| !matches!(it, Operation::Release(..)));
         // Records that stay after their release would make a script in bulk cost more, not less.
         let leaves_nothing = |operation: &Operation| match operation {
             Operation::Acquire(it, _) => {
@@ -185,6 +186,13 @@ impl Sender {
         if !undecided.is_empty() {
             self.backlog.add_alone(undecided);
         }
+    }
+}
+
+/// Keeps the order otherwise. Mostly nothing moves, but a sort would allocate to find that out.
+fn move_to_end<T>(all: &mut [T], is_late: impl Fn(&T) -> bool) {
+    if !all.is_sorted_by_key(&is_late) {
+        all.sort_by_key(is_late);
     }
 }
 
