@@ -30,6 +30,9 @@ use crate::{
     scripts::Op,
 };
 
+/// So many operations are worth two scripts, if the server has nothing to do.
+const WORTH_HALVING: usize = 48;
+
 pub(super) struct Sender {
     pub(super) backlog: Arc<Backlog>,
     pub(super) connection: Connection,
@@ -51,28 +54,49 @@ type InFlight<'a> = VecDeque<MaybeDone<BoxFuture<'a, Answered>>>;
 
 impl Sender {
     pub(super) async fn run(self) {
-        let mut in_flight = InFlight::new();
+        let (mut in_flight, mut rest) = (InFlight::new(), None);
         // The first poll of a script must send it, whatever is left of the task's budget.
-        unconstrained(poll_fn(|context| self.poll(&mut in_flight, context))).await;
+        unconstrained(poll_fn(|context| self.poll(&mut in_flight, &mut rest, context))).await;
     }
 
-    fn poll<'a>(&'a self, in_flight: &mut InFlight<'a>, context: &mut Context<'_>) -> Poll<()> {
+    /// `rest`: what was taken, and is sent after the socket has had its turn.
+    fn poll<'a>(
+        &'a self,
+        in_flight: &mut InFlight<'a>,
+        rest: &mut Option<Vec<Entry>>,
+        context: &mut Context<'_>,
+    ) -> Poll<()> {
         loop {
             while in_flight.front_mut().is_some_and(|first| first.poll_unpin(context).is_ready()) {
                 if let Some(MaybeDone::Done(answered)) = in_flight.pop_front() {
                     self.record(answered);
                 }
             }
-            let Some(entries) = self.backlog.take(context.waker()) else { return Poll::Ready(()) };
+            let taken = rest.take().or_else(|| self.backlog.take(context.waker()));
+            let Some(mut entries) = taken else { return Poll::Ready(()) };
             if entries.is_empty() {
                 return Poll::Pending;
+            }
+            // A crowd that is answered at once comes back at once, and then it and the server only
+            // take turns. Two halves that are written apart keep both at work.
+            if entries.len() >= WORTH_HALVING && in_flight.is_empty() && self.has_own_thread() {
+                *rest = Some(entries.split_off(entries.len() / 2));
             }
             self.send_all(entries, |script| {
                 let mut script = maybe_done(script);
                 let _taken_in_its_turn = script.poll_unpin(context);
                 in_flight.push_back(script);
             });
+            if rest.is_some() {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
         }
+    }
+
+    /// On any other runtime, this task runs among its callers.
+    fn has_own_thread(&self) -> bool {
+        self.connection.runtime().is_background()
     }
 
     /// Makes scripts of these entries: a group of those that follow each other and fit one.
@@ -171,9 +195,7 @@ impl Sender {
 
     fn record_group(&self, operations: Vec<Operation>, mut answers: Answers<'_>, sent: Timestamp) {
         let mut undecided = Vec::new();
-        // On any other runtime, this task runs among its callers.
-        let wants_help =
-            operations.len() >= WORTH_A_TASK && self.connection.runtime().is_background();
+        let wants_help = operations.len() >= WORTH_A_TASK && self.has_own_thread();
         let executor = wants_help.then(|| self.backlog.take_executor()).flatten();
         let recorded = (1..).zip(operations).filter_map(|(number, operation)| {
             let Some(answer) = answers.of(number) else {

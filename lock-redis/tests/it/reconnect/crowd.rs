@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::{LockBackend as _, Locker, TryAcquire};
 use leasehold_redis::RedisConfig;
 
-use crate::support::{RedisServer, builder, exclusive, runtime};
+use crate::support::{RedisServer, builder, exclusive, granted, runtime};
 
 const CROWD: usize = 8_000;
 
@@ -42,6 +42,24 @@ async fn a_new_server_gets_each_script_once_for_a_connection() {
     // Most go with others.
     assert!(server.calls("evalsha") < 60, "{}", server.calls("evalsha"));
     assert_eq!(server.info("errorstats", "errorstat_NOSCRIPT"), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crowd_at_an_idle_server_goes_in_two_halves() {
+    let server = RedisServer::start();
+    let backend = builder(&server).connect().await.unwrap();
+    granted(&backend, &exclusive("first")).await;
+    for (crowd, scripts) in [(47, 1), (48, 2), (64, 2)] {
+        let (clone, before) = (backend.clone(), server.calls("evalsha"));
+        // On the backend's thread, all have asked before anything is sent.
+        let asking = backend.runtime().run(async move {
+            let requests: Vec<_> =
+                (0..crowd).map(|it| exclusive(&format!("{crowd}:{it}"))).collect();
+            futures::future::join_all(requests.iter().map(|it| granted(&clone, it))).await
+        });
+        asking.await;
+        assert_eq!(server.calls("evalsha") - before, scripts, "{crowd}");
+    }
 }
 
 /// No operation overtakes the release of a dropped guard, although both wait for their turn.
