@@ -71,7 +71,7 @@ pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
     };
     for path in PATHS {
         let count = |turns: u64| Count::Instructions.of_worker(&[path.name, &turns.to_string()]);
-        note(path.name, per_turn(path.turns, count)? / path.each as f64);
+        note(path.name, per_turn([path.turns, 2 * path.turns], count)? / path.each as f64);
     }
     let mut rows = Vec::new();
     for (name, count) in ON_REDIS {

@@ -46,7 +46,7 @@ pub(super) enum Work {
 
 /// The client's count for one operation, of so many at once.
 pub(super) fn of_client(count: Count, work: Work, at_once: u64) -> Outcome<f64> {
-    let turn = per_turn(25_600 / at_once, |turns| {
+    let turn = per_turn([25_600 / at_once, 51_200 / at_once], |turns| {
         let server = RedisServer::start();
         count.of_worker(&[&server.url(), &serde_json::to_string(&(work, at_once, turns))?])
     })?;
@@ -55,8 +55,10 @@ pub(super) fn of_client(count: Count, work: Work, at_once: u64) -> Outcome<f64> 
 
 /// The server's instructions for one operation, of so many at once.
 pub(super) fn of_server(work: Work, at_once: u64) -> Outcome<f64> {
-    let turns = if at_once == 1 { 1_600 } else { 6_400 / at_once };
-    let turn = per_turn(turns, |turns| served(|url| run(url, work, at_once, turns)))?;
+    // Each server seeds its hash tables anew, which moves all its counts by a percent or so. Two
+    // runs of similar length would multiply that.
+    let many = if at_once == 1 { 4_800 } else { 19_200 / at_once };
+    let turn = per_turn([many / 24, many], |turns| served(|url| run(url, work, at_once, turns)))?;
     Ok(turn / at_once as f64)
 }
 

@@ -61,8 +61,7 @@ pub(super) fn missing(error: &std::io::Error) -> String {
     format!("can't run `valgrind` (install it, or set LEASEHOLD_VALGRIND): {error}")
 }
 
-/// The count for one turn: the difference that as many again make, so that starting counts for
-/// nothing.
-pub(super) fn per_turn(turns: u64, count: impl Fn(u64) -> Outcome<f64>) -> Outcome<f64> {
-    Ok((count(2 * turns)? - count(turns)?) / turns as f64)
+/// The count for one turn, from the difference of two runs, so that starting counts for nothing.
+pub(super) fn per_turn([few, many]: [u64; 2], count: impl Fn(u64) -> Outcome<f64>) -> Outcome<f64> {
+    Ok((count(many)? - count(few)?) / (many - few) as f64)
 }
