@@ -55,8 +55,8 @@ pub(super) fn of_client(count: Count, work: Work, at_once: u64) -> Outcome<f64> 
 
 /// The server's instructions for one operation, of so many at once.
 pub(super) fn of_server(work: Work, at_once: u64) -> Outcome<f64> {
-    // Each server seeds its hash tables anew, which moves all its counts by a percent or so. Two
-    // runs of similar length would multiply that.
+    // Each server has a random hash seed, which moves all its counts by a percent or so. Two runs
+    // of similar length would multiply that.
     let many = if at_once == 1 { 4_800 } else { 19_200 / at_once };
     let turn = per_turn([many / 24, many], |turns| served(|url| run(url, work, at_once, turns)))?;
     Ok(turn / at_once as f64)

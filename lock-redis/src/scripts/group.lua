@@ -13,6 +13,7 @@ local values = {{bulk}} and call('MGET', unpack(KEYS))
 if values and values.err then values = nil end
 
 -- A record that is still as it was granted is deleted: nobody waits, and the floor has its token. What is done leaves `KEYS`.
+-- It is first marked in `ARGV`, so that a group of only such releases needs no copy of its keys.
 for i = 1, releases do
   local mine = ARGV[i + 1]
   if #mine > 35 and mine == (values and values[i] or call('GET', KEYS[i])) then done, ARGV[i + 1] = done + 1, false end
