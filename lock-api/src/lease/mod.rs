@@ -2,7 +2,7 @@
 //!
 //! [`life`] is that state machine, without clock or I/O. [`record`] shares one life between the
 //! guard, the code that works under the lease, and the keeper. [`keeper`] renews leases and reports
-//! their loss. [`reaper`] releases what was dropped, and [`again`] has the releases that failed.
+//! their loss. [`reaper`] releases what was dropped, and [`retry`] has the releases that failed.
 
 pub(crate) mod keeper;
 mod life;
