@@ -25,7 +25,10 @@ pub(crate) use self::{
 
 use self::releases::{Releases, Releasing, Sending};
 use super::worker::{Worker, alarm};
-use crate::{LeaseId, LockBackend, LockKey, Release, Result, Runtime, observe, runtime::Exclusive};
+use crate::{
+    LeaseId, LockBackend, LockKey, Release, Result, Runtime, observe,
+    runtime::{Exclusive, unawaited},
+};
 
 /// How many releases are sent at once. There are so many that a part of the backend that does not
 /// answer does not delay releases to the other parts.
@@ -63,7 +66,7 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
         let (rings, mut will_ring) = (bell.rings(), false);
         if runtime.is_background() {
             let (mut releasing, waker) = (release(&job), Waker::from(Arc::clone(bell)));
-            match releasing.poll_unpin(&mut Context::from_waker(&waker)) {
+            match unawaited(|| releasing.poll_unpin(&mut Context::from_waker(&waker))) {
                 Poll::Ready(released) => releasing = Box::pin(ready(released)),
                 Poll::Pending => will_ring = true,
             }

@@ -72,7 +72,8 @@ impl Sender {
                     self.record(answered);
                 }
             }
-            let taken = rest.take().or_else(|| self.backlog.take(context.waker()));
+            let clock = self.connection.runtime().clock();
+            let taken = rest.take().or_else(|| self.backlog.take(context.waker(), clock));
             let Some(mut entries) = taken else { return Poll::Ready(()) };
             if entries.is_empty() {
                 return Poll::Pending;
