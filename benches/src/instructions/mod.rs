@@ -10,33 +10,39 @@ mod valgrind;
 use std::process::ExitCode;
 
 use self::{
-    on_redis::{Work, of_client, of_server},
+    on_redis::{
+        Work::{BarePair, Pair, PairInGroups, Renewal},
+        of_client, of_server,
+    },
     paths::PATHS,
     recorded::{ALLOWED, Recorded},
-    valgrind::{Count, per_turn},
+    valgrind::{
+        Count::{Allocations, Instructions},
+        per_turn,
+    },
 };
 use crate::{
     Outcome,
-    report::{Machine, Report, Row, Table},
+    report::{Machine, Report, Row, Table, Target},
 };
 
 /// The hidden first argument of a process that is counted.
 pub(crate) const WORKER: &str = "instructions-worker";
 
-/// A name, and how it is counted.
-type Counted = (&'static str, fn() -> Outcome<f64>);
+/// A name, the most that may be counted whatever is recorded, and how it is counted.
+type Counted = (&'static str, Option<u32>, fn() -> Outcome<f64>);
 
-/// These are published.
+/// These are published. The bare commands are there for comparison: no change of ours moves them.
 const ON_REDIS: [Counted; 9] = [
-    ("client instructions, 64 pairs at once", || of_client(Count::Instructions, Work::Pair, 64)),
-    ("client instructions, bare", || of_client(Count::Instructions, Work::BarePair, 64)),
-    ("allocations, 64 pairs at once", || of_client(Count::Allocations, Work::Pair, 64)),
-    ("allocations, bare", || of_client(Count::Allocations, Work::BarePair, 64)),
-    ("server instructions, a lone pair", || of_server(Work::PairInGroups, 1)),
-    ("server instructions, 16 pairs at once", || of_server(Work::PairInGroups, 16)),
-    ("server instructions, 64 pairs at once", || of_server(Work::PairInGroups, 64)),
-    ("server instructions, 64 renewals at once", || of_server(Work::Renewal, 64)),
-    ("server instructions, bare", || of_server(Work::BarePair, 1)),
+    ("client instructions, 64 pairs at once", Some(23_000), || of_client(Instructions, Pair, 64)),
+    ("client instructions, bare", None, || of_client(Instructions, BarePair, 64)),
+    ("allocations, 64 pairs at once", Some(12), || of_client(Allocations, Pair, 64)),
+    ("allocations, bare", None, || of_client(Allocations, BarePair, 64)),
+    ("server instructions, a lone pair", Some(106_000), || of_server(PairInGroups, 1)),
+    ("server instructions, 16 pairs at once", Some(32_000), || of_server(PairInGroups, 16)),
+    ("server instructions, 64 pairs at once", Some(28_000), || of_server(PairInGroups, 64)),
+    ("server instructions, 64 renewals at once", Some(28_000), || of_server(Renewal, 64)),
+    ("server instructions, bare", None, || of_server(BarePair, 1)),
 ];
 
 /// The work of the process: `PATH TURNS`, or `URL WORK`.
@@ -70,25 +76,29 @@ pub(crate) fn check(update: bool) -> Outcome<ExitCode> {
         Row::new(name, [count])
     };
     for path in PATHS {
-        let count = |turns: u64| Count::Instructions.of_worker(&[path.name, &turns.to_string()]);
+        let count = |turns: u64| Instructions.of_worker(&[path.name, &turns.to_string()]);
         note(path.name, per_turn([path.turns, 2 * path.turns], count)? / path.each as f64);
     }
     let mut rows = Vec::new();
-    for (name, count) in ON_REDIS {
-        // The bare commands are published for comparison; no change of ours moves them.
-        if update || !name.ends_with("bare") {
-            rows.push(note(name, count()?));
+    for (name, most, count) in ON_REDIS {
+        if update || most.is_some() {
+            rows.push(note(name, count()?).targets(most.map(|most| Target::AtMost(most.into()))));
         }
     }
+    let table = Table::new("Instructions and allocations", &machine, ["for one"], rows);
+    let missed: Vec<_> = table.missed().collect();
 
     if update {
         counted.write()?;
         let mut report = Report::default();
-        report.add(Table::new("Instructions and allocations", &machine, ["for one"], rows));
+        report.add(table);
         report.publish()?;
     } else if counted.with != recorded.with {
         eprintln!("not compared: recorded with `{}`, this is `{}`", recorded.with, counted.with);
         return Ok(ExitCode::from(3));
+    } else if !missed.is_empty() {
+        eprintln!("{}", missed.join("\n"));
+        return Ok(ExitCode::FAILURE);
     } else if !off.is_empty() {
         eprintln!("not within {ALLOWED:?} times the recorded count: {}", off.join("; "));
         eprintln!("if intended: cargo run --release -p leasehold-benches -- instructions --update");

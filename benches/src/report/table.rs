@@ -68,7 +68,7 @@ impl Table {
     }
 
     /// A line for each figure that misses its target.
-    pub(super) fn missed(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn missed(&self) -> impl Iterator<Item = String> {
         self.rows.iter().flat_map(move |row| {
             let judged = row.targets.iter().zip(&row.figures).zip(&self.columns);
             judged.filter_map(move |((target, figure), column)| {
