@@ -95,7 +95,7 @@ for _, r in ipairs(rs) do
   if want.mark ~= BLANK and r.mark ~= want.mark then
     local last = r.count > 0 and (waiter_at(r, r.tail) or waiter_at(r, r.head))
     if r.count > 0 and not (last and moved_here(r.mark, last.since)) then drop_queue(r) end
-    r.mark = want.mark
+    r.mark, r.new_epoch = want.mark, true
   end
 end
 

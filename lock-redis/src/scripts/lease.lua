@@ -66,10 +66,13 @@ local function fits(r, want)
   return limit == 0 or r.used + want.permits <= limit
 end
 
--- A record without a token may be that of a key which had one: giving an id up makes such a record.
+-- A record without a token may be that of a key which had one: giving an id up makes such a record. One of no or another epoch may
+-- have been made by restating a lease, after the records of later ones were gone.
 local function mint(rs)
   local token = at
-  for _, r in ipairs(rs) do token = math.max(token, (r.last > 0 and r.last or floor()) + 1) end
+  for _, r in ipairs(rs) do
+    token = math.max(token, r.last + 1, (r.last == 0 or r.new_epoch) and floor() + 1 or 0)
+  end
   return token
 end
 

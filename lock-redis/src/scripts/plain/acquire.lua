@@ -27,7 +27,9 @@ local doubt = distrust({}, mark, trust)
 if doubt == 'EPOCH' or not (doubt or ensure_floor(mark)) then return {6} end
 if doubt then return {2, now, 3, doubt - at} end
 token = now
-local last = seen[2] or floor()
+-- Restating a lease stores its token, also after later ones are gone.
+local last = floor()
+if seen[2] and seen[2] > last then last = seen[2] end
 if last >= now then token = string.format('%016d', last + 1) end
 -- A value of another type is not seen above.
 if not redis.call('SET', key, id .. ' ' .. token .. ' ' .. now .. string.sub(ARGV[1], 33), 'NX', 'PX', left) then return held() end

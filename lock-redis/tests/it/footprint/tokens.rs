@@ -7,7 +7,8 @@ use leasehold_redis::{PlainRedis, RedisConfig};
 
 use super::{config, of_keys, pttl};
 use crate::support::{
-    RedisServer, at, cluster::Cluster, defaults, eventually, exclusive, granted, long, shared,
+    RedisServer, Relay, at, cluster::Cluster, defaults, eventually, exclusive, granted,
+    granted_after_recovery, long, shared,
 };
 
 /// For a process that comes after the server's clock has stepped back by half an hour.
@@ -103,5 +104,38 @@ async fn a_revoked_lease_is_not_restated_after_a_restart() {
     for lease in &leases {
         assert!(!holder.inspect(lease.key()).await.unwrap().is_locked(), "{}", lease.key());
         assert_eq!(holder.extend(lease.key(), lease.id(), long()).await.unwrap(), Extension::Lost);
+    }
+}
+
+async fn connect(config: RedisConfig, plain: bool) -> Box<dyn LockBackend> {
+    match plain {
+        true => Box::new(PlainRedis::connect(config).await.unwrap()),
+        false => Box::new(config.connect().await.unwrap()),
+    }
+}
+
+/// The release took effect, but has no answer. So it is restated, on a key whose later token is
+/// only in the floor.
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_grow_after_an_older_lease_was_restated() {
+    for plain in [false, true] {
+        let mut server = RedisServer::start();
+        let (relay, request) = (Relay::to(&server), exclusive("k"));
+        let first = connect(defaults(relay.url()), plain).await;
+        let second = connect(config(server.url()), plain).await;
+        granted(&*first, &request).await;
+        relay.partition();
+        let mut releasing = first.release(request.key(), request.id());
+        assert!(futures::poll!(&mut releasing).is_pending());
+        second.release(request.key(), request.id()).await.unwrap();
+        let last = take_and_release(&*second).await;
+        expire_records(&server);
+
+        server.restart_with_data();
+        relay.heal();
+        releasing.await.unwrap();
+        granted_after_recovery(&*second, &exclusive("other")).await;
+        let next = connect(after_a_step_back(defaults(server.url())), plain).await;
+        assert!(take_and_release(&*next).await > last, "plain: {plain}");
     }
 }
