@@ -11,8 +11,9 @@ if live and ARGV[3] and token < now then
 end
 -- The clock may have stepped back since the grant.
 local rest = live and how ~= 'leave' and math.max(millis(math.min(granted, at) + hold - at), 0) or 0
-redis.call('SET', gone, (live or seen[2] == 'r') and 'r' or '-', 'PX', rest + millis({{tombstone}}))
-if not live then return {(seen[2] == 'r' or ARGV[3] and ARGV[3] > now) and 2 or 0, now} end
+local released = live or seen[2] == 'r' or not seen[2] and ARGV[3] and ARGV[3] > now
+redis.call('SET', gone, released and 'r' or '-', 'PX', rest + millis({{tombstone}}))
+if not live then return {released and 2 or 0, now} end
 keep_token(key, token, rest)
 if rest > 0 then
   redis.call('SET', key, table.concat({id, token, granted, hold, 'r', holder}, ' '), 'PX', rest)

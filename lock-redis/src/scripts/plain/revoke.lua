@@ -1,7 +1,7 @@
 -- Called and answered as the `revoke.lua` of records. What another library holds stays: it could be anything but a lock.
 local key = KEYS[1]
 local value = redis.call('MGET', key)[1]
-local id, token = string.match(value or '', LEASE)
+local id, token, _, _, state = string.match(value or '', LEASE)
 if not id then
   if redis.call('TYPE', key).ok == 'none' then return {0} end
   return redis.error_reply('FOREIGN ' .. key)
@@ -14,6 +14,7 @@ redis.call('GET', gone)
 local left = math.max(redis.call('PTTL', key), 0)
 keep_token(key, string.format('%016d', token + 1), left + millis({{ahead}}))
 redis.call('DEL', key)
-redis.call('SET', gone, 'r', 'PX', millis({{tombstone}}))
+-- Only a lease that was released under its minimum hold counts as released.
+redis.call('SET', gone, state, 'PX', millis({{tombstone}}))
 redis.pcall('PUBLISH', ARGV[3], 'revoked ' .. id)
 return {left * 1000, id}

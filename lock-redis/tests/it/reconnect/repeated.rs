@@ -4,9 +4,9 @@ use leasehold::{
     AdminBackend as _, Downgrade, DowngradeBackend as _, Effect, ErrorKind, Extension,
     LockBackend as _, Release,
 };
-use leasehold_redis::RedisBackend;
+use leasehold_redis::{PlainRedis, RedisBackend};
 
-use crate::support::{RedisServer, Relay, exclusive, granted, held, key, long, shared};
+use crate::support::{RedisServer, Relay, at, exclusive, granted, held, key, long, shared};
 
 /// The first answer from now on ends in its middle, with its connection.
 async fn start() -> (RedisServer, Relay, RedisBackend) {
@@ -62,6 +62,18 @@ async fn an_id_that_was_written_twice_is_remembered_beyond_the_record() {
 #[tokio::test]
 async fn a_release_that_finds_a_lease_ended_or_revoked_says_so_when_it_is_repeated() {
     let (_server, relay, backend) = start().await;
+    let request = exclusive("k");
+    granted(&backend, &request).await;
+    backend.revoke(request.key()).await.unwrap();
+    relay.cut_an_answer();
+    assert_eq!(backend.release(request.key(), request.id()).await.unwrap(), Release::NotHeld);
+}
+
+#[tokio::test]
+async fn a_repeated_release_of_a_revoked_lease_on_a_plain_key_finds_it_not_held() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let backend = PlainRedis::connect(at(relay.url()).lanes(1)).await.unwrap();
     let request = exclusive("k");
     granted(&backend, &request).await;
     backend.revoke(request.key()).await.unwrap();
