@@ -142,11 +142,6 @@ impl ReleaseArgs {
 }
 
 impl AsGranted {
-    /// Appends its end on the server's clock.
-    pub(crate) fn push_end(&self, text: &mut String) {
-        push_time(text, self.token.get() + micros(self.args.request.ttl().get()));
-    }
-
     /// Appends the record that `group.lua` wrote for it, if the key had none.
     pub(crate) fn push_record(&self, text: &mut String, head: &str) {
         text.push_str(head);
@@ -154,7 +149,7 @@ impl AsGranted {
         let token = text.len();
         push_time(text, self.token.get());
         text.push(' ');
-        self.push_end(text);
+        push_time(text, self.token.get() + micros(self.args.request.ttl().get()));
         text.push(' ');
         text.extend_from_within(token..token + 16);
         text.push_str(" ------------------------------------------------");

@@ -70,7 +70,9 @@ pub(crate) enum Freed {
     Now,
     /// The id was released before, and the record still remembers it.
     Before,
-    /// Nothing was held.
+    /// The server does not know the id, `at` this time of its clock. It may have been released.
+    Unknown { at: u64 },
+    /// The lease was revoked, or has run out.
     Not,
 }
 
@@ -84,6 +86,7 @@ pub(crate) fn released(answer: &Value) -> Result<Freed> {
             0 => Some(Freed::Not),
             1 => Some(Freed::Now),
             2 => Some(Freed::Before),
+            3 => Some(Freed::Unknown { at: number(parts.get(1)?)? }),
             _ => None,
         }
     };

@@ -50,7 +50,8 @@ impl Core {
             _ if answer.ending.was_missed => Release::NotHeld,
             Freed::Now => Release::Released,
             Freed::Before if sent_before => Release::Released,
-            Freed::Before | Freed::Not => Release::NotHeld,
+            Freed::Unknown { .. } if sent_before && answer.ending.is_early => Release::Released,
+            Freed::Before | Freed::Unknown { .. } | Freed::Not => Release::NotHeld,
         })
     }
 

@@ -20,7 +20,7 @@ use super::{
     note::{Claim, State},
     releases::{Ending, Releases, Releasing},
 };
-use crate::{args::AcquireArgs, connection::Epoch, scripts::DOUBT};
+use crate::{args::AcquireArgs, connection::Epoch, reply::Freed, scripts::DOUBT};
 
 /// The leases that this process has received, on all servers of a backend.
 #[derive(Debug, Default)]
@@ -293,9 +293,10 @@ impl Leases {
         &self,
         id: LeaseId,
         key: &LockKey,
-        now: impl FnOnce() -> Timestamp,
+        freed: Freed,
+        now: impl Fn() -> Timestamp,
     ) -> Ending {
-        self.table.lock().releases.end(id, key, now)
+        self.table.lock().releases.end(id, key, freed, now)
     }
 
     /// Ends a lease that no caller has received, with its minimum hold.

@@ -17,7 +17,7 @@ use super::{
     leases::{Leases, Waiting},
     releases::{Ending, Releasing},
 };
-use crate::config::RedisConfig;
+use crate::{config::RedisConfig, reply::Freed};
 
 /// How many revocations are remembered at most, since their messages may never arrive.
 const MOST_ANNOUNCED: usize = 4096;
@@ -82,8 +82,8 @@ impl Process {
     }
 
     /// Called when that release is answered.
-    pub(crate) fn released(&self, id: LeaseId, key: &LockKey) -> Ending {
-        self.leases.released(id, key, || self.runtime.now())
+    pub(crate) fn released(&self, id: LeaseId, key: &LockKey, freed: Freed) -> Ending {
+        self.leases.released(id, key, freed, || self.runtime.now())
     }
 
     /// Called before a lease is released that no caller has received.

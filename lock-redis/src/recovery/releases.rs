@@ -6,7 +6,7 @@ use foldhash::fast::RandomState;
 use leasehold::{LeaseId, LockKey, Timestamp};
 
 use super::held::OwnLease;
-use crate::args::AsGranted;
+use crate::{args::AsGranted, reply::Freed};
 
 /// How many answered releases are restated at most.
 const MOST: usize = 4096;
@@ -27,6 +27,8 @@ pub(crate) struct Ending {
     pub(crate) was_restated: bool,
     /// Whether the server has missed the lease for a time, so that it counts as lost.
     pub(crate) was_missed: bool,
+    /// Whether the server has forgotten the lease before its end. Only a release does that.
+    pub(crate) is_early: bool,
 }
 
 #[derive(Debug, Default)]
@@ -61,12 +63,17 @@ impl Releases {
         &mut self,
         id: LeaseId,
         key: &LockKey,
-        now: impl FnOnce() -> Timestamp,
+        freed: Freed,
+        now: impl Fn() -> Timestamp,
     ) -> Ending {
         let Some(mut open) = self.open.remove(&id) else { return Ending::default() };
         let bit = open.lease.bit(key) & open.unanswered;
-        let ending =
-            Ending { was_restated: open.restated && bit != 0, was_missed: open.lease.was_missed };
+        let ending = Ending {
+            was_restated: open.restated && bit != 0,
+            was_missed: open.lease.was_missed,
+            is_early: bit != 0
+                && matches!(freed, Freed::Unknown { at } if open.lease.lasts(now(), at)),
+        };
         open.unanswered &= !bit;
         if bit == 0 || open.unanswered != 0 {
             self.open.insert(id, open);

@@ -93,7 +93,7 @@ for i = 1, count do
       -- By id, expiry and time of grant become zero (see `save`), and the record stays for a moment as the tombstone of its id.
       done = done and (mine and floor ~= 'none' and call('DEL', key) == 1
         or call('SETRANGE', key, '48', '0000000000000000 0000000000000000') == #v and call('PEXPIRE', key, '{{linger}}'))
-      args = done or {id, sub(head, 7) .. ' ', mine and sub(mine, 49, 64)}
+      args = done or {id, sub(head, 7) .. ' '}
     else
       local claim = ARGV[2 * i - releases + 1]
       if ARGV[2 * i - releases] ~= terms then

@@ -1,7 +1,6 @@
 -- KEYS: the lock keys. ARGV: 1 the id and `' 0 '`, as it stands in the record without a minimum hold (`' good '` if it may be on
--- its way still, `' leave '` from a waiter that gives up: what it was just granted ends at once), 2 epoch mark and trust,
--- 3 the end of the lease if an earlier copy of this release may have deleted its record.
--- Answers now, or {1, now} released, {2, now} released before, {0, now} not held.
+-- its way still, `' leave '` from a waiter that gives up: what it was just granted ends at once), 2 epoch mark and trust.
+-- Answers now, or {1, now} released, {2, now} released before, {3, now} the id is not known, {0, now} revoked or run out.
 local id, how = string.match(ARGV[1], '^(%x+) (%w+) $')
 local mark, trust = string.sub(ARGV[2], 1, 24), string.sub(ARGV[2], 26)
 local released = 0
@@ -18,8 +17,8 @@ for _, key in ipairs(KEYS) do
     freed = true
   end
   if not lease or lease.hold == 'r' then
-    local deleted = ARGV[3] and ARGV[3] > now and not is_buried(r, 'revoked ' .. id)
-    if released == 0 and (lease or deleted or was_released(r, id)) then released = 2 end
+    if released ~= 1 and (lease or was_released(r, id)) then released = 2 end
+    if released == 0 and r.id ~= id and not is_buried(r, 'revoked ' .. id) then released = 3 end
     bury(r, {id})
   else
     released, freed = 1, true

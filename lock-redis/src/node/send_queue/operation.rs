@@ -103,14 +103,11 @@ impl Acquiring {
 }
 
 async fn send_release(release: &ReleaseArgs, connection: &Connection) -> Result<Value> {
-    let (epoch, mut id, mut end) = (connection.epoch(), String::new(), String::new());
+    let (epoch, mut id) = (connection.epoch(), String::new());
     release.push_id(&mut id);
-    if let Record::AsGranted(lease) = &release.record {
-        lease.push_end(&mut end);
-    }
     let mark_and_quarantine = [epoch.mark(), " ", &epoch.quarantine_arg()].concat();
-    let args = [id.as_bytes(), mark_and_quarantine.as_bytes(), end.as_bytes()];
-    let args = if end.is_empty() { &args[..2] } else { &args };
+    let args = [id.as_bytes(), mark_and_quarantine.as_bytes(), b"delete"];
+    let args = if matches!(release.record, Record::AsGranted(_)) { &args } else { &args[..2] };
     connection.run(Op::Release, &[release.record.name()], args).await
 }
 
@@ -152,7 +149,7 @@ impl Operation {
                 }
                 let released = reply::released(answer).map(|freed| Released {
                     freed,
-                    ending: process.released(release.id, &release.key),
+                    ending: process.released(release.id, &release.key, freed),
                 });
                 Delivery::Release(caller, released)
             }

@@ -1,17 +1,18 @@
--- Called and answered as the `release.lua` of records.
+-- Called and answered as the `release.lua` of records. With a third argument, the id need not be remembered.
 local key, id, how = KEYS[1], string.match(ARGV[1], '^(%x+) (%w+) $')
 local gone = beside(key) .. ':gone:' .. id
 local seen = redis.call('MGET', key, gone)
 local mine, token, granted, hold, state, holder = string.match(seen[1] or '', LEASE)
 local live = mine == id and state == '-'
--- The id need not be remembered, and the floor has the token.
+if ARGV[3] and mine ~= id and not seen[2] then return {3, now} end
+-- The floor has the token.
 if live and ARGV[3] and token < now then
   redis.call('DEL', key, beside(key) .. ':plain')
   return now
 end
 -- The clock may have stepped back since the grant.
 local rest = live and how ~= 'leave' and math.max(millis(math.min(granted, at) + hold - at), 0) or 0
-local released = live or seen[2] == 'r' or not seen[2] and ARGV[3] and ARGV[3] > now
+local released = live or seen[2] == 'r'
 redis.call('SET', gone, released and 'r' or '-', 'PX', rest + millis({{tombstone}}))
 if not live then return {released and 2 or 0, now} end
 keep_token(key, token, rest)

@@ -4,5 +4,6 @@
 mod connecting;
 mod crowd;
 mod ended;
+mod forgotten;
 mod outage;
 mod repeated;

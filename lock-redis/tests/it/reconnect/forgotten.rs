@@ -1,0 +1,99 @@
+//! A release whose answer is lost, and whose id the server does not know when it is repeated.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use leasehold::{AdminBackend as _, ErrorKind, Guard, LockBackend as _, Locker, Result};
+use leasehold_redis::RedisBackend;
+
+use crate::support::{CLOCK_THAT_STEPS, RedisServer, Relay, defaults, key, step};
+
+struct Scene {
+    relay: Relay,
+    holder: Locker,
+    direct: Arc<RedisBackend>,
+    other: Locker,
+    server: RedisServer,
+}
+
+impl Scene {
+    async fn new() -> Self {
+        let server = RedisServer::start();
+        let relay = Relay::to(&server);
+        let connect = |url| defaults(url).script_clock(CLOCK_THAT_STEPS).connect();
+        let holder = Locker::new(connect(relay.url()).await.unwrap());
+        let direct = Arc::new(connect(server.url()).await.unwrap());
+        let other = Locker::new(Arc::clone(&direct));
+        // The first lease of a process is noted, and so is no short hold.
+        for locker in [&holder, &other] {
+            locker.acquire("first").await.unwrap().finish().await.unwrap();
+        }
+        Self { relay, holder, direct, other, server }
+    }
+
+    /// A short hold, or else a lease that is released by its id.
+    async fn guard(&self, is_short: bool) -> Guard {
+        let guard = self.holder.acquire(if is_short { "short" } else { "long" }).await.unwrap();
+        if !is_short {
+            guard.extend(Duration::from_secs(40)).await.unwrap().or_lost().unwrap();
+        }
+        guard
+    }
+
+    /// Finishes behind a partition, which ends after `meanwhile`.
+    async fn finish(&self, guard: Guard, meanwhile: impl Future) -> Result<()> {
+        self.relay.partition();
+        let mut finishing = pin!(guard.finish());
+        assert!(futures::poll!(&mut finishing).is_pending());
+        meanwhile.await;
+        self.relay.heal();
+        finishing.await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_answer_is_no_loss_however_often_others_use_the_key() {
+    let scene = Scene::new().await;
+    for (pairs, is_short) in [(1, false), (5, false), (1, true), (5, true)] {
+        let guard = scene.guard(is_short).await;
+        let (key, id) = (guard.key().clone(), guard.id());
+        let meanwhile = async {
+            scene.direct.release(&key, id).await.unwrap().or_lost().unwrap();
+            for _ in 0..pairs {
+                scene.other.acquire(&key).await.unwrap().finish().await.unwrap();
+            }
+        };
+        scene.finish(guard, meanwhile).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_answer_is_no_loss_of_a_permit() {
+    let scene = Scene::new().await;
+    let guard = scene.holder.semaphore("s", 2).acquire().await.unwrap();
+    let id = guard.id();
+    let meanwhile = async {
+        scene.direct.release(&key("s"), id).await.unwrap().or_lost().unwrap();
+        for _ in 0..5 {
+            scene.other.semaphore("s", 2).acquire().await.unwrap().finish().await.unwrap();
+        }
+    };
+    scene.finish(guard, meanwhile).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_answer_hides_neither_a_revocation_nor_an_early_end() {
+    for (is_revoked, is_short) in [(true, false), (true, true), (false, false), (false, true)] {
+        let scene = Scene::new().await;
+        let guard = scene.guard(is_short).await;
+        let key = guard.key().clone();
+        let meanwhile = async {
+            match is_revoked {
+                true => drop(scene.direct.revoke(&key).await.unwrap()),
+                false => step(&scene.server, Duration::from_secs(60)),
+            }
+            scene.other.acquire(&key).await.unwrap().finish().await.unwrap();
+        };
+        let finished = scene.finish(guard, meanwhile).await.map_err(|error| error.kind());
+        assert_eq!(finished, Err(ErrorKind::LeaseLost), "revoked: {is_revoked}, {key}");
+    }
+}
