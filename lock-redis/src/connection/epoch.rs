@@ -241,6 +241,12 @@ impl Epoch {
         self.last_answer().at != 0
     }
 
+    /// When it was first recorded, on our clock. That may have been a round trip later.
+    pub(crate) fn began(&self) -> Timestamp {
+        let last = self.last_answer();
+        last.sent.before(Duration::from_micros(last.at.saturating_sub(last.since)))
+    }
+
     pub(crate) const fn met(&self) -> Timestamp {
         self.met
     }

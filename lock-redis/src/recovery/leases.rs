@@ -145,9 +145,13 @@ impl Leases {
         self.table.lock().held.get(&id).is_some_and(|held| held.until > now)
     }
 
-    /// Marks a lease whose key may have been granted to another. False if it is not held.
+    /// Marks a lease whose key may have been granted to another. False if its holder has the
+    /// answer to its release.
     pub(super) fn missed(&self, id: LeaseId) -> bool {
-        self.table.lock().held.get_mut(&id).map(|held| held.was_missed = true).is_some()
+        let table = &mut *self.table.lock();
+        let leaving = table.releases.open.get_mut(&id).map(|open| &mut open.lease);
+        let both = table.held.get_mut(&id).into_iter().chain(leaving);
+        both.map(|lease| lease.was_missed = true).count() > 0
     }
 
     /// Whether this lease, or its minimum hold, should be on the server.
@@ -281,7 +285,7 @@ impl Leases {
         let deletes = lease.as_granted();
         if bit != 0 {
             lease.keys = bit;
-            table.releases.begin(id, lease);
+            table.releases.begin(id, lease, now);
         }
         let mut others = table.held.values();
         let empties_note = is_noted && !others.any(|held| held.node == at && held.cover.sent);
@@ -336,9 +340,10 @@ impl Leases {
         self.longest_ever.swap(0, Ordering::Relaxed) > 0
     }
 
-    /// The leases that this server must learn of in its current epoch. `new`: the epoch is new, so
-    /// it knows neither minimum holds nor releases without an answer.
-    pub(super) fn restated(&self, at: usize, now: Timestamp, new: bool) -> Vec<Restated> {
+    /// The leases that this server must learn of in this epoch. If that is new, the server knows
+    /// neither minimum holds nor releases without an answer.
+    pub(super) fn restated(&self, at: usize, now: Timestamp, epoch: &Epoch) -> Vec<Restated> {
+        let (new, began) = (!epoch.is_settled(), epoch.began());
         let (table, mut all) = (&mut *self.table.lock(), Vec::new());
         let is_unknown = |held: &OwnLease| held.is_live(at, now) && !held.on_server;
         let mut add = |id, held: &OwnLease, state, until| {
@@ -350,9 +355,10 @@ impl Leases {
         let open = table.releases.open.iter_mut();
         for (id, open) in open.filter(|(_, open)| new && is_unknown(&open.lease)) {
             open.restated = true;
+            let was_used = open.was_used_after(began);
             match open.lease.hold_ends(now) {
-                Some(end) => add(*id, &open.lease, State::OnHold, end),
-                None => add(*id, &open.lease, State::Releasing, now),
+                Some(end) => add(*id, &open.lease, State::OnHold { was_used }, end),
+                None => add(*id, &open.lease, State::Releasing { was_used }, now),
             }
         }
         all

@@ -32,15 +32,31 @@ pub(super) struct Claim {
     pub(super) mode: String,
 }
 
-/// In which state a lease is restated.
+/// In which state a lease is restated. `was_used`: its holder has relied on it in this epoch, and
+/// does not know yet whether that was right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Held,
     /// Released, but its minimum hold goes on.
-    OnHold,
+    OnHold {
+        was_used: bool,
+    },
     /// Its release has no answer yet.
-    Releasing,
+    Releasing {
+        was_used: bool,
+    },
     Released,
+}
+
+impl State {
+    /// Whether it matters to the holder if the key was granted in this epoch.
+    pub(super) const fn was_used(self) -> bool {
+        match self {
+            Self::Held => true,
+            Self::OnHold { was_used } | Self::Releasing { was_used } => was_used,
+            Self::Released => false,
+        }
+    }
 }
 
 impl Claim {
@@ -50,13 +66,15 @@ impl Claim {
 
     /// The arguments that restate it in this state.
     pub(super) fn args(&self, state: State) -> [String; 3] {
+        let used = u8::from(state.was_used());
         let state = match state {
             State::Held => '-',
-            State::OnHold => 'r',
-            State::Releasing => 'u',
+            State::OnHold { .. } => 'r',
+            State::Releasing { .. } => 'u',
             State::Released => 'x',
         };
-        let numbers = format!("{} {} {} {state}", self.token, micros(self.left), micros(self.age));
+        let numbers =
+            format!("{} {} {} {state} {used}", self.token, micros(self.left), micros(self.age));
         [self.holder.clone(), numbers, self.mode.clone()]
     }
 

@@ -44,18 +44,29 @@ pub(super) struct Open {
     pub(super) lease: OwnLease,
     /// The keys without an answer, as in [`OwnLease::keys`].
     unanswered: u64,
+    /// When its holder began to release the last of them.
+    began: Timestamp,
     /// Whether the release may have taken effect by being restated.
     pub(super) restated: bool,
 }
 
+impl Open {
+    /// Whether its holder has relied on it after this instant, and still waits for an answer.
+    pub(super) fn was_used_after(&self, instant: Timestamp) -> bool {
+        self.unanswered != 0 && self.began >= instant
+    }
+}
+
 impl Releases {
     /// Called before the release of these keys is sent.
-    pub(super) fn begin(&mut self, id: LeaseId, mut lease: OwnLease) {
+    pub(super) fn begin(&mut self, id: LeaseId, mut lease: OwnLease, began: Timestamp) {
         (lease.until, lease.on_server) = (lease.until.max(lease.since + lease.hold), false);
         let keys = lease.keys;
-        let open = self.open.entry(id).or_insert(Open { lease, unanswered: 0, restated: false });
+        let open =
+            self.open.entry(id).or_insert(Open { lease, unanswered: 0, began, restated: false });
         open.lease.keys |= keys;
         open.unanswered |= keys;
+        open.began = began;
     }
 
     /// Called when the release of one key is answered.

@@ -42,7 +42,7 @@ impl RollCall {
                 self.copy(connection, memory, &[]).await?;
             }
         }
-        let restated = leases.restated(self.number, self.runtime.now(), !epoch.is_settled());
+        let restated = leases.restated(self.number, self.runtime.now(), epoch);
         let chunks = restated.chunks(at_once(connection));
         let each: Vec<_> = chunks.map(|some| self.restate_own(connection, epoch, some)).collect();
         let mut answers = futures::stream::iter(each).buffered(RESTATING);
@@ -71,20 +71,25 @@ impl RollCall {
             return Ok(late);
         }
         let (leases, now) = (&self.process.leases, self.runtime.now());
-        for (lease, answer) in some.iter().zip(answers).filter(|it| it.0.state == State::Held) {
+        for (lease, answer) in some.iter().zip(answers).filter(|it| it.0.state.was_used()) {
+            let is_held = lease.state == State::Held;
             match answer {
                 // Another lease has taken its place, or it could not be restored.
-                Ok(Restored::No) | Err(_) => {
+                Ok(Restored::No) | Err(_) if is_held => {
                     tracing::warn!(
                         record = lease.claim.key,
                         "a lease can't be restated: its key was granted again, or revoked"
                     );
                     self.process.lose(lease.id);
                 }
-                // It was released during this call, which may have arrived later and restored it.
-                Ok(_) if !leases.has(lease.id, now) => self.take_back(connection, lease),
-                Ok(Restored::Late) => late.push(lease.id),
-                Ok(Restored::Yes) => {}
+                Ok(Restored::No) | Err(_) => self.process.missed(lease.id),
+                Ok(restored) => {
+                    late.extend((restored == Restored::Late).then_some(lease.id));
+                    // It was released during this call, which may have arrived later and restored it.
+                    if is_held && !leases.has(lease.id, now) {
+                        self.take_back(connection, lease);
+                    }
+                }
             }
         }
         leases.are_there(epoch, some);

@@ -1,8 +1,8 @@
 -- KEYS: one record per lease. ARGV, three for each: its claim as in `acquire.lua`;
--- `<token> <left> <age> <state>`, in µs; its mode. Last the epoch's `since`, 1 if it is known to be open, and its mark.
+-- `<token> <left> <age> <state> <used>`, in µs; its mode. Last the epoch's `since`, 1 if it is known to be open, and its mark.
 -- The state: `-` held, `r` released under its minimum hold, `x` released, `u` its release has no
--- answer yet. Answers {now, …} with 1 done, 2 done, but its key may have been granted without it, 0 the lease is over, or the text of
--- what failed.
+-- answer yet. `used` is 1 if its holder has relied on it in this epoch. Answers {now, …} with 1 done, 2 done, but its key may have been
+-- granted while it was used, 0 the lease is over, or the text of what failed.
 local since, open, mark = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1', ARGV[#ARGV]
 
 -- Whether a shared lease stands beside the others. The server may still have some that were
@@ -19,9 +19,13 @@ local function is_narrower(want, known)
   return want.permits == 1 and want.limit == 0
 end
 
+local function came_late(r, want)
+  return want.used and is_buried(r, 'late ' .. want.id)
+end
+
 -- A lease that the server knows gets the later of both ends, and the narrower of both modes. One
 -- that it has forgotten comes back, unless a newer one was granted since.
-local function hold(r, want, token, is_held)
+local function hold(r, want, token)
   local known = find(r, want.id)
   if known then
     if known.hold == 'r' and want.hold ~= 'r' then return 0 end
@@ -31,14 +35,14 @@ local function hold(r, want, token, is_held)
     if not known.permits then r.last = math.max(r.last, token) end
     if is_narrower(want, known) then narrow(r, want.id, find(r, want.id), want.permits) end
     r.dirty = true
-    return is_buried(r, 'late ' .. want.id) and 2 or 1
+    return came_late(r, want) and 2 or 1
   end
   local beside = stands_beside(r, want, token)
   local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
   if over or (r.last > token and not beside) then return 0 end
   -- Every token of this epoch is in its record, or under the floor. The tombstone is for a holder that does not get this answer.
-  local late = is_held and math.max(r.last, floor()) >= since
-  if late and open then bury(r, {'late ' .. want.id}, at + want.ttl) end
+  local late = want.used and math.max(r.last, floor()) >= since
+  if late and open then bury(r, {'late ' .. want.id}, want.ttl > 1 and at + want.ttl) end
   if not beside and r.used > 0 then
     -- They were over before this one was granted.
     redis.call('DEL', r.key .. ':s', r.key .. ':x')
@@ -56,14 +60,19 @@ end
 local function release(r, want, token, answered)
   local ends_older = not want.permits and r.mark ~= mark and (alone(r) or r.used > 0)
   if answered and not ends_older and not find(r, want.id) then return 1 end
-  if hold(r, want, token) == 0 then return 0 end
-  drop(r, want.id, find(r, want.id))
-  return 1
+  local answer = hold(r, want, token)
+  if answer > 0 then
+    drop(r, want.id, find(r, want.id))
+  elseif was_released(r, want.id) then
+    -- An earlier copy has done it.
+    answer = came_late(r, want) and 2 or 1
+  end
+  return answer
 end
 
 local function restate(i)
-  local token, left, age, state = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-])$')
-  local want = { ttl = math.max(tonumber(left), 1), granted = at - age }
+  local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([01])$')
+  local want = { ttl = math.max(tonumber(left), 1), granted = at - age, used = used == '1' }
   want.id, want.hold, want.holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
   local permits, limit = string.match(ARGV[3 * i], '^s(%d+)%.(%d+)$')
   want.permits, want.limit = tonumber(permits), tonumber(limit)
@@ -72,7 +81,7 @@ local function restate(i)
   local r = load(KEYS[i])
   expire(r)
   local answer = (state == 'x' or state == 'u') and release(r, want, tonumber(token), state == 'x')
-    or hold(r, want, tonumber(token), state == '-')
+    or hold(r, want, tonumber(token))
   if r.dirty then save(r) end
   return answer
 end

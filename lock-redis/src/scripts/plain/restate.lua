@@ -4,7 +4,7 @@
 local reply, since, open = {now}, tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1'
 for i, key in ipairs(KEYS) do
   local id, hold, holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
-  local token, left, age, state = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-])$')
+  local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([01])$')
   local last, gone = beside(key) .. ':plain', beside(key) .. ':gone:' .. id
   local seen = redis.call('MGET', key, last, gone)
   token, left = string.format('%016d', token), millis(left)
@@ -12,12 +12,13 @@ for i, key in ipairs(KEYS) do
   local older = known and known ~= id and its_token < token
   if older then redis.call('DEL', key) end
   local free = (older or not seen[1]) and (seen[2] or '') <= token
-  local done, late = false, seen[3] == 'l'
+  local done, late = false, used == '1' and (seen[3] == 'l'
+    or known ~= id and math.max(tonumber(seen[2] or 0), tonumber(floor()) or 0) >= since)
   if state == 'x' or state == 'u' then
     local live = known == id and its_state == '-'
     if live then redis.call('DEL', key) end
     done = live or older or (free and state == 'u' and not seen[3])
-    if done then redis.call('SET', gone, 'r', 'PX', millis({{tombstone}})) end
+    if done then redis.call('SET', gone, late and open and 'l' or 'r', 'PX', millis({{tombstone}})) end
     left = 0
   elseif known == id and its_state == '-' and state == '-' then
     left = math.max(left, redis.call('PTTL', key))
@@ -27,10 +28,10 @@ for i, key in ipairs(KEYS) do
     if known == id then redis.call('DEL', key) end
     done = redis.call('SET', key, value, 'NX', 'PX', left)
     if done and state == 'r' then redis.call('SET', gone, 'r', 'PX', left + millis({{tombstone}})) end
-    late = done and state == '-' and math.max(tonumber(seen[2] or 0), tonumber(floor()) or 0) >= since
-    if late and open then redis.call('SET', gone, 'l', 'PX', left) end
+    if done and late and open then redis.call('SET', gone, 'l', 'PX', left) end
   end
   if done then keep_token(key, (seen[2] or '') > token and seen[2] or token, left) end
-  reply[i + 1] = done and (late and 2 or 1) or 0
+  -- A release may have been done by an earlier copy.
+  reply[i + 1] = done and (late and 2 or 1) or (state == 'u' and seen[3] == 'r' and 1 or 0)
 end
 return reply

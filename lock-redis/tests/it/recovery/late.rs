@@ -1,9 +1,9 @@
 //! A server that is flushed, and holders that come back slowly or too late.
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
 use futures::{executor::block_on, future::join_all};
-use leasehold::{ErrorKind, Extension, Locker, Loss, Release, TryAcquire};
+use leasehold::{ErrorKind, Extension, Guard, Locker, Loss, Release, TryAcquire};
 use leasehold_redis::PlainRedis;
 
 use super::*;
@@ -160,5 +160,69 @@ fn a_late_holder_is_notified_also_if_another_has_restated_for_it() {
         assert_eq!(late.run(guard.finish()).unwrap_err().kind(), ErrorKind::LeaseLost);
         let next = block_on(config(&server).connect()).unwrap();
         block_on(granted(&next, &lease("k", 1)));
+    }
+}
+
+/// Its executor stands still between the calls of `run`.
+fn locker(process: &Process, server: &RedisServer, is_plain: bool) -> Locker {
+    let config = config(server).runtime(leasehold::Runtime::tokio());
+    let locker = match is_plain {
+        true => Locker::new(process.run(PlainRedis::connect(config)).unwrap()),
+        false => Locker::new(Arc::clone(&process.backend)),
+    };
+    // The first lease of a process is noted, and so is no short hold.
+    process.run(async { locker.acquire("first").await.unwrap().finish().await.unwrap() });
+    locker
+}
+
+/// As `comes_late`, and the holder finishes before it has noticed anything. Of its keys, the new
+/// process has `used` some, and still `holds` others.
+fn finishes_at_once(is_plain: bool, began_before: bool) -> Vec<(String, bool)> {
+    let mut server = RedisServer::start();
+    let late = Process::start(config(&server));
+    let holder = locker(&late, &server, is_plain);
+    let mut guards = Vec::new();
+    for key in ["used", "holds"] {
+        let request = |kind| holder.lock(format!("{key} {kind}"));
+        guards.push(late.run(request("short").acquire()).unwrap());
+        guards.push(late.run(request("with a hold").min_hold(SECOND * 20).acquire()).unwrap());
+        let extended = late.run(request("extended").acquire()).unwrap();
+        late.run(extended.extend(SECOND * 40)).unwrap().or_lost().unwrap();
+        guards.push(extended);
+    }
+    let keys: Vec<_> = guards.iter().map(|guard| guard.key().to_string()).collect();
+    let mut finishing = pin!(join_all(guards.into_iter().map(Guard::finish)));
+    server.kill();
+    if began_before {
+        assert!(late.run(async { futures::poll!(&mut finishing) }).is_pending());
+    }
+    server.start_again();
+
+    let next = Process::start(config(&server));
+    let other = locker(&next, &server, is_plain);
+    let mut held = Vec::new();
+    for key in &keys {
+        let guard = next.run(other.acquire(key)).unwrap();
+        match key.starts_with("used") {
+            true => next.run(guard.finish()).unwrap(),
+            false => held.push(guard),
+        }
+    }
+    keys.into_iter().zip(late.run(finishing).iter().map(Result::is_ok)).collect()
+}
+
+#[test]
+fn a_late_holder_that_finishes_at_once_learns_of_its_loss() {
+    for is_plain in [false, true] {
+        let finished = finishes_at_once(is_plain, false);
+        assert!(finished.iter().all(|(_, is_ok)| !is_ok), "plain: {is_plain}, {finished:?}");
+    }
+}
+
+#[test]
+fn a_late_holder_whose_work_had_ended_before_the_restart_has_lost_nothing() {
+    for is_plain in [false, true] {
+        let finished = finishes_at_once(is_plain, true);
+        assert!(finished.iter().all(|(_, is_ok)| *is_ok), "plain: {is_plain}, {finished:?}");
     }
 }
