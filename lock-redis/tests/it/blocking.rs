@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, executor::block_on};
-use leasehold::{LockBackend, Locker, fenced::FencedStore as _, wrap::QuorumBackend};
+use leasehold::{Acquire, LockBackend, Locker, fenced::FencedStore as _, wrap::QuorumBackend};
 use leasehold_redis::{Credentials, FencedRedis, PlainRedis, RedisBackend};
 
 use crate::support::{
@@ -191,4 +191,24 @@ fn the_last_release_of_a_key_is_restated_though_an_earlier_caller_was_slow() {
     until("the key is free", || {
         block_on(backend.inspect(second.key())).is_ok_and(|it| !it.is_locked())
     });
+}
+
+/// Tokio defers the wake of a task that yields until that task's poll returns.
+#[test]
+fn a_wait_that_blocks_within_a_task_goes_on_when_the_server_is_back() {
+    let mut server = RedisServer::start();
+    let backend = block_on(defaults(server.url()).without_quarantine().connect()).unwrap();
+    server.kill();
+    let own = backend.clone();
+    let waiting = thread::spawn(move || {
+        let executor = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let task = async move { block_on(own.acquire(&exclusive("k"), leasehold::Timestamp::MAX)) };
+        executor.block_on(executor.spawn(task)).unwrap()
+    });
+    // Several attempts to connect fail meanwhile.
+    let deadline = backend.runtime().now() + TTL / 5;
+    block_on(backend.acquire(&exclusive("other"), deadline)).unwrap_err();
+    server.start_again();
+    until("it has its answer", || waiting.is_finished());
+    assert!(matches!(waiting.join().unwrap(), Ok(Acquire::Granted(_))));
 }
