@@ -47,7 +47,9 @@ impl Socket {
             pending::<()>().await;
         };
         runtime.spawn(Box::pin(async {
-            until_idle(select(pin!(hosting), pin!(driving))).await;
+            // The socket first: after a pause of this thread, an answer that lies there has not
+            // timed out.
+            until_idle(select(pin!(driving), pin!(hosting))).await;
         }));
         Self { commands, guests }
     }
