@@ -49,6 +49,7 @@ struct Inner {
     scripts: Arc<Scripts>,
     /// Which scripts were sent on this connection as text. The server knows their digests.
     known: [AtomicBool; Op::COUNT],
+    flushes: AtomicU64,
     /// In a Cluster, the names that calls of scripts must declare.
     declared: Option<Keyspace>,
     /// The epoch of the server, as far as this process knows.
@@ -79,6 +80,7 @@ impl Connection {
             timeouts: TimeoutStreak::default(),
             scripts,
             known: Default::default(),
+            flushes: AtomicU64::new(0),
             declared,
             epoch: Mutex::new(Arc::new(Epoch::untracked())),
             looked: AtomicU64::new(runtime.now().as_nanos()),
@@ -212,15 +214,29 @@ impl Connection {
         args: &[&[u8]],
     ) -> Result<Value> {
         let (script, known) = (self.0.scripts.get(op), &self.0.known[op as usize]);
-        if known.load(Ordering::Relaxed) || known.swap(true, Ordering::Relaxed) {
+        // After a refusal, another call may have sent the text.
+        for _ in 0..2 {
+            if !known.load(Ordering::Relaxed) && !known.swap(true, Ordering::Relaxed) {
+                break;
+            }
+            let flushes = self.flushes();
             let answer = self.send(&call("EVALSHA", script.sha(), keys, args)).await;
             let forgotten = redis::ErrorKind::Server(ServerErrorKind::NoScript);
             if !matches!(&answer, Err(error) if error.kind() == forgotten) {
                 return answer.map_err(error::command);
             }
+            // The others are gone too, and a call that is refused is overtaken by later ones.
+            if self.0.flushes.fetch_max(flushes + 1, Ordering::Relaxed) == flushes {
+                self.0.known.iter().for_each(|known| known.store(false, Ordering::Relaxed));
+            }
         }
         let by_text = call("EVAL", script.source(), keys, args);
         self.send(&by_text).await.map_err(error::command)
+    }
+
+    /// How often the server has turned out to have forgotten its scripts.
+    pub(crate) fn flushes(&self) -> u64 {
+        self.0.flushes.load(Ordering::Relaxed)
     }
 
     /// The error of an operation that is not sent, because the connection is broken. The next

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use futures::future::{join, join_all};
 use leasehold::{AcquireRequest, Downgrade, ErrorKind, Extension, LockBackend, Ttl};
 
 use crate::support::{
-    RedisServer, builder, exclusive, fixture, granted, held, id, key, long, shared, ttl,
+    RedisServer, Relay, at, builder, exclusive, fixture, granted, held, id, key, long, shared, ttl,
 };
 
 /// Every name has a time to live, and it is at least `least`.
@@ -146,6 +147,42 @@ async fn scripts_are_loaded_again_after_they_were_flushed() {
     held(&backend, &exclusive("k")).await;
     held(&backend, &exclusive("k")).await;
     assert_eq!((server.calls("evalsha"), server.calls("eval")), (2, 1));
+}
+
+#[tokio::test]
+async fn scripts_in_flight_at_a_flush_are_sent_again_together() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let backend = at(relay.url()).connect().await.unwrap();
+    granted(&backend, &shared("first", 1, 0)).await;
+    server.command(&["SCRIPT", "FLUSH"]);
+    relay.delay(Duration::from_millis(5));
+    let (before, texts) = (relay.round_trips(), server.calls("eval"));
+    // Each is a script of its own.
+    let requests: Vec<_> = (0..100).map(|number| shared(&number.to_string(), 1, 0)).collect();
+    join_all(requests.iter().map(|request| granted(&backend, request))).await;
+    let round_trips = relay.round_trips() - before;
+    assert!(round_trips < 20, "{round_trips}");
+    assert_eq!(server.calls("eval") - texts, 1);
+}
+
+#[tokio::test]
+async fn a_question_does_not_overtake_a_release_after_a_flush() {
+    let (server, backend) = fixture().await;
+    let request = exclusive("k");
+    granted(&backend, &request).await;
+    backend.inspect(request.key()).await.unwrap();
+    server.command(&["SCRIPT", "FLUSH"]);
+    // The server knows this script again, but not that of the release.
+    backend.inspect(request.key()).await.unwrap();
+    server.pause();
+    let mut both =
+        join(backend.release(request.key(), request.id()), backend.inspect(request.key()));
+    assert!(futures::poll!(&mut both).is_pending());
+    // The backend's thread writes both before it fires a timer.
+    backend.runtime().sleep(Duration::from_millis(5)).await;
+    server.resume();
+    assert!(!both.await.1.unwrap().is_locked());
 }
 
 #[tokio::test]

@@ -54,16 +54,21 @@ type InFlight<'a> = VecDeque<MaybeDone<BoxFuture<'a, Answered>>>;
 
 impl Sender {
     pub(super) async fn run(self) {
-        let (mut in_flight, mut rest) = (InFlight::new(), None);
+        let (mut in_flight, mut rest, mut flushes) = (InFlight::new(), None, 0);
         // The first poll of a script must send it, whatever is left of the task's budget.
-        unconstrained(poll_fn(|context| self.poll(&mut in_flight, &mut rest, context))).await;
+        unconstrained(poll_fn(|context| {
+            self.poll(&mut in_flight, &mut rest, &mut flushes, context)
+        }))
+        .await;
     }
 
-    /// `rest`: what was taken, and is sent after the socket has had its turn.
+    /// `rest`: what was taken, and is sent after the socket has had its turn. `flushes`:
+    /// [`Connection::flushes`] when nothing was last in flight.
     fn poll<'a>(
         &'a self,
         in_flight: &mut InFlight<'a>,
         rest: &mut Option<Vec<Entry>>,
+        flushes: &mut u64,
         context: &mut Context<'_>,
     ) -> Poll<()> {
         loop {
@@ -71,6 +76,16 @@ impl Sender {
                 if let Some(MaybeDone::Done(answered)) = in_flight.pop_front() {
                     self.record(answered);
                 }
+            }
+            if in_flight.is_empty() {
+                *flushes = self.connection.flushes();
+            } else if *flushes != self.connection.flushes() {
+                // The server has lost its scripts. Each one in flight is sent again as soon as it
+                // is refused, and a new one must not get ahead of them.
+                for script in in_flight.iter_mut().skip(1) {
+                    let _recorded_in_its_turn = script.poll_unpin(context);
+                }
+                return Poll::Pending;
             }
             let clock = self.connection.runtime().clock();
             let taken = rest.take().or_else(|| self.backlog.take(context.waker(), clock));
