@@ -31,7 +31,7 @@ impl Core {
         let answered = self.acquire(&args, no_ticket, Class::Holder, Resend::UntilTimeout).await?;
         match answered.acquired {
             AcquireReply::Granted { token, ttl, .. } => {
-                self.sent_ids.remember_min_hold(request);
+                self.sent_ids.remember_delivery(request);
                 Ok(TryAcquire::Granted(Grant { token, ttl, since: answered.sent }))
             }
             AcquireReply::Held { held, .. } => Ok(TryAcquire::Held(*held)),

@@ -31,7 +31,7 @@ pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resum
         core.acquire(&args, no_ticket, Class::Holder, Resend::UntilTimeout).await?;
     match acquired {
         AcquireReply::Granted { token, ttl, .. } => {
-            core.sent_ids.remember_min_hold(request.to());
+            core.sent_ids.remember_delivery(request.to());
             Ok(Resume::Granted(Grant { token, ttl, since: sent }))
         }
         AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine => {

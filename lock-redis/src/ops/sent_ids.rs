@@ -30,7 +30,7 @@ pub(crate) struct SentIds {
 struct Ids {
     /// Ids whose acquire had no answer.
     acquires: BTreeMap<LeaseId, Timestamp>,
-    /// Ids with a minimum hold whose caller has received the lease.
+    /// Ids whose caller has received the lease, if that has a minimum hold or is in `acquires`.
     delivered: BTreeMap<LeaseId, Timestamp>,
     /// Ids whose release had no answer. The next release may find that the lease has ended.
     releases: BTreeMap<LeaseId, Timestamp>,
@@ -50,11 +50,16 @@ impl SentIds {
     }
 
     /// Call this when the caller is about to receive the lease for `request`. From then on, a
-    /// release keeps the minimum hold.
-    pub(crate) fn remember_min_hold(&self, request: &AcquireRequest) {
-        if let Some(hold) = request.min_hold() {
-            let now = self.runtime.now();
-            self.ids(now).delivered.insert(request.id(), now + hold);
+    /// release is a holder's: it keeps the minimum hold, and says whether the lease was lost.
+    pub(crate) fn remember_delivery(&self, request: &AcquireRequest) {
+        if request.min_hold().is_none() && self.count.load(Ordering::Acquire) == 0 {
+            return;
+        }
+        let now = self.runtime.now();
+        let mut ids = self.ids(now);
+        let hold_ends = request.min_hold().map(|hold| now + hold);
+        if let Some(until) = hold_ends.max(ids.acquires.get(&request.id()).copied()) {
+            ids.delivered.insert(request.id(), until);
         }
     }
 
@@ -106,6 +111,7 @@ impl SentIds {
             ids.delivered.retain(|_, until| *until > now);
             ids.releases.retain(|_, until| *until > now);
             ids.next_sweep = now + self.max_transit / 4;
+            self.count(&ids);
         }
         ids
     }

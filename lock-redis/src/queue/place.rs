@@ -160,7 +160,7 @@ impl Place {
     pub(super) fn delivered(mut self) {
         let Queue { core, waiters, .. } = &*self.queue;
         self.needs_release = false;
-        core.sent_ids.remember_min_hold(&self.args.request);
+        core.sent_ids.remember_delivery(&self.args.request);
         if self.maybe_queued {
             waiters.remember_grant(self.args.request.id(), core.runtime.now());
         }

@@ -226,3 +226,20 @@ fn a_late_holder_whose_work_had_ended_before_the_restart_has_lost_nothing() {
         assert!(finished.iter().all(|(_, is_ok)| *is_ok), "plain: {is_plain}, {finished:?}");
     }
 }
+
+#[test]
+fn a_late_holder_has_lost_its_lease_also_if_its_acquire_was_sent_twice() {
+    let mut server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let (late, request) = (Process::start(at(relay.url())), lease("k", 60));
+    // It is listed, so the next answer is the grant.
+    late.run(granted(&*late.backend, &lease("first", 60)));
+    relay.cut_an_answer();
+    late.run(granted(&*late.backend, &request));
+    server.restart_empty();
+    take_and_release(&Process::start(config(&server)));
+    server.command(&["DEL", "lh:{k}"]);
+    let (key, id) = (request.key(), request.id());
+    assert_eq!(late.run(late.backend.extend(key, id, request.ttl())).unwrap(), Extension::Lost);
+    assert_eq!(late.run(late.backend.release(key, id)).unwrap(), Release::NotHeld);
+}
