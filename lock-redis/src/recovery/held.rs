@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use leasehold::{FencingToken, Limit, LockKey, Mode, Timestamp};
 
 use super::note::Claim;
-use crate::args::{AcquireArgs, AsGranted, micros, mode};
+use crate::args::{AcquireArgs, AsGranted, mode};
 
 /// A lease that is held for less than this costs no note.
 const SHORT_HOLD: Duration = Duration::from_millis(50);
@@ -56,13 +56,6 @@ pub(super) struct NoteStatus {
 impl OwnLease {
     pub(super) fn is_live(&self, at: usize, now: Timestamp) -> bool {
         self.node == at && self.until > now
-    }
-
-    /// Whether it would still last, both by our clock and `at` this time of the server's. The token
-    /// stands for the time of the grant there.
-    pub(super) fn lasts(&self, now: Timestamp, at: u64) -> bool {
-        now < self.until
-            && at.saturating_sub(self.token.get()) < micros(self.until.since(self.since))
     }
 
     /// Whether it belongs in the note at this server.

@@ -6,7 +6,10 @@ use foldhash::fast::RandomState;
 use leasehold::{LeaseId, LockKey, Timestamp};
 
 use super::held::OwnLease;
-use crate::{args::AsGranted, reply::Freed};
+use crate::{
+    args::{AsGranted, micros},
+    reply::Freed,
+};
 
 /// How many answered releases are restated at most.
 const MOST: usize = 4096;
@@ -42,6 +45,8 @@ pub(super) struct Releases {
 #[derive(Debug)]
 pub(super) struct Open {
     pub(super) lease: OwnLease,
+    /// Its end without the release. That of `lease` includes the minimum hold.
+    until: Timestamp,
     /// The keys without an answer, as in [`OwnLease::keys`].
     unanswered: u64,
     /// When its holder began to release the last of them.
@@ -51,6 +56,13 @@ pub(super) struct Open {
 }
 
 impl Open {
+    /// Whether it would last without the release, both by our clock and `at` this time of the
+    /// server's. The token stands for the time of the grant there.
+    fn would_last(&self, now: Timestamp, at: u64) -> bool {
+        let age = at.saturating_sub(self.lease.token.get());
+        now < self.until && age < micros(self.until.since(self.lease.since))
+    }
+
     /// Whether its holder has relied on it after this instant, and still waits for an answer.
     pub(super) fn was_used_after(&self, instant: Timestamp) -> bool {
         self.unanswered != 0 && self.began >= instant
@@ -60,10 +72,15 @@ impl Open {
 impl Releases {
     /// Called before the release of these keys is sent.
     pub(super) fn begin(&mut self, id: LeaseId, mut lease: OwnLease, began: Timestamp) {
-        (lease.until, lease.on_server) = (lease.until.max(lease.since + lease.hold), false);
-        let keys = lease.keys;
-        let open =
-            self.open.entry(id).or_insert(Open { lease, unanswered: 0, began, restated: false });
+        let (keys, until) = (lease.keys, lease.until);
+        (lease.until, lease.on_server) = (until.max(lease.since + lease.hold), false);
+        let open = self.open.entry(id).or_insert(Open {
+            lease,
+            until,
+            unanswered: 0,
+            began,
+            restated: false,
+        });
         open.lease.keys |= keys;
         open.unanswered |= keys;
         open.began = began;
@@ -83,7 +100,7 @@ impl Releases {
             was_restated: open.restated && bit != 0,
             was_missed: open.lease.was_missed,
             is_early: bit != 0
-                && matches!(freed, Freed::Unknown { at } if open.lease.lasts(now(), at)),
+                && matches!(freed, Freed::Unknown { at } if open.would_last(now(), at)),
         };
         open.unanswered &= !bit;
         if bit == 0 || open.unanswered != 0 {

@@ -97,3 +97,14 @@ async fn a_lost_answer_hides_neither_a_revocation_nor_an_early_end() {
         assert_eq!(finished, Err(ErrorKind::LeaseLost), "revoked: {is_revoked}, {key}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_minimum_hold_beyond_the_ttl_hides_no_early_end() {
+    let scene = Scene::new().await;
+    let guard = scene.holder.lock("k").min_hold(Duration::from_secs(600)).await.unwrap();
+    let meanwhile = async {
+        step(&scene.server, Duration::from_secs(60));
+        scene.other.acquire("k").await.unwrap().finish().await.unwrap();
+    };
+    assert_eq!(scene.finish(guard, meanwhile).await.unwrap_err().kind(), ErrorKind::LeaseLost);
+}
