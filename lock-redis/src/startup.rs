@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::{
     config::RedisConfig,
-    ops::{self, Core, RefusalLog, SentIds},
+    ops::{self, Core, Dropped, RefusalLog, SentIds},
     queue::Queue,
     recovery::{Process, SHORT_QUARANTINE},
     topology::Nodes,
@@ -73,6 +73,7 @@ impl Startup {
                 process: Arc::clone(&self.process),
                 keyspace: config.keyspace()?,
                 sent_ids: SentIds::new(config.runtime.clone(), max_transit),
+                dropped: Dropped::default(),
                 max_ttl: config.longest_ttl(),
                 ticket_ttl: config.ticket_ttl,
                 response_timeout: config.response_timeout,

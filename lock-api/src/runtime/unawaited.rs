@@ -6,7 +6,7 @@ thread_local! {
     static UNAWAITED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether this thread is beginning an operation whose caller goes on without its answer, as when a
+/// Whether this thread is polling an operation whose caller goes on without its answer, as when a
 /// guard is dropped. The caller's next operation may then follow at once.
 #[doc(hidden)]
 #[inline]
@@ -15,7 +15,7 @@ pub fn is_unawaited() -> bool {
     UNAWAITED.get()
 }
 
-/// Makes the first poll of such an operation. `poll` must not panic.
+/// Polls such an operation. `poll` must not panic.
 pub(crate) fn unawaited<T>(poll: impl FnOnce() -> T) -> T {
     let before = UNAWAITED.replace(true);
     let polled = poll();

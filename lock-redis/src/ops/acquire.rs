@@ -4,7 +4,7 @@ use std::{pin::pin, sync::Arc};
 
 use leasehold::{
     AcquireRequest, ContentionReason, Effect, Error, ErrorKind, Grant, Result, Timestamp,
-    TryAcquire,
+    TryAcquire, timeout_at,
 };
 
 use super::core::Core;
@@ -58,17 +58,29 @@ impl Core {
             let message = "a Redis Cluster can't lock several keys in one request: lock them one after the other";
             return Err(Error::unsupported(message));
         }
-        let called = self.nodes.call(request.key(), args.record(), resend, |link| async move {
-            let in_flight = self.sent_ids.sending(request.id());
-            let answered = self.acquire_on(&link, args, ticket, class).await;
-            self.refusal_log.answered(request.key(), answered.as_ref().map(|it| &it.acquired));
-            // Unless the effect is unknown, no copy of this acquire can reach the server later.
-            if !matches!(&answered, Err(error) if error.effect() == Effect::Unknown) {
-                in_flight.answered();
-            }
-            answered
-        });
-        let called = called.await?;
+        // With a ticket, it would get the key from such a release anyway.
+        let mut earlier = ticket.is_none().then(|| self.dropped.on(request.keys())).flatten();
+        let called = loop {
+            let called = self.nodes.call(request.key(), args.record(), resend, |link| async move {
+                let in_flight = self.sent_ids.sending(request.id());
+                let answered = self.acquire_on(&link, args, ticket, class).await;
+                self.refusal_log.answered(request.key(), answered.as_ref().map(|it| &it.acquired));
+                // Unless the effect is unknown, no copy of this acquire can reach the server later.
+                if !matches!(&answered, Err(error) if error.effect() == Effect::Unknown) {
+                    in_flight.answered();
+                }
+                answered
+            });
+            let called = called.await?;
+            // The holder may be a lease that this process has dropped.
+            let is_held = match &called.answer.acquired {
+                AcquireReply::Held { held, .. } => held.reason != ContentionReason::Quarantine,
+                AcquireReply::Granted { .. } | AcquireReply::Waiting { .. } => false,
+            };
+            let Some(earlier) = earlier.take().filter(|_| is_held) else { break called };
+            let until = self.runtime.now() + self.response_timeout;
+            Box::pin(timeout_at(self.runtime.clock(), until, earlier.ended())).await;
+        };
         match &called.answer.acquired {
             // An earlier copy of this call may have been granted. During a quarantine that can't be
             // known.

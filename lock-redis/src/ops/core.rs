@@ -11,7 +11,7 @@ use leasehold::{
     Result, Revoked, Runtime, Ttl, opaque::Opaque,
 };
 
-use super::{refusal_log::RefusalLog, sent_ids::SentIds};
+use super::{dropped::Dropped, refusal_log::RefusalLog, sent_ids::SentIds};
 use crate::{
     key::Keyspace,
     node::Resend,
@@ -30,6 +30,7 @@ pub(crate) struct Core {
     /// The names of keys on the server.
     pub(crate) keyspace: Keyspace,
     pub(crate) sent_ids: SentIds,
+    pub(crate) dropped: Dropped,
     pub(crate) runtime: Runtime,
     /// Logs refusals that a person has to fix.
     pub(crate) refusal_log: RefusalLog,

@@ -1,10 +1,9 @@
-//! One release. It runs in its caller's future, whose first poll adds it to the connection's queue:
-//! no later operation of this process overtakes it.
+//! One release. It runs in its caller's future, whose first poll adds it to the connection's queue.
 
 use std::pin::pin;
 
 use futures::future::{BoxFuture, join};
-use leasehold::{Effect, LeaseId, LockKey, Release, Result};
+use leasehold::{Effect, LeaseId, LockKey, Release, Result, runtime::is_unawaited};
 
 use super::core::Core;
 use crate::{
@@ -22,6 +21,7 @@ impl Core {
         kind: ReleaseKind,
         resend: Resend,
     ) -> Result<Release> {
+        let _unanswered = is_unawaited().then(|| self.dropped.add(key));
         if kind == ReleaseKind::Abandon {
             self.process.abandoned(id);
         }

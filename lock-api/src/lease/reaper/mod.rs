@@ -5,7 +5,9 @@ mod count;
 mod releases;
 
 use std::{
+    future::poll_fn,
     panic::AssertUnwindSafe,
+    pin::pin,
     sync::Arc,
     task::{Context, Poll, Waker},
     time::Duration,
@@ -66,7 +68,7 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
         let (rings, mut will_ring) = (bell.rings(), false);
         if runtime.is_background() {
             let (mut releasing, waker) = (release(&job), Waker::from(Arc::clone(bell)));
-            match unawaited(|| releasing.poll_unpin(&mut Context::from_waker(&waker))) {
+            match releasing.poll_unpin(&mut Context::from_waker(&waker)) {
                 Poll::Ready(released) => releasing = Box::pin(ready(released)),
                 Poll::Pending => will_ring = true,
             }
@@ -270,6 +272,7 @@ fn release<B: LockBackend + ?Sized>(job: &Job<B>) -> Releasing {
         let releasing =
             unconstrained(release_all(&*backend, backend.runtime(), &keys, id, timeout));
         // A backend that panics costs one release, not those of everybody after it.
-        AssertUnwindSafe(releasing).catch_unwind().await.ok()
+        let mut releasing = pin!(AssertUnwindSafe(releasing).catch_unwind());
+        poll_fn(|context| unawaited(|| releasing.poll_unpin(context))).await.ok()
     })
 }

@@ -24,7 +24,7 @@ pub(crate) enum Class {
     Renewal,
     /// Releases, tries, questions, and waiters that are offered their key.
     Holder,
-    /// Requests that may wait, and that the server has not called.
+    /// Requests that may wait, and that the server has not called. They pass no earlier release.
     Waiter,
 }
 
@@ -34,6 +34,8 @@ pub(super) struct Entry {
     pub(super) operation: Operation,
     /// Whether it goes to `group.lua`, and not to a script of its own.
     pub(super) grouped: bool,
+    /// Grows with each one that is added.
+    number: u64,
 }
 
 #[derive(Debug)]
@@ -48,6 +50,7 @@ pub(super) struct Backlog {
 #[derive(Debug)]
 struct State {
     classes: [VecDeque<Entry>; 3],
+    added: u64,
     /// Whether an operation waits that gains nothing by waiting for others.
     is_urgent: bool,
     /// Until when the only operation that waits is kept back for the next one.
@@ -83,10 +86,22 @@ impl State {
     }
 }
 
+/// How many of these waiters came before the first release among `holders`, which may be of their
+/// key.
+fn before_any_release(waiters: &VecDeque<Entry>, holders: &VecDeque<Entry>) -> usize {
+    let Some(last) = waiters.back() else { return 0 };
+    let mut earlier = holders.iter().take_while(|it| it.number < last.number);
+    match earlier.find(|it| matches!(it.operation, Operation::Release(..))) {
+        Some(release) => waiters.partition_point(|it| it.number < release.number),
+        None => waiters.len(),
+    }
+}
+
 impl Backlog {
     pub(super) fn new(timeout: Duration, script_path: ScriptPath) -> Self {
         let state = State {
             classes: Default::default(),
+            added: 0,
             is_urgent: false,
             lingers_until: None,
             in_flight: 0,
@@ -104,13 +119,21 @@ impl Backlog {
 
     /// Without a sender, the operation is dropped, which its caller notices. While it is the only
     /// one, it is kept back until `lingers_until`, if a later one could join its group.
-    pub(super) fn add(&self, class: Class, entry: Entry, lingers_until: Option<Timestamp>) {
+    pub(super) fn add(
+        &self,
+        class: Class,
+        operation: Operation,
+        grouped: bool,
+        lingers_until: Option<Timestamp>,
+    ) {
         let mut state = self.state.lock();
         if state.is_over {
             return;
         }
-        state.is_urgent |= !entry.grouped || self.group == 1;
+        state.is_urgent |= !grouped || self.group == 1;
         state.lingers_until = lingers_until.filter(|_| state.waiting() == 0);
+        state.added += 1;
+        let entry = Entry { operation, grouped, number: state.added };
         state.classes[class as usize].push_back(entry);
         if state.executor.is_none() && state.waiting() + state.in_flight >= WORTH_A_TASK {
             state.executor = Handle::try_current().ok();
@@ -124,7 +147,8 @@ impl Backlog {
     pub(super) fn add_alone(&self, operations: Vec<Operation>) {
         let mut state = self.state.lock();
         for operation in operations.into_iter().rev() {
-            state.classes[Class::Holder as usize].push_front(Entry { operation, grouped: false });
+            let entry = Entry { operation, grouped: false, number: 0 };
+            state.classes[Class::Holder as usize].push_front(entry);
             state.is_urgent = true;
         }
     }
@@ -153,7 +177,7 @@ impl Backlog {
             taken.reserve_exact(others + for_waiters);
             taken.extend(renewals.drain(..for_renewals));
             taken.extend(holders.drain(..others - for_renewals));
-            taken.extend(waiters.drain(..for_waiters));
+            taken.extend(waiters.drain(..for_waiters.min(before_any_release(waiters, holders))));
             state.in_flight += taken.len();
             state.is_urgent &= state.waiting() > 0;
         }
@@ -219,14 +243,14 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_millis(500);
 
-    fn entry(op: Op) -> Entry {
+    fn operation(op: Op) -> Operation {
         let script = Script { op, keys: Vec::new(), args: Vec::new() };
-        Entry { operation: Operation::Script(script, oneshot::channel().0), grouped: true }
+        Operation::Script(script, oneshot::channel().0)
     }
 
     fn add(backlog: &Backlog, class: Class, op: Op, count: usize) {
         for _ in 0..count {
-            backlog.add(class, entry(op), None);
+            backlog.add(class, operation(op), true, None);
         }
     }
 
@@ -261,7 +285,7 @@ mod tests {
         let taken = |path, lingering, grouped| {
             let backlog = Backlog::new(TIMEOUT, path);
             for _ in 0..lingering {
-                backlog.add(Class::Holder, Entry { grouped, ..entry(Op::Release) }, until);
+                backlog.add(Class::Holder, operation(Op::Release), grouped, until);
             }
             take_by(&backlog, &clock).len()
         };

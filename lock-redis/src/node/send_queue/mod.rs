@@ -21,7 +21,7 @@ pub(crate) use backlog::Class;
 pub(crate) use operation::{Acquiring, Decided, Released};
 
 use self::{
-    backlog::{Backlog, Entry},
+    backlog::Backlog,
     delivery::Outbox,
     operation::{Operation, Script},
     sender::Sender,
@@ -110,7 +110,7 @@ impl SendQueue {
     ) -> impl Future<Output = Result<T>> + use<'_, T, F> {
         let (caller, mut answer) = oneshot::channel();
         let grouped = grouped && self.script_path != ScriptPath::General;
-        self.backlog.add(class, Entry { operation: operation(caller), grouped }, lingers_until);
+        self.backlog.add(class, operation(caller), grouped, lingers_until);
         async move {
             if self.connection.runtime().is_background() {
                 return answer.await.unwrap_or_else(|_ended| Err(silent()));

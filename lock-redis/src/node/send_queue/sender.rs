@@ -134,7 +134,7 @@ impl Sender {
         );
         let size = entries.len().div_ceil(entries.len().div_ceil(self.backlog.group));
         let mut group = Vec::new();
-        for Entry { operation, grouped } in entries {
+        for Entry { operation, grouped, .. } in entries {
             let grouped = grouped && is_open;
             if !group.is_empty() && (!grouped || group.len() == size) {
                 start(self.send_group(mem::take(&mut group), now));

@@ -6,4 +6,5 @@ mod crowd;
 mod ended;
 mod forgotten;
 mod outage;
+mod overtaken;
 mod repeated;

@@ -1,0 +1,38 @@
+//! A locker does not find a key held by the guard that it has just dropped.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use leasehold::{Locker, Runtime};
+
+use crate::support::{RedisServer, Relay, defaults};
+
+/// The release and the try both wait for the next connection, each in its own task.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_try_comes_after_the_release_of_a_dropped_guard_over_a_new_connection() {
+    for runtime in [Runtime::background(), Runtime::tokio()] {
+        let server = RedisServer::start();
+        let relay = Relay::to(&server);
+        let locker = Locker::new(defaults(relay.url()).runtime(runtime).connect().await.unwrap());
+        let keys: Vec<_> = (0..16).map(|number| format!("k{number}")).collect();
+        let try_all = || join_all(keys.iter().rev().map(|key| locker.try_acquire(key)));
+        let mut guards = try_all().await;
+        for round in 0..5 {
+            relay.disconnect();
+            drop(guards);
+            guards = try_all().await;
+            assert!(guards.iter().all(|it| matches!(it, Ok(Some(_)))), "round {round}: {guards:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_wait_comes_after_the_release_of_a_dropped_guard_in_a_crowd() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let locker = Locker::new(defaults(relay.url()).connect().await.unwrap());
+    let guards = join_all((0..3_000).map(|number| locker.acquire(format!("k{number}")))).await;
+    relay.delay(Duration::from_millis(2));
+    guards.into_iter().for_each(|guard| drop(guard.unwrap()));
+    drop(locker.lock("k2999").wait(Duration::from_millis(5)).await.unwrap());
+}
