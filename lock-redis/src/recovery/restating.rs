@@ -85,7 +85,7 @@ impl RollCall {
                 Ok(Restored::No) | Err(_) => self.process.missed(lease.id),
                 Ok(restored) => {
                     late.extend((restored == Restored::Late).then_some(lease.id));
-                    // It was released during this call, which may have arrived later and restored it.
+                    // Its release may have arrived first, and then this call has restored it.
                     if is_held && !leases.has(lease.id, now) {
                         self.take_back(connection, lease);
                     }
