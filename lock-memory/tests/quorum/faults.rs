@@ -163,6 +163,41 @@ async fn what_was_held_is_released_though_a_node_that_voted_for_it_is_away() {
 }
 
 #[tokio::test]
+async fn a_vote_that_outlasts_its_lease_hides_no_loss_while_a_node_is_away() {
+    let (nodes, clock) = nodes(3, 1);
+    let (locker, rival) = (Locker::new(quorum(&nodes)), Locker::new(quorum(&nodes)));
+    let guard = locker.lock("k").ttl(secs(9)).keep_alive().await.unwrap();
+    clock.settle().await;
+    // The renewals reach only the first node.
+    nodes[1..].iter().for_each(|node| node.go(Away::Refusing));
+    clock.advance(secs(10)).await;
+    nodes.iter().for_each(Node::come_back);
+    let _held = rival.try_acquire("k").await.unwrap().unwrap();
+    nodes[2].go(Away::Refusing);
+    assert!(guard.finish().await.unwrap_err().is_lease_lost());
+}
+
+#[tokio::test]
+async fn a_vote_that_came_after_the_end_of_its_lease_hides_no_loss() {
+    let (nodes, clock) = nodes(3, 1);
+    let (locker, rival) = (Locker::new(quorum(&nodes)), Locker::new(quorum(&nodes)));
+    // The first node has the request only after 11 s.
+    nodes[0].answer_after(secs(22));
+    let guard = locker.lock("k").ttl(secs(9)).keep_alive().await.unwrap();
+    clock.settle().await;
+    nodes[0].answer_after(ms(0));
+    // The renewals reach only the second.
+    nodes[0].go(Away::Refusing);
+    nodes[2].go(Away::Refusing);
+    clock.advance(secs(10)).await;
+    nodes.iter().for_each(Node::come_back);
+    rival.try_acquire("k").await.unwrap().unwrap().finish().await.unwrap();
+    clock.advance(secs(2)).await;
+    assert_eq!(tokens(&nodes).await.iter().flatten().count(), 2);
+    assert!(guard.finish().await.unwrap_err().is_lease_lost());
+}
+
+#[tokio::test]
 async fn a_guard_is_kept_alive_while_the_servers_take_turns_to_be_away() {
     let (nodes, clock) = nodes(3, 1);
     let locker = Locker::new(quorum(&nodes));

@@ -12,7 +12,7 @@ use super::{
     tally::Tally,
     vote::Vote,
 };
-use crate::{Effect, Error, Release, Result};
+use crate::{Effect, Error, Release, Result, Timestamp};
 
 impl Quorum {
     /// Gives the acquisition up, with all votes that it has or may have.
@@ -21,6 +21,8 @@ impl Quorum {
         if votes.is_empty() {
             return Ok(Release::NotHeld);
         }
+        let now = self.runtime.now();
+        let was_valid = votes.iter().any(|vote| now < vote.valid_until());
         let (mut releasing, mut tally) = (self.withdraw(&votes), Tally::default());
         let was_held = |answer| match answer {
             Release::Released => Ok(()),
@@ -32,15 +34,22 @@ impl Quorum {
             return Err(self.unanswered(tally, Effect::Unknown));
         }
         self.leases.settled(place);
-        // Nodes that did not answer may have had the other votes.
-        Ok(if tally.no.len() > self.dispensable() { Release::NotHeld } else { Release::Released })
+        // Nodes that did not answer are taken to have had the other votes, but only of a lease that
+        // was still valid. Later they may have voted for another.
+        let is_likely = was_valid && tally.no.len() <= self.dispensable();
+        Ok(if tally.yes.len() >= self.needed || is_likely {
+            Release::Released
+        } else {
+            Release::NotHeld
+        })
     }
 
     /// Has all nodes release these votes. What is not answered goes to
     /// [`finish_releasing`](Self::finish_releasing).
     pub(super) fn withdraw(&self, votes: &[Arc<Vote>]) -> Asked<Release> {
         votes.iter().for_each(|vote| vote.withdraw());
-        self.ask(|node| release_at(node, votes.to_vec()))
+        let now = self.runtime.now();
+        self.ask(|node| release_at(node, votes.to_vec(), now))
     }
 
     /// Lets releases go on in the background, until each is answered or in its node's backlog.
@@ -50,8 +59,9 @@ impl Quorum {
 }
 
 /// Releases those votes that the node may have. It had one if it says so now, or did in an earlier
-/// call that too few other nodes answered.
-async fn release_at(node: Arc<Node>, votes: Vec<Arc<Vote>>) -> Result<Release> {
+/// call that too few other nodes answered. As with an extension, a vote that may have come after
+/// the end of the lease does not count.
+async fn release_at(node: Arc<Node>, votes: Vec<Arc<Vote>>, began: Timestamp) -> Result<Release> {
     let number = node.number();
     let open = votes.iter().filter(|vote| vote.may_be_at(number) && !vote.is_released_at(number));
     let each = open.map(|vote| async {
@@ -62,6 +72,7 @@ async fn release_at(node: Arc<Node>, votes: Vec<Arc<Vote>>) -> Result<Release> {
         answer
     });
     join_all(each).await.into_iter().collect::<Result<()>>()?;
-    let had_one = votes.iter().any(|vote| vote.is_released_at(number));
+    let counts = |vote: &Vote| vote.is_confirmed_at(number) || began < vote.valid_until();
+    let had_one = votes.iter().any(|vote| vote.is_released_at(number) && counts(vote));
     Ok(if had_one { Release::Released } else { Release::NotHeld })
 }
