@@ -115,7 +115,8 @@ async fn driven<T>(
     let cause = loop {
         tokio::select! {
             biased;
-            answer = &mut statement => return unconfirmed.map_or(answer.map_err(failed), Err),
+            // The socket first: after a pause of this thread, an answer that lies there has not
+            // timed out.
             message = socket.next() => match message {
                 Some(Ok(AsyncMessage::Notice(notice))) if is_about_standby(&notice) => {
                     unconfirmed = Some(not_replicated(&notice));
@@ -124,6 +125,7 @@ async fn driven<T>(
                 Some(Err(cause)) => break Some(cause),
                 None => break None,
             },
+            answer = &mut statement => return unconfirmed.map_or(answer.map_err(failed), Err),
         }
     };
     // The statement has its answer already, or learns now that none will come.
