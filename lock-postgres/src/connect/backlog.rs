@@ -1,6 +1,9 @@
 //! The operations that wait for the connection, and which of them go next.
 
-use std::collections::VecDeque;
+use std::{
+    collections::VecDeque,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+};
 
 use leasehold::{Error, Result, Timestamp};
 use tokio::sync::oneshot;
@@ -19,7 +22,7 @@ pub(crate) enum Priority {
     Renewal,
     /// All else, also a waiter that was woken.
     Usual,
-    /// Joining a queue, polling, and leaving it.
+    /// Joining a queue, polling, and leaving it. These pass no earlier release of their key.
     Waiting,
 }
 
@@ -29,6 +32,8 @@ pub(super) struct Job {
     pub(super) came: Timestamp,
     priority: Priority,
     keys: usize,
+    /// The hash of its keys, if it is a release or has the priority `Waiting`.
+    ordered_by: Option<u64>,
     caller: Option<oneshot::Sender<Result<Answer>>>,
 }
 
@@ -41,7 +46,10 @@ impl Job {
     ) -> Result<Self> {
         let json = serde_json::to_string(op).map_err(|error| unexpected(&error))?;
         let keys = op.page.as_ref().map_or(op.keys.len().max(1), |_| BATCH);
-        Ok(Self { json, ttl: op.ttl, came: now, priority, keys, caller })
+        let is_ordered = op.op == "release" || matches!(priority, Priority::Waiting);
+        let ordered_by =
+            is_ordered.then(|| BuildHasherDefault::<DefaultHasher>::default().hash_one(&op.keys));
+        Ok(Self { json, ttl: op.ttl, came: now, priority, keys, ordered_by, caller })
     }
 
     fn is_wanted(&self) -> bool {
@@ -80,10 +88,10 @@ impl Backlog {
     pub(super) fn take_batch(&mut self) -> Vec<Job> {
         let (mut batch, mut keys) = (Vec::new(), 0);
         for share in [BATCH / 4, BATCH] {
-            for queue in &mut self.queues {
+            for priority in [Priority::Renewal, Priority::Usual, Priority::Waiting] {
                 let most = if share < BATCH { keys + share } else { BATCH };
                 while keys < most {
-                    let Some((arrival, job)) = queue.pop_front() else { break };
+                    let Some((arrival, job)) = self.pop(priority) else { break };
                     if job.is_wanted() {
                         keys += job.keys;
                         batch.push((arrival, job));
@@ -93,6 +101,19 @@ impl Backlog {
         }
         batch.sort_by_key(|(arrival, _)| *arrival);
         batch.into_iter().map(|(_, job)| job).collect()
+    }
+
+    /// The next job of this priority, unless it would pass a release of its key.
+    fn pop(&mut self, priority: Priority) -> Option<(u64, Job)> {
+        if matches!(priority, Priority::Waiting) {
+            let (arrival, waiter) = self.queues[priority as usize].front()?;
+            let usual = self.queues[Priority::Usual as usize].iter();
+            let mut earlier = usual.take_while(|(other, _)| other < arrival);
+            if earlier.any(|(_, job)| job.ordered_by == waiter.ordered_by) {
+                return None;
+            }
+        }
+        self.queues[priority as usize].pop_front()
     }
 
     /// Answers every job with this error.

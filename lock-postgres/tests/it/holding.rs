@@ -117,3 +117,17 @@ fn a_backend_outlives_the_executor_on_which_it_connected() {
     let backend = executor().block_on(patient(url).runtime(Runtime::tokio()).connect()).unwrap();
     executor().block_on(granted(&backend, &request("a", LONG)));
 }
+
+#[tokio::test]
+async fn a_waiter_comes_after_an_earlier_release_of_its_key_however_many_others_there_are() {
+    // The backend's task runs on this thread, so it finds all operations at once.
+    let backend = patient(Database::new().url()).runtime(Runtime::tokio()).connect().await.unwrap();
+    let held: Vec<_> = (0..200).map(|n| request(&n.to_string(), LONG)).collect();
+    join_all(held.iter().map(|request| granted(&backend, request))).await;
+    let mut releases: Vec<_> = held.iter().map(|it| backend.release(it.key(), it.id())).collect();
+    for release in &mut releases {
+        assert!(futures::poll!(release).is_pending());
+    }
+    let outcome = backend.acquire(&request("199", LONG), backend.runtime().now()).await;
+    assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{outcome:?}");
+}
