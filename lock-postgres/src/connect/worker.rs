@@ -4,6 +4,7 @@
 use std::{
     future::pending,
     ops::ControlFlow,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -13,12 +14,15 @@ use std::{
 
 use futures::{FutureExt as _, future::OptionFuture};
 use leasehold::{
-    Error, Result, ServerClock, Timestamp,
+    Clock, Error, Result, ServerClock, Timestamp,
     observe::{self, backend::Link as Purpose},
     runtime::announce_short_pause,
     timeout_at,
 };
-use tokio::sync::{Notify, mpsc};
+use tokio::{
+    sync::{Notify, mpsc},
+    task::yield_now,
+};
 
 use super::{
     Link,
@@ -227,7 +231,7 @@ impl Worker<'_> {
         let ops: Vec<_> = batch.iter().map(|job| job.json.as_str()).collect();
         let sent = dialer.runtime.now();
         let asking = link.run(&self.inbox.client, &ops);
-        let reply = match timeout_at(dialer.runtime.clock(), sent + *response_timeout, asking).await
+        let reply = match answer_by(dialer.runtime.clock(), sent + *response_timeout, asking).await
         {
             Some(reply) => reply.map(|reply| (reply, link)),
             None => {
@@ -280,4 +284,19 @@ impl Worker<'_> {
             );
         }
     }
+}
+
+/// As [`timeout_at`], with a last look at the sockets. When a process that was stopped goes on,
+/// tokio's wait for them is interrupted, and it fires its timers first.
+async fn answer_by<F: Future>(
+    clock: &dyn Clock,
+    deadline: Timestamp,
+    asking: F,
+) -> Option<F::Output> {
+    let mut asking = pin!(asking);
+    if let Some(answer) = timeout_at(clock, deadline, &mut asking).await {
+        return Some(answer);
+    }
+    yield_now().await;
+    asking.now_or_never()
 }

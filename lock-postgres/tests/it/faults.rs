@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use futures::{FutureExt as _, TryFutureExt as _, executor::block_on, future::BoxFuture};
+use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use leasehold::{
     Acquire, Effect, ErrorKind, Extension, LockBackend as _, Locker, Release, Runtime, Timestamp,
     TryAcquire,
 };
 use leasehold_postgres::PostgresBackend;
-use leasehold_test_servers::{Log, PostgresServer, Relay, postgres::Pooler, secured::Identity};
+use leasehold_test_servers::{Log, PostgresServer, postgres::Pooler, secured::Identity};
 
 use crate::support::{
-    Database, LONG, connect, granted, number, patient, request, run, session, soon, until,
+    Database, LONG, RUNTIME, connect, granted, number, patient, request, run, session, soon, until,
     until_waiters,
 };
 
@@ -108,25 +108,29 @@ async fn a_lost_answer_has_an_unknown_effect_and_the_call_can_be_repeated() {
     assert_eq!(granted(&backend, &request).await.token, lease.token);
 }
 
-/// The answer and the end of its time are noticed together, when the executor goes on.
+/// As in a process that was stopped, the timer is noticed before the socket.
 #[tokio::test]
 async fn an_answer_that_came_in_time_counts_although_it_is_read_late() {
-    const TIMEOUT: Duration = Duration::from_secs(2);
     let (server, request) = (PostgresServer::start(), request("a", MINUTE));
-    let direct = connect(server.url()).await;
-    granted(&direct, &request).await;
-    let relay = Relay::to_postgres(&server, "postgres");
-    let config = patient(relay.url()).runtime(Runtime::tokio()).response_timeout(TIMEOUT);
-    let backend = config.connect().await.unwrap();
-
+    let (runtime, clock) = Runtime::manual(1);
+    let backend = patient(server.url()).runtime(runtime).connect().await.unwrap();
+    granted(&backend, &request).await;
     server.pause();
-    let (before, mut releasing) =
-        (relay.operations(), backend.release(request.key(), request.id()));
+    let mut releasing = backend.release(request.key(), request.id());
     assert!(futures::poll!(&mut releasing).is_pending());
-    until("it was sent", || async { relay.operations() > before }).await;
+    // The backend's task sends it. That runs on this thread, which then stands still.
+    clock.settle().await;
     server.resume();
-    // The backend's task runs on this thread.
-    block_on(direct.runtime().sleep(TIMEOUT + TIMEOUT / 10));
+    let (released, limit) =
+        ("SELECT count(*) FROM leasehold.claims WHERE NOT open", RUNTIME.now() + LONG);
+    let answered = "SELECT count(*) FROM pg_stat_activity
+        WHERE query ^@ 'CALL' AND state = 'idle' AND wait_event = 'ClientRead'";
+    for sql in [released, answered] {
+        while server.sql(sql).trim() != "1" {
+            assert!(RUNTIME.now() < limit, "{sql}");
+        }
+    }
+    clock.jump_to(backend.runtime().now() + LONG * 2);
     assert_eq!(releasing.await.unwrap(), Release::Released);
 }
 
