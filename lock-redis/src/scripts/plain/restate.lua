@@ -31,6 +31,10 @@ for i, key in ipairs(KEYS) do
     if done and late and open then redis.call('SET', gone, 'l', 'PX', left) end
   end
   if done then keep_token(key, (seen[2] or '') > token and seen[2] or token, left) end
+  -- Its work had ended before this epoch granted the key to another, so its release counts as done.
+  if not (done or seen[3]) and used == '0' and state ~= 'x' and tonumber(token) < since and tonumber(seen[2] or 0) >= since then
+    redis.call('SET', gone, 'r', 'PX', millis({{tombstone}}))
+  end
   -- A release may have been done by an earlier copy.
   reply[i + 1] = done and (late and 2 or 1) or (state == 'u' and seen[3] == 'r' and 1 or 0)
 end

@@ -5,7 +5,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use leasehold::{AdminBackend as _, ErrorKind, Guard, LockBackend as _, Locker, Result};
 use leasehold_redis::RedisBackend;
 
-use crate::support::{CLOCK_THAT_STEPS, RedisServer, Relay, defaults, key, step};
+use crate::support::{CLOCK_THAT_STEPS, RedisServer, Relay, defaults, key, patient, step};
 
 struct Scene {
     relay: Relay,
@@ -20,7 +20,7 @@ impl Scene {
         let server = RedisServer::start();
         let relay = Relay::to(&server);
         let connect = |url| defaults(url).script_clock(CLOCK_THAT_STEPS).connect();
-        let holder = Locker::new(connect(relay.url()).await.unwrap());
+        let holder = patient(connect(relay.url()).await.unwrap());
         let direct = Arc::new(connect(server.url()).await.unwrap());
         let other = Locker::new(Arc::clone(&direct));
         // The first lease of a process is noted, and so is no short hold.

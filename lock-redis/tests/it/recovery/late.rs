@@ -7,7 +7,7 @@ use leasehold::{ErrorKind, Extension, Guard, Locker, Loss, Release, TryAcquire};
 use leasehold_redis::PlainRedis;
 
 use super::*;
-use crate::support::{Relay, cluster::Cluster, eventually, server::until, shared};
+use crate::support::{Relay, cluster::Cluster, eventually, patient, server::until, shared};
 
 /// Tries for a held key until the server is open again, and then finds it held.
 async fn stays_held(backend: &dyn LockBackend, name: &str) {
@@ -167,8 +167,8 @@ fn a_late_holder_is_notified_also_if_another_has_restated_for_it() {
 fn locker(process: &Process, server: &RedisServer, is_plain: bool) -> Locker {
     let config = config(server).runtime(leasehold::Runtime::tokio());
     let locker = match is_plain {
-        true => Locker::new(process.run(PlainRedis::connect(config)).unwrap()),
-        false => Locker::new(Arc::clone(&process.backend)),
+        true => patient(process.run(PlainRedis::connect(config)).unwrap()),
+        false => patient(Arc::clone(&process.backend)),
     };
     // The first lease of a process is noted, and so is no short hold.
     process.run(async { locker.acquire("first").await.unwrap().finish().await.unwrap() });

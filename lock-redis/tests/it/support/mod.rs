@@ -9,7 +9,8 @@ pub mod storm;
 use std::{sync::Arc, time::Duration};
 
 use leasehold::{
-    Acquire, AcquireRequest, Grant, Holder, LeaseId, LockBackend, LockKey, Mode, TryAcquire, Ttl,
+    Acquire, AcquireRequest, Config, Grant, Holder, LeaseId, LockBackend, LockKey, Locker, Mode,
+    TryAcquire, Ttl,
     runtime::{OsEntropy, SystemClock, TokioSpawn},
 };
 use leasehold_redis::{RedisBackend, RedisConfig};
@@ -47,6 +48,12 @@ pub fn builder(server: &RedisServer) -> RedisConfig {
 /// The same for the server, or the Cluster, at a url.
 pub fn at(url: String) -> RedisConfig {
     defaults(url).without_quarantine()
+}
+
+/// A locker that waits long for its answers. `finish` also succeeds if it gets none in time.
+pub fn patient(backend: impl LockBackend + 'static) -> Locker {
+    let config = Config::builder().op_timeout(Duration::from_secs(5)).build().unwrap();
+    Locker::with_config(backend, config)
 }
 
 /// For [`RedisConfig::script_clock`]: the server's real clock, and what [`step`] moved it by.
