@@ -45,7 +45,8 @@ impl RollCall {
         }
         let epoch = self.epoch();
         connection.set_epoch(Arc::clone(&epoch));
-        if epoch.is_settled() {
+        // Only a roll call shows a flush. A repeated release would take that for its own work.
+        if epoch.is_settled() && !self.process.leases.is_releasing(self.number) {
             return Ok(());
         }
         match self.call_or_restate(connection, &mut memory, Call::Heartbeat).await {

@@ -172,6 +172,12 @@ impl Leases {
         self.table.lock().all().any(|held| held.is_live(at, now))
     }
 
+    /// Whether a release on this server has no answer yet.
+    pub(super) fn is_releasing(&self, at: usize) -> bool {
+        let table = self.table.lock();
+        table.releases.open.values().any(|open| open.lease.node == at && open.is_unanswered())
+    }
+
     /// Whether this server must still learn of a lease. A released one does not count, since its
     /// release is sent anyway.
     pub(super) fn has_news(&self, at: usize) -> bool {

@@ -63,9 +63,13 @@ impl Open {
         now < self.until && age < micros(self.until.since(self.lease.since))
     }
 
+    pub(super) const fn is_unanswered(&self) -> bool {
+        self.unanswered != 0
+    }
+
     /// Whether its holder has relied on it after this instant, and still waits for an answer.
     pub(super) fn was_used_after(&self, instant: Timestamp) -> bool {
-        self.unanswered != 0 && self.began >= instant
+        self.is_unanswered() && self.began >= instant
     }
 }
 

@@ -243,3 +243,20 @@ fn a_late_holder_has_lost_its_lease_also_if_its_acquire_was_sent_twice() {
     assert_eq!(late.run(late.backend.extend(key, id, request.ttl())).unwrap(), Extension::Lost);
     assert_eq!(late.run(late.backend.release(key, id)).unwrap(), Release::NotHeld);
 }
+
+/// A flush ends no connection, and a new one finds the same mark.
+#[test]
+fn a_lost_answer_hides_no_flush() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let (late, request) = (Process::start(at(relay.url())), lease("k", 60));
+    // The release of the last noted lease would take a roll call along.
+    late.run(granted(&*late.backend, &lease("noted", 100)));
+    late.run(granted(&*late.backend, &request));
+    server.command(&["FLUSHALL"]);
+    let next = Process::start(config(&server));
+    next.run(granted(&*next.backend, &lease("k", 30)));
+    relay.cut_an_answer();
+    let released = late.run(late.backend.release(request.key(), request.id()));
+    assert_eq!(released.unwrap(), Release::NotHeld);
+}
