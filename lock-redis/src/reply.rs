@@ -72,7 +72,7 @@ pub(crate) enum Freed {
     Before,
     /// The server does not know the id, `at` this time of its clock. It may have been released.
     Unknown { at: u64 },
-    /// The lease was revoked, or has run out.
+    /// The lease was revoked, has run out, or was restated too late.
     Not,
 }
 

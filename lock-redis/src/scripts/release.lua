@@ -1,6 +1,6 @@
 -- KEYS: the lock keys. ARGV: 1 the id and `' 0 '`, as it stands in the record without a minimum hold (`' good '` if it may be on
 -- its way still, `' leave '` from a waiter that gives up: what it was just granted ends at once), 2 epoch mark and trust.
--- Answers now, or {1, now} released, {2, now} released before, {3, now} the id is not known, {0, now} revoked or run out.
+-- Answers now, or {1, now} released, {2, now} released before, {3, now} the id is not known, {0, now} revoked, run out or late.
 local id, how = string.match(ARGV[1], '^(%x+) (%w+) $')
 local mark, trust = string.sub(ARGV[2], 1, 24), string.sub(ARGV[2], 26)
 local released = 0
@@ -21,7 +21,8 @@ for _, key in ipairs(KEYS) do
     if released == 0 and r.id ~= id and not is_buried(r, 'revoked ' .. id) then released = 3 end
     bury(r, {id})
   else
-    released, freed = 1, true
+    -- After a flush, another process may have restated it without its holder knowing.
+    released, freed = is_buried(r, 'late ' .. id) and 0 or 1, true
     if how ~= '0' then bury(r, {id}) end
     -- The clock may have stepped back since the grant.
     local ends = math.min(lease.granted, at) + tonumber(lease.hold)

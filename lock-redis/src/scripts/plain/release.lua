@@ -12,8 +12,9 @@ if live and ARGV[3] and token < now then
 end
 -- The clock may have stepped back since the grant.
 local rest = live and how ~= 'leave' and math.max(millis(math.min(granted, at) + hold - at), 0) or 0
-local released = live or seen[2] == 'r'
-redis.call('SET', gone, released and 'r' or '-', 'PX', rest + millis({{tombstone}}))
+-- After a flush, another process may have restated it without its holder knowing.
+local released, late = live or seen[2] == 'r', seen[2] == 'l'
+redis.call('SET', gone, late and 'l' or released and 'r' or '-', 'PX', rest + millis({{tombstone}}))
 if not live then return {released and 2 or 0, now} end
 keep_token(key, token, rest)
 if rest > 0 then
@@ -21,4 +22,4 @@ if rest > 0 then
 else
   redis.call('DEL', key)
 end
-return now
+return late and {0, now} or now

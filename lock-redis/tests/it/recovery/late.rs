@@ -260,3 +260,28 @@ fn a_lost_answer_hides_no_flush() {
     let released = late.run(late.backend.release(request.key(), request.id()));
     assert_eq!(released.unwrap(), Release::NotHeld);
 }
+
+/// A flush ends no connection, so the holder restates nothing before its release.
+#[test]
+fn a_late_holder_that_finishes_at_once_after_a_flush_learns_of_its_loss() {
+    let finished = [(false, false), (false, true), (true, false)].map(|(is_plain, has_waiter)| {
+        let server = RedisServer::start();
+        let late = Process::start(config(&server));
+        let holder = locker(&late, &server, is_plain);
+        let noted = |key| late.run(holder.lock(key).ttl(SECOND * 100).acquire()).unwrap();
+        let (guard, _other) = (noted("k"), noted("other"));
+        let witness = Process::start(config(&server));
+        let _witness = locker(&witness, &server, is_plain);
+        server.command(&["FLUSHALL"]);
+        let next = Process::start(config(&server));
+        let other = locker(&next, &server, is_plain);
+        next.run(async { other.acquire("k").await.unwrap().finish().await.unwrap() });
+        until("it has restated", || {
+            witness.live(SECOND / 10);
+            next.run(other.is_locked("k")).unwrap()
+        });
+        let _waiting = has_waiter.then(|| next.queue(&lease("k", 30), 0));
+        late.run(guard.finish()).map_err(|error| error.kind())
+    });
+    assert_eq!(finished, [Err(ErrorKind::LeaseLost); 3]);
+}
