@@ -346,10 +346,16 @@ impl Leases {
         self.longest_ever.swap(0, Ordering::Relaxed) > 0
     }
 
-    /// The leases that this server must learn of in this epoch. If that is new, the server knows
-    /// neither minimum holds nor releases without an answer.
-    pub(super) fn restated(&self, at: usize, now: Timestamp, epoch: &Epoch) -> Vec<Restated> {
-        let (new, began) = (!epoch.is_settled(), epoch.began());
+    /// The leases that this server must learn of in its current epoch. `new`: the epoch is new, so
+    /// it knows neither minimum holds nor releases without an answer. `lost_at`: since when it may
+    /// have granted their keys to others, if at all.
+    pub(super) fn restated(
+        &self,
+        at: usize,
+        now: Timestamp,
+        new: bool,
+        lost_at: Option<Timestamp>,
+    ) -> Vec<Restated> {
         let (table, mut all) = (&mut *self.table.lock(), Vec::new());
         let is_unknown = |held: &OwnLease| held.is_live(at, now) && !held.on_server;
         let mut add = |id, held: &OwnLease, state, until| {
@@ -361,7 +367,7 @@ impl Leases {
         let open = table.releases.open.iter_mut();
         for (id, open) in open.filter(|(_, open)| new && is_unknown(&open.lease)) {
             open.restated = true;
-            let was_used = open.was_used_after(began);
+            let was_used = lost_at.is_some_and(|instant| open.was_used_after(instant));
             match open.lease.hold_ends(now) {
                 Some(end) => add(*id, &open.lease, State::OnHold { was_used }, end),
                 None => add(*id, &open.lease, State::Releasing { was_used }, now),

@@ -23,6 +23,8 @@ pub(super) struct Memory {
     /// The mark of the last epoch in which this process was listed, and when that epoch was first
     /// recorded.
     epoch: (String, u64),
+    /// When the last epoch was first recorded in which this process has restated all its leases.
+    pub(super) settled_since: u64,
     /// The number of the Sentinels' latest failover at that time.
     pub(super) failover: u64,
     /// When the server was last seen to be in that epoch.

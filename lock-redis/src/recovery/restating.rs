@@ -42,7 +42,11 @@ impl RollCall {
                 self.copy(connection, memory, &[]).await?;
             }
         }
-        let restated = leases.restated(self.number, self.runtime.now(), epoch);
+        // A first replica or other settings end an epoch only for us: the server has lost nothing.
+        let is_another = epoch.last_answer().since != memory.settled_since;
+        let lost_at = is_another.then(|| epoch.began());
+        let restated =
+            leases.restated(self.number, self.runtime.now(), !epoch.is_settled(), lost_at);
         let chunks = restated.chunks(at_once(connection));
         let each: Vec<_> = chunks.map(|some| self.restate_own(connection, epoch, some)).collect();
         let mut answers = futures::stream::iter(each).buffered(RESTATING);
@@ -51,6 +55,7 @@ impl RollCall {
         }
         self.call(connection, epoch, memory, call).await?;
         epoch.settle();
+        memory.settled_since = epoch.last_answer().since;
         // This process may be the only witness of the next restart. Heartbeats read the rest.
         if let Err(error) = self.copy_what_is_new(connection, memory).await {
             tracing::debug!(%error, "the notes of others are read with the next heartbeat");

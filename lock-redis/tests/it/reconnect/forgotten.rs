@@ -108,3 +108,21 @@ async fn a_minimum_hold_beyond_the_ttl_hides_no_early_end() {
     };
     assert_eq!(scene.finish(guard, meanwhile).await.unwrap_err().kind(), ErrorKind::LeaseLost);
 }
+
+/// The first replica changes the server's mark, but nothing is lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_answer_is_no_loss_when_a_first_replica_comes() {
+    for is_short in [true, false] {
+        let scene = Scene::new().await;
+        let guard = scene.guard(is_short).await;
+        let (key, id) = (guard.key().clone(), guard.id());
+        let meanwhile = async {
+            scene.direct.release(&key, id).await.unwrap().or_lost().unwrap();
+            scene.other.acquire(&key).await.unwrap().finish().await.unwrap();
+            // As if its time to live were over.
+            scene.server.command(&["DEL", &format!("lh:{{{key}}}")]);
+            drop(RedisServer::replica_of(&scene.server));
+        };
+        scene.finish(guard, meanwhile).await.unwrap();
+    }
+}
