@@ -196,7 +196,7 @@ impl RollCall {
                     // It may have been restated since.
                     return Err(epoch_over());
                 }
-                self.process.leases.lost(id);
+                self.process.leases.not_extended(id);
             } else if self.process.leases.extended(id, sent, ttl) {
                 ids.push(id);
                 longest = longest.max(ttl.get());

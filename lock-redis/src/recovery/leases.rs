@@ -318,6 +318,11 @@ impl Leases {
         }
     }
 
+    /// Removes a lease that a renewal has not found. Its release may be the reason, and so stays.
+    pub(super) fn not_extended(&self, id: LeaseId) {
+        self.change().remove(id);
+    }
+
     /// Removes a lease that is over, or that is not this process's to release.
     pub(super) fn lost(&self, id: LeaseId) {
         let mut table = self.change();

@@ -2,14 +2,17 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use leasehold::{AdminBackend as _, ErrorKind, Guard, LockBackend as _, Locker, Result};
+use leasehold::{
+    AdminBackend as _, ErrorKind, Extension, Guard, LockBackend as _, Locker, Release, Result,
+};
 use leasehold_redis::RedisBackend;
 
-use crate::support::{CLOCK_THAT_STEPS, RedisServer, Relay, defaults, key, patient, step};
+use crate::support::{CLOCK_THAT_STEPS, RedisServer, Relay, defaults, key, long, patient, step};
 
 struct Scene {
     relay: Relay,
     holder: Locker,
+    backend: Arc<RedisBackend>,
     direct: Arc<RedisBackend>,
     other: Locker,
     server: RedisServer,
@@ -20,14 +23,15 @@ impl Scene {
         let server = RedisServer::start();
         let relay = Relay::to(&server);
         let connect = |url| defaults(url).script_clock(CLOCK_THAT_STEPS).connect();
-        let holder = patient(connect(relay.url()).await.unwrap());
+        let backend = Arc::new(connect(relay.url()).await.unwrap());
+        let holder = patient(Arc::clone(&backend));
         let direct = Arc::new(connect(server.url()).await.unwrap());
         let other = Locker::new(Arc::clone(&direct));
         // The first lease of a process is noted, and so is no short hold.
         for locker in [&holder, &other] {
             locker.acquire("first").await.unwrap().finish().await.unwrap();
         }
-        Self { relay, holder, direct, other, server }
+        Self { relay, holder, backend, direct, other, server }
     }
 
     /// A short hold, or else a lease that is released by its id.
@@ -125,4 +129,22 @@ async fn a_lost_answer_is_no_loss_when_a_first_replica_comes() {
         };
         scene.finish(guard, meanwhile).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_answer_is_no_loss_though_a_renewal_is_repeated_first() {
+    let scene = Scene::new().await;
+    let (backend, guard) = (&scene.backend, scene.guard(false).await);
+    let (key, id) = (guard.key(), guard.id());
+    scene.relay.partition();
+    let (mut renewing, mut releasing) = (backend.extend(key, id, long()), backend.release(key, id));
+    assert!(futures::poll!(&mut renewing).is_pending());
+    assert!(futures::poll!(&mut releasing).is_pending());
+    scene.direct.release(key, id).await.unwrap().or_lost().unwrap();
+    for _ in 0..5 {
+        scene.other.acquire(key).await.unwrap().finish().await.unwrap();
+    }
+    scene.relay.heal();
+    assert_eq!(renewing.await.unwrap(), Extension::Lost);
+    assert_eq!(releasing.await.unwrap(), Release::Released);
 }
