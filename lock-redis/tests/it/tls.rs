@@ -258,3 +258,19 @@ async fn a_port_without_tls_is_named_as_a_cause() {
     let error = RedisBackend::connect(url).await.map(drop).unwrap_err();
     assert!(error.to_string().contains("`redis://`"), "{error}");
 }
+
+/// Only the `redis` crate can read the TLS settings of its clients. Here it is built without their
+/// feature, so its own refusal shows that it was asked.
+#[cfg(feature = "redis-1")]
+#[tokio::test]
+async fn tls_settings_of_the_redis_crate_are_left_to_it_unless_certificates_are_given() {
+    use redis::{ConnectionAddr, IntoConnectionInfo as _};
+
+    let secured = secured();
+    let (host, port) = ("localhost".to_owned(), secured.port);
+    let address = ConnectionAddr::TcpTls { host, port, insecure: true, tls_params: None };
+    let config = RedisConfig::from_connection_info(address.into_connection_info().unwrap());
+    let error = config.clone().connect().await.map(drop).unwrap_err();
+    assert!(all_sources(&error).contains("tls-rustls-insecure"), "{}", all_sources(&error));
+    locks(config.root_certificate(secured.authority.as_str()).without_quarantine()).await;
+}
