@@ -41,6 +41,7 @@ local function hold(r, want, token)
   local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
   if over or (r.last > token and not beside) then return 0 end
   -- Every token of this epoch is in its record, or under the floor. The tombstone is for a holder that does not get this answer.
+  -- It lasts as long as the lease, or for the tombstone ttl if that is being released.
   local late = want.used and math.max(r.last, floor()) >= since
   if late and open then bury(r, {'late ' .. want.id}, want.ttl > 1 and at + want.ttl) end
   if not beside and r.used > 0 then
