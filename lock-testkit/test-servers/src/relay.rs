@@ -38,6 +38,8 @@ struct Shared {
     operations: AtomicUsize,
     delay: Mutex<Duration>,
     partitioned: AtomicBool,
+    /// What clients have sent into the current partition.
+    lost: Mutex<String>,
     dropped: AtomicBool,
 }
 
@@ -107,11 +109,18 @@ impl Relay {
         self.shared.partitioned.store(true, SeqCst);
     }
 
+    /// Whether a client has sent this text into the current partition. For the tests of Leasehold.
+    #[doc(hidden)]
+    pub fn has_lost(&self, text: &str) -> bool {
+        self.shared.lost.lock().unwrap().contains(text)
+    }
+
     /// Ends a partition. Its connections are closed, because they have lost data.
     pub fn heal(&self) {
         let connections = self.shared.connections.lock().unwrap();
         connections.iter().for_each(|it| it.close());
         self.shared.partitioned.store(false, SeqCst);
+        self.shared.lost.lock().unwrap().clear();
     }
 
     /// The next answer is cut in half, and its connection ends there.
@@ -197,6 +206,9 @@ impl Shared {
                 asked.store(true, SeqCst);
                 let text = String::from_utf8_lossy(bytes);
                 self.operations.fetch_add(text.matches("\"op\":").count(), SeqCst);
+                if self.partitioned.load(SeqCst) {
+                    self.lost.lock().unwrap().push_str(&text);
+                }
                 if text.contains("SUBSCRIBE") {
                     subscribed.store(true, SeqCst);
                     self.subscriptions.fetch_add(1, SeqCst);

@@ -3,11 +3,14 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use leasehold::{
-    AdminBackend as _, ErrorKind, Extension, Guard, LockBackend as _, Locker, Release, Result,
+    AdminBackend as _, ErrorKind, Extension, Guard, LeaseId, LockBackend as _, Locker, Release,
+    Result,
 };
 use leasehold_redis::RedisBackend;
 
-use crate::support::{CLOCK_THAT_STEPS, RedisServer, Relay, defaults, key, long, patient, step};
+use crate::support::{
+    CLOCK_THAT_STEPS, RedisServer, Relay, defaults, eventually, key, long, patient, step,
+};
 
 struct Scene {
     relay: Relay,
@@ -43,11 +46,18 @@ impl Scene {
         guard
     }
 
+    /// A release that was never written knows that it has not ended its lease.
+    async fn until_sent(&self, id: LeaseId) {
+        let release = format!("{} 0 ", id.expose_hex());
+        eventually("the release was sent", async || self.relay.has_lost(&release)).await;
+    }
+
     /// Finishes behind a partition, which ends after `meanwhile`.
     async fn finish(&self, guard: Guard, meanwhile: impl Future) -> Result<()> {
         self.relay.partition();
-        let mut finishing = pin!(guard.finish());
+        let (id, mut finishing) = (guard.id(), pin!(guard.finish()));
         assert!(futures::poll!(&mut finishing).is_pending());
+        self.until_sent(id).await;
         meanwhile.await;
         self.relay.heal();
         finishing.await
@@ -140,6 +150,7 @@ async fn a_lost_answer_is_no_loss_though_a_renewal_is_repeated_first() {
     let (mut renewing, mut releasing) = (backend.extend(key, id, long()), backend.release(key, id));
     assert!(futures::poll!(&mut renewing).is_pending());
     assert!(futures::poll!(&mut releasing).is_pending());
+    scene.until_sent(id).await;
     scene.direct.release(key, id).await.unwrap().or_lost().unwrap();
     for _ in 0..5 {
         scene.other.acquire(key).await.unwrap().finish().await.unwrap();
