@@ -13,6 +13,7 @@ use std::{
 };
 
 use super::{Clock, Sleep, Timestamp, others};
+use crate::runtime::yield_now;
 
 use crate::mutex::Mutex;
 
@@ -206,17 +207,4 @@ impl Drop for Timer {
             self.clock.0.timers.lock().pending.remove(&(self.deadline, sequence));
         }
     }
-}
-
-/// Gives the executor one round.
-async fn yield_now() {
-    let mut yielded = false;
-    std::future::poll_fn(|context| {
-        if std::mem::replace(&mut yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }

@@ -1,9 +1,9 @@
 //! A connection that is made again when it has ended.
 
-use std::{future::poll_fn, mem, sync::Arc, task::Poll, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, Either, select};
-use leasehold::{Error, Result, Timestamp, mutex::Mutex, observe, timeout_at};
+use leasehold::{Error, Result, Timestamp, mutex::Mutex, observe, runtime::yield_now, timeout_at};
 use tokio::sync::watch;
 
 use super::{
@@ -194,18 +194,6 @@ async fn connect(
         observe::backend::reconnected(observe::backend::Link::Commands, connected.is_ok());
     }
     connected
-}
-
-/// Unlike tokio's, this also returns under a `block_on` within a task.
-fn yield_now() -> impl Future<Output = ()> {
-    let mut has_yielded = false;
-    poll_fn(move |context| {
-        if mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
 }
 
 impl Attempt {
