@@ -150,8 +150,12 @@ impl Leases {
     pub(super) fn missed(&self, id: LeaseId) -> bool {
         let table = &mut *self.table.lock();
         let leaving = table.releases.open.get_mut(&id).map(|open| &mut open.lease);
-        let both = table.held.get_mut(&id).into_iter().chain(leaving);
-        both.map(|lease| lease.was_missed = true).count() > 0
+        // A lease of several keys is in both while they are released one by one.
+        let mut is_known = false;
+        for lease in table.held.get_mut(&id).into_iter().chain(leaving) {
+            (lease.was_missed, is_known) = (true, true);
+        }
+        is_known
     }
 
     /// Whether this lease, or its minimum hold, should be on the server.

@@ -57,7 +57,7 @@ pub(super) struct Open {
 
 impl Open {
     /// Whether it would last without the release, both by our clock and `at` this time of the
-    /// server's. The token stands for the time of the grant there.
+    /// server's. The token is taken as the time of the grant there.
     fn would_last(&self, now: Timestamp, at: u64) -> bool {
         let age = at.saturating_sub(self.lease.token.get());
         now < self.until && age < micros(self.until.since(self.lease.since))
