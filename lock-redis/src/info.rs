@@ -1,7 +1,7 @@
 //! What a server says of itself.
 
 use leasehold::{Error, Result};
-use redis::{RedisResult, Value, aio::MultiplexedConnection};
+use redis::{RedisResult, Value, aio::ConnectionLike};
 
 use crate::{error, reply};
 
@@ -15,10 +15,7 @@ pub(crate) struct ServerInfo {
 
 impl ServerInfo {
     /// Reads `INFO`. Also gives the connection this name for operators, if this user may do so.
-    pub(crate) async fn read(
-        socket: &mut MultiplexedConnection,
-        name: Option<&str>,
-    ) -> Result<Self> {
+    pub(crate) async fn read(socket: &mut impl ConnectionLike, name: Option<&str>) -> Result<Self> {
         let mut commands = redis::pipe();
         for section in ["server", "replication", "memory"] {
             commands.cmd("INFO").arg(section);

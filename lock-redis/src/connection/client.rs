@@ -4,9 +4,9 @@ use std::{io, pin::Pin, time::Duration};
 
 use futures::{
     FutureExt as _,
-    future::{ready, select_ok},
+    future::{BoxFuture, ready, select_ok},
 };
-use leasehold::{Result, Runtime};
+use leasehold::Result;
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisResult,
     aio::{AsyncStream, MultiplexedConnection},
@@ -17,7 +17,6 @@ use redis::{
 };
 use tokio::net::{TcpStream, lookup_host};
 
-use super::socket::Socket;
 #[cfg(feature = "tls")]
 use super::tls::Tls;
 use crate::config::RedisConfig;
@@ -70,22 +69,22 @@ impl Transport {
         Ok(Self {})
     }
 
-    /// Connects and logs in. The caller bounds how long that takes.
+    /// Connects and logs in. The caller bounds how long that takes, and runs the future that comes
+    /// with the connection: it reads and writes the socket.
     pub(super) async fn connect(
         &self,
         info: ConnectionInfo,
         config: AsyncConnectionConfig,
-        runtime: &Runtime,
-    ) -> RedisResult<Socket> {
+    ) -> RedisResult<(MultiplexedConnection, BoxFuture<'static, ()>)> {
         let Some(stream) = self.open(&info).await? else {
             let client = Client::open(info)?;
             let commands = client.get_multiplexed_async_connection_with_config(&config).await?;
             let drives_itself = ready(()).boxed();
-            return Ok(Socket::new(commands, drives_itself, runtime));
+            return Ok((commands, drives_itself));
         };
         let (commands, driver) =
             MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
-        Ok(Socket::new(commands, driver.boxed(), runtime))
+        Ok((commands, driver.boxed()))
     }
 
     /// `None` if only the `redis` crate can open it.

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 
 use super::{
     client::{Transport, tcp},
+    commands::Commands,
     socket::Socket,
 };
 use crate::{
@@ -77,7 +78,7 @@ impl Dialer {
         address: &ConnectionAddr,
         pushes: impl AsyncPushSender,
     ) -> Result<(Socket, ServerInfo)> {
-        let config = self.connection_config().set_push_sender(pushes);
+        let config = connection_config().set_push_sender(pushes);
         let mut socket = self.connect(address, self.server_login().await?, config).await?;
         let info = ServerInfo::read(&mut socket.commands, Some(&self.name)).await?;
         Ok((socket, info))
@@ -122,19 +123,12 @@ impl Dialer {
         login: RedisConnectionInfo,
         commands: &[Cmd],
     ) -> Result<Vec<Value>> {
-        let mut socket = self.connect(at, login, self.connection_config()).await?;
+        let mut socket = self.connect(at, login, connection_config()).await?;
         let mut answers = Vec::new();
         for command in commands {
             answers.push(command.query_async(&mut socket.commands).await.map_err(error::command)?);
         }
         Ok(answers)
-    }
-
-    fn connection_config(&self) -> AsyncConnectionConfig {
-        AsyncConnectionConfig::new()
-            .set_connection_timeout(None)
-            .set_response_timeout(Some(self.response_timeout))
-            .set_pipeline_buffer_size(BUFFERED_COMMANDS)
     }
 
     /// Connects and logs in, within the `connection_timeout`.
@@ -151,7 +145,9 @@ impl Dialer {
             let auth = user.map(|user| redis::cmd("AUTH").arg(user).arg("").clone());
             let info = self.info.clone().set_addr(at.clone()).set_redis_settings(login);
             let connecting = async {
-                let mut socket = self.transport.connect(info, config, &self.runtime).await?;
+                let (connection, driver) = self.transport.connect(info, config).await?;
+                let commands = Commands::new(connection, self.response_timeout, &self.runtime);
+                let mut socket = Socket::new(commands, driver, &self.runtime);
                 if let Some(auth) = auth {
                     auth.exec_async(&mut socket.commands).await?;
                 }
@@ -200,4 +196,12 @@ impl Dialer {
     fn is_tls(&self) -> bool {
         matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
     }
+}
+
+/// Without the timeouts of the `redis` crate: [`Dialer::connect`] and [`Commands`] have their own.
+fn connection_config() -> AsyncConnectionConfig {
+    AsyncConnectionConfig::new()
+        .set_connection_timeout(None)
+        .set_response_timeout(None)
+        .set_pipeline_buffer_size(BUFFERED_COMMANDS)
 }

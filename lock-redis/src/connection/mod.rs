@@ -2,6 +2,7 @@
 
 mod address;
 mod client;
+mod commands;
 mod dialer;
 mod epoch;
 mod multiplexed;
@@ -11,6 +12,7 @@ mod socket;
 mod tls;
 
 pub(crate) use address::{Address, Ended, Moved};
+pub(crate) use commands::Commands;
 pub(crate) use dialer::{Dialer, Messages};
 pub(crate) use epoch::{BEAT, Epoch, EpochOrigin, Grants, LastAnswer, who};
 pub(crate) use leasehold::ServerClock;

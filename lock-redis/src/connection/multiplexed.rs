@@ -252,7 +252,7 @@ impl Connection {
 
     async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
         let before = self.0.timeouts.so_far();
-        let answer = self.0.socket.commands.clone().send_packed_command(command).await;
+        let answer = self.0.socket.commands.send(command).await;
         let answer = answer.and_then(Value::extract_error);
         let Err(error) = answer else {
             self.0.timeouts.reset();

@@ -15,8 +15,9 @@ use futures::{
     task::AtomicWaker,
 };
 use leasehold::Runtime;
-use redis::aio::MultiplexedConnection;
 use tokio::sync::mpsc;
+
+use super::commands::Commands;
 
 /// How often a task is polled in a row before the others have their turn.
 const POLLS_IN_A_ROW: usize = 8;
@@ -24,14 +25,14 @@ const POLLS_IN_A_ROW: usize = 8;
 /// Clones share the socket. It is closed with the last one, also while answers are outstanding.
 #[derive(Clone)]
 pub(crate) struct Socket {
-    pub(crate) commands: MultiplexedConnection,
+    pub(crate) commands: Commands,
     guests: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
 }
 
 impl Socket {
     /// Starts the task. `driver` does the reading and writing for `commands`.
     pub(super) fn new(
-        commands: MultiplexedConnection,
+        commands: Commands,
         driver: BoxFuture<'static, ()>,
         runtime: &Runtime,
     ) -> Self {

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold::Result;
-use redis::aio::MultiplexedConnection;
 
 use crate::{
-    connection::{Address, Connection},
+    connection::{Address, Commands, Connection},
     info::ServerInfo,
     recovery::Majority,
 };
@@ -23,7 +22,7 @@ pub(crate) trait Resolver: Majority {
     }
 
     /// Refuses a new connection that has reached the wrong server.
-    async fn verify(&self, _socket: &mut MultiplexedConnection, _info: &ServerInfo) -> Result<()> {
+    async fn verify(&self, _socket: &mut Commands, _info: &ServerInfo) -> Result<()> {
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use std::{
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use leasehold::{Error, Result, Timestamp};
-use redis::{ConnectionAddr, aio::MultiplexedConnection};
+use redis::ConnectionAddr;
 
 use super::{
     cluster::{Cluster, State},
@@ -19,7 +19,7 @@ use super::{
     slots,
 };
 use crate::{
-    connection::{Address, Connection},
+    connection::{Address, Commands, Connection},
     error::{self, unavailable},
     info::ServerInfo,
     key::slot,
@@ -298,7 +298,7 @@ impl Resolver for Shard {
         Err(unavailable("another node of the Cluster has these keys").with_code("MOVED"))
     }
 
-    async fn verify(&self, socket: &mut MultiplexedConnection, info: &ServerInfo) -> Result<()> {
+    async fn verify(&self, socket: &mut Commands, info: &ServerInfo) -> Result<()> {
         if !info.is_of_a_cluster() {
             return Err(foreign_node());
         }

@@ -5,11 +5,11 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use leasehold::{Effect, Error, Result, Timestamp, mutex::Mutex, timeout_at};
-use redis::{ConnectionAddr, Value, aio::MultiplexedConnection};
+use redis::{ConnectionAddr, Value};
 
 use crate::{
     config::{AddressMap, RedisConfig},
-    connection::{Address, Connection, Dialer},
+    connection::{Address, Commands, Connection, Dialer},
     error::{unavailable, unexpected_reply},
     info::ServerInfo,
     node::Resolver,
@@ -82,7 +82,7 @@ impl Resolver for Sentinels {
         }
     }
 
-    async fn verify(&self, _socket: &mut MultiplexedConnection, info: &ServerInfo) -> Result<()> {
+    async fn verify(&self, _socket: &mut Commands, info: &ServerInfo) -> Result<()> {
         let (mut known, mark) = (self.known.lock(), Some(info.mark().unwrap_or_default()));
         if let Some((_, Err(error))) = &known.search
             && known.primary != mark

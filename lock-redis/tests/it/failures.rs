@@ -288,22 +288,3 @@ async fn a_minimum_hold_does_not_outlast_a_wait_that_was_dropped() {
     backend.release(&key("k"), request.id()).await.unwrap();
     assert!(!backend.inspect(&key("k")).await.unwrap().is_locked());
 }
-
-/// The answer and the end of its time are noticed together, when the executor goes on.
-#[tokio::test]
-async fn an_answer_that_came_in_time_counts_although_it_is_read_late() {
-    const TIMEOUT: Duration = Duration::from_secs(1);
-    let server = RedisServer::start();
-    let config = builder(&server).runtime(support::runtime()).response_timeout(TIMEOUT);
-    let (backend, request) = (config.connect().await.unwrap(), exclusive("k"));
-    granted(&backend, &request).await;
-    server.pause();
-    let mut releasing = backend.release(request.key(), request.id());
-    assert!(futures::poll!(&mut releasing).is_pending());
-    // The socket's task writes it.
-    tokio::task::yield_now().await;
-    let end = backend.runtime().now() + TIMEOUT + TIMEOUT / 10;
-    server.resume();
-    until("its time is over", || backend.runtime().now() > end);
-    assert_eq!(releasing.await.unwrap(), Release::Released);
-}

@@ -135,18 +135,12 @@ impl RedisServer {
 
     /// Stops the process (SIGSTOP); time goes on without it.
     pub fn pause(&self) {
-        self.signal("-STOP");
-        // It may go on for a moment on another processor.
-        until("the server stands still", || {
-            let state =
-                Command::new("ps").args(["-o", "stat=", "-p", &self.pid()]).output().unwrap();
-            state.stdout.starts_with(b"T")
-        });
+        pause(&self.pid());
     }
 
     /// Lets the process go on (SIGCONT).
     pub fn resume(&self) {
-        self.signal("-CONT");
+        resume(&self.pid());
     }
 
     /// Ends the process without a word (SIGKILL).
@@ -184,12 +178,6 @@ impl RedisServer {
     pub fn socket(&self) -> PathBuf {
         self.dir.join("s")
     }
-
-    fn signal(&self, signal: &str) {
-        let pid = self.pid();
-        let status = Command::new("kill").args([signal, &pid]).status().unwrap();
-        assert!(status.success(), "kill {signal} {pid}");
-    }
 }
 
 impl Drop for RedisServer {
@@ -199,6 +187,26 @@ impl Drop for RedisServer {
         let _gone = self.child.wait();
         let _gone = fs::remove_dir_all(&self.dir);
     }
+}
+
+/// Stops a process (SIGSTOP), and waits until it stands still.
+pub fn pause(pid: &str) {
+    signal("-STOP", pid);
+    // It may go on for a moment on another processor.
+    until("the process stands still", || {
+        let state = Command::new("ps").args(["-o", "stat=", "-p", pid]).output().unwrap();
+        state.stdout.starts_with(b"T")
+    });
+}
+
+/// Lets a process go on (SIGCONT).
+pub fn resume(pid: &str) {
+    signal("-CONT", pid);
+}
+
+fn signal(signal: &str, pid: &str) {
+    let status = Command::new("kill").args([signal, pid]).status().unwrap();
+    assert!(status.success(), "kill {signal} {pid}");
 }
 
 /// A port that nobody uses, below those that systems give to outgoing connections: one of these

@@ -130,7 +130,10 @@ impl SendQueue {
                 return Err(silent());
             }
             seen = [seen[1], answered];
-            #[allow(clippy::disallowed_methods, reason = "as `redis` itself times an answer")]
+            #[allow(
+                clippy::disallowed_methods,
+                reason = "a server does not follow a virtual clock"
+            )]
             let waited = tokio::time::timeout(self.backlog.timeout, &mut *answer).await;
             if let Ok(answer) = waited {
                 return answer.unwrap_or_else(|_ended| Err(silent()));

@@ -1,0 +1,103 @@
+//! Sends commands on a socket, and waits for each answer until the `response_timeout`.
+
+use std::{
+    io,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::FutureExt as _;
+use leasehold::{Runtime, Timestamp};
+use redis::{
+    Cmd, Pipeline, RedisFuture, RedisResult, Value,
+    aio::{ConnectionLike, MultiplexedConnection},
+};
+
+/// Long enough for the executor to look at its sockets.
+const LAST_LOOK: Duration = Duration::from_millis(1);
+
+/// Clones share the socket.
+#[derive(Clone)]
+pub(crate) struct Commands {
+    connection: MultiplexedConnection,
+    timeout: Arc<Timeout>,
+}
+
+struct Timeout {
+    duration: Duration,
+    runtime: Runtime,
+    /// When the latest last look that is over began, in ns of the local clock.
+    looked: AtomicU64,
+}
+
+impl Commands {
+    /// `connection` must have no timeout of its own.
+    pub(super) fn new(
+        connection: MultiplexedConnection,
+        duration: Duration,
+        runtime: &Runtime,
+    ) -> Self {
+        let timeout = Timeout { duration, runtime: runtime.clone(), looked: AtomicU64::new(0) };
+        Self { connection, timeout: Arc::new(timeout) }
+    }
+
+    pub(super) async fn send(&self, command: &Cmd) -> RedisResult<Value> {
+        self.timeout.answer(self.connection.clone().send_packed_command(command)).await
+    }
+
+    pub(crate) async fn subscribe(&mut self, channels: &[String]) -> RedisResult<()> {
+        self.timeout.answer(self.connection.subscribe(channels)).await
+    }
+
+    pub(crate) async fn unsubscribe(&mut self, channels: &[String]) -> RedisResult<()> {
+        self.timeout.answer(self.connection.unsubscribe(channels)).await
+    }
+}
+
+impl Timeout {
+    /// When a process that was stopped goes on, tokio fires its timers before it looks at its
+    /// sockets. So an answer is given up only after a last look. One serves all that are overdue.
+    async fn answer<T>(&self, asking: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
+        let (mut asking, due) = (pin!(asking), self.runtime.now() + self.duration);
+        let mut answer = self.within(self.duration, asking.as_mut()).await;
+        if answer.is_none() && Timestamp::from_nanos(self.looked.load(Ordering::Relaxed)) < due {
+            let began = self.runtime.now();
+            answer = self.within(LAST_LOOK, asking).await;
+            if answer.is_none() {
+                self.looked.fetch_max(began.as_nanos(), Ordering::Relaxed);
+            }
+        }
+        answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+    }
+
+    async fn within<F: Future>(&self, duration: Duration, future: F) -> Option<F::Output> {
+        if self.runtime.is_background() {
+            return self.runtime.timeout(duration, future).await;
+        }
+        #[expect(clippy::disallowed_methods, reason = "a server does not follow a virtual clock")]
+        tokio::time::timeout(duration, future).await.ok()
+    }
+}
+
+impl ConnectionLike for Commands {
+    fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
+        self.send(command).boxed()
+    }
+
+    fn req_packed_commands<'a>(
+        &'a mut self,
+        commands: &'a Pipeline,
+        offset: usize,
+        count: usize,
+    ) -> RedisFuture<'a, Vec<Value>> {
+        self.timeout.answer(self.connection.req_packed_commands(commands, offset, count)).boxed()
+    }
+
+    fn get_db(&self) -> i64 {
+        self.connection.get_db()
+    }
+}
