@@ -4,10 +4,10 @@ use std::{pin::pin, sync::Arc};
 
 use leasehold::{
     AcquireRequest, ContentionReason, Effect, Error, ErrorKind, Grant, Result, Timestamp,
-    TryAcquire, timeout_at,
+    TryAcquire,
 };
 
-use super::core::Core;
+use super::{core::Core, dropped::About};
 use crate::{
     args::{AcquireArgs, Ticket},
     connection::Epoch,
@@ -59,7 +59,8 @@ impl Core {
             return Err(Error::unsupported(message));
         }
         // With a ticket, it would get the key from such a release anyway.
-        let mut earlier = ticket.is_none().then(|| self.dropped.on(request.keys())).flatten();
+        let mut earlier =
+            ticket.is_none().then(|| self.dropped.on(About::These(request.keys()))).flatten();
         let called = loop {
             let called = self.nodes.call(request.key(), args.record(), resend, |link| async move {
                 let in_flight = self.sent_ids.sending(request.id());
@@ -78,8 +79,7 @@ impl Core {
                 AcquireReply::Granted { .. } | AcquireReply::Waiting { .. } => false,
             };
             let Some(earlier) = earlier.take().filter(|_| is_held) else { break called };
-            let until = self.runtime.now() + self.response_timeout;
-            Box::pin(timeout_at(self.runtime.clock(), until, earlier.ended())).await;
+            self.wait_for(earlier).await;
         };
         match &called.answer.acquired {
             // An earlier copy of this call may have been granted. During a quarantine that can't be

@@ -4,14 +4,19 @@
 //! may then have lost leases, so it grants nothing new for a while: the quarantine. Meanwhile the
 //! processes on its list of possible holders store their leases there again: the roll call.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, slice, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use leasehold::{
     Downgrade, Effect, Error, ErrorKind, ExtendRequest, Extension, KeyState, LeaseId, LockKey,
-    Result, Revoked, Runtime, Ttl, opaque::Opaque,
+    Result, Revoked, Runtime, Ttl, opaque::Opaque, timeout_at,
 };
 
-use super::{dropped::Dropped, refusal_log::RefusalLog, sent_ids::SentIds};
+use super::{
+    dropped::{About, Dropped, Earlier},
+    refusal_log::RefusalLog,
+    sent_ids::SentIds,
+};
 use crate::{
     key::Keyspace,
     node::Resend,
@@ -158,6 +163,7 @@ impl Core {
     }
 
     pub(crate) async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
+        self.after_dropped(About::These(slice::from_ref(key))).await;
         let record = &[self.keyspace.record(key)];
         let inspecting =
             self.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
@@ -167,6 +173,7 @@ impl Core {
     }
 
     pub(crate) async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
+        self.after_dropped(About::These(slice::from_ref(key))).await;
         let (record, channel) = (&[self.keyspace.record(key)], &self.keyspace.revocations());
         // This is sent only once: a second copy would take the key from the next holder.
         let revoking = self.nodes.call(key, &record[0], Resend::Never, |link| async move {
@@ -185,6 +192,19 @@ impl Core {
             Ok(Revoked { leases: ids.len() })
         });
         Ok(revoking.await?.answer)
+    }
+
+    /// Waits for the releases of what this process has dropped, so that a question does not find it.
+    pub(super) async fn after_dropped(&self, keys: About<'_>) {
+        if let Some(earlier) = self.dropped.on(keys) {
+            self.wait_for(earlier).await;
+        }
+    }
+
+    /// Waits for these releases, for one `response_timeout` at the most.
+    pub(super) fn wait_for<'a>(&'a self, earlier: Earlier<'a>) -> BoxFuture<'a, Option<()>> {
+        let until = self.runtime.now() + self.response_timeout;
+        Box::pin(timeout_at(self.runtime.clock(), until, earlier.ended()))
     }
 
     /// Refuses a ttl above `max_ttl`.

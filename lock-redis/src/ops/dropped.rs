@@ -1,7 +1,8 @@
 //! The releases that no caller waits for, so that the next request for their key can.
 //!
 //! A connection keeps the order of its operations. But a release that must wait for a new
-//! connection, or is sent again, falls behind what its caller does next.
+//! connection, or is sent again, falls behind what its caller does next. And a listing has a
+//! connection of its own.
 
 use std::{
     collections::BTreeSet,
@@ -29,10 +30,17 @@ pub(super) struct Unanswered<'a> {
     entry: (LockKey, u64),
 }
 
-/// Those on some keys that began before a request.
+/// The keys that a request is about.
+#[derive(Clone, Copy)]
+pub(super) enum About<'a> {
+    These(&'a [LockKey]),
+    Any,
+}
+
+/// Those on its keys that began before a request.
 pub(super) struct Earlier<'a> {
     dropped: &'a Dropped,
-    keys: &'a [LockKey],
+    keys: About<'a>,
     below: u64,
 }
 
@@ -44,7 +52,7 @@ impl Dropped {
     }
 
     /// `None` if there is none on these keys.
-    pub(super) fn on<'a>(&'a self, keys: &'a [LockKey]) -> Option<Earlier<'a>> {
+    pub(super) fn on<'a>(&'a self, keys: About<'a>) -> Option<Earlier<'a>> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
         }
@@ -64,7 +72,10 @@ impl Dropped {
 impl Earlier<'_> {
     fn are_among(&self, all: &Keys) -> bool {
         let on = |key: &LockKey| all.range((key.clone(), 0)..(key.clone(), self.below)).next();
-        self.keys.iter().any(|key| on(key).is_some())
+        match self.keys {
+            About::These(keys) => keys.iter().any(|key| on(key).is_some()),
+            About::Any => all.iter().any(|(_, number)| *number < self.below),
+        }
     }
 
     /// Waits until all are answered, or have failed.

@@ -8,6 +8,7 @@ use leasehold::{Cursor, ErrorKind, KeyPage, KeyState, ListRequest, ListedKey, Lo
 
 use super::{
     core::Core,
+    dropped::About,
     summary::{Totals, look},
 };
 use crate::{error::has_moved, info::field, node::Link, reply, scripts::Op};
@@ -30,6 +31,7 @@ pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> 
         Some(cursor) => place(cursor).ok_or_else(|| cursor.refused())?,
         None => (0, None),
     };
+    core.after_dropped(About::Any).await;
     let mut processes = Vec::new();
     for node in core.nodes.all() {
         let process = process(&*node.pooled_link().await?).await?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use leasehold::{Locker, Runtime};
 
 use crate::support::{RedisServer, Relay, defaults};
@@ -35,4 +35,26 @@ async fn a_short_wait_comes_after_the_release_of_a_dropped_guard_in_a_crowd() {
     relay.delay(Duration::from_millis(2));
     guards.into_iter().for_each(|guard| drop(guard.unwrap()));
     drop(locker.lock("k2999").wait(Duration::from_millis(5)).await.unwrap());
+}
+
+/// A listing takes another connection than the release in any case.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_question_comes_after_the_release_of_a_dropped_guard() {
+    for runtime in [Runtime::background(), Runtime::tokio()] {
+        let server = RedisServer::start();
+        let relay = Relay::to(&server);
+        let locker = Locker::new(defaults(relay.url()).runtime(runtime).connect().await.unwrap());
+        let keys: Vec<_> = (0..16).map(|number| format!("k{number}")).collect();
+        for round in 0..9 {
+            let guards = try_join_all(keys.iter().map(|key| locker.acquire(key))).await.unwrap();
+            relay.disconnect();
+            drop(guards);
+            let is_locked = async |key| match round % 3 {
+                0 => locker.is_locked(key).await.unwrap(),
+                1 => locker.inspect(key).await.unwrap().is_locked(),
+                _ => !locker.list(key).await.unwrap().is_empty(),
+            };
+            assert_eq!(join_all(keys.iter().rev().map(is_locked)).await, [false; 16], "{round}");
+        }
+    }
 }
