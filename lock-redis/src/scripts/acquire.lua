@@ -95,7 +95,7 @@ for _, r in ipairs(rs) do
   if want.mark ~= BLANK and r.mark ~= want.mark then
     local last = r.count > 0 and (waiter_at(r, r.tail) or waiter_at(r, r.head))
     if r.count > 0 and not (last and moved_here(r.mark, last.since)) then drop_queue(r) end
-    r.mark, r.new_epoch = want.mark, true
+    r.mark = want.mark
   end
 end
 
@@ -127,7 +127,7 @@ if not place then
     end
   end
   if not open then
-    local token = mint(rs)
+    local token = mint(rs, want.mark)
     for _, each in ipairs(rs) do grant(each, want, token) end
     return granted(token, want.ttl)
   end

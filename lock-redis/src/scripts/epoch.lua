@@ -15,7 +15,9 @@ end
 -- grants nothing before its roll call. The first floor is below every token of the epoch. In a Cluster, `LIFE` can't be read while
 -- its slot moves; the next roll call gives it another name.
 local function ensure_floor(mark)
-  if mark == BLANK or redis.call('GET', FLOOR) then return true end
+  if mark == BLANK then return true end
+  known_floor = redis.call('GET', FLOOR)
+  if known_floor then return true end
   local life = redis.pcall('GET', LIFE)
   local since = (life == 'open' or type(life) == 'table') and 1 or life and string.match(life .. ' ', '^%x+ (%d+) 0 ')
   return since and redis.call('SET', FLOOR, string.format('%016d', since - 1){{in_use}})

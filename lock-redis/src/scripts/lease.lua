@@ -66,12 +66,17 @@ local function fits(r, want)
   return limit == 0 or r.used + want.permits <= limit
 end
 
--- A record without a token may be that of a key which had one: giving an id up makes such a record. One of no or another epoch may
--- have been made by restating a lease, after the records of later ones were gone.
-local function mint(rs)
+-- A record without a token may be that of a key which had one: giving an id up makes such a record.
+-- Where the client has an epoch `mark`, any record may have been made by restating a lease, after
+-- the records of later ones were gone.
+local function mint(rs, mark)
   local token = at
   for _, r in ipairs(rs) do
-    token = math.max(token, r.last + 1, (r.last == 0 or r.new_epoch) and floor() + 1 or 0)
+    token = math.max(token, r.last + 1)
+    if r.last == 0 or mark ~= BLANK then
+      known_floor = tonumber(known_floor or '') or floor()
+      token = math.max(token, known_floor + 1)
+    end
   end
   return token
 end

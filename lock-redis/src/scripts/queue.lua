@@ -151,7 +151,7 @@ local function serve(r, mark, mine)
         break
       elseif not over and w.id == mine then
         w.mark = mark
-        token, ttl, last = mint({r}), w.ttl, place
+        token, ttl, last = mint({r}, mark), w.ttl, place
         dequeue(r, w)
         grant(r, w, token)
       elseif steps >= {{dead}} then
@@ -165,7 +165,7 @@ local function serve(r, mark, mine)
           if not deaf[w.channel] and tell(w.channel, 'look ' .. w.id) then break end
         elseif not deaf[w.channel] and listens(w.channel) then
           w.mark = mark
-          local next_token = mint({r})
+          local next_token = mint({r}, mark)
           local offer = gets_offer(r.key .. ':w', place, r.tail, w.since, w.channel, w.ttl)
           heard = publish(w.channel, offer and 'look ' .. w.id
             or string.format('grant %s %d %s %d %s %s', w.id, next_token, now, w.ttl, mark, r.key))

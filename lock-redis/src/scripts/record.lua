@@ -9,6 +9,8 @@ local NONE = '--------------------------------'
 local BLANK = string.sub(NONE, 1, 24)
 local NOBODY = NONE .. string.sub(NONE, 1, 16)
 local records = {}
+-- The floor, once it was read for a grant.
+local known_floor = nil
 
 local function foreign(key)
   error('FOREIGN ' .. key, 0)

@@ -4,8 +4,10 @@ local call, sub, match = redis.call, string.sub, string.match
 if v and sub(v, 131, 165) == ARGV[1] and sub(v, 49, 64) > now then
   local key = KEYS[1]
   local tombs, head, tail, count = match(v, '^(t?%d*)q(%d+)%.(%d+)%.(%d+)%.0%.0 ', 166)
-  -- The epoch is known, and nothing about it in doubt.
+  -- The epoch is known, and nothing about it in doubt. A token that is not its time of grant may
+  -- have been restated, and be below the floor.
   if head and sub(v, 1, 6) == 'lh1 + ' and sub(v, 7, 31) == ARGV[2]
+    and sub(v, 32, 47) == sub(v, 66, 81)
     and not (tombs ~= '' and call('ZSCORE', key .. ':t', 'late ' .. sub(v, 131, 162))) then
     local queue = key .. ':w'
     local text = call('HGET', queue, head)

@@ -51,6 +51,8 @@ local function hold(r, want, token)
   end
   local last = math.max(r.last, token)
   want.mark = r.mark
+  -- By this `release_fast.lua` tells it from a lease that was granted here.
+  if want.granted == token then want.granted = token - 1 end
   grant(r, want, token)
   r.last = last
   return late and 2 or 1

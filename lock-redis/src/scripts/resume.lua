@@ -28,7 +28,7 @@ local old = find(r, from)
 if not old or old.permits or old.hold == 'r' then return finish({2, now, 1, ''}) end
 -- The mark stays: by it the next acquire knows a queue from another epoch.
 want.mark = r.mark
-local token = mint({r})
+local token = mint({r}, mark)
 bury(r, {from})
 grant(r, want, token)
 if r.count > 0 and r.expiry < old.expiry then nudge(r) end

@@ -7,8 +7,8 @@ use leasehold_redis::{PlainRedis, RedisConfig};
 
 use super::{config, of_keys, pttl};
 use crate::support::{
-    RedisServer, Relay, at, cluster::Cluster, defaults, eventually, exclusive, granted,
-    granted_after_recovery, long, shared,
+    CLOCK_THAT_STEPS, RedisServer, Relay, at, cluster::Cluster, defaults, eventually, exclusive,
+    granted, granted_after_recovery, long, process::Process, shared,
 };
 
 /// For a process that comes after the server's clock has stepped back by half an hour.
@@ -138,4 +138,31 @@ async fn tokens_grow_after_an_older_lease_was_restated() {
         let next = connect(after_a_step_back(defaults(server.url())), plain).await;
         assert!(take_and_release(&*next).await > last, "plain: {plain}");
     }
+}
+
+/// A holder comes back after another has had its key, so its record has an older token than the
+/// floor. Without the tombstone that says so, its release takes the fast path.
+#[test]
+fn tokens_grow_when_a_restated_lease_is_handed_on() {
+    let grown = [true, false].map(|has_tombstone| {
+        let (mut server, request) = (RedisServer::start(), exclusive("k"));
+        let start = |url| Process::start(defaults(url).script_clock(CLOCK_THAT_STEPS));
+        let late = start(server.url());
+        late.run(granted(&*late.backend, &request));
+        server.restart_empty();
+        let next = start(server.url());
+        let last = next.run(take_and_release(&*next.backend));
+        server.command(&["DEL", "lh:{k}"]);
+        let extended = late.run(late.backend.extend(request.key(), request.id(), long()));
+        assert_eq!(extended.unwrap(), Extension::Lost);
+        if !has_tombstone {
+            server.command(&["DEL", "lh:{k}:t"]);
+        }
+
+        server.command(&["SET", "step", "-1800000000"]);
+        let waiting = next.queue(&exclusive("k"), 0);
+        late.run(late.backend.release(request.key(), request.id())).unwrap();
+        next.granted(waiting).token > last
+    });
+    assert_eq!(grown, [true; 2]);
 }
