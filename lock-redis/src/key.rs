@@ -118,8 +118,10 @@ impl Keyspace {
         [&self.prefix, ":", name, &self.tag].concat()
     }
 
-    /// Every name that the scripts of this record may write. For a plain key, names that belong to
-    /// a single lease are missing here: the scripts read them before they write anything.
+    /// The names that a script on this record declares in a Cluster. A server that is giving the
+    /// slot away refuses every name that it lacks, even one that the running script has emptied. So
+    /// one of these never has a value, and the script is refused as a whole. The scripts of a plain
+    /// key read such a name of their lease before they remove anything.
     pub(crate) fn all_of(&self, record: &str) -> Vec<String> {
         if self.plain {
             let name = match hash_tag(record) {
@@ -128,8 +130,7 @@ impl Keyspace {
             };
             return vec![record.to_owned(), [&self.prefix, ":", &name, PLAIN].concat()];
         }
-        let beside = [":s", ":x", ":w", ":t"].map(|suffix| [record, suffix].concat());
-        std::iter::once(record.to_owned()).chain(beside).collect()
+        vec![record.to_owned(), [record, ":-"].concat()]
     }
 
     /// In a Cluster, the name of the token floor that is in the same slot as this record.

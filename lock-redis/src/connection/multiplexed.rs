@@ -180,8 +180,8 @@ impl Connection {
         }
     }
 
-    /// In a Cluster, a script declares every name that it may use. So a server that is migrating
-    /// the slot refuses the script as a whole if one of them is missing there.
+    /// In a Cluster, a script declares further names of its key. A server that is migrating the
+    /// slot refuses the script as a whole if one of them is missing there.
     async fn run_declared<K: AsRef<str> + Sync>(
         &self,
         keyspace: &Keyspace,

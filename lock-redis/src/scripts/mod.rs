@@ -18,7 +18,7 @@ pub(crate) use text::{
 const NAMES: &str = "local FLOOR, LIFE = '{{prefix}}:floor', '{{prefix}}:life'\n";
 
 /// The same for a Cluster, where each slot has a floor. There a script can use only one lock key,
-/// and its call declares every name that belongs to this key: the record first, the floor last.
+/// and its call declares names that belong to this key: the record first, the floor last.
 /// Only the record is left in `KEYS`, as the scripts expect. A call for several keys is the
 /// exception. It declares no name, and has its records, and then their floors, in `ARGV`.
 const NAMES_IN_CLUSTER: &str =

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use leasehold::{Extension, LockBackend, Locker, Release};
+use leasehold::{Acquire, Extension, LockBackend, Locker, Release};
 
 use leasehold_redis::{PlainRedis, RedisBackend};
 
 use crate::support::{
     at,
     cluster::Cluster,
-    defaults, eventually, exclusive, granted, held, key, long,
+    defaults, eventually, exclusive, granted, held, id, key, long,
     resp::Reply,
     runtime,
     server::until,
@@ -109,6 +109,42 @@ async fn a_key_that_is_half_way_is_left_alone_until_all_of_it_is_there() {
     assert_eq!(releasing.await.unwrap(), Release::Released);
     granted(&backend, &shared("permits", 1, 2)).await;
     held(&backend, &shared("permits", 1, 2)).await;
+}
+
+/// A server that gives a slot away refuses each missing name, also one that the script itself has
+/// just emptied. Here the last permit goes, and the next one is granted in the same script.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_script_stops_half_way_on_a_key_whose_names_are_all_still_there() {
+    let cluster = Cluster::start(2, false);
+    let backend = defaults(cluster.url()).connect().await.unwrap();
+    let [first, next] = [(); 2].map(|()| shared("permits", 1, 1));
+    granted(&backend, &first).await;
+    let (waits, request) = (backend.clone(), next.clone());
+    let deadline = backend.runtime().now() + Duration::from_secs(30);
+    let waiting = tokio::spawn(async move { waits.acquire(&request, deadline).await.unwrap() });
+    eventually("it stands in the queue", async || {
+        !backend.inspect(first.key()).await.unwrap().waiters.is_empty()
+    })
+    .await;
+    // This leaves a tombstone.
+    backend.release(first.key(), id()).await.unwrap();
+    let slot = cluster.slot("permits");
+    let from = cluster.owner(slot);
+    let moving = cluster.open(slot, 1 - from);
+    let names = moving.keys(10);
+    assert_eq!(names.len(), 6, "{names:?}");
+
+    let (releases, request) = (backend.clone(), first.clone());
+    let releasing =
+        tokio::spawn(async move { releases.release(request.key(), request.id()).await });
+    let from = &cluster.nodes[from].server;
+    until("it is answered", || releasing.is_finished() || from.refusals("TRYAGAIN") > 0);
+    moving.carry(&names);
+    moving.close();
+    assert_eq!(releasing.await.unwrap().unwrap(), Release::Released);
+    assert!(matches!(waiting.await.unwrap(), Acquire::Granted(_)));
+    assert_eq!(backend.release(next.key(), next.id()).await.unwrap(), Release::Released);
+    granted(&backend, &exclusive("permits")).await;
 }
 
 async fn granted_soon(backend: &RedisBackend, name: &str) -> bool {
