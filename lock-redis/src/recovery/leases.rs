@@ -111,7 +111,10 @@ impl Leases {
             for lease in restated {
                 let held = match lease.state {
                     State::Held => table.held.get_mut(&lease.id),
-                    _ => table.releases.open.get_mut(&lease.id).map(|open| &mut open.lease),
+                    _ => table.releases.open.get_mut(&lease.id).map(|open| {
+                        open.may_be_lost = false;
+                        &mut open.lease
+                    }),
                 };
                 held.into_iter().for_each(|held| held.on_server = true);
             }
@@ -373,10 +376,16 @@ impl Leases {
         for (id, held) in table.held.iter().filter(|(_, held)| is_unknown(held)) {
             add(*id, held, State::Held, held.until);
         }
-        let open = table.releases.open.iter_mut();
-        for (id, open) in open.filter(|(_, open)| new && is_unknown(&open.lease)) {
-            open.restated = true;
+        for (id, open) in table.releases.open.iter_mut().filter(|_| new) {
             let was_used = lost_at.is_some_and(|instant| open.was_used_after(instant));
+            let is_restated = is_unknown(&open.lease);
+            // No answer comes from this server if the slot has moved, be that known or not.
+            let has_moved = open.began_at == at && open.lease.node != at;
+            open.may_be_lost |= was_used && (is_restated || has_moved);
+            if !is_restated {
+                continue;
+            }
+            open.restated = true;
             match open.lease.hold_ends(now) {
                 Some(end) => add(*id, &open.lease, State::OnHold { was_used }, end),
                 None => add(*id, &open.lease, State::Releasing { was_used }, now),

@@ -53,6 +53,11 @@ pub(super) struct Open {
     began: Timestamp,
     /// Whether the release may have taken effect by being restated.
     pub(super) restated: bool,
+    /// The server that had the lease when its release began.
+    pub(super) began_at: usize,
+    /// Whether that server may have lost the lease while it was used, and has not answered its
+    /// restating. Then a lease that is gone need not have been released.
+    pub(super) may_be_lost: bool,
 }
 
 impl Open {
@@ -76,7 +81,7 @@ impl Open {
 impl Releases {
     /// Called before the release of these keys is sent.
     pub(super) fn begin(&mut self, id: LeaseId, mut lease: OwnLease, began: Timestamp) {
-        let (keys, until) = (lease.keys, lease.until);
+        let (keys, until, began_at) = (lease.keys, lease.until, lease.node);
         (lease.until, lease.on_server) = (until.max(lease.since + lease.hold), false);
         let open = self.open.entry(id).or_insert(Open {
             lease,
@@ -84,6 +89,8 @@ impl Releases {
             unanswered: 0,
             began,
             restated: false,
+            began_at,
+            may_be_lost: false,
         });
         open.lease.keys |= keys;
         open.unanswered |= keys;
@@ -104,6 +111,7 @@ impl Releases {
             was_restated: open.restated && bit != 0,
             was_missed: open.lease.was_missed,
             is_early: bit != 0
+                && !open.may_be_lost
                 && matches!(freed, Freed::Unknown { at } if open.would_last(now(), at)),
         };
         open.unanswered &= !bit;

@@ -1,15 +1,16 @@
 //! Keys that move from one server to another, while they are held and waited for.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use leasehold::{Acquire, Extension, LockBackend, Locker, Release};
+use leasehold::{Acquire, ErrorKind, Extension, LockBackend, Locker, Release};
 
 use leasehold_redis::{PlainRedis, RedisBackend};
 
 use crate::support::{
     at,
     cluster::Cluster,
-    defaults, eventually, exclusive, granted, held, id, key, long,
+    defaults, eventually, exclusive, granted, held, id, key, long, patient,
+    process::Process,
     resp::Reply,
     runtime,
     server::until,
@@ -145,6 +146,30 @@ async fn no_script_stops_half_way_on_a_key_whose_names_are_all_still_there() {
     assert!(matches!(waiting.await.unwrap(), Acquire::Granted(_)));
     assert_eq!(backend.release(next.key(), next.id()).await.unwrap(), Release::Released);
     granted(&backend, &exclusive("permits")).await;
+}
+
+/// The holder stands still while its server restarts empty, another has the key, and the slot
+/// moves. So the server that has lost the lease can't be asked about it.
+#[test]
+fn a_late_holder_learns_of_its_loss_also_if_its_slot_has_moved() {
+    let mut cluster = Cluster::start(2, false);
+    let late = Process::start(defaults(cluster.url()));
+    let holder = patient(Arc::clone(&late.backend));
+    // The first lease of a process is noted, and so is no short hold.
+    late.run(async { holder.acquire("k").await.unwrap().finish().await.unwrap() });
+    let guard = late.run(holder.lock("k").ttl(Duration::from_secs(60)).acquire()).unwrap();
+    let slot = cluster.slot("k");
+    let from = cluster.owner(slot);
+    cluster.nodes[from].server.restart_empty();
+    until("it serves again", || {
+        cluster.nodes[from].server.command(&["CLUSTER", "INFO"]).text().contains("cluster_state:ok")
+    });
+    let next = Process::start(defaults(cluster.url()));
+    let other = patient(Arc::clone(&next.backend));
+    next.run(async { other.acquire("k").await.unwrap().finish().await.unwrap() });
+    cluster.move_slot(slot, 1 - from);
+    assert!(guard.is_valid());
+    assert_eq!(late.run(guard.finish()).map_err(|error| error.kind()), Err(ErrorKind::LeaseLost));
 }
 
 async fn granted_soon(backend: &RedisBackend, name: &str) -> bool {
