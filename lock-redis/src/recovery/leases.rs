@@ -1,5 +1,4 @@
-//! The leases that this process holds or has just released. A server that may have lost them gets
-//! them again: they are restated.
+//! The leases that this process holds or has just released.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -17,7 +16,6 @@ use tokio::sync::watch;
 
 use super::{
     held::{NoteStatus, OwnLease},
-    note::{Claim, State},
     releases::{Ending, Releases, Releasing},
 };
 use crate::{args::AcquireArgs, connection::Epoch, reply::Freed, scripts::DOUBT};
@@ -36,22 +34,15 @@ pub(super) struct Leases {
 #[derive(Debug, Default)]
 pub(super) struct Table {
     pub(super) held: HashMap<LeaseId, OwnLease, RandomState>,
-    releases: Releases,
+    pub(super) releases: Releases,
     /// The servers whose note names a lease that is no longer held there.
     pub(super) outdated: BTreeSet<usize>,
     /// The servers at which the call that corrects this has no answer.
     pub(super) unanswered: BTreeSet<usize>,
     /// The servers that may not know of a lease.
-    unaware: BTreeSet<usize>,
+    pub(super) unaware: BTreeSet<usize>,
     /// Whether a task waits for the next change. So most changes wake nobody.
     watched: bool,
-}
-
-/// One lease on one key, with its state.
-pub(super) struct Restated {
-    pub(super) id: LeaseId,
-    pub(super) claim: Claim,
-    pub(super) state: State,
 }
 
 impl Table {
@@ -71,7 +62,7 @@ impl Table {
     }
 
     /// The leases that are held, and those whose release or minimum hold is not over.
-    fn all(&mut self) -> impl Iterator<Item = &mut OwnLease> {
+    pub(super) fn all(&mut self) -> impl Iterator<Item = &mut OwnLease> {
         let leaving = self.releases.open.values_mut().map(|open| &mut open.lease);
         self.held.values_mut().chain(leaving)
     }
@@ -94,71 +85,12 @@ impl Leases {
         self.changed.subscribe()
     }
 
-    /// Ends an epoch of this server. Its answers no longer count, and in the next epoch the server
-    /// knows none of the leases yet.
-    pub(super) fn leave(&self, at: usize, epoch: &Epoch) {
-        let mut table = self.table.lock();
-        epoch.end();
-        table.unaware.insert(at);
-        table.all().filter(|held| held.node == at).for_each(|held| held.on_server = false);
-    }
-
-    /// Records leases that were restated in this epoch. If an attempt to restate very many leases
-    /// is cut off, the next attempt leaves these out.
-    pub(super) fn are_there(&self, epoch: &Epoch, restated: &[Restated]) {
-        let mut table = self.table.lock();
-        if !epoch.is_over() {
-            for lease in restated {
-                let held = match lease.state {
-                    State::Held => table.held.get_mut(&lease.id),
-                    _ => table.releases.open.get_mut(&lease.id).map(|open| {
-                        open.may_be_lost = false;
-                        &mut open.lease
-                    }),
-                };
-                held.into_iter().for_each(|held| held.on_server = true);
-            }
-        }
-    }
-
-    /// Called when keys have moved to other servers. `at` says which server has a record now.
-    /// Returns the servers that must learn of a lease.
-    pub(super) fn move_to(
-        &self,
-        at: impl Fn(&str) -> Option<usize>,
-        now: Timestamp,
-    ) -> BTreeSet<usize> {
-        let mut table = self.change();
-        let moved = table.all().filter_map(|held| {
-            let next = at(held.args.record()).filter(|next| *next != held.node)?;
-            (held.node, held.on_server) = (next, false);
-            revise(held, now);
-            Some(next)
-        });
-        let moved: BTreeSet<_> = moved.collect();
-        table.unaware.extend(&moved);
-        moved
-    }
-
     pub(super) fn is_held(&self, id: LeaseId) -> bool {
         self.table.lock().held.contains_key(&id)
     }
 
     pub(super) fn is_live(&self, id: LeaseId, now: Timestamp) -> bool {
         self.table.lock().held.get(&id).is_some_and(|held| held.until > now)
-    }
-
-    /// Marks a lease whose key may have been granted to another. False if its holder has the
-    /// answer to its release.
-    pub(super) fn missed(&self, id: LeaseId) -> bool {
-        let table = &mut *self.table.lock();
-        let leaving = table.releases.open.get_mut(&id).map(|open| &mut open.lease);
-        // A lease of several keys is in both while they are released one by one.
-        let mut is_known = false;
-        for lease in table.held.get_mut(&id).into_iter().chain(leaving) {
-            (lease.was_missed, is_known) = (true, true);
-        }
-        is_known
     }
 
     /// Whether this lease, or its minimum hold, should be on the server.
@@ -183,18 +115,6 @@ impl Leases {
     pub(super) fn is_releasing(&self, at: usize) -> bool {
         let table = self.table.lock();
         table.releases.open.values().any(|open| open.lease.node == at && open.is_unanswered())
-    }
-
-    /// Whether this server must still learn of a lease. A released one does not count, since its
-    /// release is sent anyway.
-    pub(super) fn has_news(&self, at: usize) -> bool {
-        let mut table = self.table.lock();
-        let has_news = table.unaware.contains(&at)
-            && table.held.values().any(|held| held.node == at && !held.on_server);
-        if !has_news {
-            table.unaware.remove(&at);
-        }
-        has_news
     }
 
     /// Registers a waiter for a lease with this ttl. Until the returned value is dropped, this
@@ -357,55 +277,11 @@ impl Leases {
     pub(super) fn forget_longest(&self) -> bool {
         self.longest_ever.swap(0, Ordering::Relaxed) > 0
     }
-
-    /// The leases that this server must learn of in its current epoch. `new`: the epoch is new, so
-    /// it knows neither minimum holds nor releases without an answer. `lost_at`: since when it may
-    /// have granted their keys to others, if at all.
-    pub(super) fn restated(
-        &self,
-        at: usize,
-        now: Timestamp,
-        new: bool,
-        lost_at: Option<Timestamp>,
-    ) -> Vec<Restated> {
-        let (table, mut all) = (&mut *self.table.lock(), Vec::new());
-        let is_unknown = |held: &OwnLease| held.is_live(at, now) && !held.on_server;
-        let mut add = |id, held: &OwnLease, state, until| {
-            all.extend(held.claims(now, until).map(|claim| Restated { id, claim, state }));
-        };
-        for (id, held) in table.held.iter().filter(|(_, held)| is_unknown(held)) {
-            add(*id, held, State::Held, held.until);
-        }
-        for (id, open) in table.releases.open.iter_mut().filter(|_| new) {
-            let was_used = lost_at.is_some_and(|instant| open.was_used_after(instant));
-            let is_restated = is_unknown(&open.lease);
-            // No answer comes from this server if the slot has moved, be that known or not.
-            let has_moved = open.began_at == at && open.lease.node != at;
-            open.may_be_lost |= was_used && (is_restated || has_moved);
-            if !is_restated {
-                continue;
-            }
-            open.restated = true;
-            match open.lease.hold_ends(now) {
-                Some(end) => add(*id, &open.lease, State::OnHold { was_used }, end),
-                None => add(*id, &open.lease, State::Releasing { was_used }, now),
-            }
-        }
-        all
-    }
-
-    /// The answered releases that this server may have lost.
-    pub(super) fn releases(&self, at: usize, now: Timestamp) -> Vec<Claim> {
-        let mut table = self.table.lock();
-        let all = table.releases.compact(now).iter();
-        let over = all.filter(|held| held.node == at && held.hold_ends(now).is_none());
-        over.flat_map(|held| held.claims(now, now)).collect()
-    }
 }
 
 /// Neither its grant nor earlier notes describe this lease any more. It gets the usual time for the
 /// next confirmation.
-fn revise(held: &mut OwnLease, now: Timestamp) {
+pub(super) fn revise(held: &mut OwnLease, now: Timestamp) {
     let cover = &mut held.cover;
     held.may_delete = false;
     cover.revision = cover.revision.wrapping_add(1);

@@ -19,6 +19,7 @@ mod idle;
 mod leases;
 mod log;
 mod memory;
+mod news;
 mod note;
 mod notebook;
 mod opening;

@@ -7,8 +7,8 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use leasehold::{LeaseId, Result};
 
 use super::{
-    leases::Restated,
     memory::Memory,
+    news::Restated,
     note::{Claim, Note, State},
     roll::{Call, RollCall},
 };

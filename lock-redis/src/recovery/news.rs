@@ -1,0 +1,137 @@
+//! Which of this process's leases a server must learn of, because it may have lost them or has got
+//! their slots.
+
+use std::collections::BTreeSet;
+
+use leasehold::{LeaseId, Timestamp};
+
+use super::{
+    held::OwnLease,
+    leases::{Leases, revise},
+    note::{Claim, State},
+};
+use crate::connection::Epoch;
+
+/// One lease on one key, with its state.
+pub(super) struct Restated {
+    pub(super) id: LeaseId,
+    pub(super) claim: Claim,
+    pub(super) state: State,
+}
+
+impl Leases {
+    /// Ends an epoch of this server. Its answers no longer count, and in the next epoch the server
+    /// knows none of the leases yet.
+    pub(super) fn leave(&self, at: usize, epoch: &Epoch) {
+        let mut table = self.table.lock();
+        epoch.end();
+        table.unaware.insert(at);
+        table.all().filter(|held| held.node == at).for_each(|held| held.on_server = false);
+    }
+
+    /// Called when keys have moved to other servers. `at` says which server has a record now.
+    /// Returns the servers that must learn of a lease.
+    pub(super) fn move_to(
+        &self,
+        at: impl Fn(&str) -> Option<usize>,
+        now: Timestamp,
+    ) -> BTreeSet<usize> {
+        let mut table = self.change();
+        let moved = table.all().filter_map(|held| {
+            let next = at(held.args.record()).filter(|next| *next != held.node)?;
+            (held.node, held.on_server) = (next, false);
+            revise(held, now);
+            Some(next)
+        });
+        let moved: BTreeSet<_> = moved.collect();
+        table.unaware.extend(&moved);
+        moved
+    }
+
+    /// Whether this server must still learn of a lease. A released one does not count, since its
+    /// release is sent anyway.
+    pub(super) fn has_news(&self, at: usize) -> bool {
+        let mut table = self.table.lock();
+        let has_news = table.unaware.contains(&at)
+            && table.held.values().any(|held| held.node == at && !held.on_server);
+        if !has_news {
+            table.unaware.remove(&at);
+        }
+        has_news
+    }
+
+    /// The leases that this server must learn of in its current epoch. `new`: the epoch is new, so
+    /// it knows neither minimum holds nor releases without an answer. `lost_at`: since when it may
+    /// have granted their keys to others, if at all.
+    pub(super) fn restated(
+        &self,
+        at: usize,
+        now: Timestamp,
+        new: bool,
+        lost_at: Option<Timestamp>,
+    ) -> Vec<Restated> {
+        let (table, mut all) = (&mut *self.table.lock(), Vec::new());
+        let is_unknown = |held: &OwnLease| held.is_live(at, now) && !held.on_server;
+        let mut add = |id, held: &OwnLease, state, until| {
+            all.extend(held.claims(now, until).map(|claim| Restated { id, claim, state }));
+        };
+        for (id, held) in table.held.iter().filter(|(_, held)| is_unknown(held)) {
+            add(*id, held, State::Held, held.until);
+        }
+        for (id, open) in table.releases.open.iter_mut().filter(|_| new) {
+            let was_used = lost_at.is_some_and(|instant| open.was_used_after(instant));
+            let is_restated = is_unknown(&open.lease);
+            // No answer comes from this server if the slot has moved, be that known or not.
+            let has_moved = open.began_at == at && open.lease.node != at;
+            open.may_be_lost |= was_used && (is_restated || has_moved);
+            if !is_restated {
+                continue;
+            }
+            open.restated = true;
+            match open.lease.hold_ends(now) {
+                Some(end) => add(*id, &open.lease, State::OnHold { was_used }, end),
+                None => add(*id, &open.lease, State::Releasing { was_used }, now),
+            }
+        }
+        all
+    }
+
+    /// Records leases that were restated in this epoch. If an attempt to restate very many leases
+    /// is cut off, the next attempt leaves these out.
+    pub(super) fn are_there(&self, epoch: &Epoch, restated: &[Restated]) {
+        let mut table = self.table.lock();
+        if !epoch.is_over() {
+            for lease in restated {
+                let held = match lease.state {
+                    State::Held => table.held.get_mut(&lease.id),
+                    _ => table.releases.open.get_mut(&lease.id).map(|open| {
+                        open.may_be_lost = false;
+                        &mut open.lease
+                    }),
+                };
+                held.into_iter().for_each(|held| held.on_server = true);
+            }
+        }
+    }
+
+    /// Marks a lease whose key may have been granted to another. False if its holder has the
+    /// answer to its release.
+    pub(super) fn missed(&self, id: LeaseId) -> bool {
+        let table = &mut *self.table.lock();
+        let leaving = table.releases.open.get_mut(&id).map(|open| &mut open.lease);
+        // A lease of several keys is in both while they are released one by one.
+        let mut is_known = false;
+        for lease in table.held.get_mut(&id).into_iter().chain(leaving) {
+            (lease.was_missed, is_known) = (true, true);
+        }
+        is_known
+    }
+
+    /// The answered releases that this server may have lost.
+    pub(super) fn releases(&self, at: usize, now: Timestamp) -> Vec<Claim> {
+        let mut table = self.table.lock();
+        let all = table.releases.compact(now).iter();
+        let over = all.filter(|held| held.node == at && held.hold_ends(now).is_none());
+        over.flat_map(|held| held.claims(now, now)).collect()
+    }
+}
