@@ -161,8 +161,10 @@ impl Place {
         let Queue { core, waiters, .. } = &*self.queue;
         self.needs_release = false;
         core.sent_ids.remember_delivery(&self.args.request);
-        if self.maybe_queued {
-            waiters.remember_grant(self.args.request.id(), core.runtime.now());
+        // A copy of its question that had no answer may have joined the queue too.
+        let id = self.args.request.id();
+        if self.maybe_queued || core.sent_ids.release_kind(id) != ReleaseKind::Plain {
+            waiters.remember_grant(id, core.runtime.now());
         }
     }
 

@@ -7,7 +7,7 @@ use leasehold_redis::RedisBackend;
 
 use super::{SOON, hold, listen, patient, process_channel, release, timed, two};
 use crate::support::{
-    RedisServer, exclusive, granted, id, key, process::Process, server::until, ttl,
+    RedisServer, Relay, at, exclusive, granted, id, key, process::Process, server::until, ttl,
 };
 
 #[test]
@@ -158,6 +158,33 @@ fn a_second_word_of_a_grant_gives_nothing_back() {
     server.command(&["PUBLISH", &channel, &push]);
     stray_is_given_back(&server, &waiter, &holder);
     assert!(waiter.run(waiter.backend.inspect(&key("k"))).unwrap().is_locked());
+}
+
+/// The waiter never learns that it was in the queue: its repeated question finds the lease.
+#[test]
+fn a_late_word_of_a_grant_gives_nothing_back_though_the_first_answer_was_lost() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let holder = Process::start(patient(&server));
+    let waiter = Process::start(at(relay.url()).ticket_ttl(Duration::from_secs(60)));
+    listen(&waiter, &holder);
+    let (mut listener, channel) = (server.client(), process_channel(&server));
+    listener.call(&["SUBSCRIBE", &channel]).unwrap();
+    let first = hold(&holder, "k");
+    relay.cut_an_answer();
+    let waiting = waiter.wait(&exclusive("k"), Duration::from_secs(20));
+    until("it stands in the queue", || {
+        waiter.run(tokio::task::yield_now());
+        !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
+    });
+    until("its answer is lost", || relay.uncut() == 0);
+    release(&holder, &first);
+    waiter.granted(waiting);
+    let push = listener.read().unwrap().list().pop().unwrap().text();
+    assert!(push.starts_with("grant "), "{push}");
+    server.command(&["PUBLISH", &channel, &push]);
+    stray_is_given_back(&server, &waiter, &holder);
+    assert!(holder.run(holder.backend.inspect(&key("k"))).unwrap().is_locked());
 }
 
 #[test]
