@@ -39,6 +39,8 @@ pub(crate) struct Record {
     closing: (AtomicBool, AtomicWaker),
     holding: Holding,
     downgraded: AtomicBool,
+    /// Whether a shutdown has released the lease for its holder.
+    taken_away: AtomicBool,
     /// The backend permits that the lease has.
     permits: AtomicU32,
     /// Backend permits per permit of a resizable semaphore; else 1.
@@ -71,6 +73,7 @@ impl Record {
             closing: Default::default(),
             holding: Holding::default(),
             downgraded: AtomicBool::new(false),
+            taken_away: AtomicBool::new(false),
             lost_on: OnceLock::new(),
             name_in_metrics,
         }
@@ -321,6 +324,18 @@ impl Record {
             Some(End::Lost(loss)) => Some(loss),
             Some(End::Released) | None => None,
         }
+    }
+
+    /// Called before a shutdown releases the lease for its holder.
+    pub(crate) fn take_away(&self) {
+        self.taken_away.store(true, Ordering::Release);
+    }
+
+    /// Whether the lease is known to have ended at the backend. After any other loss the holder
+    /// has only stopped relying on it.
+    pub(crate) fn is_certainly_over(&self) -> bool {
+        matches!(self.loss(), Some(Loss::Revoked | Loss::Refused))
+            || self.taken_away.load(Ordering::Acquire)
     }
 
     /// Until when the lease is certainly held; the origin when it is over.

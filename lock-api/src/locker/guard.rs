@@ -106,16 +106,20 @@ impl<B: LockBackend + ?Sized> Guard<B> {
     /// tried again in the background, and the lease ends with its ttl at the latest.
     ///
     /// # Errors
-    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call.
+    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call: always
+    /// after [`Revoked`](crate::Loss::Revoked) or [`Refused`](crate::Loss::Refused), and after
+    /// another [`loss`](Lease::loss) unless the backend says that it still had the lease.
     ///
     /// # Cancellation safety
     /// As [`release`](Self::release).
     pub async fn finish(self) -> Result<()> {
         let (core, key) = (Arc::clone(&self.lease.core), self.key().clone());
         let (valid_until, was_valid) = (self.valid_until(), self.is_valid());
+        // A repeated release, or one that a part of a quorum answers, may not show such an end.
+        let was_over = !was_valid && self.lease.record.is_certainly_over();
         let ran_out_meanwhile = || core.runtime().now() >= valid_until;
         let was_held = match self.release().await {
-            Ok(Release::Released) => true,
+            Ok(Release::Released) => !was_over,
             Ok(Release::NotHeld) => was_valid && ran_out_meanwhile(),
             Err(_) => was_valid,
         };

@@ -110,6 +110,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     fn release_the_rest(&self) {
         for lease in self.core.keeper.leases() {
             if lease.loss() == Some(Loss::Shutdown) {
+                lease.take_away();
                 self.core.release_orphaned(&lease);
             }
         }

@@ -1,10 +1,12 @@
 //! The end of the work: what `finish` says of it, and what a guard that was dropped leaves in the
 //! way.
 
-use leasehold::{LockBackend as _, Locker, Release};
+use std::sync::atomic::Ordering;
+
+use leasehold::{LockBackend as _, Locker, Loss, Release};
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{self, assert_untouched, manual, secs, spawn};
+use crate::support::{self, assert_untouched, manual, ms, secs, spawn};
 
 #[tokio::test]
 async fn finished_work_is_finished_though_the_server_is_silent_at_its_release() {
@@ -49,6 +51,47 @@ async fn work_under_a_lease_that_the_server_forgot_is_not_finished_well() {
     assert_eq!(memory.release(guard.key(), guard.id()).await.unwrap(), Release::Released);
     assert!(guard.is_valid());
     assert!(guard.finish().await.unwrap_err().is_lease_lost());
+}
+
+#[tokio::test]
+async fn no_answer_to_the_release_undoes_a_loss_that_the_backend_has_reported() {
+    let (locker, faults, clock) = manual();
+    faults.trusting.store(true, Ordering::SeqCst);
+    let revoked = locker.acquire("revoked").await.unwrap();
+    locker.revoke("revoked").await.unwrap();
+    let refused = locker.lock("refused").keep_alive().await.unwrap();
+    faults.forget_leases(true);
+    clock.advance(secs(11)).await;
+    for (guard, loss) in [(revoked, Loss::Revoked), (refused, Loss::Refused)] {
+        assert_eq!(guard.loss(), Some(loss));
+        let key = guard.key().clone();
+        assert!(guard.finish().await.is_err_and(|error| error.is_lease_lost()), "{loss}");
+        assert_untouched(&locker, key.as_str()).await;
+    }
+}
+
+#[tokio::test]
+async fn work_is_finished_well_only_until_a_shutdown_releases_its_lease() {
+    let (locker, faults, clock) = manual();
+    faults.trusting.store(true, Ordering::SeqCst);
+    let (heeded, stuck) = (locker.acquire("a").await.unwrap(), locker.acquire("b").await.unwrap());
+    let closing = spawn(async move { locker.shutdown(secs(5)).await });
+    clock.advance(ms(4_600)).await;
+    assert_eq!(heeded.loss(), Some(Loss::Shutdown));
+    heeded.finish().await.unwrap();
+    clock.advance(secs(1)).await;
+    assert_eq!(closing.await.unwrap().unconfirmed, 0);
+    assert!(stuck.finish().await.is_err_and(|error| error.is_lease_lost()));
+}
+
+/// The guard gives up before the backend does, by the drift allowance.
+#[tokio::test]
+async fn work_is_finished_well_if_the_backend_still_had_the_lease() {
+    let (locker, _, clock) = manual();
+    let guard = locker.acquire("k").await.unwrap();
+    clock.advance(guard.remaining()).await;
+    assert_eq!(guard.loss(), Some(Loss::Expired));
+    guard.finish().await.unwrap();
 }
 
 #[tokio::test]

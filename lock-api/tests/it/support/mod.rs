@@ -69,6 +69,8 @@ pub(crate) struct Faults {
     pub(crate) tamper: std::sync::Mutex<Option<fn(&mut leasehold::Grant)>>,
     /// Extensions are answered as if the lease were over.
     pub(crate) forgetful: AtomicBool,
+    /// Releases say `Released` whatever they find, as one may that is repeated.
+    pub(crate) trusting: AtomicBool,
     /// The backend does not declare several keys, and refuses them.
     pub(crate) one_key: AtomicBool,
     /// The backend declares several keys, and refuses them anyway: they lie in different slots.
@@ -213,7 +215,8 @@ impl LockBackend for Faulty {
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        self.through(&self.faults.releases, self.memory.release(key, id)).await
+        let answer = self.through(&self.faults.releases, self.memory.release(key, id)).await?;
+        Ok(if self.faults.trusting.load(Ordering::SeqCst) { Release::Released } else { answer })
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {

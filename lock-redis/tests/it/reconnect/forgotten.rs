@@ -159,3 +159,14 @@ async fn a_lost_answer_is_no_loss_though_a_renewal_is_repeated_first() {
     assert_eq!(renewing.await.unwrap(), Extension::Lost);
     assert_eq!(releasing.await.unwrap(), Release::Released);
 }
+
+/// The repeated release finds its id released, but not by its own first copy.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_answer_hides_no_release_by_a_shutdown() {
+    let scene = Scene::new().await;
+    let guard = scene.guard(false).await;
+    assert_eq!(scene.holder.shutdown(Duration::ZERO).await.unconfirmed, 0);
+    let _next = scene.other.acquire(guard.key()).await.unwrap();
+    let finished = scene.finish(guard, async {}).await.map_err(|error| error.kind());
+    assert_eq!(finished, Err(ErrorKind::LeaseLost));
+}
