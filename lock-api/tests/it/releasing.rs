@@ -1,8 +1,10 @@
 //! Giving locks back: by a release, by dropping a guard, and while the backend does not answer.
 
+use std::{pin::pin, sync::atomic::Ordering};
+
 use leasehold::Effect;
 
-use crate::support::{Faults, assert_untouched, manual, secs, spawn};
+use crate::support::{Faults, assert_untouched, manual, poll_now, secs, spawn};
 
 #[tokio::test]
 async fn dropping_a_guard_releases_in_the_background() {
@@ -83,4 +85,22 @@ async fn a_crowd_of_releases_that_nobody_answers_lets_others_run() {
     clock.advance(secs(10)).await;
     assert!(!locker.is_locked("silent:0").await.unwrap());
     assert!(!locker.is_locked("silent:1099").await.unwrap());
+}
+
+/// The question sends the release, so the task that repeats releases has never seen it.
+#[tokio::test]
+async fn a_release_that_failed_ahead_of_a_question_is_tried_again() {
+    let (locker, faults, clock) = manual();
+    let guard = locker.acquire("k").await.unwrap();
+    faults.freeze(true);
+    drop(guard);
+    let mut asking = pin!(locker.is_locked("k"));
+    faults.blind.store(true, Ordering::SeqCst);
+    assert!(poll_now(asking.as_mut()).is_none());
+    clock.advance(secs(2)).await;
+    asking.await.unwrap_err();
+    faults.blind.store(false, Ordering::SeqCst);
+    faults.freeze(false);
+    clock.advance(secs(5)).await;
+    assert_untouched(&locker, "k").await;
 }

@@ -231,6 +231,8 @@ impl<B: ?Sized> Sending<'_, B> {
         if let Some(mut job) = self.job.take() {
             (job.tried, job.errand) = (true, None);
             self.releases.queue.lock().retries.push(job, now);
+            // A caller may have sent this try, while the task sleeps without a timer.
+            self.releases.bell.ring();
         }
     }
 }
