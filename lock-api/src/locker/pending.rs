@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use super::{Guard, contention::Conflict, core::Core, handover};
 use crate::{
     Acquire, Backoff, ContentionReason, Effect, Error, ErrorKind, Grant, Held, LockBackend,
-    LockKey, Result, ResumeRequest, Timestamp, TryAcquire,
+    LockKey, Mode, Result, ResumeRequest, Timestamp, TryAcquire,
     backend::poll_acquire_with,
     lease::{End, reaper::Keys, record::Record},
 };
@@ -94,13 +94,24 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
     ) -> Result<Acquire> {
         let (core, request) = (self.core, self.record.request());
         let acquiring = pin!(async {
-            match backoff {
+            let mut acquiring = match backoff {
                 // Boxed, since it is large and rarely needed.
                 Some(policy) => {
-                    Box::pin(poll_acquire_with(core.backend(), request, deadline, policy)).await
+                    poll_acquire_with(core.backend(), request, deadline, policy).boxed()
                 }
-                None => core.backend().acquire(request, deadline).await,
+                None => core.backend().acquire(request, deadline),
+            };
+            // Most waits can go ahead of the release of a dropped guard, and get the key from it.
+            // But attempts may run out, and another limit is refused at once. With a background
+            // thread, the release was sent when the guard was dropped.
+            let has_limit =
+                matches!(request.mode(), Mode::Shared { limit } if limit.get().is_some());
+            if (has_limit || backoff.is_some()) && !core.runtime().is_background() {
+                let keys = Keys::These(request.keys());
+                acquiring =
+                    core.reaper.send_after_releases(core.runtime(), keys, acquiring).boxed();
             }
+            acquiring.await
         });
         let timeout = deadline.since(self.started) + core.config().op_timeout_for(request.ttl());
         let answer = pin!(core.within(timeout, "acquire", acquiring));

@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::atomic::Ordering};
 
-use leasehold::Effect;
+use leasehold::{Backoff, Effect};
 
 use crate::support::{Faults, assert_untouched, manual, poll_now, secs, spawn};
 
@@ -103,4 +103,15 @@ async fn a_release_that_failed_ahead_of_a_question_is_tried_again() {
     faults.freeze(false);
     clock.advance(secs(5)).await;
     assert_untouched(&locker, "k").await;
+}
+
+#[tokio::test]
+async fn a_request_that_may_wait_comes_after_the_release_of_a_dropped_guard() {
+    let (locker, _, _clock) = manual();
+    drop(locker.semaphore("pool", 2).acquire().await.unwrap());
+    drop(locker.semaphore("pool", 3).acquire().await.unwrap());
+    let once = Backoff::default().with_attempts(1).unwrap();
+    for _ in 0..2 {
+        drop(poll_now(pin!(locker.lock("k").backoff(once))).expect("no pause").unwrap());
+    }
 }
