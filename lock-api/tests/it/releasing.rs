@@ -1,10 +1,14 @@
 //! Giving locks back: by a release, by dropping a guard, and while the backend does not answer.
 
-use std::{pin::pin, sync::atomic::Ordering};
+use std::{
+    pin::pin,
+    sync::{Arc, Barrier, atomic::Ordering},
+    thread,
+};
 
 use leasehold::{Backoff, Effect};
 
-use crate::support::{Faults, assert_untouched, manual, poll_now, secs, spawn};
+use crate::support::{Faults, assert_untouched, manual, poll_alone, poll_now, secs, spawn};
 
 #[tokio::test]
 async fn dropping_a_guard_releases_in_the_background() {
@@ -19,7 +23,7 @@ async fn dropping_a_guard_releases_in_the_background() {
 async fn a_guard_can_be_dropped_outside_of_any_runtime() {
     let (locker, _, clock) = manual();
     let guard = locker.acquire("k").await.unwrap();
-    std::thread::spawn(move || drop(guard)).join().unwrap();
+    thread::spawn(move || drop(guard)).join().unwrap();
     clock.settle().await;
     assert_untouched(&locker, "k").await;
 }
@@ -114,4 +118,22 @@ async fn a_request_that_may_wait_comes_after_the_release_of_a_dropped_guard() {
     for _ in 0..2 {
         drop(poll_now(pin!(locker.lock("k").backoff(once))).expect("no pause").unwrap());
     }
+}
+
+/// The other thread has taken the release to send it ahead of its own question.
+#[tokio::test]
+async fn a_try_comes_after_a_release_that_another_caller_is_sending() {
+    let (locker, faults, _clock) = manual();
+    drop(locker.acquire("k").await.unwrap());
+    let gate = Arc::new(Barrier::new(2));
+    *faults.release_gate.lock().unwrap() = Some(Arc::clone(&gate));
+    let asking = locker.clone();
+    let asking = thread::spawn(move || poll_alone(asking.is_locked("k")).map(drop));
+    gate.wait();
+    let mut trying = pin!(locker.try_acquire("k"));
+    let early = poll_now(trying.as_mut());
+    gate.wait();
+    asking.join().unwrap().unwrap();
+    assert!(early.is_none(), "{early:?}");
+    assert!(trying.await.unwrap().is_some());
 }

@@ -103,7 +103,8 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
         keys: Keys<'_>,
         operation: BoxFuture<'_, T>,
     ) -> T {
-        let new = self.releases.take_new(keys);
+        let new = self.releases.take_new(keys).into_iter();
+        let releasing = join_all(new.filter_map(|job| begin(&self.releases, runtime, job)));
         loop {
             let one_sent = self.releases.count.next_end();
             if !self.releases.is_starting(keys) {
@@ -111,7 +112,6 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
             }
             one_sent.await;
         }
-        let releasing = join_all(new.into_iter().map(|job| reap(runtime, job)));
         match select(releasing, operation).await {
             Either::Left((_, operation)) => operation.await,
             // Releases without an answer go back to the queue, and the task sends them once more.
@@ -122,7 +122,7 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
     /// Sends the releases that are left, once, and drops those that are not answered at once.
     pub(crate) fn finish(&self, runtime: &Runtime) {
         for job in self.releases.take_all_new() {
-            let _answered = reap(runtime, job).now_or_never();
+            let _unanswered = begin(&self.releases, runtime, job);
         }
         self.releases.forget();
     }
@@ -177,15 +177,7 @@ async fn run<B: LockBackend + ?Sized>(left: Left<B>, runtime: Runtime) {
         while on_their_way.len() < IN_FLIGHT
             && let Some(job) = releases.next(&runtime)
         {
-            let id = job.id;
-            let mut reaping = Box::pin(reap(&runtime, job));
-            // Polled at once, which sends it: the next request for the key waits until the release
-            // was sent.
-            let answered = reaping.as_mut().now_or_never();
-            releases.sent(id);
-            if answered.is_none() {
-                on_their_way.push(reaping);
-            }
+            on_their_way.extend(begin(releases, &runtime, job));
         }
         let next_tries = releases.due();
         if closed && on_their_way.is_empty() && next_tries.is_none() {
@@ -216,6 +208,20 @@ impl<B: ?Sized> Drop for Left<B> {
             observe::left_behind(left);
         }
     }
+}
+
+/// Polls a release at once, which sends it: the next request for the key waits until then. Returns
+/// the rest of the try, unless that is over.
+fn begin<'a, B: LockBackend + ?Sized>(
+    releases: &Releases<B>,
+    runtime: &'a Runtime,
+    job: Sending<'a, B>,
+) -> Option<BoxFuture<'a, ()>> {
+    let id = job.id;
+    let mut reaping = reap(runtime, job).boxed();
+    let answered = reaping.as_mut().now_or_never();
+    releases.sent(id);
+    answered.is_none().then_some(reaping)
 }
 
 /// Sends a release once, and plans another try if that may help.

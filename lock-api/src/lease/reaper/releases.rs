@@ -39,7 +39,7 @@ struct Queue<B: ?Sized> {
     /// How many jobs were taken from the queue and have no answer yet.
     running: usize,
     /// The jobs that were taken from the queue, but not sent to the backend yet, with their keys.
-    starting: Vec<(LeaseId, Arc<[LockKey]>)>,
+    starting: VecDeque<(LeaseId, Arc<[LockKey]>)>,
 }
 
 /// An id to release. The job keeps the backend alive until then.
@@ -102,9 +102,6 @@ impl<B: ?Sized> Releases<B> {
         let mut queue = self.queue.lock();
         let Queue { jobs, retries, .. } = &mut *queue;
         let job = jobs.pop_front().or_else(|| retries.next(|| runtime.now()))?;
-        if job.started.is_none() {
-            queue.starting.push((job.id, Arc::clone(&job.keys)));
-        }
         Some(self.send(&mut queue, job))
     }
 
@@ -125,7 +122,11 @@ impl<B: ?Sized> Releases<B> {
         new.into_iter().map(|job| self.send(&mut queue, job)).collect()
     }
 
+    /// The caller must report the job as [`sent`](Self::sent).
     fn send(&self, queue: &mut Queue<B>, job: Job<B>) -> Sending<'_, B> {
+        if job.started.is_none() {
+            queue.starting.push_back((job.id, Arc::clone(&job.keys)));
+        }
         queue.running += 1;
         Sending { releases: self, id: job.id, job: Some(job) }
     }
@@ -143,7 +144,12 @@ impl<B: ?Sized> Releases<B> {
 
     /// Notes that the release of `id` was sent to the backend.
     pub(super) fn sent(&self, id: LeaseId) {
-        self.queue.lock().starting.retain(|(other, _)| *other != id);
+        let mut queue = self.queue.lock();
+        // Mostly the first, also of very many.
+        if let Some(at) = queue.starting.iter().position(|(other, _)| *other == id) {
+            queue.starting.remove(at);
+        }
+        drop(queue);
         self.count.one_ended();
     }
 
@@ -187,7 +193,7 @@ impl<B: ?Sized> Releases<B> {
 
 impl<B: ?Sized> Default for Releases<B> {
     fn default() -> Self {
-        let (jobs, retries, starting) = (VecDeque::new(), Retries::default(), Vec::new());
+        let (jobs, retries, starting) = (VecDeque::new(), Retries::default(), VecDeque::new());
         Self {
             queue: Mutex::new(Queue { jobs, retries, running: 0, starting }),
             bell: Arc::default(),

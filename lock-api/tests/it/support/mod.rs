@@ -71,6 +71,8 @@ pub(crate) struct Faults {
     pub(crate) forgetful: AtomicBool,
     /// Releases say `Released` whatever they find, as one may that is repeated.
     pub(crate) trusting: AtomicBool,
+    /// The thread that sends the next release waits here twice before it does.
+    pub(crate) release_gate: std::sync::Mutex<Option<Arc<std::sync::Barrier>>>,
     /// The backend does not declare several keys, and refuses them.
     pub(crate) one_key: AtomicBool,
     /// The backend declares several keys, and refuses them anyway: they lie in different slots.
@@ -215,6 +217,11 @@ impl LockBackend for Faulty {
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
+        let gate = self.faults.release_gate.lock().unwrap().take();
+        if let Some(gate) = gate {
+            gate.wait();
+            gate.wait();
+        }
         let answer = self.through(&self.faults.releases, self.memory.release(key, id)).await?;
         Ok(if self.faults.trusting.load(Ordering::SeqCst) { Release::Released } else { answer })
     }
