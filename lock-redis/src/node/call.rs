@@ -109,7 +109,7 @@ fn within<F: Future>(
 
 /// Marks the effect of an error as unknown if an earlier copy had no answer, since that copy may
 /// have taken effect. The exception is `IdReused`: the id belongs to another acquisition.
-fn unsure(error: Error, repeated: bool) -> Error {
+pub(crate) fn unsure(error: Error, repeated: bool) -> Error {
     if repeated && error.kind() != ErrorKind::IdReused {
         return error.with_effect(Effect::Unknown);
     }

@@ -19,7 +19,7 @@ mod sweep;
 mod trial;
 mod watch;
 
-pub(crate) use call::{Called, Resend};
+pub(crate) use call::{Called, Resend, unsure};
 pub(crate) use connector::Connector;
 pub(crate) use link::Link;
 pub(crate) use resolver::{Fixed, Resolver};

@@ -11,7 +11,7 @@ use super::{core::Core, dropped::About};
 use crate::{
     args::{AcquireArgs, Ticket},
     connection::Epoch,
-    node::{Acquiring, Class, Decided, Link, Resend},
+    node::{Acquiring, Called, Class, Decided, Link, Resend, unsure},
     reply::AcquireReply,
 };
 
@@ -25,10 +25,21 @@ pub(crate) struct Answered {
     pub(crate) acquired: AcquireReply,
 }
 
+impl Answered {
+    /// Why it got neither a lease nor a place in the queue.
+    fn held(&self) -> Option<ContentionReason> {
+        match &self.acquired {
+            AcquireReply::Held { held, .. } => Some(held.reason),
+            AcquireReply::Granted { .. } | AcquireReply::Waiting { .. } => None,
+        }
+    }
+}
+
 impl Core {
     pub(crate) async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         let (args, no_ticket) = (Arc::new(AcquireArgs::new(request, &self.keyspace)), None);
-        let answered = self.acquire(&args, no_ticket, Class::Holder, Resend::UntilTimeout).await?;
+        let asking = self.acquire(&args, no_ticket, Class::Holder, Resend::UntilTimeout);
+        let answered = asking.await?.answer;
         match answered.acquired {
             AcquireReply::Granted { token, ttl, .. } => {
                 self.sent_ids.remember_delivery(request);
@@ -50,7 +61,7 @@ impl Core {
         ticket: Option<&Ticket>,
         class: Class,
         resend: Resend,
-    ) -> Result<Answered> {
+    ) -> Result<Called<Answered>> {
         let request = &args.request;
         self.check_ttl(request.ttl())
             .inspect_err(|error| self.refusal_log.refused(request.key(), error))?;
@@ -58,10 +69,12 @@ impl Core {
             let message = "a Redis Cluster can't lock several keys in one request: lock them one after the other";
             return Err(Error::unsupported(message));
         }
-        // With a ticket, it would get the key from such a release anyway.
-        let mut earlier =
-            ticket.is_none().then(|| self.dropped.on(About::These(request.keys()))).flatten();
-        let called = loop {
+        // With a ticket it would get the key from such a release anyway, unless that has another
+        // limit.
+        let can_fail = ticket.is_none() || !request.mode().is_exclusive();
+        let mut repeated = false;
+        let mut earlier = can_fail.then(|| self.dropped.on(About::These(request.keys()))).flatten();
+        let answer = loop {
             let called = self.nodes.call(request.key(), args.record(), resend, |link| async move {
                 let in_flight = self.sent_ids.sending(request.id());
                 let answered = self.acquire_on(&link, args, ticket, class).await;
@@ -72,26 +85,30 @@ impl Core {
                 }
                 answered
             });
-            let called = called.await?;
-            // The holder may be a lease that this process has dropped.
-            let is_held = match &called.answer.acquired {
-                AcquireReply::Held { held, .. } => held.reason != ContentionReason::Quarantine,
-                AcquireReply::Granted { .. } | AcquireReply::Waiting { .. } => false,
+            let called = called.await;
+            // What is in its way may be a lease that this process has dropped.
+            let is_refused = match &called {
+                Ok(Called { answer, repeated: was_repeated }) => {
+                    repeated |= was_repeated;
+                    answer.held().is_some_and(|reason| reason != ContentionReason::Quarantine)
+                }
+                Err(error) => {
+                    repeated |= error.effect() == Effect::Unknown;
+                    error.kind() == ErrorKind::LimitMismatch
+                }
             };
-            let Some(earlier) = earlier.take().filter(|_| is_held) else { break called };
+            let Some(earlier) = earlier.take().filter(|_| is_refused) else {
+                break called.map_err(|error| unsure(error, repeated))?.answer;
+            };
             self.wait_for(earlier).await;
         };
-        match &called.answer.acquired {
-            // An earlier copy of this call may have been granted. During a quarantine that can't be
-            // known.
-            AcquireReply::Held { held, .. }
-                if called.repeated && held.reason == ContentionReason::Quarantine =>
-            {
-                let message = "the server restarted before the answer came";
-                Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message))
-            }
-            _ => Ok(called.answer),
+        // An earlier copy of this call may have been granted. During a quarantine that can't be
+        // known.
+        if repeated && answer.held() == Some(ContentionReason::Quarantine) {
+            let message = "the server restarted before the answer came";
+            return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
         }
+        Ok(Called { answer, repeated })
     }
 
     async fn acquire_on(

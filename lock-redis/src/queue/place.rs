@@ -92,9 +92,11 @@ impl Place {
         self.needs_release = true;
         let (ticket, resend) = (self.ticket(line_until), Resend::AsWaiterUntil(self.deadline));
         let called = self.queue.core.acquire(&self.args, ticket.as_ref(), class, resend).await;
-        let answered = called.map_err(|error| self.failed(error))?;
+        let called = called.map_err(|error| self.failed(error))?;
         self.answered = true;
-        let Answered { sent, epoch, acquired } = answered;
+        // A copy of the question that had no answer may have joined the queue.
+        self.maybe_queued |= called.repeated;
+        let Answered { sent, epoch, acquired } = called.answer;
         let (held, ahead, standing): (_, _, fn(Held) -> Standing) = match acquired {
             AcquireReply::Granted { token, ttl, .. } => {
                 return Ok(Answer::Granted(Grant { token, ttl, since: sent }));
@@ -161,10 +163,8 @@ impl Place {
         let Queue { core, waiters, .. } = &*self.queue;
         self.needs_release = false;
         core.sent_ids.remember_delivery(&self.args.request);
-        // A copy of its question that had no answer may have joined the queue too.
-        let id = self.args.request.id();
-        if self.maybe_queued || core.sent_ids.release_kind(id) != ReleaseKind::Plain {
-            waiters.remember_grant(id, core.runtime.now());
+        if self.maybe_queued {
+            waiters.remember_grant(self.args.request.id(), core.runtime.now());
         }
     }
 

@@ -72,7 +72,7 @@ impl Scripted {
     ) -> Result<AcquireReply> {
         let core = self.backend.core();
         let args = Arc::new(AcquireArgs::new(request, &core.keyspace));
-        Ok(core.acquire(&args, ticket, Class::Holder, Resend::UntilTimeout).await?.acquired)
+        Ok(core.acquire(&args, ticket, Class::Holder, Resend::UntilTimeout).await?.answer.acquired)
     }
 
     /// The messages of all scripts that have answered. They arrive before the answer to a ping.

@@ -58,3 +58,22 @@ async fn a_question_comes_after_the_release_of_a_dropped_guard() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_limit_comes_after_the_release_of_a_dropped_permit_over_a_new_connection() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let locker = Locker::new(defaults(relay.url()).connect().await.unwrap());
+    let keys: Vec<_> = (0..16).map(|number| format!("k{number}")).collect();
+    let take_all = |limit| {
+        let each = keys.iter().rev().map(|key| locker.semaphore(key, limit).permits(1).fail_fast());
+        join_all(each)
+    };
+    let mut guards = take_all(2).await;
+    for limit in 3..10 {
+        relay.disconnect();
+        drop(guards);
+        guards = take_all(limit).await;
+        assert_eq!(guards.iter().find_map(|it| it.as_ref().err().map(ToString::to_string)), None);
+    }
+}
