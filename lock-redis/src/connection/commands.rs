@@ -46,27 +46,31 @@ impl Commands {
     }
 
     pub(super) async fn send(&self, command: &Cmd) -> RedisResult<Value> {
-        self.timeout.answer(self.connection.clone().send_packed_command(command)).await
+        let mut connection = self.connection.clone();
+        self.timeout.answer(pin!(connection.send_packed_command(command))).await
     }
 
     pub(crate) async fn subscribe(&mut self, channels: &[String]) -> RedisResult<()> {
-        self.timeout.answer(self.connection.subscribe(channels)).await
+        self.timeout.answer(pin!(self.connection.subscribe(channels))).await
     }
 
     pub(crate) async fn unsubscribe(&mut self, channels: &[String]) -> RedisResult<()> {
-        self.timeout.answer(self.connection.unsubscribe(channels)).await
+        self.timeout.answer(pin!(self.connection.unsubscribe(channels))).await
     }
 }
 
 impl Timeout {
     /// When a process that was stopped goes on, tokio fires its timers before it looks at its
     /// sockets. So an answer is given up only after a last look. One serves all that are overdue.
-    async fn answer<T>(&self, asking: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
-        let (mut asking, due) = (pin!(asking), self.runtime.now() + self.duration);
-        let mut answer = self.within(self.duration, asking.as_mut()).await;
+    async fn answer<T>(
+        &self,
+        mut asking: impl Future<Output = RedisResult<T>> + Unpin,
+    ) -> RedisResult<T> {
+        let due = self.runtime.now() + self.duration;
+        let mut answer = self.within(self.duration, &mut asking).await;
         if answer.is_none() && Timestamp::from_nanos(self.looked.load(Ordering::Relaxed)) < due {
             let began = self.runtime.now();
-            answer = self.within(LAST_LOOK, asking).await;
+            answer = self.within(LAST_LOOK, &mut asking).await;
             if answer.is_none() {
                 self.looked.fetch_max(began.as_nanos(), Ordering::Relaxed);
             }

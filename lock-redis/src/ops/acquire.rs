@@ -72,43 +72,35 @@ impl Core {
         // With a ticket it would get the key from such a release anyway, unless that has another
         // limit.
         let can_fail = ticket.is_none() || !request.mode().is_exclusive();
-        let mut repeated = false;
         let mut earlier = can_fail.then(|| self.dropped.on(About::These(request.keys()))).flatten();
-        let answer = loop {
-            let called = self.nodes.call(request.key(), args.record(), resend, |link| async move {
-                let in_flight = self.sent_ids.sending(request.id());
-                let answered = self.acquire_on(&link, args, ticket, class).await;
-                self.refusal_log.answered(request.key(), answered.as_ref().map(|it| &it.acquired));
-                // Unless the effect is unknown, no copy of this acquire can reach the server later.
-                if !matches!(&answered, Err(error) if error.effect() == Effect::Unknown) {
-                    in_flight.answered();
-                }
-                answered
-            });
-            let called = called.await;
-            // What is in its way may be a lease that this process has dropped.
-            let is_refused = match &called {
-                Ok(Called { answer, repeated: was_repeated }) => {
-                    repeated |= was_repeated;
-                    answer.held().is_some_and(|reason| reason != ContentionReason::Quarantine)
-                }
-                Err(error) => {
-                    repeated |= error.effect() == Effect::Unknown;
-                    error.kind() == ErrorKind::LimitMismatch
+        let mut repeated = false;
+        loop {
+            // In a block, the answer takes no room in the future during the wait.
+            let releases = {
+                let called = self
+                    .nodes
+                    .call(request.key(), args.record(), resend, |link| async move {
+                        let in_flight = self.sent_ids.sending(request.id());
+                        let answered = self.acquire_on(&link, args, ticket, class).await;
+                        let acquired = answered.as_ref().map(|it| &it.acquired);
+                        self.refusal_log.answered(request.key(), acquired);
+                        // Unless the effect is unknown, no copy of it can reach the server later.
+                        if !answered.as_ref().is_err_and(is_unknown) {
+                            in_flight.answered();
+                        }
+                        answered
+                    })
+                    .await;
+                repeated |= called.as_ref().map_or_else(is_unknown, |it| it.repeated);
+                let answered = called.map(|it| it.answer);
+                // What is in its way may be a lease that this process has dropped.
+                match earlier.take().filter(|_| has_lease_in_its_way(&answered)) {
+                    Some(releases) => releases,
+                    None => return conclude(answered, repeated),
                 }
             };
-            let Some(earlier) = earlier.take().filter(|_| is_refused) else {
-                break called.map_err(|error| unsure(error, repeated))?.answer;
-            };
-            self.wait_for(earlier).await;
-        };
-        // An earlier copy of this call may have been granted. During a quarantine that can't be
-        // known.
-        if repeated && answer.held() == Some(ContentionReason::Quarantine) {
-            let message = "the server restarted before the answer came";
-            return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
+            self.wait_for(releases).await;
         }
-        Ok(Called { answer, repeated })
     }
 
     async fn acquire_on(
@@ -186,4 +178,26 @@ impl Core {
         let message = "the server has restarted each time it is asked";
         Err(Error::new(ErrorKind::Unavailable, Effect::None, message))
     }
+}
+
+fn is_unknown(error: &Error) -> bool {
+    error.effect() == Effect::Unknown
+}
+
+fn has_lease_in_its_way(answered: &Result<Answered>) -> bool {
+    match answered {
+        Ok(answer) => answer.held().is_some_and(|reason| reason != ContentionReason::Quarantine),
+        Err(error) => error.kind() == ErrorKind::LimitMismatch,
+    }
+}
+
+/// The result of an acquire. `repeated`: whether an earlier copy of it had no answer.
+fn conclude(answered: Result<Answered>, repeated: bool) -> Result<Called<Answered>> {
+    let answer = answered.map_err(|error| unsure(error, repeated))?;
+    // That copy may have been granted. During a quarantine that can't be known.
+    if repeated && answer.held() == Some(ContentionReason::Quarantine) {
+        let message = "the server restarted before the answer came";
+        return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
+    }
+    Ok(Called { answer, repeated })
 }
