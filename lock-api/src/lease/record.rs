@@ -41,6 +41,8 @@ pub(crate) struct Record {
     downgraded: AtomicBool,
     /// Whether a shutdown has released the lease for its holder.
     taken_away: AtomicBool,
+    /// Whether its release has found one of several keys gone while the lease was valid.
+    missed_key: AtomicBool,
     /// The backend permits that the lease has.
     permits: AtomicU32,
     /// Backend permits per permit of a resizable semaphore; else 1.
@@ -74,6 +76,7 @@ impl Record {
             holding: Holding::default(),
             downgraded: AtomicBool::new(false),
             taken_away: AtomicBool::new(false),
+            missed_key: AtomicBool::new(false),
             lost_on: OnceLock::new(),
             name_in_metrics,
         }
@@ -336,6 +339,15 @@ impl Record {
     pub(crate) fn is_certainly_over(&self) -> bool {
         matches!(self.loss(), Some(Loss::Revoked | Loss::Refused))
             || self.taken_away.load(Ordering::Acquire)
+    }
+
+    /// Notes that the release has found one of several keys gone; `false` if that was known.
+    pub(crate) fn miss_key(&self) -> bool {
+        !self.missed_key.swap(true, Ordering::AcqRel)
+    }
+
+    pub(crate) fn has_missed_key(&self) -> bool {
+        self.missed_key.load(Ordering::Acquire)
     }
 
     /// Until when the lease is certainly held; the origin when it is over.

@@ -113,18 +113,21 @@ impl<B: LockBackend + ?Sized> Guard<B> {
     /// # Cancellation safety
     /// As [`release`](Self::release).
     pub async fn finish(self) -> Result<()> {
-        let (core, key) = (Arc::clone(&self.lease.core), self.key().clone());
+        let (core, record) = (Arc::clone(&self.lease.core), Arc::clone(&self.lease.record));
         let (valid_until, was_valid) = (self.valid_until(), self.is_valid());
         // A repeated release, or one that a part of a quorum answers, may not show such an end.
-        let was_over = !was_valid && self.lease.record.is_certainly_over();
+        let was_over = !was_valid && record.is_certainly_over();
         let ran_out_meanwhile = || core.runtime().now() >= valid_until;
         let was_held = match self.release().await {
             Ok(Release::Released) => !was_over,
+            _ if record.has_missed_key() => false,
             Ok(Release::NotHeld) => was_valid && ran_out_meanwhile(),
             Err(_) => was_valid,
         };
         let outcome = if was_held { Release::Released } else { Release::NotHeld };
-        outcome.or_lost().map_err(|error| error.with_operation("finish").with_key(&key))
+        outcome
+            .or_lost()
+            .map_err(|error| error.with_operation("finish").with_key(&record.keys()[0]))
     }
 
     /// Releases the lease and waits for the answer: [`Release::NotHeld`] if the lease had ended
@@ -150,19 +153,33 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         guard.release_tried = Some(valid_until);
         let (record, timeout) = (&guard.lease.record, core.config().op_timeout());
         let (keys, id) = (record.keys(), record.id());
-        let released = release_all(core.backend(), core.runtime(), keys, id, timeout).await;
+        let missed = || guard.miss_key();
+        let released = release_all(core.backend(), core.runtime(), keys, id, timeout, missed).await;
         guard.needs_release = released.as_ref().is_err_and(Error::is_retryable);
         let key = guard.key();
         if released.is_err() && !guard.needs_release {
             pending.note_unconfirmed();
             observe::unconfirmed(key);
         }
-        if matches!(released, Ok(Release::NotHeld)) && core.runtime().now() < valid_until {
+        if matches!(released, Ok(Release::NotHeld))
+            && !record.has_missed_key()
+            && core.runtime().now() < valid_until
+        {
             observe::over_before_released(key);
         }
         let released =
             released.map_err(|error| error.with_operation("release").with_key_if_missing(key));
         observe::report_error("release", Some(key), released)
+    }
+
+    /// Takes note that the release has found one of several keys gone. That is a loss unless the
+    /// lease may have run out by now.
+    fn miss_key(&self) {
+        let Lease { core, record, .. } = &self.lease;
+        let is_early = self.release_tried.is_some_and(|end| core.runtime().now() < end);
+        if is_early && record.miss_key() {
+            observe::over_before_released(self.key());
+        }
     }
 
     /// Ends the lease in this process, and leaves it to another. If the lease was lost first, this

@@ -1,12 +1,12 @@
 //! The end of the work: what `finish` says of it, and what a guard that was dropped leaves in the
 //! way.
 
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, atomic::Ordering};
 
-use leasehold::{LockBackend as _, Locker, Loss, Release};
+use leasehold::{LockBackend as _, Locker, Loss, Release, wrap::Timeout};
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{self, assert_untouched, manual, ms, secs, spawn};
+use crate::support::{self, Faulty, assert_untouched, key, manual, ms, secs, spawn};
 
 #[tokio::test]
 async fn finished_work_is_finished_though_the_server_is_silent_at_its_release() {
@@ -51,6 +51,40 @@ async fn work_under_a_lease_that_the_server_forgot_is_not_finished_well() {
     assert_eq!(memory.release(guard.key(), guard.id()).await.unwrap(), Release::Released);
     assert!(guard.is_valid());
     assert!(guard.finish().await.unwrap_err().is_lease_lost());
+}
+
+/// The release of the other key fails, or is silent until the lease has run out.
+#[tokio::test]
+async fn a_key_that_the_server_forgot_is_reported_whatever_becomes_of_the_others() {
+    for (forgotten, other) in [("a", "b"), ("b", "a")] {
+        for (fails_after, left) in [(ms(100), secs(20)), (secs(9), secs(20)), (secs(9), secs(1))] {
+            let (memory, clock) = MemoryBackend::manual(1);
+            let faulty = Faulty::new(memory.clone());
+            let faults = Arc::clone(&faulty.faults);
+            let locker = Locker::new(Timeout::new(faulty, fails_after).unwrap());
+            let both = locker.acquire_all(["a", "b"]).await.unwrap();
+            clock.advance(both.remaining().saturating_sub(left)).await;
+            memory.release(&key(forgotten), both.lease(forgotten).unwrap().id()).await.unwrap();
+            *faults.cut_off.lock().unwrap() = Some(key(other));
+            let finishing = spawn(both.finish());
+            clock.advance(secs(2)).await;
+            let finished = finishing.await.unwrap();
+            assert!(finished.is_err_and(|it| it.is_lease_lost()), "{fails_after:?} {left:?}");
+            *faults.cut_off.lock().unwrap() = None;
+            clock.advance(secs(5)).await;
+            assert!(!locker.is_locked(other).await.unwrap(), "its release is not repeated");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_is_silent_at_its_release_is_no_loss() {
+    let (locker, faults, clock) = manual();
+    let both = locker.acquire_all(["a", "b"]).await.unwrap();
+    *faults.cut_off.lock().unwrap() = Some(key("a"));
+    let finishing = spawn(both.finish());
+    clock.advance(secs(2)).await;
+    finishing.await.unwrap().unwrap();
 }
 
 #[tokio::test]

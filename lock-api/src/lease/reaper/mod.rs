@@ -244,13 +244,15 @@ async fn reap<B: LockBackend + ?Sized>(runtime: &Runtime, mut sending: Sending<'
 }
 
 /// Releases an id on each of its keys, within one `timeout` for all. The answer is
-/// [`Release::Released`] if the lease was live on every key.
+/// [`Release::Released`] if the lease was live on every key. `one_not_held` is called as soon as
+/// one of several keys says that it was not, since the others may fail or answer late.
 pub(crate) async fn release_all<B: LockBackend + ?Sized>(
     backend: &B,
     runtime: &Runtime,
     keys: &[LockKey],
     id: LeaseId,
     timeout: Duration,
+    one_not_held: impl Fn() + Send + Sync,
 ) -> Result<Release> {
     runtime.ready()?;
     let releasing = async {
@@ -258,7 +260,11 @@ pub(crate) async fn release_all<B: LockBackend + ?Sized>(
             return backend.release(key, id).await;
         }
         let each = keys.iter().map(async |key| {
-            backend.release(key, id).await.map_err(|error| error.with_key_if_missing(key))
+            let answer = backend.release(key, id).await;
+            if matches!(answer, Ok(Release::NotHeld)) {
+                one_not_held();
+            }
+            answer.map_err(|error| error.with_key_if_missing(key))
         });
         let answers = join_all(each).await;
         let answers = answers.into_iter().collect::<Result<Vec<_>>>()?;
@@ -276,7 +282,7 @@ fn release<B: LockBackend + ?Sized>(job: &Job<B>) -> Releasing {
     Box::pin(async move {
         // The first poll must send it, also if the task has used up the budget that tokio gives it.
         let releasing =
-            unconstrained(release_all(&*backend, backend.runtime(), &keys, id, timeout));
+            unconstrained(release_all(&*backend, backend.runtime(), &keys, id, timeout, || ()));
         // A backend that panics costs one release, not those of everybody after it.
         let mut releasing = pin!(AssertUnwindSafe(releasing).catch_unwind());
         poll_fn(|context| unawaited(|| releasing.poll_unpin(context))).await.ok()

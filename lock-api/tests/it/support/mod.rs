@@ -85,6 +85,8 @@ pub(crate) struct Faults {
     pub(crate) rounds: AtomicUsize,
     /// Extensions of this key never answer, and there are no batches.
     pub(crate) silent: std::sync::OnceLock<LockKey>,
+    /// Releases and downgrades of this key never arrive.
+    pub(crate) cut_off: std::sync::Mutex<Option<LockKey>>,
     /// Nothing answers an `inspect`.
     pub(crate) blind: AtomicBool,
     /// Extensions panic.
@@ -138,6 +140,12 @@ impl Faults {
             return Err(leasehold::Error::unsupported("several keys"));
         }
         Ok(())
+    }
+
+    async fn reach(&self, key: &LockKey) {
+        if self.cut_off.lock().unwrap().as_ref() == Some(key) {
+            std::future::pending::<()>().await;
+        }
     }
 
     async fn before(&self) {
@@ -222,6 +230,7 @@ impl LockBackend for Faulty {
             gate.wait();
             gate.wait();
         }
+        self.faults.reach(key).await;
         let answer = self.through(&self.faults.releases, self.memory.release(key, id)).await?;
         Ok(if self.faults.trusting.load(Ordering::SeqCst) { Release::Released } else { answer })
     }
