@@ -76,13 +76,14 @@ impl<B: LockBackend + ?Sized> Lease<B> {
             let asked = core.within_op_timeout("downgrade", ask(backend, key, record.id()));
             (key, asked.await.map_err(|error| error.with_key_if_missing(key)))
         });
-        for (key, answer) in join_all(each).await {
-            if answer? == Downgrade::Lost {
-                record.lose_on(key, Loss::Refused, now());
-                core.keeper.reschedule(record.id());
-                return Ok(Downgrade::Lost);
-            }
+        let answers = join_all(each).await;
+        let lost = |(_, answer): &&(_, _)| matches!(answer, Ok(Downgrade::Lost));
+        if let Some((key, _)) = answers.iter().find(lost) {
+            record.lose_on(key, Loss::Refused, now());
+            core.keeper.reschedule(record.id());
+            return Ok(Downgrade::Lost);
         }
+        answers.into_iter().try_for_each(|(_, answer)| answer.map(drop))?;
         record.downgraded();
         Ok(if record.is_valid(now()) { Downgrade::Downgraded } else { Downgrade::Lost })
     }

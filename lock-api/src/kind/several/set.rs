@@ -69,9 +69,11 @@ impl<B: LockBackend + ?Sized> GuardSet<B> {
     /// Some of the locks may be read locks already.
     pub async fn downgrade(&mut self) -> Result<Downgrade> {
         let answers = join_all(self.guards.iter_mut().map(Guard::downgrade)).await;
-        let answers = answers.into_iter().collect::<Result<Vec<_>>>()?;
-        let lost = answers.contains(&Downgrade::Lost);
-        Ok(if lost { Downgrade::Lost } else { Downgrade::Downgraded })
+        if answers.iter().any(|answer| matches!(answer, Ok(Downgrade::Lost))) {
+            return Ok(Downgrade::Lost);
+        }
+        answers.into_iter().collect::<Result<Vec<_>>>()?;
+        Ok(Downgrade::Downgraded)
     }
 
     /// Gives all keys up and waits for the answers: [`Release::NotHeld`] if any had been lost

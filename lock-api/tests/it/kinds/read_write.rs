@@ -10,7 +10,7 @@ use leasehold_memory::MemoryBackend;
 use proptest::{collection::vec, prelude::*};
 
 use super::play;
-use crate::support::{assert_untouched, manual, ms, poll_times, secs, spawn};
+use crate::support::{Faulty, assert_untouched, key, manual, ms, poll_times, secs, spawn};
 
 #[tokio::test]
 async fn readers_share_and_a_writer_is_alone() {
@@ -247,4 +247,25 @@ async fn permits_are_not_downgraded_and_a_backend_that_can_not_says_so() {
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unsupported, Effect::None));
     assert!(guard.is_valid());
     assert!(locker.read("doc").try_acquire().await.unwrap().is_none(), "it is a writer still");
+}
+
+#[tokio::test]
+async fn a_downgrade_reports_a_lost_key_although_another_is_silent() {
+    for one_by_one in [false, true] {
+        let (memory, clock) = MemoryBackend::manual(1);
+        let faulty = Faulty::new(memory.clone());
+        let (faults, locker) = (Arc::clone(&faulty.faults), Locker::new(faulty));
+        faults.one_key.store(one_by_one, Ordering::SeqCst);
+        let mut both = locker.acquire_all(["a", "b"]).await.unwrap();
+        memory.release(&key("b"), both.lease("b").unwrap().id()).await.unwrap();
+        *faults.cut_off.lock().unwrap() = Some(key("a"));
+        let downgrading = spawn(async move { (both.downgrade().await, both.loss()) });
+        clock.advance(secs(2)).await;
+        let (answer, loss) = downgrading.await.unwrap();
+        assert_eq!(
+            (answer.ok(), loss),
+            (Some(Downgrade::Lost), Some((key("b"), Loss::Refused))),
+            "{one_by_one}"
+        );
+    }
 }

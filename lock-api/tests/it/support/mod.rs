@@ -343,6 +343,7 @@ impl AdminBackend for Faulty {
 #[async_trait]
 impl DowngradeBackend for Faulty {
     async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
+        self.faults.reach(key).await;
         self.faults.before().await;
         let answer = self.memory.downgrader().unwrap().downgrade(key, id).await;
         self.faults.after().await;
