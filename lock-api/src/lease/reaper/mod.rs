@@ -104,7 +104,7 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
         operation: BoxFuture<'_, T>,
     ) -> T {
         let new = self.releases.take_new(keys).into_iter();
-        let releasing = join_all(new.filter_map(|job| begin(&self.releases, runtime, job)));
+        let releasing = join_all(new.filter_map(|job| begin(runtime, job)));
         loop {
             let one_sent = self.releases.count.next_end();
             if !self.releases.is_starting(keys) {
@@ -122,7 +122,7 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
     /// Sends the releases that are left, once, and drops those that are not answered at once.
     pub(crate) fn finish(&self, runtime: &Runtime) {
         for job in self.releases.take_all_new() {
-            let _unanswered = begin(&self.releases, runtime, job);
+            let _unanswered = begin(runtime, job);
         }
         self.releases.forget();
     }
@@ -177,7 +177,7 @@ async fn run<B: LockBackend + ?Sized>(left: Left<B>, runtime: Runtime) {
         while on_their_way.len() < IN_FLIGHT
             && let Some(job) = releases.next(&runtime)
         {
-            on_their_way.extend(begin(releases, &runtime, job));
+            on_their_way.extend(begin(&runtime, job));
         }
         let next_tries = releases.due();
         if closed && on_their_way.is_empty() && next_tries.is_none() {
@@ -213,14 +213,12 @@ impl<B: ?Sized> Drop for Left<B> {
 /// Polls a release at once, which sends it: the next request for the key waits until then. Returns
 /// the rest of the try, unless that is over.
 fn begin<'a, B: LockBackend + ?Sized>(
-    releases: &Releases<B>,
     runtime: &'a Runtime,
-    job: Sending<'a, B>,
+    mut job: Sending<'a, B>,
 ) -> Option<BoxFuture<'a, ()>> {
-    let id = job.id;
+    let _starting = job.starting.take();
     let mut reaping = reap(runtime, job).boxed();
     let answered = reaping.as_mut().now_or_never();
-    releases.sent(id);
     answered.is_none().then_some(reaping)
 }
 

@@ -122,13 +122,13 @@ impl<B: ?Sized> Releases<B> {
         new.into_iter().map(|job| self.send(&mut queue, job)).collect()
     }
 
-    /// The caller must report the job as [`sent`](Self::sent).
     fn send(&self, queue: &mut Queue<B>, job: Job<B>) -> Sending<'_, B> {
-        if job.started.is_none() {
+        let starting = job.started.is_none().then(|| {
             queue.starting.push_back((job.id, Arc::clone(&job.keys)));
-        }
+            Starting { releases: self, id: job.id }
+        });
         queue.running += 1;
-        Sending { releases: self, id: job.id, job: Some(job) }
+        Sending { releases: self, starting, job: Some(job) }
     }
 
     /// Whether every release was sent to the backend.
@@ -143,7 +143,7 @@ impl<B: ?Sized> Releases<B> {
     }
 
     /// Notes that the release of `id` was sent to the backend.
-    pub(super) fn sent(&self, id: LeaseId) {
+    fn sent(&self, id: LeaseId) {
         let mut queue = self.queue.lock();
         // Mostly the first, also of very many.
         if let Some(at) = queue.starting.iter().position(|(other, _)| *other == id) {
@@ -209,11 +209,24 @@ impl<B: ?Sized> Queue<B> {
     }
 }
 
+/// Holds up the requests for the keys of a job until it is dropped, which a panic does too.
+pub(super) struct Starting<'a, B: ?Sized> {
+    releases: &'a Releases<B>,
+    id: LeaseId,
+}
+
+impl<B: ?Sized> Drop for Starting<'_, B> {
+    fn drop(&mut self) {
+        self.releases.sent(self.id);
+    }
+}
+
 /// A job that is being sent. If that is cut off, for example by the end of the executor, the job
 /// goes back to the queue.
 pub(super) struct Sending<'a, B: ?Sized> {
     releases: &'a Releases<B>,
-    pub(super) id: LeaseId,
+    /// To be dropped as soon as the backend has the release.
+    pub(super) starting: Option<Starting<'a, B>>,
     /// `None` once the job is done.
     pub(super) job: Option<Job<B>>,
 }

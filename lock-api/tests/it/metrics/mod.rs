@@ -9,6 +9,7 @@
 )]
 
 mod leases;
+mod panicking;
 
 use std::{collections::BTreeMap, future::Future};
 
