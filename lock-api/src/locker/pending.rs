@@ -93,6 +93,9 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         backoff: Option<&Backoff>,
     ) -> Result<Acquire> {
         let (core, request) = (self.core, self.record.request());
+        let wait = deadline.since(self.started);
+        let op_timeout = core.config().op_timeout_for(request.ttl());
+        let is_short = wait < op_timeout;
         let acquiring = pin!(async {
             let mut acquiring = match backoff {
                 // Boxed, since it is large and rarely needed.
@@ -102,19 +105,19 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
                 None => core.backend().acquire(request, deadline),
             };
             // Most waits can go ahead of the release of a dropped guard, and get the key from it.
-            // But attempts may run out, and another limit is refused at once. With a background
-            // thread, the release was sent when the guard was dropped.
+            // But a short one may be over with its first answer, attempts may run out, and another
+            // limit is refused at once. With a background thread, the release was sent when the
+            // guard was dropped.
             let has_limit =
                 matches!(request.mode(), Mode::Shared { limit } if limit.get().is_some());
-            if (has_limit || backoff.is_some()) && !core.runtime().is_background() {
+            if (is_short || has_limit || backoff.is_some()) && !core.runtime().is_background() {
                 let keys = Keys::These(request.keys());
                 acquiring =
                     core.reaper.send_after_releases(core.runtime(), keys, acquiring).boxed();
             }
             acquiring.await
         });
-        let timeout = deadline.since(self.started) + core.config().op_timeout_for(request.ttl());
-        let answer = pin!(core.within(timeout, "acquire", acquiring));
+        let answer = pin!(core.within(wait + op_timeout, "acquire", acquiring));
         receive(&self.record, &mut self.needs_release, answer).await
     }
 

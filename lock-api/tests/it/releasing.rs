@@ -4,9 +4,11 @@ use std::{
     pin::pin,
     sync::{Arc, Barrier, atomic::Ordering},
     thread,
+    time::Duration,
 };
 
-use leasehold::{Backoff, Effect};
+use leasehold::{Backoff, Effect, Locker};
+use leasehold_memory::MemoryBackend;
 
 use crate::support::{Faults, assert_untouched, manual, poll_alone, poll_now, secs, spawn};
 
@@ -117,6 +119,18 @@ async fn a_request_that_may_wait_comes_after_the_release_of_a_dropped_guard() {
     let once = Backoff::default().with_attempts(1).unwrap();
     for _ in 0..2 {
         drop(poll_now(pin!(locker.lock("k").backoff(once))).expect("no pause").unwrap());
+    }
+}
+
+/// The wait is over before the backend has answered for the first time.
+#[tokio::test]
+async fn a_short_wait_comes_after_the_release_of_a_dropped_guard() {
+    let locker = Locker::new(MemoryBackend::new());
+    let short = Duration::from_nanos(1);
+    for _ in 0..3 {
+        drop(locker.lock("k").wait(short).await.unwrap());
+        drop(locker.read("k").wait(short).await.unwrap());
+        drop(locker.lock_all(["k", "other"]).wait(short).await.unwrap());
     }
 }
 
