@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold::{
-    AcquireRequest, ErrorKind, LockBackend, Locker, Release, TryAcquire, VirtualClock,
+    AcquireRequest, ErrorKind, Extension, LockBackend, Locker, Release, TryAcquire, VirtualClock,
     wrap::QuorumBackend,
 };
 use leasehold_memory::MemoryBackend;
@@ -68,6 +68,17 @@ async fn who_waits_for_both_keys_keeps_the_first_and_has_a_place_for_the_second(
     assert!(guard.is_valid());
     guard.release().await.unwrap().or_lost().unwrap();
     assert!(second.await.unwrap().unwrap().is_valid());
+}
+
+#[tokio::test]
+async fn what_is_left_of_a_lost_lease_is_not_in_the_way_of_its_locker() {
+    let (old, _new, both, _clock) = moving();
+    let locker = Locker::new(both);
+    let guard = locker.acquire("k").await.unwrap();
+    old.admin().unwrap().revoke(&key()).await.unwrap();
+    assert_eq!(guard.extend(secs(60)).await.unwrap(), Extension::Lost);
+    assert_eq!(guard.release().await.unwrap(), Release::NotHeld);
+    assert!(locker.try_acquire("k").await.unwrap().is_some());
 }
 
 #[test]

@@ -32,8 +32,12 @@ impl Quorum {
         };
         self.count(&mut tally, &mut asked, node_timeout(ttl), sort).await;
         if tally.no.len() > self.dispensable() {
+            // The releases are sent from here: the holder's next request must not pass them, and
+            // its own release no longer finds the vote.
+            let mut releasing = self.withdraw(&[Arc::clone(vote)]);
+            let _answered_at_once = releasing.next_answers().now_or_never();
+            self.finish_releasing(releasing);
             self.leases.returned(place, vote);
-            self.finish_releasing(self.withdraw(&[Arc::clone(vote)]));
             return Ok(Extension::Lost);
         }
         let now = self.runtime.now();
