@@ -95,7 +95,12 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         let (core, request) = (self.core, self.record.request());
         let wait = deadline.since(self.started);
         let op_timeout = core.config().op_timeout_for(request.ttl());
-        let is_short = wait < op_timeout;
+        // Most waits can go ahead of the release of a dropped guard, and get the key from it. But
+        // a short one may be over with its first answer, attempts may run out, and another limit is
+        // refused at once. With a background thread, the release was sent at the drop.
+        let has_limit = matches!(request.mode(), Mode::Shared { limit } if limit.get().is_some());
+        let releases_first = !core.runtime().is_background()
+            && (wait < op_timeout || backoff.is_some() || has_limit);
         let acquiring = pin!(async {
             let mut acquiring = match backoff {
                 // Boxed, since it is large and rarely needed.
@@ -104,13 +109,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
                 }
                 None => core.backend().acquire(request, deadline),
             };
-            // Most waits can go ahead of the release of a dropped guard, and get the key from it.
-            // But a short one may be over with its first answer, attempts may run out, and another
-            // limit is refused at once. With a background thread, the release was sent when the
-            // guard was dropped.
-            let has_limit =
-                matches!(request.mode(), Mode::Shared { limit } if limit.get().is_some());
-            if (is_short || has_limit || backoff.is_some()) && !core.runtime().is_background() {
+            if releases_first {
                 let keys = Keys::These(request.keys());
                 acquiring =
                     core.reaper.send_after_releases(core.runtime(), keys, acquiring).boxed();
