@@ -188,7 +188,7 @@ impl Scripts {
             try_commands: script(AllowOom, &[part::TRIAL]),
             roll_call: script(AllowOom, &[clock, SERVER, part::LIFETIME, part::ROLL]),
             read_pieces: script(AllowOom, &[part::PIECES]),
-            restate_leases: on_records(AllowOom, &[], part::RESTATE),
+            restate_leases: on_records(AllowOom, &[QUEUE], part::RESTATE),
         };
         let scripts = if settings.plain {
             scripts.on_plain_keys([names, clock], script, granting)

@@ -83,6 +83,9 @@ local function restate(i)
 
   local r = load(KEYS[i])
   expire(r)
+  -- The server may have lost its grant, and kept its place in the queue. It would be granted again there.
+  local waiter = waiter_of(r, want.id)
+  if waiter then dequeue(r, waiter) end
   local answer = (state == 'x' or state == 'u') and release(r, want, tonumber(token), state == 'x')
     or hold(r, want, tonumber(token))
   if r.dirty then save(r) end

@@ -4,6 +4,7 @@
 mod doubt;
 mod drill;
 mod failover;
+mod kept;
 mod late;
 mod notes;
 mod releases;

@@ -1,0 +1,66 @@
+//! What a recovery tidies up is never a lease that somebody holds.
+
+use leasehold::Release;
+
+use super::*;
+use crate::support::{eventually, server::until, shared};
+
+fn release(process: &Process, request: &AcquireRequest) {
+    let released = process.run(process.backend.release(request.key(), request.id()));
+    assert_eq!(released.unwrap(), Release::Released);
+}
+
+/// Lets `next` get the key from `first`, and goes back to a snapshot in which it still waits.
+fn lose_a_handoff(
+    server: &mut RedisServer,
+    (holder, first): (&Process, &AcquireRequest),
+    next: &AcquireRequest,
+) -> Process {
+    let waiter = Process::start(config(server).ticket_ttl(SECOND * 60));
+    let waiting = waiter.queue(next, 0);
+    server.command(&["SAVE"]);
+    release(holder, first);
+    waiter.granted(waiting);
+    server.kill();
+    server.start_again();
+    for process in [holder, &waiter] {
+        process.run(eventually("it is back", async || process.backend.health().await.is_ok()));
+    }
+    for process in [holder, &waiter] {
+        process.run(opens(&process.backend));
+    }
+    until("the waiter's process listens again", || {
+        waiter.live(Duration::from_millis(5));
+        !server.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list().is_empty()
+    });
+    waiter
+}
+
+#[test]
+fn a_restated_permit_is_not_granted_again_at_its_old_place_in_the_queue() {
+    let mut server = RedisServer::start();
+    let holder = Process::start(config(&server));
+    let [first, second, next] = [(); 3].map(|()| shared("k", 1, 2));
+    for permit in [&first, &second] {
+        holder.run(granted(&*holder.backend, permit));
+    }
+    let waiter = lose_a_handoff(&mut server, (&holder, &first), &next);
+    let leases = async || holder.backend.inspect(&key("k")).await.unwrap().leases;
+    holder.run(eventually("the release is restated", async || leases().await.len() == 2));
+    release(&holder, &second);
+    let remaining = holder.run(leases())[0].remaining;
+    assert!(remaining > SECOND * 10, "{remaining:?}");
+    release(&waiter, &next);
+    holder.run(granted(&*holder.backend, &lease("k", 1)));
+}
+
+#[test]
+fn a_restated_lease_is_not_handed_to_its_own_id_when_it_is_released() {
+    let mut server = RedisServer::start();
+    let holder = Process::start(config(&server));
+    let [first, next] = [(); 2].map(|()| lease("k", 60));
+    holder.run(granted(&*holder.backend, &first));
+    let waiter = lose_a_handoff(&mut server, (&holder, &first), &next);
+    release(&waiter, &next);
+    assert_eq!(holder.run(holder.backend.inspect(&key("k"))).unwrap().leases, []);
+}
