@@ -18,7 +18,7 @@ use crate::{
 /// or from its note, also when its next holder has released it.
 pub(crate) async fn detach(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
     let extension = core.extend(key, id, ttl).await?;
-    core.process.lost(id);
+    core.process.detached(id);
     core.update_note(&core.keyspace.record(key)).await;
     Ok(extension)
 }

@@ -160,7 +160,7 @@ impl RollCall {
         let covered =
             covered.and_then(|()| leases.is_held(id).then_some(()).ok_or_else(epoch_over));
         covered.map_err(|error| {
-            leases.lost(id);
+            leases.set_aside(id);
             error.with_effect(Effect::Unknown)
         })
     }
@@ -175,7 +175,7 @@ impl RollCall {
         }
         let covered = self.is_covered(grant.since, grant.ttl.get());
         if !covered {
-            leases.lost(args.request.id());
+            leases.set_aside(args.request.id());
         }
         covered
     }

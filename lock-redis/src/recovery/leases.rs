@@ -35,6 +35,8 @@ pub(super) struct Leases {
 pub(super) struct Table {
     pub(super) held: HashMap<LeaseId, OwnLease, RandomState>,
     pub(super) releases: Releases,
+    /// The ends of leases that were [set aside](Leases::set_aside) before a server knew of them.
+    aside: HashMap<LeaseId, Timestamp, RandomState>,
     /// The servers whose note names a lease that is no longer held there.
     pub(super) outdated: BTreeSet<usize>,
     /// The servers at which the call that corrects this has no answer.
@@ -93,11 +95,11 @@ impl Leases {
         self.table.lock().held.get(&id).is_some_and(|held| held.until > now)
     }
 
-    /// Whether this lease, or its minimum hold, should be on the server.
+    /// Whether this lease, or its minimum hold, must stay on the server.
     pub(super) fn has(&self, id: LeaseId, now: Timestamp) -> bool {
         let table = self.table.lock();
         let hold_ends = || table.releases.open.get(&id)?.lease.hold_ends(now);
-        table.held.contains_key(&id) || hold_ends().is_some()
+        table.held.contains_key(&id) || table.aside.contains_key(&id) || hold_ends().is_some()
     }
 
     /// Whether this process has a lease or a minimum hold on this server, or waits for one
@@ -257,11 +259,22 @@ impl Leases {
         table.releases.open.remove(&id);
     }
 
+    /// Removes a lease that must not be restated, but is not over: a repeated acquire may find it,
+    /// or another process resume it. If it is being restated, it is not taken back.
+    pub(super) fn set_aside(&self, id: LeaseId) {
+        let mut table = self.change();
+        if let Some(lease) = table.remove(id).filter(|lease| !lease.on_server) {
+            table.aside.insert(id, lease.until);
+        }
+        table.releases.open.remove(&id);
+    }
+
     /// The longest ttl of this process's leases on that server, and of what it may be waiting for
     /// on any server. Zero if there is neither.
     pub(super) fn longest(&self, at: usize, now: Timestamp) -> Duration {
         let mut table = self.table.lock();
         table.held.retain(|_, held| held.until > now);
+        table.aside.retain(|_, until| *until > now);
         table.releases.expire(now);
         let held = table.held.values().filter(|it| it.is_live(at, now)).map(|it| it.ttl).max();
         let waits = self.waiting.load(Ordering::Relaxed) > 0;

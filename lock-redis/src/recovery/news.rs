@@ -17,6 +17,7 @@ pub(super) struct Restated {
     pub(super) id: LeaseId,
     pub(super) claim: Claim,
     pub(super) state: State,
+    pub(super) until: Timestamp,
 }
 
 impl Leases {
@@ -73,7 +74,7 @@ impl Leases {
         let (table, mut all) = (&mut *self.table.lock(), Vec::new());
         let is_unknown = |held: &OwnLease| held.is_live(at, now) && !held.on_server;
         let mut add = |id, held: &OwnLease, state, until| {
-            all.extend(held.claims(now, until).map(|claim| Restated { id, claim, state }));
+            all.extend(held.claims(now, until).map(|claim| Restated { id, claim, state, until }));
         };
         for (id, held) in table.held.iter().filter(|(_, held)| is_unknown(held)) {
             add(*id, held, State::Held, held.until);

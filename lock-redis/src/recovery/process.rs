@@ -97,9 +97,9 @@ impl Process {
         self.leases.forget_longest()
     }
 
-    /// Removes a lease that nobody holds any more.
-    pub(crate) fn lost(&self, id: LeaseId) {
-        self.leases.lost(id);
+    /// Removes a lease that is on its way to another process.
+    pub(crate) fn detached(&self, id: LeaseId) {
+        self.leases.set_aside(id);
     }
 
     /// Removes a lease that the server no longer has, and notifies its holder.

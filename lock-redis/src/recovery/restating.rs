@@ -90,8 +90,9 @@ impl RollCall {
                 Ok(Restored::No) | Err(_) => self.process.missed(lease.id),
                 Ok(restored) => {
                     late.extend((restored == Restored::Late).then_some(lease.id));
-                    // Its release may have arrived first, and then this call has restored it.
-                    if is_held && !leases.has(lease.id, now) {
+                    // Its release may have arrived first, and then this call has restored it. One
+                    // that has run out ends by itself, and its id may be granted again.
+                    if is_held && !leases.has(lease.id, now) && lease.until > self.runtime.now() {
                         self.take_back(connection, lease);
                     }
                 }

@@ -1,9 +1,12 @@
 //! What a recovery tidies up is never a lease that somebody holds.
 
+use std::sync::Arc;
+
+use futures::FutureExt as _;
 use leasehold::Release;
 
 use super::*;
-use crate::support::{eventually, server::until, shared};
+use crate::support::{Relay, eventually, server::until, shared};
 
 fn release(process: &Process, request: &AcquireRequest) {
     let released = process.run(process.backend.release(request.key(), request.id()));
@@ -63,4 +66,38 @@ fn a_restated_lease_is_not_handed_to_its_own_id_when_it_is_released() {
     let waiter = lose_a_handoff(&mut server, (&holder, &first), &next);
     release(&waiter, &next);
     assert_eq!(holder.run(holder.backend.inspect(&key("k"))).unwrap().leases, []);
+}
+
+/// A lease above a minute is noted before it is returned. The wait for that times out while the
+/// lease is being restated, so the acquire is repeated, and finds it.
+#[test]
+fn a_lease_that_is_asked_for_again_while_it_is_restated_is_not_taken_back() {
+    let mut server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let process = Process::start(at(relay.url()).response_timeout(SECOND));
+    let (backend, request) = (Arc::clone(&process.backend), lease("k", 120));
+    let is_stored = |server: &RedisServer| server.command(&["EXISTS", "lh:{k}"]).int() == 1;
+    let mut acquiring = backend.acquire(&request, backend.runtime().now() + SECOND * 60);
+    let mut poll = || assert!(process.run(async { (&mut acquiring).now_or_never() }).is_none());
+    // Its caller is blocked from before the answer until after the restart.
+    until("it is granted", || {
+        poll();
+        process.run(backend.inspect(&key("k"))).unwrap().is_locked()
+    });
+    relay.delay(Duration::from_millis(100));
+    server.restart_empty();
+    until("it is restated", || {
+        process.live(Duration::from_millis(1));
+        is_stored(&server)
+    });
+    poll();
+    process.live(Duration::from_millis(1));
+    relay.delay(Duration::ZERO);
+    // The process stands still for longer than it waits for a recovery.
+    let other = Process::start(config(&server));
+    other.live(Duration::from_millis(4_200));
+    assert!(matches!(process.run(acquiring).unwrap(), Acquire::Granted(_)));
+    process.live(SECOND * 2);
+    other.run(opens(&other.backend));
+    other.run(is_held(&other.backend, "k"));
 }
