@@ -23,6 +23,12 @@ local function came_late(r, want)
   return want.used and is_buried(r, 'late ' .. want.id)
 end
 
+-- Whether a lease that this epoch has granted is live. An old primary may have gone on, and given
+-- out a greater token. A stored mark does not tell such a lease from one in a snapshot.
+local function is_taken_anew(r)
+  return not {{stored_mark}} and r.mark == mark and r.last >= since and (alone(r) or r.used > 0)
+end
+
 -- A lease that the server knows gets the later of both ends, and the narrower of both modes. One
 -- that it has forgotten comes back, unless a newer one was granted since.
 local function hold(r, want, token)
@@ -40,6 +46,7 @@ local function hold(r, want, token)
   local beside = stands_beside(r, want, token)
   local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
   if over or (r.last > token and not beside) then return 0 end
+  if not beside and is_taken_anew(r) then return 0 end
   -- Every token of this epoch is in its record, or under the floor. The tombstone is for a holder that does not get this answer.
   -- It lasts as long as the lease, or for the tombstone ttl if that is being released.
   local late = want.used and math.max(r.last, floor()) >= since

@@ -2,8 +2,8 @@
 //!
 //! With Sentinels, each side logs in as a user of its own, whom the other side then allows nothing.
 
-use leasehold::TryAcquire;
-use leasehold_redis::Credentials;
+use leasehold::{Extension, TryAcquire};
+use leasehold_redis::{Credentials, PlainRedis};
 
 use super::*;
 use crate::support::{
@@ -59,9 +59,12 @@ impl Zones {
         Self { near: [primary].into_iter().chain(near).collect(), far, sentinels }
     }
 
+    fn near_config(&self) -> RedisConfig {
+        at(self.sentinels.url()).sentinel_login(Credentials::new("near", "near"))
+    }
+
     fn near_process(&self) -> RedisBackend {
-        let config = at(self.sentinels.url()).sentinel_login(Credentials::new("near", "near"));
-        block_on(config.connect()).unwrap()
+        block_on(self.near_config().connect()).unwrap()
     }
 
     /// Returns when the far side has promoted its replica.
@@ -85,7 +88,7 @@ impl Zones {
     }
 }
 
-fn is_granted(backend: &RedisBackend, name: &str) -> bool {
+fn is_granted(backend: &dyn LockBackend, name: &str) -> bool {
     matches!(block_on(backend.try_acquire(&lease(name, 1))), Ok(TryAcquire::Granted(_)))
 }
 
@@ -173,4 +176,41 @@ fn cluster_partition_of_a_primary_with_its_replica() {
     grants_nothing(&running, || block_on(config().connect()).ok(), &key);
     others.iter().for_each(|server| server.resume());
     until("locks go on", || is_granted(&running, &key));
+}
+
+/// No caller may have that grant. But this one is blocked, so the grant is restated before it is
+/// judged, and its token is the greater one.
+#[test]
+fn a_grant_of_an_old_primary_ends_no_lease_of_the_next() {
+    let zones = Zones::start(0);
+    let both_kinds = |config: RedisConfig| -> [Box<dyn LockBackend>; 2] {
+        let plain = block_on(PlainRedis::connect(config.clone())).unwrap();
+        [Box::new(block_on(config.connect()).unwrap()), Box::new(plain)]
+    };
+    let near = both_kinds(zones.near_config());
+    zones.split();
+    let far = both_kinds(at(zones.sentinels.url_of(1..3)));
+    let (held, stale) = (lease("k", 60), lease("k", 60));
+    for far in &far {
+        let acquired = block_on(far.acquire(&held, far.runtime().now() + SECOND * 40)).unwrap();
+        assert!(matches!(acquired, Acquire::Granted(_)), "{acquired:?}");
+    }
+    let mut blocked = near.each_ref().map(|near| near.try_acquire(&stale));
+    for (near, trying) in near.iter().zip(&mut blocked) {
+        until("the old primary has granted it", || {
+            assert!(futures::FutureExt::now_or_never(&mut *trying).is_none());
+            block_on(near.inspect(stale.key())).unwrap().is_locked()
+        });
+    }
+    for number in [1, 2] {
+        zones.sentinels.command(number, &["ACL", "SETUSER", "near", "+@all"]);
+    }
+    for near in &near {
+        until("it uses the next primary", || is_granted(&**near, "free"));
+    }
+    let extend = |far: &dyn LockBackend| block_on(far.extend(held.key(), held.id(), held.ttl()));
+    assert_eq!(far.map(|far| extend(&*far).unwrap()), [Extension::Extended; 2]);
+    for trying in blocked {
+        assert!(!matches!(block_on(trying), Ok(TryAcquire::Granted(_))));
+    }
 }
