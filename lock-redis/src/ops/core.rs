@@ -194,7 +194,7 @@ impl Core {
         Ok(revoking.await?.answer)
     }
 
-    /// Waits for the releases of what this process has dropped, so that a question does not find it.
+    /// Waits for the releases of what this process has dropped, which a question must not find.
     pub(super) async fn after_dropped(&self, keys: About<'_>) {
         if let Some(earlier) = self.dropped.on(keys) {
             self.wait_for(earlier).await;
