@@ -5,12 +5,18 @@
 -- granted while it was used, 0 the lease is over, or the text of what failed.
 local since, open, mark = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1', ARGV[#ARGV]
 
+-- Whether a lease that this epoch has granted is live. An old primary may have gone on, and given
+-- out a greater token. A stored mark does not tell such a lease from one in a snapshot.
+local function is_taken_anew(r)
+  return not {{stored_mark}} and r.mark == mark and r.last >= since and (alone(r) or r.used > 0)
+end
+
 -- Whether a shared lease stands beside the others. The server may still have some that were
 -- released, so it stands even beyond the limit, unless its place was granted in this epoch.
 local function stands_beside(r, want, token)
   if not want.permits or alone(r) then return false end
   local same_limit = want.limit == 0 or r.limit == 0 or want.limit == r.limit
-  return fits(r, want) or (same_limit and (r.mark ~= mark or r.last <= token))
+  return fits(r, want) or (same_limit and (r.mark ~= mark or r.last <= token) and not is_taken_anew(r))
 end
 
 -- Whether the server has lost a downgrade of a lease that it knows.
@@ -21,12 +27,6 @@ end
 
 local function came_late(r, want)
   return want.used and is_buried(r, 'late ' .. want.id)
-end
-
--- Whether a lease that this epoch has granted is live. An old primary may have gone on, and given
--- out a greater token. A stored mark does not tell such a lease from one in a snapshot.
-local function is_taken_anew(r)
-  return not {{stored_mark}} and r.mark == mark and r.last >= since and (alone(r) or r.used > 0)
 end
 
 -- A lease that the server knows gets the later of both ends, and the narrower of both modes. One

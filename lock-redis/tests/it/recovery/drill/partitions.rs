@@ -10,6 +10,7 @@ use crate::support::{
     cluster::Cluster,
     sentinels::{NAME, Sentinels},
     server::until,
+    shared,
 };
 
 /// Longer than the `quarantine_margin`, and than any quarantine.
@@ -213,4 +214,28 @@ fn a_grant_of_an_old_primary_ends_no_lease_of_the_next() {
     for trying in blocked {
         assert!(!matches!(block_on(trying), Ok(TryAcquire::Granted(_))));
     }
+}
+
+/// As above. This grant would end no lease, but stand beside it.
+#[test]
+fn a_permit_of_an_old_primary_exceeds_no_limit_on_the_next() {
+    let zones = Zones::start(0);
+    let near = zones.near_process();
+    zones.split();
+    let far = block_on(at(zones.sentinels.url_of(1..3)).connect()).unwrap();
+    let [held, stale] = [(); 2].map(|()| shared("k", 2, 3));
+    let acquired = block_on(far.acquire(&held, far.runtime().now() + SECOND * 40)).unwrap();
+    assert!(matches!(acquired, Acquire::Granted(_)), "{acquired:?}");
+    let mut trying = near.try_acquire(&stale);
+    until("the old primary has granted it", || {
+        assert!(futures::FutureExt::now_or_never(&mut trying).is_none());
+        block_on(near.inspect(stale.key())).unwrap().is_locked()
+    });
+    for number in [1, 2] {
+        zones.sentinels.command(number, &["ACL", "SETUSER", "near", "+@all"]);
+    }
+    until("it uses the next primary", || is_granted(&near, "free"));
+    let tried = block_on(trying);
+    assert!(!matches!(tried, Ok(TryAcquire::Granted(_))), "{tried:?}");
+    assert_eq!(block_on(far.inspect(held.key())).unwrap().leases.len(), 1);
 }
