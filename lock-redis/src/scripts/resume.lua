@@ -26,8 +26,12 @@ end
 
 local old = find(r, from)
 if not old or old.permits or old.hold == 'r' then return finish({2, now, 1, ''}) end
--- The mark stays: by it the next acquire knows a queue from another epoch.
-want.mark = r.mark
+-- By the mark, restating knows a lease of this epoch. An older queue goes, as in `acquire.lua`.
+want.mark = mark == BLANK and r.mark or mark
+if r.count > 0 and r.mark ~= want.mark then
+  local last = waiter_at(r, r.tail) or waiter_at(r, r.head)
+  if not (last and moved_here(r.mark, last.since)) then drop_queue(r) end
+end
 local token = mint({r}, mark)
 bury(r, {from})
 grant(r, want, token)

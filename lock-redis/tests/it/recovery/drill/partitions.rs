@@ -2,7 +2,7 @@
 //!
 //! With Sentinels, each side logs in as a user of its own, whom the other side then allows nothing.
 
-use leasehold::{Extension, TryAcquire};
+use leasehold::{Extension, HandoverBackend as _, Resume, ResumeRequest, TryAcquire};
 use leasehold_redis::{Credentials, PlainRedis};
 
 use super::*;
@@ -238,4 +238,35 @@ fn a_permit_of_an_old_primary_exceeds_no_limit_on_the_next() {
     let tried = block_on(trying);
     assert!(!matches!(tried, Ok(TryAcquire::Granted(_))), "{tried:?}");
     assert_eq!(block_on(far.inspect(held.key())).unwrap().leases.len(), 1);
+}
+
+/// As above, where the lease on the next primary comes from a handover.
+#[test]
+fn a_grant_of_an_old_primary_ends_no_lease_that_was_resumed_on_the_next() {
+    let zones = Zones::start(0);
+    let (near, detached) = (zones.near_process(), lease("k", 60));
+    block_on(granted(&near, &detached));
+    let extension = block_on(near.detach(detached.key(), detached.id(), detached.ttl()));
+    assert_eq!(extension.unwrap(), Extension::Extended);
+    until("the replica has it", || zones.far.command(&["EXISTS", "lh:{k}"]).int() == 1);
+    let stale = zones.near_process();
+    drop(near);
+    zones.split();
+    let far = block_on(at(zones.sentinels.url_of(1..3)).connect()).unwrap();
+    block_on(opens(&far));
+    let [held, again] =
+        [(); 2].map(|()| ResumeRequest::new(detached.id(), lease("k", 60)).unwrap());
+    let Resume::Granted(grant) = block_on(far.resume(&held)).unwrap() else { panic!("lost") };
+    let mut resuming = stale.resume(&again);
+    until("the old primary has granted it", || {
+        assert!(futures::FutureExt::now_or_never(&mut resuming).is_none());
+        block_on(stale.inspect(detached.key())).unwrap().leases[0].token > grant.token
+    });
+    for number in [1, 2] {
+        zones.sentinels.command(number, &["ACL", "SETUSER", "near", "+@all"]);
+    }
+    until("it uses the next primary", || is_granted(&stale, "also free"));
+    let extended = block_on(far.extend(detached.key(), held.to().id(), detached.ttl()));
+    assert_eq!(extended.unwrap(), Extension::Extended);
+    assert!(!matches!(block_on(resuming), Ok(Resume::Granted(_))));
 }
