@@ -47,7 +47,7 @@ impl RollCall {
         let lost_at = is_another.then(|| epoch.began());
         let restated =
             leases.restated(self.number, self.runtime.now(), !epoch.is_settled(), lost_at);
-        let chunks = restated.chunks(at_once(connection));
+        let chunks = whole_leases(&restated, at_once(connection));
         let each: Vec<_> = chunks.map(|some| self.restate_own(connection, epoch, some)).collect();
         let mut answers = futures::stream::iter(each).buffered(RESTATING);
         while let Some(late) = answers.try_next().await? {
@@ -183,6 +183,16 @@ fn claims_of(memory: &Memory, name: &str, text: &str, now: u64) -> Option<(u64, 
 
 fn at_once(connection: &Connection) -> usize {
     if connection.is_in_cluster() { 1 } else { RESTATED_AT_ONCE }
+}
+
+/// Chunks of about this size, each with all keys of its leases: one answer marks a lease as
+/// restated, and the next script may never arrive.
+fn whole_leases(mut rest: &[Restated], size: usize) -> impl Iterator<Item = &[Restated]> {
+    std::iter::from_fn(move || {
+        let last = rest.get(size - 1).or(rest.last())?.id;
+        let more = rest.iter().skip(size).take_while(|it| it.id == last).count();
+        rest.split_off(..rest.len().min(size + more))
+    })
 }
 
 /// Restates all in one state. A lease that is over is no error.

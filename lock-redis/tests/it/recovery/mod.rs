@@ -6,6 +6,7 @@ mod drill;
 mod failover;
 mod kept;
 mod late;
+mod modes;
 mod notes;
 mod releases;
 mod restart;
