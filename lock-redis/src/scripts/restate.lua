@@ -29,6 +29,17 @@ local function came_late(r, want)
   return want.used and is_buried(r, 'late ' .. want.id)
 end
 
+-- Older permits with another limit were over before this one was granted. Read locks may not be.
+local function end_earlier_limit(r, want, token)
+  local differs = want.permits and want.limit > 0 and r.limit > 0 and want.limit ~= r.limit
+  if not differs or is_taken_anew(r) then return end
+  for _, id in ipairs(redis.call('ZRANGE', r.key .. ':x', 0, -1)) do
+    local d = details(r, id)
+    if d and d.limit > 0 and d.token <= token then drop_shared(r, id, d) end
+  end
+  if r.used > 0 then find_latest(r) end
+end
+
 -- A lease that the server knows gets the later of both ends, and the narrower of both modes. One
 -- that it has forgotten comes back, unless a newer one was granted since.
 local function hold(r, want, token)
@@ -43,9 +54,10 @@ local function hold(r, want, token)
     r.dirty = true
     return came_late(r, want) and 2 or 1
   end
+  if is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id) then return 0 end
+  end_earlier_limit(r, want, token)
   local beside = stands_beside(r, want, token)
-  local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
-  if over or (r.last > token and not beside) then return 0 end
+  if r.last > token and not beside then return 0 end
   if not beside and is_taken_anew(r) then return 0 end
   -- Every token of this epoch is in its record, or under the floor. The tombstone is for a holder that does not get this answer.
   -- It lasts as long as the lease, or for the tombstone ttl if that is being released.

@@ -1,7 +1,33 @@
 //! Leases that share a key, or have several keys.
 
+use leasehold::Extension;
+
 use super::*;
-use crate::support::{Relay, server::until};
+use crate::support::{Relay, eventually, server::until, shared};
+
+/// The snapshot has a permit of the earlier limit, which was released.
+#[test]
+fn a_restated_permit_with_a_new_limit_ends_no_read_lock() {
+    let mut server = RedisServer::start();
+    let [a, b] = [Process::start(config(&server)), Process::start(config(&server))];
+    let (reader, earlier, later) = (shared("k", 1, 0), shared("k", 1, 2), shared("k", 1, 3));
+    a.run(granted(&*a.backend, &reader));
+    b.run(granted(&*b.backend, &earlier));
+    server.command(&["SAVE"]);
+    b.run(b.backend.release(earlier.key(), earlier.id())).unwrap();
+    b.run(granted(&*b.backend, &later));
+    server.kill();
+    server.start_again();
+    for process in [&a, &b] {
+        process.run(eventually("it is back", async || process.backend.health().await.is_ok()));
+    }
+    b.run(opens(&b.backend));
+    assert_eq!(b.run(b.backend.inspect(&key("k"))).unwrap().leases.len(), 2);
+    for (process, lease) in [(&a, &reader), (&b, &later)] {
+        let extended = process.run(process.backend.extend(lease.key(), lease.id(), lease.ttl()));
+        assert_eq!(extended.unwrap(), Extension::Extended);
+    }
+}
 
 /// The keys take two scripts, and the connection ends between them.
 #[test]
