@@ -136,6 +136,9 @@ impl Core {
         let downgrading =
             self.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
                 link.ensure_server_knows_leases().await?;
+                if let Some(roll_call) = link.roll_call().filter(|_| permits.is_none()) {
+                    roll_call.note_downgrade(&link, id).await?;
+                }
                 let epoch = link.epoch();
                 let quarantine = epoch.quarantine_arg();
                 let args = [

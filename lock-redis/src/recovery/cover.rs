@@ -53,6 +53,14 @@ impl Leases {
         ids.iter().filter_map(|id| table.held.get(id)).all(|held| held.until <= held.cover.noted)
     }
 
+    /// Whether a note has named this lease, which was granted as exclusive, and may lack a change.
+    pub(super) fn may_be_noted_as_exclusive(&self, id: LeaseId) -> bool {
+        self.table.lock().held.get(&id).is_some_and(|held| {
+            let is_outdated = held.cover.sent && held.until > held.cover.noted;
+            is_outdated && held.args.request.mode().is_exclusive()
+        })
+    }
+
     /// What the note at this server lacks.
     pub(super) fn lack(&self, at: usize, now: Timestamp, has_replicas: bool) -> Lack {
         let table = self.table.lock();

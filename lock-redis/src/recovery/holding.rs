@@ -211,6 +211,21 @@ impl RollCall {
         if epoch.is_over() { Err(epoch_over()) } else { Ok(()) }
     }
 
+    /// Called before a downgrade is sent. A lease that a note names as exclusive would count as
+    /// over beside a later reader, so the note is corrected before there can be one.
+    pub(crate) async fn note_downgrade(&self, connection: &Connection, id: LeaseId) -> Result<()> {
+        if !self.process.leases.may_be_noted_as_exclusive(id) {
+            return Ok(());
+        }
+        let noting = async {
+            let mut memory = self.lock_memory().await?;
+            self.to_note.lock().push(id);
+            self.call_or_restate(connection, &mut memory, Call::Grant(Duration::ZERO)).await
+        };
+        // The downgrade itself was not sent yet.
+        noting.boxed().await.map_err(|error| error.with_effect(Effect::None))
+    }
+
     /// Records a token that the server raised in this epoch. An error if the epoch is over.
     pub(crate) fn raised(&self, epoch: &Epoch, id: LeaseId, token: FencingToken) -> Result<()> {
         self.process.votes.store(true, Ordering::Relaxed);

@@ -1,9 +1,25 @@
 //! Leases that share a key, or have several keys.
 
-use leasehold::Extension;
+use leasehold::{Downgrade, DowngradeBackend as _, Extension};
 
 use super::*;
 use crate::support::{Relay, eventually, server::until, shared};
+
+/// Its holder stands still from the downgrade on. The later reader has the greater token.
+#[test]
+fn a_downgraded_lease_of_an_absent_holder_is_restated_beside_a_later_reader() {
+    let mut server = RedisServer::start();
+    let (silent, writer) = (Process::start(config(&server)), lease("k", 3_600));
+    silent.run(granted(&*silent.backend, &writer));
+    let downgraded = silent.run(silent.backend.downgrade(writer.key(), writer.id()));
+    assert_eq!(downgraded.unwrap(), Downgrade::Downgraded);
+    let (other, reader) = (Process::start(config(&server)), shared("k", 1, 0));
+    other.run(granted(&*other.backend, &reader));
+    server.restart_empty();
+    other.run(opens(&other.backend));
+    other.run(other.backend.release(reader.key(), reader.id())).unwrap();
+    other.run(is_held(&other.backend, "k"));
+}
 
 /// The snapshot has a permit of the earlier limit, which was released.
 #[test]
