@@ -181,12 +181,13 @@ impl Listener {
 
     /// Whether a grant at that time is so old that its waiter may have been forgotten. A message
     /// can lie unread for long while the executor hangs. The waiter may then have found the grant
-    /// by asking, and hold the key.
+    /// by asking, and hold the key. In a Cluster the message also comes through servers whose clock
+    /// is unknown. That of the key has answered the waiter, so its listener decides.
     fn is_long_ago(&self, at: u64) -> bool {
         let node = self.node.upgrade();
         let now = node.and_then(|node| node.connector().clock().certainly(self.core.runtime.now()));
         let passed = now.map(|now| now.saturating_sub(at));
-        passed.is_some_and(|passed| Duration::from_micros(passed) >= REMEMBERED / 2)
+        passed.is_none_or(|passed| Duration::from_micros(passed) >= REMEMBERED / 2)
     }
 
     fn deliver(&self, message: PushInfo) {

@@ -7,7 +7,8 @@ use leasehold_redis::RedisBackend;
 
 use super::{SOON, hold, listen, patient, process_channel, release, timed, two};
 use crate::support::{
-    RedisServer, Relay, at, exclusive, granted, id, key, process::Process, server::until, ttl,
+    RedisServer, Relay, at, cluster::Cluster, defaults, exclusive, granted, id, key,
+    process::Process, server::until, ttl,
 };
 
 #[test]
@@ -140,6 +141,24 @@ fn stale_grant_message_is_ignored() {
     say_granted(&server, &held, Duration::from_secs(60));
     stray_is_given_back(&server, &process, &other);
     assert!(other.run(other.backend.inspect(held.key())).unwrap().is_locked());
+}
+
+/// A message reaches every primary, also one whose clock this process has never seen.
+#[test]
+fn stale_grant_message_is_ignored_at_every_primary_of_a_cluster() {
+    let cluster = Cluster::start(3, false);
+    let [process, other] = [(); 2].map(|()| Process::start(defaults(cluster.url())));
+    listen(&process, &other);
+    let held = hold(&process, "k");
+    for node in &cluster.nodes {
+        until("it listens there", || {
+            process.live(Duration::from_millis(5));
+            !node.server.command(&["PUBSUB", "CHANNELS", "lh:process:*"]).list().is_empty()
+        });
+        say_granted(&node.server, &held, Duration::from_secs(60));
+    }
+    stray_is_given_back(&cluster.nodes[0].server, &process, &other);
+    assert!(process.run(process.backend.inspect(held.key())).unwrap().is_locked());
 }
 
 #[test]
