@@ -90,14 +90,7 @@ if doubt then
   end
   return finish({2, now, 3, doubt - at})
 end
--- Another epoch's queue is dropped: its waiters come again. One that moved here with its slot stays.
-for _, r in ipairs(rs) do
-  if want.mark ~= BLANK and r.mark ~= want.mark then
-    local last = r.count > 0 and (waiter_at(r, r.tail) or waiter_at(r, r.head))
-    if r.count > 0 and not (last and moved_here(r.mark, last.since)) then drop_queue(r) end
-    r.mark = want.mark
-  end
-end
+for _, r in ipairs(rs) do enter_epoch(r, want.mark) end
 
 -- One that waits is judged at its own place, which it keeps.
 local r = rs[1]

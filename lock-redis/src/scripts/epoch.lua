@@ -22,3 +22,12 @@ local function ensure_floor(mark)
   local since = (life == 'open' or type(life) == 'table') and 1 or life and string.match(life .. ' ', '^%x+ (%d+) 0 ')
   return since and redis.call('SET', FLOOR, string.format('%016d', since - 1){{in_use}})
 end
+
+-- Gives a record the mark of the open epoch. Another epoch's queue is dropped: its waiters come
+-- again. One that moved here with its slot stays.
+local function enter_epoch(r, mark)
+  if mark == BLANK or r.mark == mark then return end
+  local last = r.count > 0 and (waiter_at(r, r.tail) or waiter_at(r, r.head))
+  if r.count > 0 and not (last and moved_here(r.mark, last.since)) then drop_queue(r) end
+  r.mark = mark
+end

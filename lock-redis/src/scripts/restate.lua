@@ -54,11 +54,10 @@ local function hold(r, want, token)
     r.dirty = true
     return came_late(r, want) and 2 or 1
   end
-  if is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id) then return 0 end
-  end_earlier_limit(r, want, token)
+  local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
+  if not over then end_earlier_limit(r, want, token) end
   local beside = stands_beside(r, want, token)
-  if r.last > token and not beside then return 0 end
-  if not beside and is_taken_anew(r) then return 0 end
+  if over or (not beside and (r.last > token or is_taken_anew(r))) then return 0 end
   -- Every token of this epoch is in its record, or under the floor. The tombstone is for a holder that does not get this answer.
   -- It lasts as long as the lease, or for the tombstone ttl if that is being released.
   local late = want.used and math.max(r.last, floor()) >= since

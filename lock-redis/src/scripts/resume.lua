@@ -1,5 +1,5 @@
 -- KEYS: one lock key. ARGV: as `acquire.lua`, but 4 is the id of the exclusive lease that the new one replaces. Answers as that
--- script does; held for the reason 1 means that no such lease is live. Waiters keep their places.
+-- script does; held for the reason 1 means that no such lease is live. Waiters of this epoch keep their places.
 local want, from = { ttl = tonumber(ARGV[2]) }, ARGV[4]
 want.id, want.hold, want.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
 local r = load(KEYS[1])
@@ -26,12 +26,9 @@ end
 
 local old = find(r, from)
 if not old or old.permits or old.hold == 'r' then return finish({2, now, 1, ''}) end
--- By the mark, restating knows a lease of this epoch. An older queue goes, as in `acquire.lua`.
-want.mark = mark == BLANK and r.mark or mark
-if r.count > 0 and r.mark ~= want.mark then
-  local last = waiter_at(r, r.tail) or waiter_at(r, r.head)
-  if not (last and moved_here(r.mark, last.since)) then drop_queue(r) end
-end
+-- By the mark, restating knows a lease of this epoch.
+enter_epoch(r, mark)
+want.mark = r.mark
 local token = mint({r}, mark)
 bury(r, {from})
 grant(r, want, token)
