@@ -123,7 +123,7 @@ async fn no_script_stops_half_way_on_a_key_whose_names_are_all_still_there() {
     let (waits, request) = (backend.clone(), next.clone());
     let deadline = backend.runtime().now() + Duration::from_secs(30);
     let waiting = tokio::spawn(async move { waits.acquire(&request, deadline).await.unwrap() });
-    eventually("it stands in the queue", async || {
+    eventually("it is queued", async || {
         !backend.inspect(first.key()).await.unwrap().waiters.is_empty()
     })
     .await;

@@ -8,7 +8,7 @@ use leasehold_redis::RedisBackend;
 use super::{SOON, hold, listen, patient, process_channel, release, timed, two};
 use crate::support::{
     RedisServer, Relay, at, cluster::Cluster, defaults, exclusive, granted, id, key,
-    process::Process, server::until, ttl,
+    process::Process, resp::Client, server::until, ttl,
 };
 
 #[test]
@@ -161,6 +161,13 @@ fn stale_grant_message_is_ignored_at_every_primary_of_a_cluster() {
     assert!(process.run(process.backend.inspect(held.key())).unwrap().is_locked());
 }
 
+/// Publishes the grant that `listener` has received once more.
+fn repeat_grant(server: &RedisServer, listener: &mut Client, channel: &str) {
+    let push = listener.read().unwrap().list().pop().unwrap().text();
+    assert!(push.starts_with("grant "), "{push}");
+    server.command(&["PUBLISH", channel, &push]);
+}
+
 #[test]
 fn a_second_word_of_a_grant_gives_nothing_back() {
     let (server, holder, waiter) = two(patient);
@@ -172,9 +179,7 @@ fn a_second_word_of_a_grant_gives_nothing_back() {
     listener.call(&["SUBSCRIBE", &channel]).unwrap();
     release(&holder, &first);
     waiter.granted(waiting);
-    let push = listener.read().unwrap().list().pop().unwrap().text();
-    assert!(push.starts_with("grant "), "{push}");
-    server.command(&["PUBLISH", &channel, &push]);
+    repeat_grant(&server, &mut listener, &channel);
     stray_is_given_back(&server, &waiter, &holder);
     assert!(waiter.run(waiter.backend.inspect(&key("k"))).unwrap().is_locked());
 }
@@ -192,16 +197,14 @@ fn a_late_word_of_a_grant_gives_nothing_back_though_the_first_answer_was_lost() 
     let first = hold(&holder, "k");
     relay.cut_an_answer();
     let waiting = waiter.wait(&exclusive("k"), Duration::from_secs(20));
-    until("it stands in the queue", || {
+    until("it is queued", || {
         waiter.run(tokio::task::yield_now());
         !holder.run(holder.backend.inspect(&key("k"))).unwrap().waiters.is_empty()
     });
     until("its answer is lost", || relay.uncut() == 0);
     release(&holder, &first);
     waiter.granted(waiting);
-    let push = listener.read().unwrap().list().pop().unwrap().text();
-    assert!(push.starts_with("grant "), "{push}");
-    server.command(&["PUBLISH", &channel, &push]);
+    repeat_grant(&server, &mut listener, &channel);
     stray_is_given_back(&server, &waiter, &holder);
     assert!(holder.run(holder.backend.inspect(&key("k"))).unwrap().is_locked());
 }

@@ -12,10 +12,14 @@ mod limits;
 
 use std::time::Duration;
 
-use leasehold::{AcquireRequest, LockBackend, Release};
+use leasehold::{AcquireRequest, LockBackend};
 use leasehold_redis::RedisConfig;
 
-use crate::support::{RedisServer, builder, exclusive, granted, process::Process, server::until};
+use crate::support::{
+    RedisServer, builder, exclusive, granted,
+    process::{Process, release},
+    server::until,
+};
 
 /// Sooner than a patient waiter looks by itself, which is after 18 s at the earliest.
 const SOON: Duration = Duration::from_secs(15);
@@ -35,11 +39,6 @@ fn hold(process: &Process, name: &str) -> AcquireRequest {
     let request = exclusive(name);
     process.run(granted(&*process.backend, &request));
     request
-}
-
-fn release(process: &Process, request: &AcquireRequest) {
-    let released = process.run(process.backend.release(request.key(), request.id()));
-    assert_eq!(released.unwrap(), Release::Released);
 }
 
 /// How long it took, on a real clock.

@@ -3,15 +3,9 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use leasehold::Release;
 
 use super::*;
-use crate::support::{Relay, eventually, server::until, shared};
-
-fn release(process: &Process, request: &AcquireRequest) {
-    let released = process.run(process.backend.release(request.key(), request.id()));
-    assert_eq!(released.unwrap(), Release::Released);
-}
+use crate::support::{Relay, eventually, process::release, server::until, shared};
 
 /// Lets `next` get the key from `first`, and goes back to a snapshot in which it still waits.
 fn lose_a_handoff(

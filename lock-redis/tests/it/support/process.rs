@@ -3,7 +3,7 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
-use leasehold::{Acquire, AcquireRequest, LockBackend, Result};
+use leasehold::{Acquire, AcquireRequest, LockBackend, Release, Result};
 use leasehold_redis::{RedisBackend, RedisConfig};
 use tokio::{runtime::Runtime, task::JoinHandle};
 
@@ -88,4 +88,10 @@ impl Process {
         let ended = self.run(leasehold::timeout_at(clock.clock(), limit, waiting));
         ended.unwrap_or_else(|| panic!("the wait does not end")).unwrap()
     }
+}
+
+/// Releases a lease that the process must still hold.
+pub fn release(process: &Process, request: &AcquireRequest) {
+    let released = process.run(process.backend.release(request.key(), request.id()));
+    assert_eq!(released.unwrap(), Release::Released);
 }
