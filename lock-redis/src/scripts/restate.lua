@@ -7,7 +7,7 @@ local since, open, mark = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1', ARG
 
 -- Whether a lease that this epoch has granted is live. An old primary may have gone on, and given
 -- out a greater token. A stored mark does not tell such a lease from one in a snapshot.
-local function is_taken_anew(r)
+local function has_new_lease(r)
   return not {{stored_mark}} and r.mark == mark and r.last >= since and (alone(r) or r.used > 0)
 end
 
@@ -16,7 +16,7 @@ end
 local function stands_beside(r, want, token)
   if not want.permits or alone(r) then return false end
   local same_limit = want.limit == 0 or r.limit == 0 or want.limit == r.limit
-  return fits(r, want) or (same_limit and (r.mark ~= mark or r.last <= token) and not is_taken_anew(r))
+  return fits(r, want) or (same_limit and (r.mark ~= mark or r.last <= token) and not has_new_lease(r))
 end
 
 -- Whether the server has lost a downgrade of a lease that it knows.
@@ -32,7 +32,7 @@ end
 -- Older permits with another limit were over before this one was granted. Read locks may not be.
 local function end_earlier_limit(r, want, token)
   local differs = want.permits and want.limit > 0 and r.limit > 0 and want.limit ~= r.limit
-  if not differs or is_taken_anew(r) then return end
+  if not differs or has_new_lease(r) then return end
   for _, id in ipairs(redis.call('ZRANGE', r.key .. ':x', 0, -1)) do
     local d = details(r, id)
     if d and d.limit > 0 and d.token <= token then drop_shared(r, id, d) end
@@ -57,7 +57,7 @@ local function hold(r, want, token)
   local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
   if not over then end_earlier_limit(r, want, token) end
   local beside = stands_beside(r, want, token)
-  if over or (not beside and (r.last > token or is_taken_anew(r))) then return 0 end
+  if over or (not beside and (r.last > token or has_new_lease(r))) then return 0 end
   -- Every token of this epoch is in its record, or under the floor. The tombstone is for a holder that does not get this answer.
   -- It lasts as long as the lease, or for the tombstone ttl if that is being released.
   local late = want.used and math.max(r.last, floor()) >= since

@@ -9,7 +9,7 @@ for i, key in ipairs(KEYS) do
   local seen = redis.call('MGET', key, last, gone)
   token, left = string.format('%016d', token), millis(left)
   local known, its_token, _, _, its_state = string.match(seen[1] or '', LEASE)
-  -- As `is_taken_anew` for records: an old primary may have given out a greater token.
+  -- As `has_new_lease` for records: an old primary may have given out a greater token.
   local older = known and known ~= id and its_token < token
     and ({{stored_mark}} or not open or tonumber(its_token) < since)
   if older then redis.call('DEL', key) end
