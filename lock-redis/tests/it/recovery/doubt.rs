@@ -85,6 +85,20 @@ async fn a_process_without_a_locker_is_waited_for_since_it_gives_nothing_up() {
     assert!(after > SECOND * 12 && after < SECOND * 20, "{after:?}");
 }
 
+/// The last note that the next primary has of it was written while it held nothing.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_without_a_locker_is_waited_for_beyond_the_leases_that_it_has_noted() {
+    let after = lost_lease_is_granted_after(async |backend, key| {
+        let request = lease(key, 12);
+        granted(backend, &request).await;
+        if key == "first" {
+            backend.release(request.key(), request.id()).await.unwrap();
+        }
+    });
+    let after = after.await;
+    assert!(after > SECOND * 12 && after < SECOND * 20, "{after:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_votes_in_a_quorum_is_waited_for_though_it_has_a_locker_too() {
     let after = lost_lease_is_granted_after(async |backend, key| {
