@@ -7,7 +7,9 @@ use leasehold::{ErrorKind, Extension, Guard, Locker, Loss, Release, TryAcquire};
 use leasehold_redis::PlainRedis;
 
 use super::*;
-use crate::support::{Relay, cluster::Cluster, eventually, patient, server::until, shared};
+use crate::support::{
+    CLOCK_THAT_STEPS, Relay, cluster::Cluster, eventually, patient, server::until, shared, step,
+};
 
 /// Tries for a held key until the server is open again, and then finds it held.
 async fn stays_held(backend: &dyn LockBackend, name: &str) {
@@ -129,6 +131,37 @@ fn a_late_holder_whose_key_was_granted_has_lost_its_lease_but_keeps_others_out()
         assert_eq!(late.run(late.backend.release(key, id)).unwrap(), Release::NotHeld);
         next.run(granted(&*next.backend, &lease("k", 1)));
     }
+}
+
+/// A waiter gives the restated record the epoch's mark, and leaves. The lease is released after
+/// the end that it was restated with. Then the clock steps back to between the two grants.
+#[test]
+fn tokens_grow_on_the_idle_record_of_a_late_lease() {
+    let (mut server, request) = (RedisServer::start(), lease("k", 60));
+    let start = |url| Process::start(at(url).script_clock(CLOCK_THAT_STEPS));
+    let late = start(server.url());
+    let first = late.run(granted(&*late.backend, &request)).token;
+    server.restart_empty();
+    let (next, between) = (start(server.url()), lease("k", 30));
+    let last = next.run(granted(&*next.backend, &between)).token;
+    next.run(next.backend.release(between.key(), between.id())).unwrap();
+    server.command(&["DEL", "lh:{k}"]);
+    let extended = late.run(late.backend.extend(request.key(), request.id(), ttl(600_000)));
+    assert_eq!(extended.unwrap(), Extension::Lost);
+    let waiter = lease("k", 30);
+    let waiting = next.queue(&waiter, 0);
+    waiting.abort();
+    next.run(next.backend.release(waiter.key(), waiter.id())).unwrap();
+    step(&server, SECOND * 120);
+    late.run(late.backend.release(request.key(), request.id())).unwrap();
+
+    // This takes the check of the epoch, which the fast path does not make.
+    next.run(granted(&*next.backend, &lease("other", 30)));
+    let time = server.command(&["TIME"]).list().into_iter();
+    let now = time.fold(0, |sum, part| sum * 1_000_000 + part.text().parse::<u64>().unwrap());
+    let since_first = now - first.get();
+    server.command(&["SET", "step", &format!("-{since_first}")]);
+    assert!(next.run(granted(&*next.backend, &lease("k", 30))).token > last);
 }
 
 #[test]
