@@ -161,7 +161,9 @@ impl RollCall {
         let moved = memory.has_another_list(&self.keyspace().life());
         let brings_all = moved || !epoch.has_answer();
         let knows = match moved {
-            true if epoch.has_answer() && epoch.is_open() => format!("kept {}", epoch.knows()),
+            true if epoch.has_answer() && epoch.is_open() => {
+                format!("kept {} {}", epoch.knows(), memory.flushes)
+            }
             true => "new".to_owned(),
             false => epoch.knows(),
         };

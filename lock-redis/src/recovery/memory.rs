@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use leasehold::{LeaseId, Timestamp};
 
 use super::{copies::Copies, notebook::Notebook, revoked::Revoked};
-use crate::{args::micros, reply::Listed};
+use crate::{args::micros, info::field, reply::Listed};
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
@@ -33,6 +33,8 @@ pub(super) struct Memory {
     latest: (u64, Timestamp),
     /// The name on the server of the list that was read last. Empty at first.
     pub(super) list: String,
+    /// In a Cluster, how often the server had been flushed by then.
+    pub(super) flushes: u64,
     /// Since when the list can't be used because its slot is being migrated.
     pub(super) open_since: Option<Timestamp>,
 }
@@ -78,6 +80,8 @@ impl Memory {
         self.epoch = (mark.to_owned(), listed.since);
         self.listed = listed.until.to_string();
         self.epoch_checked = sent;
+        let flushes = field(&listed.replication, "flushes");
+        self.flushes = flushes.and_then(|it| it.parse().ok()).unwrap_or_default();
         self.absent.extend(listed.absent.iter().cloned());
         self.revoked.answered(listed.last_revocation.clone());
     }

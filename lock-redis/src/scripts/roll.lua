@@ -7,7 +7,7 @@
 -- ARGV:
 --  1 the mark
 --  2 since when the client knows this epoch; `new` if it comes, `back` if it comes from a later one,
---    `kept <since>` if it knows it as open from a list that had another name
+--    `kept <since> <flushes>` if it knows it as open from a list that had another name
 --  3 its name
 --  4 until when it was listed last, if this call may shorten that
 --  5 for how long it may hold something; 6 the same where an old primary may go on
@@ -27,10 +27,21 @@
 -- since, closed, listed until, awaited, others, 1 if it grants and has no replica, from when leases
 -- may be extended (0: unknown), the notes to restate, `INFO replication`, by turns a process whose pieces are wanted
 -- and the last one that the server has, when the last revocation came, 1 if it granted before this call}.
+-- In a Cluster, `INFO replication` gets the field `flushes`: how often the server was flushed.
 local at, knows, name = tonumber(now), ARGV[2], ARGV[3]
 local life, here, awaited = KEYS[1], KEYS[2], KEYS[3]
 local replication = server_is(ARGV[1])
 if not replication then return {0} end
+
+-- A list with a new name is missing whether the server was flushed or not.
+local flushes = 0
+if {{cluster}} then
+  local stats = tostring(redis.pcall('INFO', 'commandstats'))
+  for calls in string.gmatch(stats, 'cmdstat_flush%a+:calls=(%d+)') do flushes = flushes + calls end
+  replication = string.format('%s\r\nflushes:%d', replication, flushes)
+end
+local kept, flushes_seen = string.match(knows, '^kept (%d+) (%d+)$')
+if kept and tonumber(flushes_seen) ~= flushes then return {1} end
 
 -- In a Cluster an empty list has one entry that never ends: while the slot is on its way, a name that is missing can't be used.
 local function list(key, first)
@@ -64,7 +75,6 @@ if mark and not known and moved_here(mark, written) then
   clear(awaited)
 end
 -- This life was open before its list got this name.
-local kept = string.match(knows, '^kept (%d+)$')
 if kept and not (known and closed == '0') then
   clear(awaited)
   known, since, closed = true, kept, '0'

@@ -59,6 +59,38 @@ async fn no_held_key_is_granted_after_a_flush_of_a_cluster() {
     outlives_a_flush(&holder, &other, flush).await;
 }
 
+/// Each server's list of processes can't be read, and soon gets another name.
+async fn outlives_a_flush_while_the_lists_move(arrives: bool) {
+    let cluster = Cluster::start(2, false);
+    let other = at(cluster.url()).connect().await.unwrap();
+    let holder = at(cluster.url()).connect().await.unwrap();
+    let flush = || {
+        let lists = [0, 1].map(|node| {
+            let names = || cluster.nodes[node].server.command(&["KEYS", "lh:life*"]).list();
+            until("the server has a list", || !names().is_empty());
+            (cluster.slot(&names().remove(0).text()), 1 - node)
+        });
+        for (slot, to) in lists {
+            match arrives {
+                true => cluster.move_slot(slot, to),
+                false => drop(cluster.open(slot, to)),
+            }
+        }
+        cluster.nodes.iter().for_each(|node| drop(node.server.command(&["FLUSHALL"])));
+    };
+    outlives_a_flush(&holder, &other, flush).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_held_key_is_granted_after_a_flush_while_the_slot_of_the_list_moves() {
+    outlives_a_flush_while_the_lists_move(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_held_key_is_granted_after_a_flush_when_the_slot_of_the_list_has_just_moved() {
+    outlives_a_flush_while_the_lists_move(true).await;
+}
+
 /// To the new process the server looks unused, so it stays closed for only a second.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_that_starts_after_a_flush_gets_no_held_key() {
