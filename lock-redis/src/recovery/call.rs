@@ -300,8 +300,10 @@ impl RollCall {
         covers: Option<Vec<Covered>>,
         sent: Timestamp,
     ) {
-        let (replicas, now) = (self.majority.replicas(), self.runtime.now());
+        let replicas = self.majority.replicas();
         let mut known = self.trust.lock();
+        // Read under the lock, it is later than every grant that has counted.
+        let now = self.runtime.now();
         known.take_if(|trust| trust.mark != epoch.mark());
         let trust = known.get_or_insert_with(|| {
             Trust::new(epoch.mark(), connection.address(), self.majority.setup(), sent)

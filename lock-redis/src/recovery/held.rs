@@ -25,6 +25,8 @@ pub(super) struct OwnLease {
     pub(super) until: Timestamp,
     /// The permits that it has kept, if it was downgraded.
     pub(super) permits: Option<u32>,
+    /// Whether `since` is of its first grant, and that came from `node`.
+    pub(super) is_first_grant: bool,
     /// Whether the server knows of it in the current epoch.
     pub(super) on_server: bool,
     /// Whether it came back after the server may have granted its key to another. It is stored

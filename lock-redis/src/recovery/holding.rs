@@ -141,7 +141,8 @@ impl RollCall {
 
     /// Whether the caller may have a lease at once that was recorded in this epoch.
     pub(crate) fn may_return(&self, epoch: &Epoch, grant: &Grant) -> bool {
-        !epoch.is_over() && self.is_covered(grant.since, grant.ttl.get())
+        // In this order: the end of an epoch removes the grants that have not counted by then.
+        self.is_covered(grant.since, grant.ttl.get()) && !epoch.is_over()
     }
 
     /// Brings about that the caller may have it, or else forgets the lease.
@@ -173,7 +174,7 @@ impl RollCall {
         if epoch.mark() != mark || !leases.granted(self.number, &epoch, args, grant, false) {
             return false;
         }
-        let covered = self.is_covered(grant.since, grant.ttl.get());
+        let covered = self.may_return(&epoch, grant);
         if !covered {
             leases.set_aside(args.request.id());
         }

@@ -56,6 +56,13 @@ impl Table {
         Some(held)
     }
 
+    /// Removes these leases, and their releases.
+    pub(super) fn forget(&mut self, is_one: impl Fn(&OwnLease) -> bool) {
+        let noted = self.held.extract_if(|_, held| is_one(held)).filter(|it| it.1.cover.sent);
+        self.outdated.extend(noted.map(|(_, held)| held.node));
+        self.releases.forget(is_one);
+    }
+
     /// Called when the whole note for this server is drafted.
     pub(super) fn begin_note(&mut self, at: usize) {
         if self.outdated.remove(&at) {
@@ -154,6 +161,7 @@ impl Leases {
             since: grant.since,
             until: grant.since + grant.ttl.get(),
             permits: None,
+            is_first_grant: true,
             on_server: true,
             was_missed: false,
             may_delete,
@@ -165,8 +173,9 @@ impl Leases {
         // `leave` ends an epoch under the same lock. So it either sees this lease, or the epoch is
         // over here.
         let counts = !epoch.is_over();
-        if counts && table.held.insert(request.id(), lease).is_some_and(|first| first.cover.sent) {
-            table.outdated.insert(at);
+        if counts && let Some(first) = table.held.insert(request.id(), lease) {
+            table.held.entry(request.id()).and_modify(|held| held.is_first_grant = false);
+            table.outdated.extend(first.cover.sent.then_some(at));
         }
         counts
     }

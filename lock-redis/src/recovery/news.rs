@@ -23,9 +23,15 @@ pub(super) struct Restated {
 impl Leases {
     /// Ends an epoch of this server. Its answers no longer count, and in the next epoch the server
     /// knows none of the leases yet.
-    pub(super) fn leave(&self, at: usize, epoch: &Epoch) {
+    ///
+    /// Grants that were asked for after `counted` are forgotten, with their releases. No caller has
+    /// received them, and their tokens would end leases that the next primary has extended.
+    pub(super) fn leave(&self, at: usize, epoch: &Epoch, counted: Option<Timestamp>) {
         let mut table = self.table.lock();
         epoch.end();
+        if let Some(counted) = counted {
+            table.forget(|lease| lease.node == at && lease.is_first_grant && lease.since > counted);
+        }
         table.unaware.insert(at);
         table.all().filter(|held| held.node == at).for_each(|held| held.on_server = false);
     }
@@ -40,7 +46,7 @@ impl Leases {
         let mut table = self.change();
         let moved = table.all().filter_map(|held| {
             let next = at(held.args.record()).filter(|next| *next != held.node)?;
-            (held.node, held.on_server) = (next, false);
+            (held.node, held.on_server, held.is_first_grant) = (next, false, false);
             revise(held, now);
             Some(next)
         });

@@ -159,6 +159,12 @@ impl Releases {
         &self.done
     }
 
+    /// Forgets the releases of these leases.
+    pub(super) fn forget(&mut self, is_one: impl Fn(&OwnLease) -> bool) {
+        self.open.retain(|_, open| !is_one(&open.lease));
+        self.done.retain(|lease| !is_one(lease));
+    }
+
     /// Forgets the open releases of leases that have ended, and all others once none matters.
     pub(super) fn expire(&mut self, now: Timestamp) {
         self.open.retain(|_, open| open.lease.until > now);

@@ -176,7 +176,10 @@ impl RollCall {
     /// Turns to another epoch. Answers from the last one no longer count.
     pub(super) fn turn_to(&self, epoch: Epoch) {
         let mut current = self.epoch.lock();
-        self.process.leases.leave(self.number, &current);
+        // While this is locked, no further grant of the last epoch comes to count.
+        let trust = self.trust.lock();
+        let counted = trust.as_ref().and_then(Trust::grants_until);
+        self.process.leases.leave(self.number, &current, counted);
         *current = Arc::new(epoch);
     }
 

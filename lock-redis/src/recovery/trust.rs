@@ -71,6 +71,8 @@ pub(super) struct Trust {
     replicas: Replicas<Vec<Covered>>,
     /// When it was last known to be the primary, by all its replicas or by a majority.
     vouched: Option<Timestamp>,
+    /// When it was last trusted fully.
+    trusted_fully: Timestamp,
     /// The last vouch, or the last write that it has accepted and that counts.
     contact: Timestamp,
 }
@@ -87,6 +89,7 @@ impl Trust {
             replica_seen: sent,
             replicas: Replicas::default(),
             vouched: None,
+            trusted_fully: sent,
             contact: sent,
         }
     }
@@ -94,9 +97,8 @@ impl Trust {
     /// Records a write that was sent at `sent` and accepted. Returns whether it counts: an old
     /// primary may accept writes for long, without knowing that it was replaced.
     pub(super) fn accepted(&mut self, sent: Timestamp, now: Timestamp) -> bool {
-        let counts = !self.has_replicas
-            || self.setup == Setup::Address
-            || self.vouched.is_some_and(|vouched| now <= vouched + VOUCHED_FOR);
+        let counts =
+            !self.needs_vouch() || self.vouched.is_some_and(|vouched| now <= vouched + VOUCHED_FOR);
         if counts {
             self.contact = self.contact.max(sent);
         }
@@ -106,6 +108,16 @@ impl Trust {
     pub(super) fn vouch(&mut self, at: Timestamp) {
         self.vouched = self.vouched.max(Some(at));
         self.contact = self.contact.max(at);
+    }
+
+    /// No grant has counted that was asked for after this. `None` if all count.
+    pub(super) fn grants_until(&self) -> Option<Timestamp> {
+        let vouched = self.vouched.map(|vouched| vouched + VOUCHED_FOR).unwrap_or_default();
+        self.needs_vouch().then(|| vouched.max(self.trusted_fully))
+    }
+
+    fn needs_vouch(&self) -> bool {
+        self.has_replicas && self.setup != Setup::Address
     }
 
     /// Until when leases that no confirmed note covers can be relied on.
@@ -128,6 +140,9 @@ impl Trust {
             self.vouch(sent.before(lag));
         }
         let counts = self.accepted(sent, now);
+        if !self.has_replicas {
+            self.trusted_fully = now;
+        }
         if seen.connected > 0 {
             (self.has_replicas, self.replica_seen) = (true, now);
         } else if self.setup == Setup::Address && now.since(self.replica_seen) > margin {

@@ -6,11 +6,14 @@ use leasehold::{Extension, HandoverBackend as _, Resume, ResumeRequest, TryAcqui
 use leasehold_redis::{Credentials, PlainRedis};
 
 use super::*;
-use crate::support::{
-    cluster::Cluster,
-    sentinels::{NAME, Sentinels},
-    server::until,
-    shared,
+use crate::{
+    recovery::failover::{Address, hang_up},
+    support::{
+        cluster::Cluster,
+        sentinels::{NAME, Sentinels},
+        server::until,
+        shared,
+    },
 };
 
 /// Longer than the `quarantine_margin`, and than any quarantine.
@@ -179,15 +182,16 @@ fn cluster_partition_of_a_primary_with_its_replica() {
     until("locks go on", || is_granted(&running, &key));
 }
 
+fn both_kinds(config: RedisConfig) -> [Box<dyn LockBackend>; 2] {
+    let plain = block_on(PlainRedis::connect(config.clone())).unwrap();
+    [Box::new(block_on(config.connect()).unwrap()), Box::new(plain)]
+}
+
 /// No caller may have that grant. But this one is blocked, so the grant is restated before it is
 /// judged, and its token is the greater one.
 #[test]
 fn a_grant_of_an_old_primary_ends_no_lease_of_the_next() {
     let zones = Zones::start(0);
-    let both_kinds = |config: RedisConfig| -> [Box<dyn LockBackend>; 2] {
-        let plain = block_on(PlainRedis::connect(config.clone())).unwrap();
-        [Box::new(block_on(config.connect()).unwrap()), Box::new(plain)]
-    };
     let near = both_kinds(zones.near_config());
     zones.split();
     let far = both_kinds(at(zones.sentinels.url_of(1..3)));
@@ -269,4 +273,107 @@ fn a_grant_of_an_old_primary_ends_no_lease_that_was_resumed_on_the_next() {
     let extended = block_on(far.extend(detached.key(), held.to().id(), detached.ttl()));
     assert_eq!(extended.unwrap(), Extension::Extended);
     assert!(!matches!(block_on(resuming), Ok(Resume::Granted(_))));
+}
+
+/// The lease is from before the failover, and its renewals go to the next primary. The old one
+/// grants its key to a caller that is blocked, or that `gives_up`.
+fn outlives_a_grant_without_a_vouch(gives_up: bool) {
+    let zones = Zones::start(0);
+    let near = both_kinds(zones.near_config());
+    let far = both_kinds(at(zones.sentinels.url_of(1..3)));
+    let (held, stale) = (lease("k", 60), lease("k", 60));
+    for far in &far {
+        block_on(granted(&**far, &held));
+    }
+    zones.split();
+    // By then the last vouch for the old one has run out.
+    for (far, name) in far.iter().zip(["lh:{free}", "free"]) {
+        until("the next primary grants", || {
+            is_granted(&**far, "free") && zones.far.command(&["EXISTS", name]).int() == 1
+        });
+    }
+    // Does at once what the end of the ttl does there.
+    zones.near[0].command(&["DEL", "lh:{k}", "k"]);
+    let mut blocked = Vec::new();
+    for near in &near {
+        let mut trying = near.try_acquire(&stale);
+        until("the old primary has granted it", || {
+            assert!(futures::FutureExt::now_or_never(&mut trying).is_none());
+            block_on(near.inspect(stale.key())).unwrap().is_locked()
+        });
+        if gives_up {
+            drop(trying);
+            block_on(near.release(stale.key(), stale.id())).unwrap();
+        } else {
+            blocked.push(trying);
+        }
+    }
+    for number in [1, 2] {
+        zones.sentinels.command(number, &["ACL", "SETUSER", "near", "+@all"]);
+    }
+    for near in &near {
+        until("it uses the next primary", || is_granted(&**near, "also free"));
+    }
+    // Releases are restated with a heartbeat.
+    block_on(near[0].runtime().sleep(SECOND * 4));
+    let extend = |far: &dyn LockBackend| block_on(far.extend(held.key(), held.id(), held.ttl()));
+    assert_eq!(far.map(|far| extend(&*far).unwrap()), [Extension::Extended; 2]);
+    for trying in blocked {
+        assert!(!matches!(block_on(trying), Ok(TryAcquire::Granted(_))));
+    }
+}
+
+#[test]
+fn a_grant_without_a_vouch_ends_no_lease_from_before_the_failover() {
+    outlives_a_grant_without_a_vouch(false);
+}
+
+#[test]
+fn the_release_of_a_grant_without_a_vouch_ends_no_lease_from_before_the_failover() {
+    outlives_a_grant_without_a_vouch(true);
+}
+
+/// There all its grants count, so they are restated. Their tokens are the greater ones.
+#[test]
+fn behind_one_address_an_old_primary_takes_nothing_from_holders_on_the_next() {
+    let old = RedisServer::start();
+    let (new, address) = (RedisServer::replica_of(&old), Address::of(&old));
+    let config = |url| at(url).quarantine_margin(SECOND * 5);
+    let connect = |url| block_on(config(url).connect()).unwrap();
+    let (giver, detached) = (connect(address.url()), lease("handed over", 60));
+    // Without a locker, the next primary would wait for it as long as the lease lasts.
+    let locker = Locker::new(giver.clone());
+    block_on(async { locker.acquire("first").await.unwrap().finish().await.unwrap() });
+    block_on(granted(&giver, &detached));
+    let extension = block_on(giver.detach(detached.key(), detached.id(), detached.ttl()));
+    assert_eq!(extension.unwrap(), Extension::Extended);
+    old.command(&["WAIT", "1", "5000"]);
+    new.command(&["REPLICAOF", "NO", "ONE"]);
+
+    let [far, near] = [new.url(), address.url()].map(|url| {
+        let records = connect(url.clone());
+        block_on(opens(&records));
+        let plain = block_on(PlainRedis::connect(config(url))).unwrap();
+        let resume = ResumeRequest::new(detached.id(), lease("handed over", 60)).unwrap();
+        assert!(matches!(block_on(records.resume(&resume)).unwrap(), Resume::Granted(_)));
+        let resumed = AcquireRequest::new(detached.key().clone(), resume.to().id(), detached.ttl());
+        let mut all: Vec<(Box<dyn LockBackend>, _)> = vec![
+            (Box::new(records.clone()), lease("k", 60)),
+            (Box::new(records.clone()), shared("permits", 2, 3)),
+            (Box::new(plain), lease("k", 60)),
+        ];
+        for (backend, request) in &all {
+            block_on(granted(&**backend, request));
+        }
+        all.push((Box::new(records), resumed));
+        all
+    });
+    address.lead_to(&new);
+    hang_up(&old);
+    for (side, expected) in [(near, Extension::Lost), (far, Extension::Extended)] {
+        for (backend, request) in &side {
+            let extended = block_on(backend.extend(request.key(), request.id(), request.ttl()));
+            assert_eq!(extended.unwrap(), expected, "{}", request.key());
+        }
+    }
 }
