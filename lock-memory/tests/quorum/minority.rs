@@ -85,6 +85,43 @@ async fn a_slow_node_decides_where_the_others_differ() {
     }
 }
 
+/// It is dropped at every stage, and the nodes have its votes for 10 s.
+#[tokio::test(start_paused = true)]
+async fn a_try_that_was_dropped_is_not_in_the_way_of_its_repetition() {
+    for (in_turn, dropped_after) in [false, true]
+        .into_iter()
+        .flat_map(|it| (1..200).step_by(10).map(move |millis| (it, ms(millis))))
+    {
+        let (nodes, runtime) = nodes([20, 30, 40]);
+        let all = QuorumBackend::all(nodes.clone()).unwrap();
+        let quorum = if in_turn { all } else { quorum(&nodes) };
+        let request = request(&quorum);
+        let hasty = Timeout::new(quorum.clone(), dropped_after).unwrap();
+        let _granted_or_dropped = hasty.try_acquire(&request).await;
+        let again = quorum.try_acquire(&request).await;
+        assert!(matches!(again, Ok(TryAcquire::Granted(_))), "{dropped_after:?}: {again:?}");
+        runtime.sleep(secs(1)).await;
+        assert!(tokens(&nodes).await.iter().all(Option::is_some), "{dropped_after:?}");
+        quorum.release(&key(), request.id()).await.unwrap().or_lost().unwrap();
+        runtime.sleep(secs(1)).await;
+        assert_eq!(tokens(&nodes).await, [None; 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_takes_no_votes_from_one_with_its_id_that_is_under_way() {
+    let (nodes, runtime) = nodes([20, 30, 40]);
+    let quorum = quorum(&nodes);
+    let request = request(&quorum);
+    let later = async {
+        runtime.sleep(ms(25)).await;
+        quorum.try_acquire(&request).await
+    };
+    granted(tokio::join!(quorum.try_acquire(&request), later).0);
+    runtime.sleep(secs(1)).await;
+    assert!(tokens(&nodes).await.iter().all(Option::is_some));
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_outage_is_never_blamed_on_a_node_that_answers() {
     for latencies in ORDERS {

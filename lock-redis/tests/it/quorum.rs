@@ -14,7 +14,7 @@ use leasehold::{
 use leasehold_redis::{PlainRedis, RedisBackend, RedisQuorum as _};
 
 use crate::support::{
-    RedisServer, Relay, defaults, eventually, exclusive, granted, id, key, runtime, ttl,
+    RedisServer, Relay, builder, defaults, eventually, exclusive, granted, id, key, runtime, ttl,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -162,6 +162,27 @@ async fn is_empty(server: &RedisServer, name: &str) -> bool {
     let is_locked = backend.inspect(&key(name)).await.unwrap().is_locked();
     backend.sign_off().await;
     !is_locked
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_try_that_was_dropped_is_not_in_the_way_of_its_repetition() {
+    let servers = servers(3);
+    let connect = |server: &RedisServer| builder(server).connect();
+    let nodes = futures::future::try_join_all(servers.iter().map(connect)).await.unwrap();
+    let (quorum, request) = (QuorumBackend::new(nodes).unwrap(), exclusive("k"));
+    servers.iter().for_each(RedisServer::pause);
+    let mut trying = quorum.try_acquire(&request);
+    assert!(futures::poll!(&mut trying).is_pending());
+    servers.iter().for_each(RedisServer::resume);
+    for server in &servers {
+        eventually("it has voted", async || !is_empty(server, "k").await).await;
+    }
+    drop(trying);
+    granted(&quorum, &request).await;
+    assert_eq!(quorum.release(request.key(), request.id()).await.unwrap(), Release::Released);
+    for server in &servers {
+        eventually("no vote is left", async || is_empty(server, "k").await).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -139,6 +139,12 @@ impl<'a> Ballot<'a> {
     }
 }
 
+impl Drop for Ballot<'_> {
+    fn drop(&mut self) {
+        self.vote.end_try();
+    }
+}
+
 pub(super) const fn raised_or_lost(answer: Raise) -> Result<(), ()> {
     match answer {
         Raise::Raised => Ok(()),

@@ -88,6 +88,16 @@ impl Leases {
         self.known().acquisitions.entry(place.clone()).or_default().votes.push(vote);
     }
 
+    /// The votes of tries that were dropped before they had won, or had given them back.
+    pub(super) fn left_over(&self, place: &Place) -> Vec<Arc<Vote>> {
+        match self.known().acquisitions.get(place) {
+            Some(Acquisition { votes, lease: None, given_up: None }) => {
+                votes.iter().filter(|vote| vote.is_try_over()).cloned().collect()
+            }
+            Some(_) | None => Vec::new(),
+        }
+    }
+
     /// Notes that this vote was withdrawn, and no longer belongs to the acquisition.
     pub(super) fn returned(&self, place: &Place, vote: &Vote) {
         let mut known = self.known();

@@ -138,6 +138,7 @@ impl QuorumBackend {
         let Self(quorum) = self;
         check(request)?;
         let place = (request.id(), request.key().clone());
+        quorum.release_left_over(&place, request.ttl()).await?;
         loop {
             match quorum.leases.state(&place) {
                 State::GivenUp => return Err(given_up(Effect::None)),

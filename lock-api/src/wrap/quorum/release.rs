@@ -9,10 +9,11 @@ use super::{
     asked::Asked,
     leases::Place,
     node::{Node, RELEASE_TIMEOUT},
+    node_timeout,
     tally::Tally,
     vote::Vote,
 };
-use crate::{Effect, Error, Release, Result, Timestamp};
+use crate::{Effect, Error, Release, Result, Timestamp, Ttl};
 
 impl Quorum {
     /// Gives the acquisition up, with all votes that it has or may have.
@@ -42,6 +43,23 @@ impl Quorum {
         } else {
             Release::NotHeld
         })
+    }
+
+    /// Releases the votes that dropped tries of the acquisition have left. The nodes know them
+    /// under other ids, and would refuse its next try.
+    pub(super) async fn release_left_over(&self, place: &Place, ttl: Ttl) -> Result<()> {
+        let votes = self.leases.left_over(place);
+        if votes.is_empty() {
+            return Ok(());
+        }
+        let (mut releasing, mut tally) = (self.withdraw(&votes), Tally::<()>::default());
+        self.count(&mut tally, &mut releasing, node_timeout(ttl), |_| Ok(())).await;
+        self.finish_releasing(releasing);
+        if tally.yes.len() < self.needed {
+            return Err(self.unanswered(tally, Effect::Unknown));
+        }
+        votes.iter().for_each(|vote| self.leases.returned(place, vote));
+        Ok(())
     }
 
     /// Has all nodes release these votes. What is not answered goes to

@@ -20,6 +20,8 @@ struct State {
     nodes: [AtNode; MOST_NODES],
     /// Whether the vote is being released. No node is asked for it from then on.
     withdrawn: bool,
+    /// Whether the try that asked for the vote has returned, or was dropped.
+    try_is_over: bool,
     /// When the longest ttl that was sent to a node runs out.
     expires: Timestamp,
     /// Until when a majority, if there was one, certainly has the vote.
@@ -92,6 +94,14 @@ impl Vote {
 
     pub(super) fn is_confirmed_at(&self, node: usize) -> bool {
         self.state.lock().nodes[node].confirmed
+    }
+
+    pub(super) fn end_try(&self) {
+        self.state.lock().try_is_over = true;
+    }
+
+    pub(super) fn is_try_over(&self) -> bool {
+        self.state.lock().try_is_over
     }
 
     pub(super) fn withdraw(&self) {
