@@ -85,6 +85,23 @@ async fn a_slow_node_decides_where_the_others_differ() {
     }
 }
 
+/// A process that has crashed left a vote at the first node, so the other two are needed.
+#[tokio::test(start_paused = true)]
+async fn a_waiter_notices_that_a_slow_node_is_back() {
+    for away in [Away::Stopped, Away::Refusing] {
+        let (nodes, runtime) = nodes([0, 0, 30]);
+        let quorum = quorum(&nodes);
+        granted(nodes[0].try_acquire(&request(&quorum)).await);
+        nodes[2].go(away);
+        let waiting = tokio::spawn(Locker::new(quorum).acquire("k"));
+        runtime.sleep(secs(2)).await;
+        nodes[2].come_back();
+        runtime.sleep(secs(2)).await;
+        assert!(waiting.is_finished(), "{away:?}: it waits for the end of the single vote");
+        waiting.await.unwrap().unwrap().finish().await.unwrap();
+    }
+}
+
 /// It is dropped at every stage, and the nodes have its votes for 10 s.
 #[tokio::test(start_paused = true)]
 async fn a_try_that_was_dropped_is_not_in_the_way_of_its_repetition() {

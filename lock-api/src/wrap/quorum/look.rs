@@ -15,6 +15,11 @@ impl Quorum {
         if tally.yes.len() >= self.needed {
             return Ok(KeySummary::default());
         }
+        if self.is_open(&tally) {
+            // A node that could decide was not waited for. Only its answer shows that it is back,
+            // and how long the next look must wait for it.
+            asked.in_background(&self.runtime, MAX_NODE_TIMEOUT);
+        }
         let shown: Vec<_> = tally.no.into_iter().map(|(_, shown)| shown).collect();
         let leases: Vec<_> = shown.iter().filter_map(|shown| shown.exclusive.as_ref()).collect();
         Ok(match self.together(&leases) {

@@ -78,7 +78,7 @@ impl Quorum {
     }
 
     /// Whether the other answers can still bring enough votes, which are not there yet.
-    fn is_open<Y, N>(&self, tally: &Tally<Y, N>) -> bool {
+    pub(super) fn is_open<Y, N>(&self, tally: &Tally<Y, N>) -> bool {
         tally.yes.len() < self.needed && tally.no.len() + tally.failed.len() <= self.dispensable()
     }
 
