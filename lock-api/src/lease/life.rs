@@ -130,7 +130,7 @@ impl Life {
 
     /// Notes that the backend's clock stepped forward by `by`. The answer to a request that was
     /// sent at `seen` showed the step. If `valid_until` is known from an earlier request, the lease
-    /// ends sooner.
+    /// ends sooner, and is renewed sooner.
     pub(crate) fn clock_stepped(&mut self, by: Duration, seen: Timestamp) {
         let before = self.stepped.map_or(Duration::ZERO, |(_, before)| before);
         self.stepped = Some((seen, before.saturating_add(by)));
@@ -138,15 +138,20 @@ impl Life {
             && holding.since < seen
         {
             holding.valid_until = holding.valid_until.before(by);
+            if let Some(renewal) = &mut holding.renewal {
+                renewal.next = brought_forward(renewal.next, by, seen);
+            }
         }
     }
 
     fn certain_end(&self, since: Timestamp, ttl: Ttl) -> Timestamp {
         let end = self.terms.drift.valid_until(since, ttl);
-        match self.stepped {
-            Some((seen, by)) if since < seen => end.before(by),
-            Some(_) | None => end,
-        }
+        self.step_after(since).map_or(end, |(_, by)| end.before(by))
+    }
+
+    /// The steps that the answer to a request may not reflect, which was sent at `since`.
+    fn step_after(&self, since: Timestamp) -> Option<(Timestamp, Duration)> {
+        self.stepped.filter(|(seen, _)| since < *seen)
     }
 
     /// Renews the lease also for another user, who has its own `keep_alive`. The renewals go on for
@@ -172,7 +177,11 @@ impl Life {
     /// Notes that a renewal by the keep-alive succeeded. It was sent at `since`.
     pub(crate) fn renewed(&mut self, since: Timestamp) {
         self.extended(since, self.terms.ttl);
-        self.next_try(|keep_alive| since + keep_alive.interval);
+        let step = self.step_after(since);
+        self.next_try(|keep_alive| {
+            let planned = since + keep_alive.interval;
+            step.map_or(planned, |(seen, by)| brought_forward(planned, by, seen))
+        });
     }
 
     /// Notes that a renewal by the keep-alive failed, and its effect is unknown: the next one comes
@@ -280,5 +289,52 @@ impl Life {
             Phase::Held(holding) => Some((holding.token, holding.valid_until)),
             Phase::Registered | Phase::Ended(_) => None,
         }
+    }
+}
+
+/// When a planned renewal is due after a clock step of `by`. It is not late before that was `seen`.
+fn brought_forward(planned: Timestamp, by: Duration, seen: Timestamp) -> Timestamp {
+    planned.before(by).max(seen).min(planned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn at(seconds: u32) -> Timestamp {
+        Timestamp::ORIGIN + SECOND * seconds
+    }
+
+    /// A lease from 100 s to 130 s, which is renewed every 10 s.
+    fn kept_alive() -> Life {
+        let (ttl, drift) = (Ttl::saturating(SECOND * 30), DriftAllowance::default());
+        let keep_alive =
+            KeepAlive { interval: SECOND * 10, retry: SECOND, timeout: SECOND, max_lifetime: None };
+        let mut life =
+            Life::new(Terms { ttl, drift, expiring_before: SECOND, keep_alive: Some(keep_alive) });
+        life.granted(&Grant { token: FencingToken::LEAST, ttl, since: at(100) }, || 0.0);
+        life
+    }
+
+    #[test]
+    fn a_lease_that_a_clock_step_shortens_is_renewed_before_its_new_end() {
+        let mut life = kept_alive();
+        life.clock_stepped(SECOND * 25, at(101));
+        assert_eq!(life.next_event(), Some(at(101)));
+        assert!(life.tick(at(101)).renew);
+        life.renewed(at(101));
+        assert_eq!(life.next_event(), Some(at(111)));
+    }
+
+    #[test]
+    fn a_renewal_from_before_a_clock_step_is_repeated_before_the_new_end() {
+        let mut life = kept_alive();
+        assert!(life.tick(at(110)).renew);
+        life.clock_stepped(SECOND * 25, at(111));
+        life.renewed(at(110));
+        assert_eq!(life.next_event(), Some(at(111)));
+        assert!(life.tick(at(111)).renew);
     }
 }
