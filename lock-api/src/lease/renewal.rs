@@ -1,6 +1,8 @@
 //! Sends renewals of many leases at once. Each lease gets its own answer.
 
-use std::{sync::Arc, time::Duration};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
 
 use super::{Loss, record::Record};
 use crate::{
@@ -59,7 +61,10 @@ pub(super) async fn confirm<B: LockBackend + ?Sized>(
         leases.retain(|lease| lease.ended().is_none());
         let mut open = Vec::new();
         for some in leases.chunks(BATCH) {
-            let answers = ask(&*backend, runtime, some, |_| Ttl::MIN, ANSWERED_WITHIN).await;
+            let asking = ask(&*backend, runtime, some, |_| Ttl::MIN, ANSWERED_WITHIN);
+            // A panic of the backend must not end the task that renews every lease of the locker.
+            let answers = AssertUnwindSafe(asking).catch_unwind().await;
+            let answers = answers.unwrap_or_else(|_| vec![Answer::Unknown; some.len()]);
             for (lease, answer) in some.iter().zip(answers) {
                 match answer {
                     Answer::Held => {}
@@ -156,4 +161,76 @@ async fn extend<B: LockBackend + ?Sized>(
         timeout_at(clock, deadline, extending).await.unwrap_or_else(silent)
     });
     futures::future::join_all(each).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use async_trait::async_trait;
+
+    use super::*;
+    use crate::{
+        Acquire, AcquireRequest, AdminBackend, BatchBackend, Capabilities, DowngradeBackend,
+        DriftAllowance, KeyState, LeaseId, Release, TryAcquire, lease::life::Terms,
+    };
+
+    /// Panics at its first extension, and has no leases.
+    #[derive(Debug)]
+    struct Panicking(Runtime, AtomicBool);
+
+    #[async_trait]
+    impl LockBackend for Panicking {
+        async fn try_acquire(&self, _: &AcquireRequest) -> Result<TryAcquire> {
+            Err(Error::unsupported("it only extends"))
+        }
+
+        async fn acquire(&self, _: &AcquireRequest, _: Timestamp) -> Result<Acquire> {
+            Err(Error::unsupported("it only extends"))
+        }
+
+        async fn extend(&self, _: &LockKey, _: LeaseId, _: Ttl) -> Result<Extension> {
+            assert!(self.1.swap(true, Ordering::SeqCst), "as the test wants it");
+            Ok(Extension::Lost)
+        }
+
+        async fn release(&self, _: &LockKey, _: LeaseId) -> Result<Release> {
+            Ok(Release::NotHeld)
+        }
+
+        async fn inspect(&self, _: &LockKey) -> Result<KeyState> {
+            Ok(KeyState::default())
+        }
+
+        fn capabilities(&self) -> Capabilities {
+            Capabilities::new(Duration::ZERO)
+        }
+
+        fn runtime(&self) -> &Runtime {
+            &self.0
+        }
+
+        fn batch(&self) -> Option<&dyn BatchBackend> {
+            None
+        }
+
+        fn admin(&self) -> Option<&dyn AdminBackend> {
+            None
+        }
+
+        fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+            None
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backend_that_panics_at_a_confirmation_is_asked_again() {
+        let (runtime, ttl, drift) = (Runtime::tokio(), Ttl::MAX, DriftAllowance::default());
+        let request = AcquireRequest::new(LockKey::new("k").unwrap(), runtime.lease_id(), ttl);
+        let terms = Terms { ttl, drift, expiring_before: Duration::ZERO, keep_alive: None };
+        let lease = Arc::new(Record::new(request, terms, None, 1));
+        let backend = Arc::new(Panicking(runtime.clone(), AtomicBool::new(false)));
+        confirm(backend, &runtime, vec![Arc::clone(&lease)]).await;
+        assert_eq!(lease.loss(), Some(Loss::Refused));
+    }
 }
