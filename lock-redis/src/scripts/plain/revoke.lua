@@ -14,7 +14,8 @@ redis.call('GET', gone)
 local left = math.max(redis.call('PTTL', key), 0)
 keep_token(key, string.format('%016d', token + 1), left + millis({{ahead}}))
 redis.call('DEL', key)
--- Only a lease that was released under its minimum hold counts as released.
-redis.call('SET', gone, state, 'PX', millis({{tombstone}}))
+-- Only a lease that was released under its minimum hold counts as released. The tombstone lasts as
+-- long as the token above, which the next lease of the key replaces.
+redis.call('SET', gone, state, 'PX', left + millis({{ahead}} + {{tombstone}}))
 redis.pcall('PUBLISH', ARGV[3], 'revoked ' .. id)
 return {left * 1000, id}

@@ -1,12 +1,16 @@
-//! A server that lost its data.
+//! A server that restarts.
 
 use std::time::Duration;
 
-use leasehold::{Acquire, AcquireRequest, ContentionReason, LockBackend, Release};
+use leasehold::{
+    Acquire, AcquireRequest, AdminBackend, ContentionReason, LockBackend, Release, Runtime,
+};
 use leasehold_redis::{PlainRedis, RedisConfig};
 
 use super::Bare;
-use crate::support::{RedisServer, granted, held, id, key, ttl};
+use crate::support::{
+    RedisServer, defaults, exclusive, granted, held, id, key, process::Process, ttl,
+};
 
 fn lease(name: &str) -> AcquireRequest {
     AcquireRequest::new(key(name), id(), ttl(30_000))
@@ -36,4 +40,31 @@ async fn holders_put_their_keys_back_before_anything_new_is_granted() {
     assert_eq!((shown.token, &shown.holder), (grant.token, request.holder()));
     assert_eq!(mine.release(request.key(), request.id()).await.unwrap(), Release::Released);
     assert!(granted(&other, &lease("order:7")).await.token > grant.token);
+}
+
+/// The holder stands still, so it misses the revocation. Its release is restated.
+#[test]
+fn a_revocation_is_remembered_for_as_long_as_its_lease_would_last() {
+    let mut server = RedisServer::start();
+    let start = || {
+        let process = Process::start(defaults(server.url()));
+        let config = defaults(server.url()).runtime(Runtime::tokio());
+        let plain = process.run(PlainRedis::connect(config)).unwrap();
+        (process, plain)
+    };
+    let ((late, holder), (next, other)) = (start(), start());
+    let (revoked, between) = (exclusive("k"), exclusive("k"));
+    late.run(granted(&holder, &revoked));
+    assert_eq!(next.run(other.revoke(revoked.key())).unwrap().leases, 1);
+    next.run(granted(&other, &between));
+    next.run(other.release(between.key(), between.id())).unwrap();
+
+    // What the server has forgotten after three quarters of the lease's minute.
+    for name in server.names().iter().filter(|name| name.contains("{k}")) {
+        if server.command(&["PTTL", name]).int() < 45_000 {
+            server.command(&["DEL", name]);
+        }
+    }
+    server.restart_with_data();
+    assert_eq!(late.run(holder.release(revoked.key(), revoked.id())).unwrap(), Release::NotHeld);
 }
