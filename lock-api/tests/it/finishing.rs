@@ -77,6 +77,27 @@ async fn a_key_that_the_server_forgot_is_reported_whatever_becomes_of_the_others
     }
 }
 
+/// One key is refused for good, and the release of the other gets no answer.
+#[tokio::test]
+async fn a_key_that_is_refused_for_good_stops_no_release_of_the_others() {
+    for silent in ["a", "b"] {
+        let (memory, clock) = MemoryBackend::manual(1);
+        let faulty = Faulty::new(memory);
+        let faults = Arc::clone(&faulty.faults);
+        let locker = Locker::new(Timeout::new(faulty, ms(100)).unwrap());
+        let both = locker.acquire_all(["a", "b"]).await.unwrap();
+        *faults.cut_off.lock().unwrap() = Some(key(silent));
+        *faults.refusing.lock().unwrap() = Some(leasehold::Error::unsupported("for good"));
+        let finishing = spawn(both.finish());
+        clock.advance(secs(1)).await;
+        finishing.await.unwrap().unwrap();
+        *faults.cut_off.lock().unwrap() = None;
+        faults.refuse(None);
+        clock.advance(secs(5)).await;
+        assert!(!locker.is_locked(silent).await.unwrap(), "{silent} is not released");
+    }
+}
+
 #[tokio::test]
 async fn a_key_that_is_silent_at_its_release_is_no_loss() {
     let (locker, faults, clock) = manual();

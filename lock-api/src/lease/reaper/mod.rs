@@ -264,7 +264,12 @@ pub(crate) async fn release_all<B: LockBackend + ?Sized>(
             }
             answer.map_err(|error| error.with_key_if_missing(key))
         });
-        let answers = join_all(each).await;
+        let mut answers = join_all(each).await;
+        // The first error decides whether the release is repeated, so one that may pass goes first.
+        let may_pass = |answer: &Result<_>| answer.as_ref().is_err_and(crate::Error::is_retryable);
+        if let Some(at) = answers.iter().position(may_pass) {
+            answers.swap(0, at);
+        }
         let answers = answers.into_iter().collect::<Result<Vec<_>>>()?;
         let all_released = answers.iter().all(|answer| *answer == Release::Released);
         Ok(if all_released { Release::Released } else { Release::NotHeld })
