@@ -1,6 +1,6 @@
 //! The arguments of the scripts.
 
-use std::{sync::Arc, time::Duration};
+use std::{iter, sync::Arc, time::Duration};
 
 use leasehold::{AcquireRequest, FencingToken, LeaseId, LockKey, Mode, ResumeRequest, Timestamp};
 
@@ -66,7 +66,8 @@ impl AcquireArgs {
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = &str> {
-        self.text[..self.ends[1]].split_terminator('\n')
+        let others = &self.text[self.ends[0] + 1..self.ends[1]];
+        iter::once(self.record()).chain(others.split_terminator('\n'))
     }
 
     pub(crate) fn claim(&self) -> &str {

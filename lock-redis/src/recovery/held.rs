@@ -60,18 +60,20 @@ impl OwnLease {
         self.node == at && self.until > now
     }
 
+    /// Whether this server was first asked for it after this instant.
+    pub(super) fn began_after(&self, at: usize, instant: Timestamp) -> bool {
+        self.node == at && self.is_first_grant && self.since > instant
+    }
+
     /// Whether it belongs in the note at this server.
     pub(super) fn needs_note(&self, at: usize, now: Timestamp) -> bool {
         self.is_live(at, now) && (self.cover.sent || now.since(self.since) >= SHORT_HOLD)
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = &LockKey> {
-        self.own(self.args.request.keys().iter())
-    }
-
-    /// Of what there is for each key in `args`, that which is for its keys.
-    fn own<T>(&self, each: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
-        each.enumerate().filter(|(place, _)| self.keys & (1 << place) != 0).map(|(_, it)| it)
+    /// The names of the records of its keys.
+    pub(super) fn records(&self) -> impl Iterator<Item = &str> {
+        let all = self.args.records().enumerate();
+        all.filter(|(place, _)| self.keys & (1 << place) != 0).map(|(_, name)| name)
     }
 
     /// The bit of this key in `keys`; zero for another key.
@@ -86,18 +88,15 @@ impl OwnLease {
 
     /// What to restate on each of its keys, so that it lasts until `until`.
     pub(super) fn claims(&self, now: Timestamp, until: Timestamp) -> impl Iterator<Item = Claim> {
-        self.own(self.args.records()).map(move |key| Claim {
+        let (its_mode, permits) = self.share();
+        self.records().map(move |key| Claim {
             key: key.to_owned(),
             holder: self.args.claim().to_owned(),
             token: self.token.get(),
             left: until.since(now),
             age: now.since(self.since),
-            mode: self.mode(),
+            mode: mode(its_mode, permits),
         })
-    }
-
-    pub(super) fn is_exclusive(&self) -> bool {
-        self.permits.is_none() && self.args.request.mode().is_exclusive()
     }
 
     /// What its release needs to delete its record, if it may.
@@ -105,14 +104,12 @@ impl OwnLease {
         self.may_delete.then(|| AsGranted { args: Arc::clone(&self.args), token: self.token })
     }
 
-    /// Its current mode, as the scripts name it.
-    fn mode(&self) -> String {
+    /// Its current mode and permits.
+    pub(super) fn share(&self) -> (Mode, u32) {
         let request = &self.args.request;
         match (request.mode(), self.permits) {
-            (Mode::Exclusive, Some(permits)) => {
-                mode(Mode::Shared { limit: Limit::UNLIMITED }, permits)
-            }
-            (asked, permits) => mode(asked, permits.unwrap_or_else(|| request.permits())),
+            (Mode::Exclusive, Some(permits)) => (Mode::Shared { limit: Limit::UNLIMITED }, permits),
+            (asked, permits) => (asked, permits.unwrap_or_else(|| request.permits())),
         }
     }
 }

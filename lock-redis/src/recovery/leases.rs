@@ -56,11 +56,11 @@ impl Table {
         Some(held)
     }
 
-    /// Removes these leases, and their releases.
-    pub(super) fn forget(&mut self, is_one: impl Fn(&OwnLease) -> bool) {
-        let noted = self.held.extract_if(|_, held| is_one(held)).filter(|it| it.1.cover.sent);
-        self.outdated.extend(noted.map(|(_, held)| held.node));
-        self.releases.forget(is_one);
+    /// Removes the leases that this server has first granted after `counted`, and their releases.
+    pub(super) fn forget(&mut self, at: usize, counted: Timestamp) {
+        let gone = self.held.extract_if(|_, held| held.began_after(at, counted));
+        self.outdated.extend(gone.filter(|(_, held)| held.cover.sent).map(|_| at));
+        self.releases.forget(at, counted);
     }
 
     /// Called when the whole note for this server is drafted.
@@ -252,7 +252,7 @@ impl Leases {
         let mut table = self.change();
         let open = table.releases.open.remove(&id).map(|open| open.lease);
         for lease in [table.remove(id), open].into_iter().flatten() {
-            table.releases.push(OwnLease { hold: Duration::ZERO, ..lease });
+            table.releases.answered.push(&OwnLease { hold: Duration::ZERO, ..lease });
         }
     }
 

@@ -30,7 +30,7 @@ impl Leases {
         let mut table = self.table.lock();
         epoch.end();
         if let Some(counted) = counted {
-            table.forget(|lease| lease.node == at && lease.is_first_grant && lease.since > counted);
+            table.forget(at, counted);
         }
         table.unaware.insert(at);
         table.all().filter(|held| held.node == at).for_each(|held| held.on_server = false);
@@ -136,9 +136,6 @@ impl Leases {
 
     /// The answered releases that this server may have lost.
     pub(super) fn releases(&self, at: usize, now: Timestamp) -> Vec<Claim> {
-        let mut table = self.table.lock();
-        let all = table.releases.compact(now).iter();
-        let over = all.filter(|held| held.node == at && held.hold_ends(now).is_none());
-        over.flat_map(|held| held.claims(now, now)).collect()
+        self.table.lock().releases.answered.claims(at, now)
     }
 }

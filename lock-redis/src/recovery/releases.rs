@@ -1,18 +1,15 @@
 //! The releases of this process. A server that has lost one would keep its key taken.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
 use leasehold::{LeaseId, LockKey, Timestamp};
 
-use super::held::OwnLease;
+use super::{answered::Answered, held::OwnLease};
 use crate::{
     args::{AsGranted, micros},
     reply::Freed,
 };
-
-/// How many answered releases are restated at most.
-const MOST: usize = 4096;
 
 /// What a release must know before it is sent.
 #[derive(Debug)]
@@ -38,8 +35,7 @@ pub(crate) struct Ending {
 pub(super) struct Releases {
     /// Those that have no answer yet, or whose minimum hold goes on.
     pub(super) open: HashMap<LeaseId, Open, RandomState>,
-    /// The answered ones, the latest last.
-    done: Vec<OwnLease>,
+    pub(super) answered: Answered,
 }
 
 #[derive(Debug)]
@@ -120,56 +116,24 @@ impl Releases {
         } else if !open.lease.hold.is_zero()
             && let Some(end) = open.lease.hold_ends(now())
         {
-            self.push(open.lease.clone());
+            self.answered.push(&open.lease);
             open.lease.until = end;
             self.open.insert(id, open);
         } else {
-            self.push(open.lease);
+            self.answered.push(&open.lease);
         }
         ending
     }
 
-    /// Adds a lease that is over.
-    pub(super) fn push(&mut self, lease: OwnLease) {
-        if self.done.len() >= 2 * MOST {
-            // No clock is read on this path: the time of the grant is recent enough.
-            self.compact(lease.since);
-        }
-        self.done.push(lease);
-    }
-
-    /// The answered releases that still matter: those of leases that would not have ended yet. An
-    /// exclusive one stands for all earlier ones of its key.
-    pub(super) fn compact(&mut self, now: Timestamp) -> &[OwnLease] {
-        let mut covered =
-            HashSet::with_capacity_and_hasher(self.done.len(), RandomState::default());
-        let (mut kept, mut count) = (vec![false; self.done.len()], 0);
-        for (lease, keep) in self.done.iter().zip(&mut kept).rev() {
-            if count == MOST {
-                break;
-            }
-            *keep = lease.until > now && !lease.keys().all(|key| covered.contains(key));
-            count += usize::from(*keep);
-            if *keep && lease.is_exclusive() {
-                covered.extend(lease.keys());
-            }
-        }
-        let mut kept = kept.into_iter();
-        self.done.retain(|_| kept.next().unwrap_or_default());
-        &self.done
-    }
-
-    /// Forgets the releases of these leases.
-    pub(super) fn forget(&mut self, is_one: impl Fn(&OwnLease) -> bool) {
-        self.open.retain(|_, open| !is_one(&open.lease));
-        self.done.retain(|lease| !is_one(lease));
+    /// Forgets the releases of the leases that this server has first granted after `counted`.
+    pub(super) fn forget(&mut self, at: usize, counted: Timestamp) {
+        self.open.retain(|_, open| !open.lease.began_after(at, counted));
+        self.answered.forget(at, counted);
     }
 
     /// Forgets the open releases of leases that have ended, and all others once none matters.
     pub(super) fn expire(&mut self, now: Timestamp) {
         self.open.retain(|_, open| open.lease.until > now);
-        if self.done.iter().rev().all(|lease| lease.until <= now) {
-            self.done = Vec::new();
-        }
+        self.answered.expire(now);
     }
 }

@@ -1,0 +1,117 @@
+//! The latest releases that were answered, which are restated on a server that may have lost them.
+
+use std::{collections::HashSet, ops::Range, time::Duration};
+
+use foldhash::fast::RandomState;
+use leasehold::{Mode, Timestamp};
+
+use super::{held::OwnLease, note::Claim};
+use crate::args::mode;
+
+/// How many are restated at most.
+const MOST: usize = 4096;
+
+/// It keeps copies. So what a lease has allocated is freed by its holder, whose next lease gets the
+/// same memory from the allocator's cache.
+#[derive(Debug, Default)]
+pub(super) struct Answered {
+    /// The latest last.
+    releases: Vec<Release>,
+    text: String,
+}
+
+/// The release of one key.
+#[derive(Debug)]
+struct Release {
+    /// Where the name of its record is in the text.
+    record: Range<usize>,
+    claim: Range<usize>,
+    node: usize,
+    token: u64,
+    share: (Mode, u32),
+    since: Timestamp,
+    is_first_grant: bool,
+    hold_ends: Timestamp,
+    until: Timestamp,
+}
+
+impl Answered {
+    /// Adds a lease that is over.
+    pub(super) fn push(&mut self, lease: &OwnLease) {
+        if self.releases.len() >= 2 * MOST {
+            // No clock is read on this path: the time of the grant is recent enough.
+            self.compact(lease.since);
+        }
+        let claim = append(&mut self.text, lease.args.claim());
+        for record in lease.records() {
+            self.releases.push(Release {
+                record: append(&mut self.text, record),
+                claim: claim.clone(),
+                node: lease.node,
+                token: lease.token.get(),
+                share: lease.share(),
+                since: lease.since,
+                is_first_grant: lease.is_first_grant,
+                hold_ends: lease.since + lease.hold,
+                until: lease.until,
+            });
+        }
+    }
+
+    /// What to restate on this server, except for minimum holds that go on.
+    pub(super) fn claims(&mut self, at: usize, now: Timestamp) -> Vec<Claim> {
+        self.compact(now);
+        let over = self.releases.iter().filter(|it| it.node == at && it.hold_ends <= now);
+        over.map(|release| Claim {
+            key: self.text[release.record.clone()].to_owned(),
+            holder: self.text[release.claim.clone()].to_owned(),
+            token: release.token,
+            left: Duration::ZERO,
+            age: now.since(release.since),
+            mode: mode(release.share.0, release.share.1),
+        })
+        .collect()
+    }
+
+    /// Forgets those of leases that this server has first granted after `counted`.
+    pub(super) fn forget(&mut self, at: usize, counted: Timestamp) {
+        self.releases.retain(|it| !(it.node == at && it.is_first_grant && it.since > counted));
+    }
+
+    /// Forgets all of them once none matters.
+    pub(super) fn expire(&mut self, now: Timestamp) {
+        if self.releases.iter().rev().all(|release| release.until <= now) {
+            *self = Self::default();
+        }
+    }
+
+    /// Keeps those that still matter: the latest ones of leases that would not have ended yet. An
+    /// exclusive one stands for all earlier ones of its key.
+    fn compact(&mut self, now: Timestamp) {
+        let mut covered = HashSet::with_capacity_and_hasher(MOST, RandomState::default());
+        let is_uncovered = |release: &&Release| {
+            let record = &self.text[release.record.clone()];
+            if release.share.0.is_exclusive() {
+                covered.insert(record)
+            } else {
+                !covered.contains(record)
+            }
+        };
+        let live = self.releases.iter().rev().filter(|release| release.until > now);
+        let kept: Vec<_> = live.filter(is_uncovered).take(MOST).collect();
+        let mut text = String::with_capacity(self.text.capacity());
+        let mut releases = Vec::with_capacity(self.releases.capacity());
+        releases.extend(kept.into_iter().rev().map(|release| Release {
+            record: append(&mut text, &self.text[release.record.clone()]),
+            claim: append(&mut text, &self.text[release.claim.clone()]),
+            ..*release
+        }));
+        *self = Self { releases, text };
+    }
+}
+
+/// Returns where the part is in the text.
+fn append(text: &mut String, part: &str) -> Range<usize> {
+    text.push_str(part);
+    text.len() - part.len()..text.len()
+}
