@@ -3,7 +3,7 @@
 use leasehold::{Result, Timestamp};
 use redis::Value;
 
-use super::operation::Operation;
+use super::operation::{Acquiring, Operation};
 use crate::{
     args::{Record, micros, push_number},
     connection::Connection,
@@ -22,10 +22,12 @@ pub(super) async fn send(
     let epoch = connection.epoch();
     let head = epoch.record_head();
     let mut keys = Vec::with_capacity(operations.len());
-    // One argument of each operation is written now, and ends here.
+    // One argument of each operation is written now, in its part of this text.
     let mut text = String::with_capacity(operations.len() * 224);
-    let mut ends = Vec::with_capacity(operations.len());
+    let mut parts = Vec::with_capacity(operations.len());
+    let mut last_terms = None;
     for operation in operations {
+        let begin = text.len();
         match operation {
             Operation::Release(release, _) => {
                 keys.push(release.record.name());
@@ -34,22 +36,29 @@ pub(super) async fn send(
                     Record::Named(_) => release.push_id(&mut text),
                 }
             }
-            Operation::Acquire(acquiring, _) => {
-                keys.push(acquiring.args.record());
-                push_number(&mut text, micros(acquiring.args.request.ttl().get()));
-                if let Some(ticket) = &acquiring.ticket {
+            Operation::Acquire(Acquiring { args, ticket, .. }, _) => {
+                keys.push(args.record());
+                let ttl = args.request.ttl();
+                // Mostly it is that of the request before. All tickets have the same channel.
+                let terms = (ttl, ticket.as_ref().map(|it| it.left(it.until, now)));
+                if last_terms.replace(terms) == Some(terms) {
+                    parts.extend_from_within(parts.len() - 1..);
+                    continue;
+                }
+                push_number(&mut text, micros(ttl.get()));
+                if let Some(ticket) = ticket {
                     text.push(' ');
                     ticket.push(&mut text, now);
                 }
             }
             Operation::Script(..) => {}
         }
-        ends.push(text.len());
+        parts.push(begin..text.len());
     }
-    let (mut args, mut begin) = (Vec::with_capacity(1 + 2 * operations.len()), 0);
+    let mut args = Vec::with_capacity(1 + 2 * operations.len());
     args.push(head.as_bytes());
-    for (operation, end) in operations.iter().zip(ends) {
-        args.push(&text.as_bytes()[std::mem::replace(&mut begin, end)..end]);
+    for (operation, part) in operations.iter().zip(parts) {
+        args.push(&text.as_bytes()[part]);
         if let Operation::Acquire(acquiring, _) = operation {
             args.push(acquiring.args.claim().as_bytes());
         }
