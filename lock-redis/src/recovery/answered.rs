@@ -115,3 +115,64 @@ fn append(text: &mut String, part: &str) -> Range<usize> {
     text.push_str(part);
     text.len() - part.len()..text.len()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use leasehold::{AcquireRequest, FencingToken, LockKey, Runtime, Ttl};
+
+    use super::{super::held::NoteStatus, *};
+    use crate::{args::AcquireArgs, key::Keyspace};
+
+    fn lease(keys: &[&str], token: usize) -> OwnLease {
+        let (ttl, id) = (Duration::from_secs(30), Runtime::tokio().lease_id());
+        let names = keys.iter().map(|key| LockKey::new(key).unwrap());
+        let request = AcquireRequest::for_keys(names, id, Ttl::new(ttl).unwrap()).unwrap();
+        OwnLease {
+            node: 0,
+            args: Arc::new(AcquireArgs::new(&request, &Keyspace::new("lh").unwrap())),
+            keys: (1 << keys.len()) - 1,
+            token: FencingToken::new(token as u64).unwrap(),
+            ttl,
+            hold: Duration::ZERO,
+            since: Timestamp::ORIGIN,
+            until: Timestamp::ORIGIN + ttl,
+            permits: None,
+            is_first_grant: true,
+            on_server: false,
+            was_missed: false,
+            may_delete: false,
+            cover: NoteStatus::default(),
+        }
+    }
+
+    fn claims(lease: &OwnLease) -> impl Iterator<Item = Claim> {
+        lease.claims(Timestamp::ORIGIN, Timestamp::ORIGIN)
+    }
+
+    #[test]
+    fn a_busy_key_displaces_no_other_and_a_shared_release_stands_for_none() {
+        let (mut answered, both) = (Answered::default(), lease(&["a", "busy"], 1));
+        let read = |token| OwnLease { permits: Some(1), ..lease(&["read"], token) };
+        let (reads, mut busy) = ([read(2), read(3)], lease(&["busy"], 4));
+        [&both, &reads[0], &reads[1]].into_iter().for_each(|lease| answered.push(lease));
+        for _ in 0..5 * MOST {
+            busy.token = FencingToken::new(busy.token.get() + 1).unwrap();
+            answered.push(&busy);
+        }
+        let kept = claims(&both).take(1).chain(reads.iter().flat_map(claims)).chain(claims(&busy));
+        assert_eq!(answered.claims(0, Timestamp::ORIGIN), kept.collect::<Vec<_>>());
+        assert_eq!(answered.claims(0, busy.until), []);
+    }
+
+    #[test]
+    fn of_too_many_keys_the_latest_are_kept() {
+        let all: Vec<_> = (1..3 * MOST).map(|it| lease(&[&it.to_string()], it)).collect();
+        let mut answered = Answered::default();
+        all.iter().for_each(|lease| answered.push(lease));
+        assert!(answered.releases.len() <= 2 * MOST);
+        let latest: Vec<_> = all[all.len() - MOST..].iter().flat_map(claims).collect();
+        assert!(answered.claims(0, Timestamp::ORIGIN) == latest);
+    }
+}
