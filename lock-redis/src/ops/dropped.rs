@@ -5,15 +5,17 @@
 //! connection of its own.
 
 use std::{
-    collections::BTreeSet,
+    collections::HashMap,
     sync::atomic::{AtomicU64, AtomicUsize, Ordering},
 };
 
+use foldhash::fast::RandomState;
 use leasehold::LockKey;
+use smallvec::SmallVec;
 use tokio::{sync::watch, task::unconstrained};
 
-/// Each with its key, and a number that grows.
-type Keys = BTreeSet<(LockKey, u64)>;
+/// For each key the numbers of its releases, which grow.
+type Keys = HashMap<LockKey, SmallVec<[u64; 2]>, RandomState>;
 
 /// The releases of dropped guards and acquires that have no answer yet.
 #[derive(Debug, Default)]
@@ -27,7 +29,8 @@ pub(crate) struct Dropped {
 /// One of them, until this is dropped.
 pub(super) struct Unanswered<'a> {
     dropped: &'a Dropped,
-    entry: (LockKey, u64),
+    key: &'a LockKey,
+    number: u64,
 }
 
 /// The keys that a request is about.
@@ -45,10 +48,10 @@ pub(super) struct Earlier<'a> {
 }
 
 impl Dropped {
-    pub(super) fn add(&self, key: &LockKey) -> Unanswered<'_> {
-        let entry = (key.clone(), self.next.fetch_add(1, Ordering::Relaxed));
-        self.change(|keys| keys.insert(entry.clone()));
-        Unanswered { dropped: self, entry }
+    pub(super) fn add<'a>(&'a self, key: &'a LockKey) -> Unanswered<'a> {
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        self.change(|keys| keys.entry(key.clone()).or_default().push(number));
+        Unanswered { dropped: self, key, number }
     }
 
     /// `None` if there is none on these keys.
@@ -60,21 +63,23 @@ impl Dropped {
         earlier.are_among(&self.keys.borrow()).then_some(earlier)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Keys) -> bool) {
+    fn change(&self, change: impl FnOnce(&mut Keys)) {
         self.keys.send_if_modified(|keys| {
-            let is_changed = change(keys);
+            change(keys);
             self.count.store(keys.len(), Ordering::Relaxed);
-            is_changed && self.keys.receiver_count() > 0
+            self.keys.receiver_count() > 0
         });
     }
 }
 
 impl Earlier<'_> {
     fn are_among(&self, all: &Keys) -> bool {
-        let on = |key: &LockKey| all.range((key.clone(), 0)..(key.clone(), self.below)).next();
+        let is_earlier = |number: &u64| *number < self.below;
         match self.keys {
-            About::These(keys) => keys.iter().any(|key| on(key).is_some()),
-            About::Any => all.iter().any(|(_, number)| *number < self.below),
+            About::These(keys) => {
+                keys.iter().filter_map(|key| all.get(key)).flatten().any(is_earlier)
+            }
+            About::Any => all.values().flatten().any(is_earlier),
         }
     }
 
@@ -88,6 +93,11 @@ impl Earlier<'_> {
 
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
-        self.dropped.change(|keys| keys.remove(&self.entry));
+        self.dropped.change(|keys| {
+            if let Some((key, mut numbers)) = keys.remove_entry(self.key) {
+                numbers.retain(|number| *number != self.number);
+                keys.extend((!numbers.is_empty()).then_some((key, numbers)));
+            }
+        });
     }
 }
