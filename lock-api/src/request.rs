@@ -12,7 +12,7 @@ use crate::{Error, Holder, LeaseId, LockKey, Mode, Result, Ttl};
 /// here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcquireRequest {
-    keys: Keys,
+    keys: KeyList,
     id: LeaseId,
     mode: Mode,
     permits: u32,
@@ -33,7 +33,7 @@ impl PartialEq for Hint {
 }
 
 /// Most requests are for one key, which needs no allocation.
-type Keys = SmallVec<[LockKey; 1]>;
+pub(crate) type KeyList = SmallVec<[LockKey; 1]>;
 
 impl AcquireRequest {
     /// The most keys in one request.
@@ -73,7 +73,7 @@ impl AcquireRequest {
         Ok(keys)
     }
 
-    const fn of(keys: Keys, id: LeaseId, ttl: Ttl) -> Self {
+    const fn of(keys: KeyList, id: LeaseId, ttl: Ttl) -> Self {
         Self {
             keys,
             id,

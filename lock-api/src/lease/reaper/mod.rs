@@ -28,7 +28,7 @@ pub(crate) use self::{
 use self::releases::{Releases, Releasing, Sending};
 use super::worker::{Worker, alarm};
 use crate::{
-    LeaseId, LockBackend, LockKey, Release, Result, Runtime, observe,
+    Error, LeaseId, LockBackend, LockKey, Release, Result, Runtime, observe,
     runtime::{Exclusive, unawaited},
 };
 
@@ -253,35 +253,42 @@ pub(crate) async fn release_all<B: LockBackend + ?Sized>(
     one_not_held: impl Fn() + Send + Sync,
 ) -> Result<Release> {
     runtime.ready()?;
-    let releasing = async {
-        if let [key] = keys {
-            return backend.release(key, id).await;
-        }
-        let each = keys.iter().map(async |key| {
-            let answer = backend.release(key, id).await;
-            if matches!(answer, Ok(Release::NotHeld)) {
-                one_not_held();
-            }
-            answer.map_err(|error| error.with_key_if_missing(key))
-        });
-        let mut answers = join_all(each).await;
-        // The first error decides whether the release is repeated, so one that may pass goes first.
-        let may_pass = |answer: &Result<_>| answer.as_ref().is_err_and(crate::Error::is_retryable);
-        if let Some(at) = answers.iter().position(may_pass) {
-            answers.swap(0, at);
-        }
-        let answers = answers.into_iter().collect::<Result<Vec<_>>>()?;
-        let all_released = answers.iter().all(|answer| *answer == Release::Released);
-        Ok(if all_released { Release::Released } else { Release::NotHeld })
+    let releasing = match keys {
+        [key] => backend.release(key, id),
+        // In a box, this does not make the future of every release larger.
+        _ => Box::pin(release_each(backend, keys, id, one_not_held)),
     };
     let released = runtime.timeout(timeout, releasing).await;
-    released.unwrap_or_else(|| Err(crate::Error::no_answer("release", timeout)))
+    released.unwrap_or_else(|| Err(Error::no_answer("release", timeout)))
+}
+
+async fn release_each<B: LockBackend + ?Sized>(
+    backend: &B,
+    keys: &[LockKey],
+    id: LeaseId,
+    one_not_held: impl Fn() + Send + Sync,
+) -> Result<Release> {
+    let each = keys.iter().map(async |key| {
+        let answer = backend.release(key, id).await;
+        if matches!(answer, Ok(Release::NotHeld)) {
+            one_not_held();
+        }
+        answer.map_err(|error| error.with_key_if_missing(key))
+    });
+    let answers = join_all(each).await;
+    // The error decides whether the release is repeated, so one that may pass goes first.
+    let errors = answers.iter().filter_map(|answer| answer.as_ref().err());
+    if let Some(error) = errors.min_by_key(|error| !error.is_retryable()) {
+        return Err(error.clone());
+    }
+    let all_released = answers.iter().all(|answer| matches!(answer, Ok(Release::Released)));
+    Ok(if all_released { Release::Released } else { Release::NotHeld })
 }
 
 /// One try of a job.
 fn release<B: LockBackend + ?Sized>(job: &Job<B>) -> Releasing {
     let (backend, keys, id, timeout) =
-        (Arc::clone(&job.backend), Arc::clone(&job.keys), job.id, job.timeout);
+        (Arc::clone(&job.backend), job.keys.clone(), job.id, job.timeout);
     Box::pin(async move {
         // The first poll must send it, also if the task has used up the budget that tokio gives it.
         let releasing =

@@ -18,6 +18,7 @@ use crate::{
     lease::retry::Retries,
     mutex::Mutex,
     observe,
+    request::KeyList,
     runtime::{Errand, Exclusive},
 };
 
@@ -39,14 +40,14 @@ struct Queue<B: ?Sized> {
     /// How many jobs were taken from the queue and have no answer yet.
     running: usize,
     /// The jobs that were taken from the queue, but not sent to the backend yet, with their keys.
-    starting: VecDeque<(LeaseId, Arc<[LockKey]>)>,
+    starting: VecDeque<(LeaseId, KeyList)>,
 }
 
 /// An id to release. The job keeps the backend alive until then.
 #[derive(Debug)]
 pub(crate) struct Job<B: ?Sized> {
     pub(crate) backend: Arc<B>,
-    pub(crate) keys: Arc<[LockKey]>,
+    pub(crate) keys: KeyList,
     pub(crate) id: LeaseId,
     /// How long one try may take.
     pub(crate) timeout: Duration,
@@ -124,7 +125,7 @@ impl<B: ?Sized> Releases<B> {
 
     fn send(&self, queue: &mut Queue<B>, job: Job<B>) -> Sending<'_, B> {
         let starting = job.started.is_none().then(|| {
-            queue.starting.push_back((job.id, Arc::clone(&job.keys)));
+            queue.starting.push_back((job.id, job.keys.clone()));
             Starting { releases: self, id: job.id }
         });
         queue.running += 1;
