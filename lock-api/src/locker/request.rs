@@ -1,6 +1,8 @@
 //! One request, built step by step.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, task::Context, time::Duration};
+
+use futures::{TryFutureExt as _, future::lazy};
 
 use super::{Guard, core::Core, options::Options, sent::Sent};
 use crate::{
@@ -302,8 +304,9 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
-    pub async fn acquire(self) -> Result<Guard<B>> {
-        self.checked()?.acquire().await
+    pub fn acquire(self) -> impl Future<Output = Result<Guard<B>>> {
+        // An `async fn` would keep the room of the request for as long as it waits.
+        lazy(|_| self.checked()).and_then(CheckedRequest::acquire)
     }
 
     /// Tries once: `None` if the key is held, or if others wait for it. The error of a
@@ -316,9 +319,9 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
-    pub async fn try_acquire(self) -> Result<Option<Guard<B>>> {
-        self.refuse_wait()?;
-        self.checked()?.try_acquire().await
+    pub fn try_acquire(self) -> impl Future<Output = Result<Option<Guard<B>>>> {
+        let check = |_: &mut Context<'_>| self.refuse_wait().and_then(|()| self.checked());
+        lazy(check).and_then(CheckedRequest::try_acquire)
     }
 }
 

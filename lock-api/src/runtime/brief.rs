@@ -4,17 +4,17 @@
 //! that are still there, and they then set their timers.
 
 use std::{
-    future::poll_fn,
-    pin::pin,
+    pin::Pin,
     sync::Arc,
-    task::{Poll, Waker},
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
+use pin_project_lite::pin_project;
 use slab::Slab;
 
-use super::{Spawn as _, background::Background};
-use crate::{Clock, mutex::Mutex};
+use super::{Runtime, Spawn as _, background::Background};
+use crate::{Sleep, Timestamp, mutex::Mutex};
 
 const TICK: Duration = Duration::from_millis(10);
 
@@ -37,40 +37,57 @@ struct Listed<'a> {
     key: usize,
 }
 
-/// Runs `future` for `timeout` at the most, counted from when it first has to wait. Without a
-/// background thread, the timer is set then.
-pub(super) async fn timeout<F: Future>(
-    background: Option<&Background>,
-    clock: &dyn Clock,
-    timeout: Duration,
-    future: F,
-) -> Option<F::Output> {
-    let (mut future, mut deadline, mut listed, mut timer) = (pin!(future), None, None, None);
-    poll_fn(|context| {
-        if let Poll::Ready(output) = future.as_mut().poll(context) {
+pin_project! {
+    /// See [`Runtime::timeout`]. An `async fn` would be twice as large, in every operation.
+    pub(super) struct Timeout<'a, F> {
+        #[pin]
+        future: F,
+        runtime: &'a Runtime,
+        timeout: Duration,
+        stage: Stage<'a>,
+    }
+}
+
+enum Stage<'a> {
+    New,
+    /// With its deadline.
+    Listed(Listed<'a>, Timestamp),
+    Timed(Sleep),
+}
+
+impl<'a, F> Timeout<'a, F> {
+    pub(super) const fn new(runtime: &'a Runtime, timeout: Duration, future: F) -> Self {
+        Self { future, runtime, timeout, stage: Stage::New }
+    }
+}
+
+impl<F: Future> Future for Timeout<'_, F> {
+    type Output = Option<F::Output>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.project();
+        if let Poll::Ready(output) = this.future.poll(context) {
             return Poll::Ready(Some(output));
         }
-        let deadline = *deadline.get_or_insert_with(|| clock.now() + timeout);
-        if timer.is_none()
-            && timeout > TICK * 3
-            && let Some(background) = background.filter(|it| !it.is_parents())
-        {
-            match &listed {
-                None => {
-                    listed = Some(Listed::new(background, context.waker()));
+        let (runtime, timeout) = (*this.runtime, *this.timeout);
+        let background = runtime.background.as_deref().filter(|it| !it.is_parents());
+        loop {
+            let deadline = match (&mut *this.stage, background) {
+                (Stage::New, Some(background)) if timeout > TICK * 3 => {
+                    let deadline = runtime.now() + timeout;
+                    *this.stage = Stage::Listed(Listed::new(background, context.waker()), deadline);
                     return Poll::Pending;
                 }
-                Some(listed) if listed.goes_on(context.waker()) => return Poll::Pending,
-                Some(_) => listed = None,
-            }
+                (Stage::New, _) => runtime.now() + timeout,
+                (Stage::Listed(listed, _), Some(_)) if listed.goes_on(context.waker()) => {
+                    return Poll::Pending;
+                }
+                (Stage::Listed(_, deadline), _) => *deadline,
+                (Stage::Timed(timer), _) => return timer.as_mut().poll(context).map(|()| None),
+            };
+            *this.stage = Stage::Timed(runtime.sleep_until(deadline));
         }
-        timer
-            .get_or_insert_with(|| clock.sleep_until(deadline))
-            .as_mut()
-            .poll(context)
-            .map(|()| None)
-    })
-    .await
+    }
 }
 
 impl Brief {

@@ -15,6 +15,15 @@ fn no_future_is_larger_than_a_lock() {
     }
 }
 
+/// Above that, glibc merges its free blocks at each allocation of a boxed future.
+#[tokio::test]
+async fn a_future_that_only_acquires_and_finishes_is_below_a_kilobyte() {
+    let locker = Locker::new(MemoryBackend::new());
+    let pair = async { locker.acquire("a").await?.finish().await };
+    assert!(size_of_val(&pair) <= 1_000, "{} bytes", size_of_val(&pair));
+    pair.await.unwrap();
+}
+
 #[tokio::test]
 async fn locks_within_locks_add_and_never_multiply() {
     let locker = Locker::new(MemoryBackend::new());
