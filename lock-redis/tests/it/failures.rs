@@ -91,6 +91,8 @@ async fn a_server_that_still_loads_is_unavailable() {
         match backend.try_acquire(&exclusive("k")).await {
             // One copy went to the server that was killed.
             Err(error) if error.effect() == Effect::Unknown => {}
+            // The last attempt to connect that has ended is from before the start.
+            Err(error) if error.to_string().contains("no server listens there") => {}
             other => break other.map(drop).unwrap_err(),
         }
     };
