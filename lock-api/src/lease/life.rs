@@ -103,7 +103,7 @@ impl Life {
             return;
         }
         let renewal = self.terms.keep_alive.map(|keep_alive| Renewing {
-            next: grant.since + keep_alive.interval.mul_f64(1.0 - early()),
+            next: self.renewal_due(grant.since, keep_alive.interval.mul_f64(1.0 - early())),
             in_flight: false,
             until: keep_alive.max_lifetime.map_or(Timestamp::MAX, |life| grant.since + life),
         });
@@ -149,6 +149,13 @@ impl Life {
         self.step_after(since).map_or(end, |(_, by)| end.before(by))
     }
 
+    /// When to renew, `pause` after a request that was sent at `since`. It comes sooner by the same
+    /// steps as the [`certain_end`](Self::certain_end).
+    fn renewal_due(&self, since: Timestamp, pause: Duration) -> Timestamp {
+        let planned = since + pause;
+        self.step_after(since).map_or(planned, |(seen, by)| brought_forward(planned, by, seen))
+    }
+
     /// The steps that the answer to a request may not reflect, which was sent at `since`.
     fn step_after(&self, since: Timestamp) -> Option<(Timestamp, Duration)> {
         self.stepped.filter(|(seen, _)| since < *seen)
@@ -157,12 +164,13 @@ impl Life {
     /// Renews the lease also for another user, who has its own `keep_alive`. The renewals go on for
     /// the longer of the two lifetimes.
     pub(crate) fn keep_alive(&mut self, keep_alive: KeepAlive, now: Timestamp) {
-        let Phase::Held(holding) = &mut self.phase else {
+        let Phase::Held(Holding { since, .. }) = self.phase else {
             return;
         };
         let until = keep_alive.max_lifetime.map_or(Timestamp::MAX, |life| now + life);
         // Counted from the last grant or extension, because little of the lease may be left.
-        let next = (holding.since + keep_alive.interval).max(now);
+        let next = self.renewal_due(since, keep_alive.interval).max(now);
+        let Phase::Held(holding) = &mut self.phase else { return };
         if let Some(renewal) = &mut holding.renewal {
             if renewal.until <= now {
                 renewal.next = next;
@@ -177,17 +185,13 @@ impl Life {
     /// Notes that a renewal by the keep-alive succeeded. It was sent at `since`.
     pub(crate) fn renewed(&mut self, since: Timestamp) {
         self.extended(since, self.terms.ttl);
-        let step = self.step_after(since);
-        self.next_try(|keep_alive| {
-            let planned = since + keep_alive.interval;
-            step.map_or(planned, |(seen, by)| brought_forward(planned, by, seen))
-        });
+        self.next_try(|life, keep_alive| life.renewal_due(since, keep_alive.interval));
     }
 
     /// Notes that a renewal by the keep-alive failed, and its effect is unknown: the next one comes
     /// soon.
     pub(crate) fn renewal_failed(&mut self, now: Timestamp) {
-        self.next_try(|keep_alive| now + keep_alive.retry);
+        self.next_try(|_, keep_alive| now + keep_alive.retry);
     }
 
     /// Notes that the renewal under way will get no answer, because the task that sent it has
@@ -198,13 +202,13 @@ impl Life {
         }
     }
 
-    fn next_try(&mut self, at: impl FnOnce(&KeepAlive) -> Timestamp) {
-        let Some(keep_alive) = &self.terms.keep_alive else {
+    fn next_try(&mut self, at: impl FnOnce(&Self, &KeepAlive) -> Timestamp) {
+        let Some(next) = self.terms.keep_alive.map(|keep_alive| at(self, &keep_alive)) else {
             return;
         };
         if let Phase::Held(Holding { renewal: Some(renewal), .. }) = &mut self.phase {
             renewal.in_flight = false;
-            renewal.next = at(keep_alive);
+            renewal.next = next;
         }
     }
 
@@ -307,15 +311,44 @@ mod tests {
         Timestamp::ORIGIN + SECOND * seconds
     }
 
-    /// A lease from 100 s to 130 s, which is renewed every 10 s.
-    fn kept_alive() -> Life {
+    fn every_ten_seconds() -> KeepAlive {
+        KeepAlive { interval: SECOND * 10, retry: SECOND, timeout: SECOND, max_lifetime: None }
+    }
+
+    fn requested(keep_alive: Option<KeepAlive>) -> Life {
         let (ttl, drift) = (Ttl::saturating(SECOND * 30), DriftAllowance::default());
-        let keep_alive =
-            KeepAlive { interval: SECOND * 10, retry: SECOND, timeout: SECOND, max_lifetime: None };
-        let mut life =
-            Life::new(Terms { ttl, drift, expiring_before: SECOND, keep_alive: Some(keep_alive) });
-        life.granted(&Grant { token: FencingToken::LEAST, ttl, since: at(100) }, || 0.0);
+        Life::new(Terms { ttl, drift, expiring_before: SECOND, keep_alive })
+    }
+
+    /// Grants a lease from 100 s to 130 s.
+    fn grant(life: &mut Life) {
+        let grant = Grant { token: FencingToken::LEAST, ttl: life.terms.ttl, since: at(100) };
+        life.granted(&grant, || 0.0);
+    }
+
+    fn kept_alive() -> Life {
+        let mut life = requested(Some(every_ten_seconds()));
+        grant(&mut life);
         life
+    }
+
+    #[test]
+    fn a_grant_from_before_a_clock_step_is_renewed_before_its_new_end() {
+        let mut life = requested(Some(every_ten_seconds()));
+        life.clock_stepped(SECOND * 25, at(101));
+        grant(&mut life);
+        assert_eq!(life.next_event(), Some(at(101)));
+        assert!(life.tick(at(101)).renew);
+    }
+
+    #[test]
+    fn a_keep_alive_that_begins_after_a_clock_step_renews_before_the_new_end() {
+        let mut life = requested(None);
+        grant(&mut life);
+        life.clock_stepped(SECOND * 25, at(101));
+        life.keep_alive(every_ten_seconds(), at(102));
+        assert_eq!(life.next_event(), Some(at(102)));
+        assert!(life.tick(at(102)).renew);
     }
 
     #[test]
