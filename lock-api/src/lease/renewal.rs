@@ -4,7 +4,7 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 
-use super::{Loss, record::Record};
+use super::{End, Loss, record::Record};
 use crate::{
     Error, ExtendRequest, Extension, LockBackend, LockKey, Result, Runtime, Timestamp, Ttl,
     observe::{self, Renewal},
@@ -42,6 +42,8 @@ pub(super) async fn renew<B: LockBackend + ?Sized>(
                 lease.renewal_failed(now);
                 Renewal::Unknown
             }
+            // Its own release may have overtaken it. The answer to that shows a loss.
+            Answer::Lost(_) if lease.ended() == Some(End::Released) => continue,
             Answer::Lost(key) => {
                 lease.lose_on(key, Loss::Refused, now);
                 Renewal::Lost

@@ -204,6 +204,25 @@ async fn renewals_count_by_answer_and_their_lag_is_seen() {
 }
 
 #[tokio::test]
+async fn a_renewal_that_its_own_release_overtakes_is_not_lost() {
+    seen(async |mut seen| {
+        let (locker, faults, clock) = manual();
+        let guard = locker.lock("k").ttl(secs(6)).keep_alive().await.unwrap();
+        *faults.slow_extend.lock().unwrap() = ms(300);
+        while support::Faults::count(&faults.extending) == 0 {
+            clock.advance(ms(100)).await;
+        }
+        guard.finish().await.unwrap();
+        // The backend gets the renewal after the release.
+        faults.forget_leases(true);
+        clock.advance(secs(1)).await;
+        assert_eq!(support::Faults::count(&faults.extending), 0);
+        assert_eq!(seen.count("renewals_total lost"), 0);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn who_leads_and_what_a_family_of_locks_does_is_shown_under_the_name_that_the_program_gives()
 {
     seen(async |mut seen| {
