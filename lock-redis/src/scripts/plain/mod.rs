@@ -37,3 +37,36 @@ impl Scripts {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use leasehold_test_servers::RedisServer;
+
+    use super::super::{Dialect, Op, Scripts, Settings};
+
+    /// What is left of a lease is sent in whole µs.
+    #[test]
+    fn a_lease_with_less_than_a_microsecond_left_does_not_fail_the_restating_of_others() {
+        let settings = Settings {
+            retention: Duration::from_secs(60),
+            keeps_idle_records: false,
+            tombstone_ttl: Duration::from_secs(10),
+            prefix: "lh".to_owned(),
+            plain: true,
+            cluster: false,
+            has_quarantine: true,
+            clock: None,
+        };
+        let dialect = Dialect { flags: false, pinned: false, stored_mark: false };
+        let (scripts, server) = (Scripts::new(&settings, dialect), RedisServer::start());
+        let call = ["EVAL", scripts.get(Op::RestateLeases).source(), "2", "ending", "lasting"];
+        let ending = ["0a 0 - holder", "1 0 5 - 1", "x"];
+        let lasting = ["0b 0 - holder", "2 60000000 5 - 1", "x"];
+        let answer = server.command(&[&call[..], &ending, &lasting, &["3", "", "mark"]].concat());
+        let restated: Vec<_> = answer.list().into_iter().skip(1).map(|it| it.int()).collect();
+        assert_eq!(restated, [1, 1]);
+        assert!(server.command(&["PTTL", "lasting"]).int() > 0);
+    }
+}

@@ -7,7 +7,7 @@ for i, key in ipairs(KEYS) do
   local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([01])$')
   local last, gone = beside(key) .. ':plain', beside(key) .. ':gone:' .. id
   local seen = redis.call('MGET', key, last, gone)
-  token, left = string.format('%016d', token), millis(left)
+  token, left = string.format('%016d', token), math.max(millis(left), 1)
   local known, its_token, _, _, its_state = string.match(seen[1] or '', LEASE)
   -- As `has_new_lease` for records: an old primary may have given out a greater token.
   local older = known and known ~= id and its_token < token
