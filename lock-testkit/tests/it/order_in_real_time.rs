@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::{StreamExt as _, stream};
 use leasehold::{LockBackend, Runtime};
 use leasehold_testkit::{
     check::lock::{Options, check},
@@ -18,11 +19,16 @@ fn criteria() -> Criteria {
     Criteria { options: Options { slack: SLACK, ..Options::default() }, ..Criteria::default() }
 }
 
-async fn run(program: &Program, start: impl Fn(Runtime) -> BrokenBackend) -> CheckedRun {
-    let runtime = Runtime::tokio();
-    let backend: Arc<dyn LockBackend> = Arc::new(start(runtime.clone()));
-    let history = in_real_time(program, &runtime, &[backend], "").await.unwrap();
-    criteria().judge(history)
+/// Few run at once, and all are judged afterwards. A busy thread would make the calls of a program
+/// overlap, and then any order is right.
+async fn run(programs: &[Program], start: fn(Runtime) -> BrokenBackend) -> Vec<CheckedRun> {
+    let runs = stream::iter(programs).map(async |program| {
+        let runtime = Runtime::tokio();
+        let backend: Arc<dyn LockBackend> = Arc::new(start(runtime.clone()));
+        in_real_time(program, &runtime, &[backend], "").await.unwrap()
+    });
+    let histories: Vec<_> = runs.buffered(16).collect().await;
+    histories.into_iter().map(|history| criteria().judge(history)).collect()
 }
 
 fn last_come(runtime: Runtime) -> BrokenBackend {
@@ -32,13 +38,9 @@ fn last_come(runtime: Runtime) -> BrokenBackend {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn generated_programs_find_it_and_leave_the_correct_one_alone() {
     let programs: Vec<Program> = (0..160).map(|seed| generate(Profile::Real, seed)).collect();
-    let judged = |start: fn(Runtime) -> BrokenBackend| {
-        let runs = programs.iter().map(move |program| run(program, start));
-        futures::future::join_all(runs)
-    };
-    let caught = judged(last_come).await.iter().filter(|ran| ran.finding.is_some()).count();
+    let caught = run(&programs, last_come).await.iter().filter(|ran| ran.finding.is_some()).count();
     assert!(caught > 0);
-    for (ran, program) in judged(BrokenBackend::correct).await.iter().zip(&programs) {
+    for (ran, program) in run(&programs, BrokenBackend::correct).await.iter().zip(&programs) {
         assert_eq!(ran.finding, None, "{program}");
     }
 }
