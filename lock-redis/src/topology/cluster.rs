@@ -19,7 +19,7 @@ use crate::{
     connection::Dialer,
     error::{may_have_another_server, unavailable},
     key::SLOTS,
-    node::{Called, Link, Node, Resend},
+    node::{Called, Link, Node, Resend, unsure},
     recovery::Process,
 };
 
@@ -131,12 +131,9 @@ impl Cluster {
     ) -> Result<Called<T>> {
         let until = self.runtime().now() + self.config.response_timeout;
         let (mut repeated, mut tries) = (false, 0_u32);
-        let failed = |error: Error, repeated: bool| {
-            if repeated { error.with_effect(Effect::Unknown) } else { error }
-        };
         loop {
             let reads = self.state.lock().reads;
-            let node = self.owner_of(slot).ok_or_else(|| failed(self.unserved(slot), repeated))?;
+            let node = self.owner_of(slot).ok_or_else(|| unsure(self.unserved(slot), repeated))?;
             let error = match node.call(node.lane_of(key), resend, &send).await {
                 Ok(called) => {
                     return Ok(Called { repeated: called.repeated || repeated, ..called });
@@ -146,7 +143,7 @@ impl Cluster {
             let maybe_done = error.effect() != Effect::None;
             let late = self.runtime().now() >= until || (maybe_done && resend == Resend::Never);
             if late || !may_have_another_server(&error) {
-                return Err(failed(error, repeated));
+                return Err(unsure(error, repeated));
             }
             // `MOVED` means that another server has the slot. Otherwise the slot is being migrated,
             // and parts of the key are on both servers, or no server has the slot yet.
