@@ -161,10 +161,9 @@ impl RollCall {
         let moved = memory.has_another_list(&self.keyspace().life());
         let brings_all = moved || !epoch.has_answer();
         let knows = match moved {
-            true if epoch.has_answer() && epoch.is_open() => {
-                format!("kept {} {}", epoch.knows(), memory.flushes)
-            }
-            true => "new".to_owned(),
+            true if !epoch.has_answer() => "new".to_owned(),
+            true if epoch.is_open() => format!("kept {} after {}", epoch.knows(), memory.flushes),
+            true => format!("new after {}", memory.flushes),
             false => epoch.knows(),
         };
         let (listed, [setup, setup_with_replicas]) = (memory.take_listed(), self.setups());

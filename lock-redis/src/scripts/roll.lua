@@ -7,7 +7,8 @@
 -- ARGV:
 --  1 the mark
 --  2 since when the client knows this epoch; `new` if it comes, `back` if it comes from a later one,
---    `kept <since> <flushes>` if it knows it as open from a list that had another name
+--    `kept <since>` if it knows it as open from a list that had another name. A client that has
+--    used such a list in this epoch, open or not, adds ` after <flushes>`
 --  3 its name
 --  4 until when it was listed last, if this call may shorten that
 --  5 for how long it may hold something; 6 the same where an old primary may go on
@@ -40,8 +41,10 @@ if {{cluster}} then
   for calls in string.gmatch(stats, 'cmdstat_flush%a+:calls=(%d+)') do flushes = flushes + calls end
   replication = string.format('%s\r\nflushes:%d', replication, flushes)
 end
-local kept, flushes_seen = string.match(knows, '^kept (%d+) (%d+)$')
-if kept and tonumber(flushes_seen) ~= flushes then return {1} end
+local knew, flushes_seen = string.match(knows, '^(.+) after (%d+)$')
+if knew and tonumber(flushes_seen) ~= flushes then return {1} end
+knows = knew or knows
+local kept = string.match(knows, '^kept (%d+)$')
 
 -- In a Cluster an empty list has one entry that never ends: while the slot is on its way, a name that is missing can't be used.
 local function list(key, first)

@@ -55,28 +55,35 @@ async fn no_held_key_is_granted_after_a_flush_of_a_cluster() {
     let cluster = Cluster::start(2, false);
     let other = at(cluster.url()).connect().await.unwrap();
     let holder = at(cluster.url()).connect().await.unwrap();
-    let flush = || cluster.nodes.iter().for_each(|node| drop(node.server.command(&["FLUSHALL"])));
-    outlives_a_flush(&holder, &other, flush).await;
+    outlives_a_flush(&holder, &other, || flush_all(&cluster)).await;
 }
 
 /// Each server's list of processes can't be read, and soon gets another name.
+fn move_the_lists(cluster: &Cluster, arrives: bool) {
+    let lists = [0, 1].map(|node| {
+        let names = || cluster.nodes[node].server.command(&["KEYS", "lh:life*"]).list();
+        until("the server has a list", || !names().is_empty());
+        (cluster.slot(&names().remove(0).text()), 1 - node)
+    });
+    for (slot, to) in lists {
+        match arrives {
+            true => cluster.move_slot(slot, to),
+            false => drop(cluster.open(slot, to)),
+        }
+    }
+}
+
+fn flush_all(cluster: &Cluster) {
+    cluster.nodes.iter().for_each(|node| drop(node.server.command(&["FLUSHALL"])));
+}
+
 async fn outlives_a_flush_while_the_lists_move(arrives: bool) {
     let cluster = Cluster::start(2, false);
     let other = at(cluster.url()).connect().await.unwrap();
     let holder = at(cluster.url()).connect().await.unwrap();
     let flush = || {
-        let lists = [0, 1].map(|node| {
-            let names = || cluster.nodes[node].server.command(&["KEYS", "lh:life*"]).list();
-            until("the server has a list", || !names().is_empty());
-            (cluster.slot(&names().remove(0).text()), 1 - node)
-        });
-        for (slot, to) in lists {
-            match arrives {
-                true => cluster.move_slot(slot, to),
-                false => drop(cluster.open(slot, to)),
-            }
-        }
-        cluster.nodes.iter().for_each(|node| drop(node.server.command(&["FLUSHALL"])));
+        move_the_lists(&cluster, arrives);
+        flush_all(&cluster);
     };
     outlives_a_flush(&holder, &other, flush).await;
 }
@@ -89,6 +96,24 @@ async fn no_held_key_is_granted_after_a_flush_while_the_slot_of_the_list_moves()
 #[tokio::test(flavor = "multi_thread")]
 async fn no_held_key_is_granted_after_a_flush_when_the_slot_of_the_list_has_just_moved() {
     outlives_a_flush_while_the_lists_move(true).await;
+}
+
+/// The holder has restated its lease after a first flush, and stands still in that quarantine.
+#[test]
+fn no_held_key_is_granted_after_a_flush_in_a_quarantine_when_the_slot_of_the_list_has_moved() {
+    let cluster = Cluster::start(2, false);
+    let holder = Process::start(at(cluster.url()));
+    holder.run(granted(&*holder.backend, &lease("{k}", 100)));
+    flush_all(&cluster);
+    until("it has restated", || {
+        holder.live(SECOND / 10);
+        cluster.nodes.iter().all(|it| !it.server.command(&["KEYS", "lh:life*"]).list().is_empty())
+            && holder.run(holder.backend.inspect(&key("{k}"))).is_ok_and(|it| it.is_locked())
+    });
+    holder.live(SECOND / 2);
+    move_the_lists(&cluster, true);
+    flush_all(&cluster);
+    holder.run(stays_held(&*holder.backend, "{k}"));
 }
 
 /// To the new process the server looks unused, so it stays closed for only a second.
