@@ -12,10 +12,6 @@ for i, key in ipairs(KEYS) do
       if r.dirty then save(r) end
       return 0
     end
-    -- A late lease's token may be below the floor. Its tombstone keeps the fast paths away.
-    if r.tombs > at and at + ttl > lease.expiry and is_buried(r, 'late ' .. id) then
-      bury(r, {'late ' .. id}, at + ttl)
-    end
     -- Saved in any case: a lease that is kept alive keeps its record alive.
     move_end(r, id, lease, math.max(lease.expiry, at + ttl), lease.hold)
     save(r)

@@ -120,6 +120,10 @@ end
 
 -- Moves the end of a live lease, and says so of its hold.
 local function move_end(r, id, lease, expiry, hold)
+  -- A late lease's token may be below the floor. Its tombstone keeps the fast paths away.
+  if r.tombs > at and expiry > lease.expiry and is_buried(r, 'late ' .. id) then
+    bury(r, {'late ' .. id}, expiry)
+  end
   if not lease.permits then
     r.expiry, r.hold, r.dirty = expiry, hold, true
     return

@@ -192,8 +192,7 @@ fn a_late_holder_whose_key_was_granted_has_lost_its_lease_but_keeps_others_out()
 
 /// A waiter gives the restated record the epoch's mark, and leaves. The lease is released after
 /// the end that it was restated with. Then the clock steps back to between the two grants.
-#[test]
-fn tokens_grow_on_the_idle_record_of_a_late_lease() {
+fn tokens_grow_after_a_late_lease(prolong: impl Fn(&Process, &AcquireRequest)) {
     let (mut server, request) = (RedisServer::start(), lease("k", 60));
     let start = |url| Process::start(at(url).script_clock(CLOCK_THAT_STEPS));
     let late = start(server.url());
@@ -203,8 +202,7 @@ fn tokens_grow_on_the_idle_record_of_a_late_lease() {
     let last = next.run(granted(&*next.backend, &between)).token;
     next.run(next.backend.release(between.key(), between.id())).unwrap();
     server.command(&["DEL", "lh:{k}"]);
-    let extended = late.run(late.backend.extend(request.key(), request.id(), ttl(600_000)));
-    assert_eq!(extended.unwrap(), Extension::Lost);
+    prolong(&late, &AcquireRequest::new(request.key().clone(), request.id(), ttl(600_000)));
     let waiter = lease("k", 30);
     let waiting = next.queue(&waiter, 0);
     waiting.abort();
@@ -219,6 +217,21 @@ fn tokens_grow_on_the_idle_record_of_a_late_lease() {
     let since_first = now - first.get();
     server.command(&["SET", "step", &format!("-{since_first}")]);
     assert!(next.run(granted(&*next.backend, &lease("k", 30))).token > last);
+}
+
+#[test]
+fn tokens_grow_on_the_idle_record_of_a_late_lease() {
+    tokens_grow_after_a_late_lease(|late, longer| {
+        let extended = late.run(late.backend.extend(longer.key(), longer.id(), longer.ttl()));
+        assert_eq!(extended.unwrap(), Extension::Lost);
+    });
+}
+
+#[test]
+fn tokens_grow_on_the_idle_record_of_a_late_lease_whose_acquire_was_repeated() {
+    tokens_grow_after_a_late_lease(|late, longer| {
+        late.run(granted(&*late.backend, longer));
+    });
 }
 
 #[test]
