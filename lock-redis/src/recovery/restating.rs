@@ -63,7 +63,7 @@ impl RollCall {
         Ok(())
     }
 
-    /// Returns the leases that came [late](Restored::Late).
+    /// Returns the leases that came [late](Restored::Late) if the epoch has opened meanwhile.
     async fn restate_own(
         &self,
         connection: &Connection,
@@ -89,7 +89,12 @@ impl RollCall {
                 }
                 Ok(Restored::No) | Err(_) => self.process.missed(lease.id),
                 Ok(restored) => {
-                    late.extend((restored == Restored::Late).then_some(lease.id));
+                    match restored {
+                        // The server may lose this knowledge before it answers the next call.
+                        Restored::Late if epoch.is_open() => self.process.missed(lease.id),
+                        Restored::Late => late.push(lease.id),
+                        _ => {}
+                    }
                     // Its release may have arrived first, and then this call has restored it. One
                     // that has run out ends by itself, and its id may be granted again.
                     if is_held && !leases.has(lease.id, now) && lease.until > self.runtime.now() {

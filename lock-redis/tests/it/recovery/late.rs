@@ -266,6 +266,34 @@ fn a_late_holder_is_notified_also_if_another_has_restated_for_it() {
     }
 }
 
+/// The server answers the restating, and loses its data again before the holder's next call.
+#[test]
+fn a_second_restart_hides_no_loss_from_a_late_holder() {
+    let mut server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let late = Process::start(at(relay.url()));
+    let holder = patient(Arc::clone(&late.backend));
+    let guard = late.run(holder.lock("k").ttl(SECOND * 60).acquire()).unwrap();
+    server.restart_empty();
+    take_and_release(&Process::start(config(&server)));
+    server.command(&["DEL", "lh:{k}"]);
+    relay.delay(SECOND / 10);
+    until("it has restated", || {
+        late.live(SECOND / 100);
+        server.command(&["EXISTS", "lh:{k}"]).int() == 1
+    });
+    // A server writes its answers before it reads further commands.
+    server.command(&["PING"]);
+    server.restart_empty();
+    relay.delay(Duration::ZERO);
+    until("it has restated again", || {
+        late.live(SECOND / 10);
+        server.command(&["EXISTS", "lh:{k}"]).int() == 1
+    });
+    assert_eq!(guard.loss(), Some(Loss::Revoked));
+    assert_eq!(late.run(guard.finish()).unwrap_err().kind(), ErrorKind::LeaseLost);
+}
+
 /// Its executor stands still between the calls of `run`.
 fn locker(process: &Process, server: &RedisServer, is_plain: bool) -> Locker {
     let config = config(server).runtime(leasehold::Runtime::tokio());
