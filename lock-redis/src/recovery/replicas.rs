@@ -3,7 +3,10 @@
 //! Each replica reports its offset once a second. That takes longer than `WAIT`, but needs neither
 //! a permission nor a connection of its own.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use leasehold::Timestamp;
 
@@ -15,6 +18,9 @@ const WITHIN_THE_CALL: u64 = 64;
 /// How many notes wait for their confirmation at most.
 const PENDING: usize = 8;
 
+/// The address of a replica, and how many before it show the same one.
+type Name = (String, usize);
+
 /// The replication of a primary, at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Replication {
@@ -22,9 +28,9 @@ pub(super) struct Replication {
     pub(super) connected: usize,
     offset: u64,
     /// Of each replica that follows: its offset, and the whole seconds since it has reported that.
-    online: Vec<(u64, u64)>,
-    /// How many replicas are connected that `INFO` says nothing more of.
-    unknown: usize,
+    online: BTreeMap<Name, (u64, u64)>,
+    /// Those that follow, and those that `INFO` says too little of.
+    expected: Vec<Name>,
 }
 
 impl Replication {
@@ -40,11 +46,16 @@ impl Replication {
             let line = field(info, &format!("slave{replica}")).unwrap_or_default();
             let part = |name: &str| line.split(',').find_map(|part| part.strip_prefix(name));
             let number = |name| part(name).and_then(|text| text.parse().ok());
-            match (part("state="), number("offset=").zip(number("lag="))) {
-                (Some("online"), Some(reported)) => replication.online.push(reported),
-                (Some("online") | None, _) => replication.unknown += 1,
-                (Some(_loading), _) => {}
+            let state = part("state=");
+            if state.is_some_and(|state| state != "online") {
+                continue;
             }
+            let address = ["ip=", "port="].map(|name| part(name).unwrap_or_default()).join(" ");
+            let before = replication.expected.iter().filter(|name| name.0 == address).count();
+            let name = (address, before);
+            let reported = state.and(number("offset=").zip(number("lag=")));
+            replication.online.extend(reported.map(|reported| (name.clone(), reported)));
+            replication.expected.push(name);
         }
         replication
     }
@@ -53,32 +64,29 @@ impl Replication {
 /// The replicas of a server in one epoch, and the notes that they have still to confirm.
 #[derive(Debug, Default)]
 pub(super) struct Replicas<Note> {
-    /// When more than none, more than one, and so on were last seen.
-    last_seen: Vec<Timestamp>,
+    last_seen: BTreeMap<Name, Timestamp>,
     /// Each note with the offset from before it was written.
     pending: VecDeque<(u64, Note)>,
 }
 
 impl<Note> Replicas<Note> {
-    /// Counts how many must confirm: the most that were seen within `margin`. One that has just
-    /// left may be the next primary.
-    pub(super) fn count(&mut self, seen: &Replication, now: Timestamp, margin: Duration) {
-        let count = seen.online.len() + seen.unknown;
-        self.last_seen.resize(self.last_seen.len().max(count), now);
-        self.last_seen[..count].fill(now);
-        self.last_seen.retain(|last| now.since(*last) <= margin);
+    /// Records which must confirm: all that were seen within `margin`. One that has just left may
+    /// be the next primary, also if another has come in its place.
+    pub(super) fn record(&mut self, seen: &Replication, now: Timestamp, margin: Duration) {
+        self.last_seen.extend(seen.expected.iter().map(|name| (name.clone(), now)));
+        self.last_seen.retain(|_, last| now.since(*last) <= margin);
     }
 
     /// Within what time all expected replicas have reported. `None` if there is none, if one is
     /// gone, or if they are fewer than are `known` to exist.
     pub(super) fn reported_within(&self, seen: &Replication, known: usize) -> Option<Duration> {
         let are_all = self.are_all(seen) && seen.online.len() >= known;
-        let lag = seen.online.iter().map(|(_, lag)| *lag).max().filter(|_| are_all)?;
+        let lag = seen.online.values().map(|(_, lag)| *lag).max().filter(|_| are_all)?;
         Some(Duration::from_secs(lag.saturating_add(1)))
     }
 
     fn are_all(&self, seen: &Replication) -> bool {
-        seen.online.len() >= self.last_seen.len()
+        self.last_seen.keys().all(|name| seen.online.contains_key(name))
     }
 
     /// Adds the note that was written right after `seen`. Returns the latest one that all expected
@@ -89,7 +97,7 @@ impl<Note> Replicas<Note> {
         if !self.are_all(seen) {
             return None;
         }
-        let everywhere = seen.online.iter().map(|(offset, _)| *offset).min().unwrap_or(u64::MAX);
+        let everywhere = seen.online.values().map(|(offset, _)| *offset).min().unwrap_or(u64::MAX);
         let count =
             self.pending.partition_point(|(before, _)| before + WITHIN_THE_CALL <= everywhere);
         self.pending.drain(..count).next_back().map(|(_, note)| note)
@@ -110,7 +118,7 @@ mod tests {
             info += &format!("slave{number}:ip=127.0.0.1,port=1,{line}\r\n");
         }
         let seen = Replication::read(&format!("{info}master_repl_offset:{offset}\r\n"));
-        replicas.count(&seen, Timestamp::ORIGIN + Duration::from_secs(second), MARGIN);
+        replicas.record(&seen, Timestamp::ORIGIN + Duration::from_secs(second), MARGIN);
         replicas.confirm(&seen, offset)
     }
 

@@ -135,7 +135,7 @@ impl Trust {
         [sent, now]: [Timestamp; 2],
         margin: Duration,
     ) -> Option<Vec<Covered>> {
-        self.replicas.count(seen, now, margin);
+        self.replicas.record(seen, now, margin);
         if let Some(lag) = self.replicas.reported_within(seen, known) {
             self.vouch(sent.before(lag));
         }

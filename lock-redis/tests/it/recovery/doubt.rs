@@ -30,6 +30,24 @@ async fn a_holder_that_is_cut_off_gives_up_only_what_no_replica_has_confirmed() 
     assert!(confirmed.is_valid());
 }
 
+/// The one that has left is the next primary.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_replica_confirms_nothing_in_place_of_one_that_has_left() {
+    let primary = RedisServer::start();
+    let first = RedisServer::replica_of(&primary);
+    let relay = Relay::to(&primary);
+    let backend = at(relay.url()).quarantine_margin(SECOND * 60).connect().await.unwrap();
+    let locker = Locker::new(backend.clone());
+    let _listed = locker.acquire("first").await.unwrap();
+    pass(&backend, SECOND * 3).await;
+    first.command(&["REPLICAOF", "NO", "ONE"]);
+    let _second = RedisServer::replica_of(&primary);
+    let guard = locker.lock("k").ttl(SECOND * 20).acquire().await.unwrap();
+    pass(&backend, SECOND * 4).await;
+    relay.partition();
+    assert_eq!(guard.lost().await, Loss::Unconfirmed);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn without_replicas_a_holder_that_is_cut_off_keeps_its_lease() {
     let server = RedisServer::start();
