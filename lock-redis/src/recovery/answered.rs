@@ -30,7 +30,7 @@ struct Release {
     token: u64,
     share: (Mode, u32),
     since: Timestamp,
-    is_first_grant: bool,
+    recorded: Option<Timestamp>,
     hold_ends: Timestamp,
     until: Timestamp,
 }
@@ -51,7 +51,7 @@ impl Answered {
                 token: lease.token.get(),
                 share: lease.share(),
                 since: lease.since,
-                is_first_grant: lease.is_first_grant,
+                recorded: lease.recorded,
                 hold_ends: lease.since + lease.hold,
                 until: lease.until,
             });
@@ -75,7 +75,7 @@ impl Answered {
 
     /// Forgets those of leases that this server has first granted after `counted`.
     pub(super) fn forget(&mut self, at: usize, counted: Timestamp) {
-        self.releases.retain(|it| !(it.node == at && it.is_first_grant && it.since > counted));
+        self.releases.retain(|it| !(it.node == at && it.recorded > Some(counted)));
     }
 
     /// Forgets all of them once none matters.
@@ -139,7 +139,7 @@ mod tests {
             since: Timestamp::ORIGIN,
             until: Timestamp::ORIGIN + ttl,
             permits: None,
-            is_first_grant: true,
+            recorded: None,
             on_server: false,
             was_missed: false,
             may_delete: false,

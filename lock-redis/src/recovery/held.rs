@@ -25,8 +25,9 @@ pub(super) struct OwnLease {
     pub(super) until: Timestamp,
     /// The permits that it has kept, if it was downgraded.
     pub(super) permits: Option<u32>,
-    /// Whether `since` is of its first grant, and that came from `node`.
-    pub(super) is_first_grant: bool,
+    /// When its grant was recorded, if that needs a vouch. `None` once it was granted again or has
+    /// moved.
+    pub(super) recorded: Option<Timestamp>,
     /// Whether the server knows of it in the current epoch.
     pub(super) on_server: bool,
     /// Whether it came back after the server may have granted its key to another. It is stored
@@ -60,9 +61,9 @@ impl OwnLease {
         self.node == at && self.until > now
     }
 
-    /// Whether this server was first asked for it after this instant.
+    /// Whether its first grant came from this server after this instant.
     pub(super) fn began_after(&self, at: usize, instant: Timestamp) -> bool {
-        self.node == at && self.is_first_grant && self.since > instant
+        self.node == at && self.recorded > Some(instant)
     }
 
     /// Whether it belongs in the note at this server.

@@ -65,20 +65,25 @@ impl RollCall {
 
     /// Whether the answer to a write counts that was sent at `sent`.
     fn is_trusted(&self, sent: Timestamp) -> bool {
+        self.is_trusted_at(sent, self.runtime.now())
+    }
+
+    fn is_trusted_at(&self, sent: Timestamp, now: Timestamp) -> bool {
         let mut trust = self.trust.lock();
         let doubted = trust.as_mut().filter(|trust| trust.has_replicas);
-        doubted.is_none_or(|trust| trust.accepted(sent, self.runtime.now()))
+        doubted.is_none_or(|trust| trust.accepted(sent, now))
     }
 
     /// Whether a lease with this ttl must be in a note before its holder relies on it. Otherwise
     /// the note follows in a moment.
-    fn needs_note_first(&self, ttl: Duration) -> bool {
-        !self.lists(self.runtime.now() + ttl) || (self.takes_notes && ttl > NOTED_AHEAD)
+    fn needs_note_first(&self, now: Timestamp, ttl: Duration) -> bool {
+        !self.lists(now + ttl) || (self.takes_notes && ttl > NOTED_AHEAD)
     }
 
     /// Whether a holder may rely on a lease with this ttl at once. Its call was sent at `sent`.
     fn is_covered(&self, sent: Timestamp, ttl: Duration) -> bool {
-        !self.needs_note_first(ttl) && self.is_trusted(sent)
+        let now = self.runtime.now();
+        !self.needs_note_first(now, ttl) && self.is_trusted_at(sent, now)
     }
 
     /// Brings about that holders may rely on these leases: the server lists this process until they
@@ -90,7 +95,8 @@ impl RollCall {
         ttl: Duration,
         ids: &[LeaseId],
     ) -> Result<()> {
-        let (began, note_first) = (self.runtime.now(), self.needs_note_first(ttl));
+        let began = self.runtime.now();
+        let note_first = self.needs_note_first(began, ttl);
         let to_note = if self.takes_notes { ids } else { &[] };
         self.to_note.lock().extend(to_note);
         let mut memory = self.lock_memory().await?;
@@ -132,8 +138,9 @@ impl RollCall {
         is_plain: bool,
     ) -> Result<()> {
         let may_delete = is_plain && self.may_delete(&args.request, grant.since);
-        let leases = &self.process.leases;
-        match leases.granted(self.number, epoch, args, grant, may_delete) {
+        // A request that was sent in time may have been executed long after the last vouch.
+        let recorded = (self.majority.setup() != Setup::Address).then(|| self.runtime.now());
+        match self.process.leases.granted(self.number, epoch, args, grant, may_delete, recorded) {
             true => Ok(()),
             false => Err(epoch_over()),
         }
@@ -170,13 +177,12 @@ impl RollCall {
     /// Returns whether the waiter may have it.
     pub(crate) fn accept_grant(&self, mark: &str, args: &Arc<AcquireArgs>, grant: &Grant) -> bool {
         let epoch = self.epoch();
-        let leases = &self.process.leases;
-        if epoch.mark() != mark || !leases.granted(self.number, &epoch, args, grant, false) {
+        if epoch.mark() != mark || self.granted(&epoch, args, grant, false).is_err() {
             return false;
         }
         let covered = self.may_return(&epoch, grant);
         if !covered {
-            leases.set_aside(args.request.id());
+            self.process.leases.set_aside(args.request.id());
         }
         covered
     }

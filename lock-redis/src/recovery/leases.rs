@@ -149,6 +149,7 @@ impl Leases {
         args: &Arc<AcquireArgs>,
         grant: &Grant,
         may_delete: bool,
+        recorded: Option<Timestamp>,
     ) -> bool {
         let request = &args.request;
         let lease = OwnLease {
@@ -161,7 +162,7 @@ impl Leases {
             since: grant.since,
             until: grant.since + grant.ttl.get(),
             permits: None,
-            is_first_grant: true,
+            recorded,
             on_server: true,
             was_missed: false,
             may_delete,
@@ -174,7 +175,7 @@ impl Leases {
         // over here.
         let counts = !epoch.is_over();
         if counts && let Some(first) = table.held.insert(request.id(), lease) {
-            table.held.entry(request.id()).and_modify(|held| held.is_first_grant = false);
+            table.held.entry(request.id()).and_modify(|held| held.recorded = None);
             table.outdated.extend(first.cover.sent.then_some(at));
         }
         counts

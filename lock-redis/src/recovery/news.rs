@@ -24,8 +24,8 @@ impl Leases {
     /// Ends an epoch of this server. Its answers no longer count, and in the next epoch the server
     /// knows none of the leases yet.
     ///
-    /// Grants that were asked for after `counted` are forgotten, with their releases. No caller has
-    /// received them, and their tokens would end leases that the next primary has extended.
+    /// Grants that came after `counted` are forgotten, with their releases. No caller has received
+    /// them, and their tokens would end leases that the next primary has extended.
     pub(super) fn leave(&self, at: usize, epoch: &Epoch, counted: Option<Timestamp>) {
         let mut table = self.table.lock();
         epoch.end();
@@ -46,7 +46,7 @@ impl Leases {
         let mut table = self.change();
         let moved = table.all().filter_map(|held| {
             let next = at(held.args.record()).filter(|next| *next != held.node)?;
-            (held.node, held.on_server, held.is_first_grant) = (next, false, false);
+            (held.node, held.on_server, held.recorded) = (next, false, None);
             revise(held, now);
             Some(next)
         });

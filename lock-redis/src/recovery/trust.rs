@@ -110,7 +110,7 @@ impl Trust {
         self.contact = self.contact.max(at);
     }
 
-    /// No grant has counted that was asked for after this. `None` if all count.
+    /// No grant has counted that came after this. `None` if all count.
     pub(super) fn grants_until(&self) -> Option<Timestamp> {
         let vouched = self.vouched.map(|vouched| vouched + VOUCHED_FOR).unwrap_or_default();
         self.needs_vouch().then(|| vouched.max(self.trusted_fully))

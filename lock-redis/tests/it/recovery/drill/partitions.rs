@@ -333,6 +333,43 @@ fn the_release_of_a_grant_without_a_vouch_ends_no_lease_from_before_the_failover
     outlives_a_grant_without_a_vouch(true);
 }
 
+/// The request is sent while the old primary has its vouch, and executed after the failover.
+#[test]
+fn a_delayed_grant_ends_no_lease_from_before_the_failover() {
+    let zones = Zones::start(0);
+    let patient = zones.near_config().response_timeout(SECOND * 60).tombstone_ttl(SECOND * 120);
+    let near = block_on(patient.connect()).unwrap();
+    let far = block_on(at(zones.sentinels.url_of(1..3)).connect()).unwrap();
+    let (held, stale) = (lease("k", 60), lease("k", 60));
+    block_on(granted(&far, &held));
+    // Without a locker, the next primary would wait for it as long as its lease lasts.
+    let locker = Locker::new(near.clone());
+    let _first = block_on(locker.acquire("first")).unwrap();
+    // Does at once what the end of the ttl does there.
+    zones.near[0].command(&["DEL", "lh:{k}"]);
+    zones.near[0].command(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    let mut trying = near.try_acquire(&stale);
+    until("it is sent", || {
+        assert!(futures::FutureExt::now_or_never(&mut trying).is_none());
+        zones.near[0].info("clients", "blocked_clients").is_some_and(|count| count != "0")
+    });
+    zones.split();
+    until("the next primary grants", || {
+        is_granted(&far, "free") && zones.far.command(&["EXISTS", "lh:{free}"]).int() == 1
+    });
+    zones.near[0].command(&["CLIENT", "UNPAUSE"]);
+    until("the old primary has granted it", || {
+        block_on(near.inspect(stale.key())).unwrap().is_locked()
+    });
+    for number in [1, 2] {
+        zones.sentinels.command(number, &["ACL", "SETUSER", "near", "+@all"]);
+    }
+    until("it uses the next primary", || is_granted(&near, "also free"));
+    let extended = block_on(far.extend(held.key(), held.id(), held.ttl()));
+    assert_eq!(extended.unwrap(), Extension::Extended);
+    assert!(!matches!(block_on(trying), Ok(TryAcquire::Granted(_))));
+}
+
 /// There all its grants count, so they are restated. Their tokens are the greater ones.
 #[test]
 fn behind_one_address_an_old_primary_takes_nothing_from_holders_on_the_next() {
