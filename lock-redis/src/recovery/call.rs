@@ -261,7 +261,8 @@ impl RollCall {
             return Default::default();
         }
         let (notebook, leases) = (&mut memory.notebook, &self.process.leases);
-        let drafting = Drafting { node: self.number, now, margin: self.margin };
+        let counted = self.trust.lock().as_ref().and_then(Trust::grants_until);
+        let drafting = Drafting { node: self.number, now, margin: self.margin, counted };
         let covers = match call {
             Call::Grant(_) => notebook.add(leases, &mem::take(&mut *self.to_note.lock()), drafting),
             // The others have no later piece, in case this process does not get to the end.

@@ -98,25 +98,31 @@ impl RollCall {
         let began = self.runtime.now();
         let note_first = self.needs_note_first(began, ttl);
         let to_note = if self.takes_notes { ids } else { &[] };
-        self.to_note.lock().extend(to_note);
-        let mut memory = self.lock_memory().await?;
-        // The call of another operation may have done all that.
-        if !self.lists(began + ttl)
-            || (note_first && self.takes_notes && !self.process.leases.are_noted(ids))
-            || (!self.is_trusted(sent) && memory.last_listed() < began)
-        {
-            // Again, since a call that failed may have taken them.
+        let lacks_note = || note_first && !self.process.leases.are_noted(to_note);
+        // A grant is noted only once it has a vouch, which the first round may have to bring.
+        for is_last in [false, true] {
             self.to_note.lock().extend(to_note);
-            self.call_or_restate(connection, &mut memory, Call::Grant(ttl)).await?;
-        }
-        drop(memory);
-        if !self.is_trusted(sent) {
-            self.ask_majority().await;
-        }
-        let counts = self.is_trusted(sent);
-        self.unvouched.store(!counts, Ordering::Relaxed);
-        if counts {
-            return Ok(());
+            let mut memory = self.lock_memory().await?;
+            // The call of another operation may have done all that.
+            if !self.lists(began + ttl)
+                || lacks_note()
+                || (!self.is_trusted(sent) && memory.last_listed() < began)
+            {
+                // Again, since a call that failed may have taken them.
+                self.to_note.lock().extend(to_note);
+                self.call_or_restate(connection, &mut memory, Call::Grant(ttl)).await?;
+            }
+            drop(memory);
+            if !self.is_trusted(sent) {
+                self.ask_majority().await;
+            }
+            let counts = self.is_trusted(sent);
+            self.unvouched.store(!counts, Ordering::Relaxed);
+            if !counts {
+                break;
+            } else if is_last || !lacks_note() {
+                return Ok(());
+            }
         }
         let who = match self.majority.setup() {
             Setup::Cluster => "the Cluster's primaries",

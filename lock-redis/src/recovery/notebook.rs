@@ -52,6 +52,14 @@ pub(super) struct Drafting {
     pub(super) now: Timestamp,
     /// Each lease ends this much later there than it could have with a renewal now.
     pub(super) margin: Duration,
+    /// Nobody has vouched for later grants yet. Others would restate them on the next primary.
+    pub(super) counted: Option<Timestamp>,
+}
+
+impl Drafting {
+    fn may_name(&self, held: &OwnLease) -> bool {
+        self.counted.is_none_or(|counted| !held.began_after(self.node, counted))
+    }
 }
 
 impl Notebook {
@@ -61,7 +69,7 @@ impl Notebook {
         let mut table = leases.change();
         let covers = ids.iter().filter_map(|id| {
             let held = table.held.get_mut(id).filter(|held| held.is_live(it.node, it.now))?;
-            Some(self.enter(*id, held, it))
+            it.may_name(held).then(|| self.enter(*id, held, it))
         });
         let covers = covers.collect();
         self.cut();
@@ -77,6 +85,7 @@ impl Notebook {
         let mut table = leases.change();
         table.begin_note(it.node);
         let noted = table.held.iter_mut().filter(|(_, held)| held.needs_note(it.node, it.now));
+        let noted = noted.filter(|(_, held)| it.may_name(held));
         let covers: Vec<_> = noted.map(|(id, held)| self.enter(*id, held, it)).collect();
         drop(table);
         let number = self.number;

@@ -370,6 +370,60 @@ fn a_delayed_grant_ends_no_lease_from_before_the_failover() {
     assert!(!matches!(block_on(trying), Ok(TryAcquire::Granted(_))));
 }
 
+/// The process that has the grant stands still, and another one reads its note on the old primary.
+#[test]
+fn no_witness_restates_a_grant_without_a_vouch() {
+    let zones = Zones::start(0);
+    let far = block_on(at(zones.sentinels.url_of(1..3)).connect()).unwrap();
+    let held = lease("k", 60);
+    block_on(granted(&far, &held));
+    zones.split();
+    until("the next primary grants", || {
+        is_granted(&far, "free") && zones.far.command(&["EXISTS", "lh:{free}"]).int() == 1
+    });
+    // Does at once what the end of the ttl does there.
+    zones.near[0].command(&["DEL", "lh:{k}"]);
+    let near = Process::start(zones.near_config());
+    let locker = Locker::new(std::sync::Arc::clone(&near.backend));
+    let mut blocked = Box::pin(locker.lock("k").ttl(SECOND * 60).acquire());
+    until("the old primary has granted it", || {
+        assert!(near.run(async { futures::poll!(&mut blocked) }).is_pending());
+        near.live(SECOND / 2);
+        zones.near[0].command(&["EXISTS", "lh:{k}"]).int() == 1
+    });
+    // The note is written, and then read, within a heartbeat.
+    near.live(SECOND * 4);
+    let witness = zones.near_process();
+    block_on(pass(&witness, SECOND * 4));
+    for number in [1, 2] {
+        zones.sentinels.command(number, &["ACL", "SETUSER", "near", "+@all"]);
+    }
+    until("it uses the next primary", || is_granted(&witness, "also free"));
+    let extended = block_on(far.extend(held.key(), held.id(), held.ttl()));
+    assert_eq!(extended.unwrap(), Extension::Extended);
+}
+
+/// The replica hangs, so the vouch comes from the Sentinels, after the roll call for the grant.
+#[test]
+fn a_long_lease_that_needs_a_new_vouch_is_noted_before_it_is_returned() {
+    let zones = Zones::start(0);
+    let process = Process::start(zones.near_config());
+    let locker = Locker::new(std::sync::Arc::clone(&process.backend));
+    process.run(async { locker.acquire("first").await.unwrap().finish().await.unwrap() });
+    let allow = |commands| {
+        for number in [1, 2] {
+            zones.sentinels.command(number, &["ACL", "SETUSER", "near", commands]);
+        }
+    };
+    zones.far.pause();
+    allow("-@all");
+    process.live(SECOND * 4);
+    allow("+@all");
+    let _long = process.run(locker.lock("long").ttl(SECOND * 100).acquire()).unwrap();
+    let notes = zones.near[0].command(&["HVALS", "lh:notes"]).list();
+    assert!(notes.into_iter().any(|piece| piece.text().contains("lh:{long}")));
+}
+
 /// There all its grants count, so they are restated. Their tokens are the greater ones.
 #[test]
 fn behind_one_address_an_old_primary_takes_nothing_from_holders_on_the_next() {
