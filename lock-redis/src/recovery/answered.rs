@@ -1,6 +1,6 @@
 //! The latest releases that were answered, which are restated on a server that may have lost them.
 
-use std::{collections::HashSet, ops::Range, time::Duration};
+use std::{collections::HashMap, ops::Range, time::Duration};
 
 use foldhash::fast::RandomState;
 use leasehold::{Mode, Timestamp};
@@ -86,16 +86,16 @@ impl Answered {
     }
 
     /// Keeps those that still matter: the latest ones of leases that would not have ended yet. An
-    /// exclusive one stands for all earlier ones of its key.
+    /// exclusive one stands for the earlier ones of its key that would have ended no later.
     fn compact(&mut self, now: Timestamp) {
-        let mut covered = HashSet::with_capacity_and_hasher(MOST, RandomState::default());
+        let mut covered = HashMap::with_capacity_and_hasher(MOST, RandomState::default());
         let is_uncovered = |release: &&Release| {
-            let record = &self.text[release.record.clone()];
-            if release.share.0.is_exclusive() {
-                covered.insert(record)
-            } else {
-                !covered.contains(record)
+            let until = covered.entry(&self.text[release.record.clone()]).or_default();
+            let is_uncovered = release.until > *until;
+            if is_uncovered && release.share.0.is_exclusive() {
+                *until = release.until;
             }
+            is_uncovered
         };
         let live = self.releases.iter().rev().filter(|release| release.until > now);
         let kept: Vec<_> = live.filter(is_uncovered).take(MOST).collect();
@@ -118,34 +118,9 @@ fn append(text: &mut String, part: &str) -> Range<usize> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use leasehold::FencingToken;
 
-    use leasehold::{AcquireRequest, FencingToken, LockKey, Runtime, Ttl};
-
-    use super::{super::held::NoteStatus, *};
-    use crate::{args::AcquireArgs, key::Keyspace};
-
-    fn lease(keys: &[&str], token: usize) -> OwnLease {
-        let (ttl, id) = (Duration::from_secs(30), Runtime::tokio().lease_id());
-        let names = keys.iter().map(|key| LockKey::new(key).unwrap());
-        let request = AcquireRequest::for_keys(names, id, Ttl::new(ttl).unwrap()).unwrap();
-        OwnLease {
-            node: 0,
-            args: Arc::new(AcquireArgs::new(&request, &Keyspace::new("lh").unwrap())),
-            keys: (1 << keys.len()) - 1,
-            token: FencingToken::new(token as u64).unwrap(),
-            ttl,
-            hold: Duration::ZERO,
-            since: Timestamp::ORIGIN,
-            until: Timestamp::ORIGIN + ttl,
-            permits: None,
-            recorded: None,
-            on_server: false,
-            was_missed: false,
-            may_delete: false,
-            cover: NoteStatus::default(),
-        }
-    }
+    use super::{super::held::tests::lease, *};
 
     fn claims(lease: &OwnLease) -> impl Iterator<Item = Claim> {
         lease.claims(Timestamp::ORIGIN, Timestamp::ORIGIN)
@@ -164,6 +139,15 @@ mod tests {
         let kept = claims(&both).take(1).chain(reads.iter().flat_map(claims)).chain(claims(&busy));
         assert_eq!(answered.claims(0, Timestamp::ORIGIN), kept.collect::<Vec<_>>());
         assert_eq!(answered.claims(0, busy.until), []);
+    }
+
+    #[test]
+    fn a_release_stands_for_no_lease_that_would_last_longer() {
+        let (mut answered, long) = (Answered::default(), lease(&["k"], 1));
+        let short = OwnLease { until: Timestamp::ORIGIN + long.ttl / 2, ..lease(&["k"], 2) };
+        [&long, &short].into_iter().for_each(|lease| answered.push(lease));
+        assert_eq!(answered.claims(0, Timestamp::ORIGIN).len(), 2);
+        assert_eq!(answered.claims(0, short.until)[0].token, 1);
     }
 
     #[test]

@@ -114,3 +114,34 @@ impl OwnLease {
         }
     }
 }
+
+#[cfg(test)]
+pub(super) mod tests {
+    use leasehold::{AcquireRequest, Runtime, Ttl};
+
+    use super::*;
+    use crate::key::Keyspace;
+
+    /// An exclusive lease of server 0, for the first 30 s of the clock.
+    pub(in crate::recovery) fn lease(keys: &[&str], token: usize) -> OwnLease {
+        let (ttl, id) = (Duration::from_secs(30), Runtime::tokio().lease_id());
+        let names = keys.iter().map(|key| LockKey::new(key).unwrap());
+        let request = AcquireRequest::for_keys(names, id, Ttl::new(ttl).unwrap()).unwrap();
+        OwnLease {
+            node: 0,
+            args: Arc::new(AcquireArgs::new(&request, &Keyspace::new("lh").unwrap())),
+            keys: (1 << keys.len()) - 1,
+            token: FencingToken::new(token as u64).unwrap(),
+            ttl,
+            hold: Duration::ZERO,
+            since: Timestamp::ORIGIN,
+            until: Timestamp::ORIGIN + ttl,
+            permits: None,
+            recorded: None,
+            on_server: false,
+            was_missed: false,
+            may_delete: false,
+            cover: NoteStatus::default(),
+        }
+    }
+}
