@@ -103,9 +103,9 @@ impl Leases {
         all
     }
 
-    /// Records leases that were restated in this epoch. If an attempt to restate very many leases
-    /// is cut off, the next attempt leaves these out.
-    pub(super) fn are_there(&self, epoch: &Epoch, restated: &[Restated]) {
+    /// Records leases that were restated in this epoch of a server, unless they have moved on. If
+    /// an attempt to restate very many leases is cut off, the next attempt leaves these out.
+    pub(super) fn are_there(&self, at: usize, epoch: &Epoch, restated: &[Restated]) {
         let mut table = self.table.lock();
         if !epoch.is_over() {
             for lease in restated {
@@ -116,7 +116,7 @@ impl Leases {
                         &mut open.lease
                     }),
                 };
-                held.into_iter().for_each(|held| held.on_server = true);
+                held.into_iter().for_each(|held| held.on_server |= held.node == at);
             }
         }
     }
@@ -137,5 +137,23 @@ impl Leases {
     /// The answered releases that this server may have lost.
     pub(super) fn releases(&self, at: usize, now: Timestamp) -> Vec<Claim> {
         self.table.lock().releases.answered.claims(at, now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::held::tests::lease, *};
+
+    #[test]
+    fn the_answer_of_a_server_that_a_lease_has_left_does_not_count_for_the_next() {
+        let (leases, lease, now) = (Leases::default(), lease(&["k"], 1), Timestamp::ORIGIN);
+        leases.table.lock().held.insert(lease.args.request.id(), lease);
+        let restated = leases.restated(0, now, false, None);
+        assert_eq!(restated.len(), 1);
+        leases.move_to(|_| Some(1), now);
+        leases.are_there(0, &Epoch::untracked(), &restated);
+        assert!(leases.has_news(1));
+        leases.are_there(1, &Epoch::untracked(), &leases.restated(1, now, false, None));
+        assert!(!leases.has_news(1));
     }
 }

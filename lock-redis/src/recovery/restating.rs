@@ -103,7 +103,7 @@ impl RollCall {
                 }
             }
         }
-        leases.are_there(epoch, some);
+        leases.are_there(self.number, epoch, some);
         epoch.restate(some.len());
         Ok(late)
     }
