@@ -25,8 +25,7 @@ pub(super) struct OwnLease {
     pub(super) until: Timestamp,
     /// The permits that it has kept, if it was downgraded.
     pub(super) permits: Option<u32>,
-    /// When its grant was recorded, if that needs a vouch. `None` once it was granted again or has
-    /// moved.
+    /// When its first grant was recorded, if that needs a vouch. `None` once it has moved.
     pub(super) recorded: Option<Timestamp>,
     /// Whether the server knows of it in the current epoch.
     pub(super) on_server: bool,

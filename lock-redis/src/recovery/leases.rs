@@ -175,7 +175,9 @@ impl Leases {
         // over here.
         let counts = !epoch.is_over();
         if counts && let Some(first) = table.held.insert(request.id(), lease) {
-            table.held.entry(request.id()).and_modify(|held| held.recorded = None);
+            // A caller may have the first grant only if that has counted.
+            let recorded = first.recorded.filter(|_| first.node == at);
+            table.held.entry(request.id()).and_modify(|held| held.recorded = recorded);
             table.outdated.extend(first.cover.sent.then_some(at));
         }
         counts

@@ -275,13 +275,23 @@ fn a_grant_of_an_old_primary_ends_no_lease_that_was_resumed_on_the_next() {
     assert!(!matches!(block_on(resuming), Ok(Resume::Granted(_))));
 }
 
+/// What a caller does that has not read its answer.
+#[derive(Clone, Copy)]
+enum Caller {
+    IsBlocked,
+    GivesUp,
+    /// It asks again under the same id, and is blocked then.
+    Repeats,
+}
+
 /// The lease is from before the failover, and its renewals go to the next primary. The old one
-/// grants its key to a caller that is blocked, or that `gives_up`.
-fn outlives_a_grant_without_a_vouch(gives_up: bool) {
+/// grants its key to this caller.
+fn outlives_a_grant_without_a_vouch(caller: Caller) {
     let zones = Zones::start(0);
     let near = both_kinds(zones.near_config());
     let far = both_kinds(at(zones.sentinels.url_of(1..3)));
-    let (held, stale) = (lease("k", 60), lease("k", 60));
+    let (held, stale) = (lease("k", 60), lease("k", 50));
+    let again = AcquireRequest::new(stale.key().clone(), stale.id(), held.ttl());
     for far in &far {
         block_on(granted(&**far, &held));
     }
@@ -301,11 +311,21 @@ fn outlives_a_grant_without_a_vouch(gives_up: bool) {
             assert!(futures::FutureExt::now_or_never(&mut trying).is_none());
             block_on(near.inspect(stale.key())).unwrap().is_locked()
         });
-        if gives_up {
-            drop(trying);
-            block_on(near.release(stale.key(), stale.id())).unwrap();
-        } else {
-            blocked.push(trying);
+        match caller {
+            Caller::IsBlocked => blocked.push(trying),
+            Caller::GivesUp => {
+                drop(trying);
+                block_on(near.release(stale.key(), stale.id())).unwrap();
+            }
+            Caller::Repeats => {
+                trying = near.try_acquire(&again);
+                until("the old primary has granted it again", || {
+                    assert!(futures::FutureExt::now_or_never(&mut trying).is_none());
+                    let state = block_on(near.inspect(stale.key())).unwrap();
+                    state.leases.iter().any(|it| it.remaining > stale.ttl().get() + SECOND)
+                });
+                blocked.push(trying);
+            }
         }
     }
     for number in [1, 2] {
@@ -325,12 +345,17 @@ fn outlives_a_grant_without_a_vouch(gives_up: bool) {
 
 #[test]
 fn a_grant_without_a_vouch_ends_no_lease_from_before_the_failover() {
-    outlives_a_grant_without_a_vouch(false);
+    outlives_a_grant_without_a_vouch(Caller::IsBlocked);
 }
 
 #[test]
 fn the_release_of_a_grant_without_a_vouch_ends_no_lease_from_before_the_failover() {
-    outlives_a_grant_without_a_vouch(true);
+    outlives_a_grant_without_a_vouch(Caller::GivesUp);
+}
+
+#[test]
+fn a_repeated_grant_without_a_vouch_ends_no_lease_from_before_the_failover() {
+    outlives_a_grant_without_a_vouch(Caller::Repeats);
 }
 
 /// The request is sent while the old primary has its vouch, and executed after the failover.
