@@ -4,6 +4,7 @@
 mod doubt;
 mod drill;
 mod failover;
+mod flushes;
 mod kept;
 mod late;
 mod modes;

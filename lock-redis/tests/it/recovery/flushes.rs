@@ -1,0 +1,134 @@
+//! A server that is flushed while its holders are there.
+
+use leasehold::{Extension, Locker, Release, TryAcquire};
+use leasehold_redis::PlainRedis;
+
+use super::*;
+use crate::support::{cluster::Cluster, eventually, server::until};
+
+/// Tries for a held key until the server is open again, and then finds it held.
+async fn stays_held(backend: &dyn LockBackend, name: &str) {
+    eventually("the server opens", async || {
+        let tried = backend.try_acquire(&lease(name, 30)).await;
+        assert!(!matches!(tried, Ok(TryAcquire::Granted(_))), "two hold `{name}`");
+        matches!(backend.try_acquire(&lease("{k}free", 1)).await, Ok(TryAcquire::Granted(_)))
+    })
+    .await;
+    assert_eq!(held(backend, &lease(name, 30)).await.reason, ContentionReason::Lease);
+}
+
+/// The other process has come first, so it does not remember the holder yet.
+async fn outlives_a_flush(holder: &dyn LockBackend, other: &dyn LockBackend, flush: impl Fn()) {
+    let request = lease("{k}", 30);
+    granted(other, &lease("{k}other", 30)).await;
+    granted(holder, &request).await;
+    flush();
+    stays_held(other, "{k}").await;
+    assert_eq!(holder.release(request.key(), request.id()).await.unwrap(), Release::Released);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_held_key_is_granted_after_a_flush() {
+    for flush in [&["FLUSHALL"][..], &["FLUSHDB"], &["SWAPDB", "0", "1"]] {
+        let server = RedisServer::start();
+        let other = config(&server).connect().await.unwrap();
+        let holder = config(&server).connect().await.unwrap();
+        outlives_a_flush(&holder, &other, || drop(server.command(flush))).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_held_plain_key_is_granted_after_a_flush() {
+    let server = RedisServer::start();
+    let other = PlainRedis::connect(config(&server)).await.unwrap();
+    let holder = PlainRedis::connect(config(&server)).await.unwrap();
+    outlives_a_flush(&holder, &other, || drop(server.command(&["FLUSHALL"]))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_held_key_is_granted_after_a_flush_of_a_cluster() {
+    let cluster = Cluster::start(2, false);
+    let other = at(cluster.url()).connect().await.unwrap();
+    let holder = at(cluster.url()).connect().await.unwrap();
+    outlives_a_flush(&holder, &other, || flush_all(&cluster)).await;
+}
+
+/// Each server's list of processes can't be read, and soon gets another name.
+fn move_the_lists(cluster: &Cluster, arrives: bool) {
+    let lists = [0, 1].map(|node| {
+        let names = || cluster.nodes[node].server.command(&["KEYS", "lh:life*"]).list();
+        until("the server has a list", || !names().is_empty());
+        (cluster.slot(&names().remove(0).text()), 1 - node)
+    });
+    for (slot, to) in lists {
+        match arrives {
+            true => cluster.move_slot(slot, to),
+            false => drop(cluster.open(slot, to)),
+        }
+    }
+}
+
+fn flush_all(cluster: &Cluster) {
+    cluster.nodes.iter().for_each(|node| drop(node.server.command(&["FLUSHALL"])));
+}
+
+async fn outlives_a_flush_while_the_lists_move(arrives: bool) {
+    let cluster = Cluster::start(2, false);
+    let other = at(cluster.url()).connect().await.unwrap();
+    let holder = at(cluster.url()).connect().await.unwrap();
+    let flush = || {
+        move_the_lists(&cluster, arrives);
+        flush_all(&cluster);
+    };
+    outlives_a_flush(&holder, &other, flush).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_held_key_is_granted_after_a_flush_while_the_slot_of_the_list_moves() {
+    outlives_a_flush_while_the_lists_move(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_held_key_is_granted_after_a_flush_when_the_slot_of_the_list_has_just_moved() {
+    outlives_a_flush_while_the_lists_move(true).await;
+}
+
+/// The holder has restated its lease after a first flush, and stands still in that quarantine.
+#[test]
+fn no_held_key_is_granted_after_a_flush_in_a_quarantine_when_the_slot_of_the_list_has_moved() {
+    let cluster = Cluster::start(2, false);
+    let holder = Process::start(at(cluster.url()));
+    holder.run(granted(&*holder.backend, &lease("{k}", 100)));
+    flush_all(&cluster);
+    until("it has restated", || {
+        holder.live(SECOND / 10);
+        cluster.nodes.iter().all(|it| !it.server.command(&["KEYS", "lh:life*"]).list().is_empty())
+            && holder.run(holder.backend.inspect(&key("{k}"))).is_ok_and(|it| it.is_locked())
+    });
+    holder.live(SECOND / 2);
+    move_the_lists(&cluster, true);
+    flush_all(&cluster);
+    holder.run(stays_held(&*holder.backend, "{k}"));
+}
+
+/// To the new process the server looks unused, so it stays closed for only a second.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_that_starts_after_a_flush_gets_no_held_key() {
+    let server = RedisServer::start();
+    let holder = Locker::new(config(&server).connect().await.unwrap());
+    let guard = holder.acquire("{k}").await.unwrap();
+    until("it listens", || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty());
+    server.command(&["FLUSHALL"]);
+    stays_held(&config(&server).connect().await.unwrap(), "{k}").await;
+    guard.finish().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_right_after_a_flush_loses_no_lease() {
+    let server = RedisServer::start();
+    let (backend, request) = (config(&server).connect().await.unwrap(), lease("k", 30));
+    granted(&backend, &request).await;
+    server.command(&["FLUSHALL"]);
+    let extended = backend.extend(request.key(), request.id(), request.ttl()).await;
+    assert_eq!(extended.unwrap(), Extension::Extended);
+}
