@@ -1,7 +1,8 @@
 //! Timeouts that set no timer for what ends within some milliseconds, as most operations do.
 //!
 //! For its first one or two ticks an operation only has an entry in a list. One task wakes those
-//! that are still there, and they then set their timers.
+//! that are still there, and they then set their timers. An operation on another executor than that
+//! task sets its timer at once, since an executor may stand still.
 
 use std::{
     pin::Pin,
@@ -13,10 +14,13 @@ use std::{
 use pin_project_lite::pin_project;
 use slab::Slab;
 
-use super::{Runtime, Spawn as _, background::Background};
+use super::Runtime;
 use crate::{Sleep, Timestamp, mutex::Mutex};
 
 const TICK: Duration = Duration::from_millis(10);
+
+/// An entry is woken at this tick after it came.
+const TICKS: u64 = 2;
 
 /// The operations that have no timer yet.
 #[derive(Debug, Default)]
@@ -29,13 +33,19 @@ struct State {
     tick: u64,
     /// The tick at which the last one came, if the task runs.
     last_came: Option<u64>,
+    /// The [executor](Runtime::executor) on which it runs.
+    executor: u64,
 }
 
 /// An entry in the list, until this is dropped.
 struct Listed<'a> {
-    background: &'a Background,
+    runtime: &'a Runtime,
+    brief: &'a Brief,
     key: usize,
 }
+
+/// The task that wakes the entries. `None` once it has ended by itself.
+struct Ticker(Option<Arc<Brief>>);
 
 pin_project! {
     /// See [`Runtime::timeout`]. An `async fn` would be twice as large, in every operation.
@@ -70,20 +80,23 @@ impl<F: Future> Future for Timeout<'_, F> {
             return Poll::Ready(Some(output));
         }
         let (runtime, timeout) = (*this.runtime, *this.timeout);
-        let background = runtime.background.as_deref().filter(|it| !it.is_parents());
         loop {
-            let deadline = match (&mut *this.stage, background) {
-                (Stage::New, Some(background)) if timeout > TICK * 3 => {
+            let deadline = match &mut *this.stage {
+                Stage::New => {
                     let deadline = runtime.now() + timeout;
-                    *this.stage = Stage::Listed(Listed::new(background, context.waker()), deadline);
+                    if timeout > TICK * 3
+                        && let Some(listed) = Listed::new(runtime, context.waker())
+                    {
+                        *this.stage = Stage::Listed(listed, deadline);
+                        return Poll::Pending;
+                    }
+                    deadline
+                }
+                Stage::Listed(listed, _) if listed.goes_on(context.waker()) => {
                     return Poll::Pending;
                 }
-                (Stage::New, _) => runtime.now() + timeout,
-                (Stage::Listed(listed, _), Some(_)) if listed.goes_on(context.waker()) => {
-                    return Poll::Pending;
-                }
-                (Stage::Listed(_, deadline), _) => *deadline,
-                (Stage::Timed(timer), _) => return timer.as_mut().poll(context).map(|()| None),
+                Stage::Listed(_, deadline) => *deadline,
+                Stage::Timed(timer) => return timer.as_mut().poll(context).map(|()| None),
             };
             *this.stage = Stage::Timed(runtime.sleep_until(deadline));
         }
@@ -91,54 +104,80 @@ impl<F: Future> Future for Timeout<'_, F> {
 }
 
 impl Brief {
-    /// Ends when none has come for so long that all were woken.
-    async fn run(self: Arc<Self>) {
-        loop {
+    /// Wakes those that have had their time. False if that ends the task: none has come for so long
+    /// that all were woken.
+    fn tick(&self, ticks: u64) -> bool {
+        let mut state = self.0.lock();
+        state.tick += ticks;
+        let tick = state.tick;
+        let old = state.entries.iter_mut().filter(|(_, (came, _))| came + TICKS <= tick);
+        let wakers: Vec<_> = old.filter_map(|(_, (_, waker))| waker.take()).collect();
+        let is_idle = state.last_came.take_if(|came| *came + TICKS <= tick).is_some();
+        if state.entries.is_empty() {
+            state.entries.shrink_to_fit();
+        }
+        drop(state);
+        wakers.into_iter().for_each(Waker::wake);
+        !is_idle
+    }
+}
+
+impl Ticker {
+    async fn run(mut self) {
+        while let Some(brief) = &self.0 {
             #[expect(clippy::disallowed_methods, reason = "no deadline depends on it")]
             tokio::time::sleep(TICK).await;
-            let mut state = self.0.lock();
-            state.tick += 1;
-            let tick = state.tick;
-            let old = state.entries.iter_mut().filter(|(_, (came, _))| came + 1 < tick);
-            let wakers: Vec<_> = old.filter_map(|(_, (_, waker))| waker.take()).collect();
-            let is_idle = state.last_came.take_if(|came| *came + 1 < tick).is_some();
-            if state.entries.is_empty() {
-                state.entries.shrink_to_fit();
-            }
-            drop(state);
-            wakers.into_iter().for_each(Waker::wake);
-            if is_idle {
-                return;
+            if !brief.tick(1) {
+                self.0 = None;
             }
         }
     }
 }
 
-impl<'a> Listed<'a> {
-    fn new(background: &'a Background, waker: &Waker) -> Self {
-        let mut state = background.brief.0.lock();
-        let tick = state.tick;
-        let key = state.entries.insert((tick, Some(waker.clone())));
-        let is_running = state.last_came.replace(tick).is_some();
-        drop(state);
-        if !is_running {
-            background.spawn(Box::pin(Arc::clone(&background.brief).run()));
+/// When its executor ends, the time of all entries is over.
+impl Drop for Ticker {
+    fn drop(&mut self) {
+        if let Some(brief) = &self.0 {
+            brief.tick(TICKS);
         }
-        Self { background, key }
+    }
+}
+
+impl<'a> Listed<'a> {
+    fn new(runtime: &'a Runtime, waker: &Waker) -> Option<Self> {
+        let brief = runtime.brief.as_ref().filter(|_| !runtime.is_parents())?;
+        let (executor, mut state) = (runtime.executor(), brief.0.lock());
+        let is_running = state.last_came.is_some();
+        if is_running && state.executor != executor {
+            return None;
+        }
+        let tick = state.tick;
+        (state.last_came, state.executor) = (Some(tick), executor);
+        let key = state.entries.insert((tick, Some(waker.clone())));
+        drop(state);
+        let listed = Self { runtime, brief, key };
+        if !is_running {
+            runtime.spawn(Box::pin(Ticker(Some(Arc::clone(brief))).run()));
+        }
+        Some(listed)
     }
 
     /// Whether `waker` will be woken when the operation needs its timer. False if that is now.
     fn goes_on(&self, waker: &Waker) -> bool {
-        let mut state = self.background.brief.0.lock();
-        state.entries[self.key].1.as_mut().map(|known| known.clone_from(waker)).is_some()
+        if self.runtime.is_parents() {
+            return false;
+        }
+        let (executor, mut state) = (self.runtime.executor(), self.brief.0.lock());
+        state.executor == executor
+            && state.entries[self.key].1.as_mut().map(|known| known.clone_from(waker)).is_some()
     }
 }
 
 impl Drop for Listed<'_> {
     fn drop(&mut self) {
         // After a fork, the parent's thread may have kept the lock.
-        if !self.background.is_parents() {
-            let _dropped_outside_the_lock = self.background.brief.0.lock().entries.remove(self.key);
+        if !self.runtime.is_parents() {
+            let _dropped_outside_the_lock = self.brief.0.lock().entries.remove(self.key);
         }
     }
 }

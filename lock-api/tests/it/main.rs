@@ -19,6 +19,7 @@ mod handover;
 mod health;
 mod holding;
 mod kinds;
+mod lazy_timers;
 mod listing;
 mod metrics;
 mod monitoring;

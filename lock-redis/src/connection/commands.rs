@@ -67,23 +67,15 @@ impl Timeout {
         mut asking: impl Future<Output = RedisResult<T>> + Unpin,
     ) -> RedisResult<T> {
         let due = self.runtime.now() + self.duration;
-        let mut answer = self.within(self.duration, &mut asking).await;
+        let mut answer = self.runtime.timeout(self.duration, &mut asking).await;
         if answer.is_none() && Timestamp::from_nanos(self.looked.load(Ordering::Relaxed)) < due {
             let began = self.runtime.now();
-            answer = self.within(LAST_LOOK, &mut asking).await;
+            answer = self.runtime.timeout(LAST_LOOK, &mut asking).await;
             if answer.is_none() {
                 self.looked.fetch_max(began.as_nanos(), Ordering::Relaxed);
             }
         }
         answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
-    }
-
-    async fn within<F: Future>(&self, duration: Duration, future: F) -> Option<F::Output> {
-        if self.runtime.is_background() {
-            return self.runtime.timeout(duration, future).await;
-        }
-        #[expect(clippy::disallowed_methods, reason = "a server does not follow a virtual clock")]
-        tokio::time::timeout(duration, future).await.ok()
     }
 }
 

@@ -1,12 +1,15 @@
 //! Opens sockets to the servers of a backend, with its login, certificates and timeouts.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use futures::future::BoxFuture;
-use leasehold::{Effect, Error, ErrorKind, Result, Runtime, timeout_at};
+use leasehold::{Effect, Error, ErrorKind, Result, Runtime, runtime::SystemClock, timeout_at};
 use redis::{
     AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ProtocolVersion, PushInfo,
     RedisConnectionInfo, Value, aio::AsyncPushSender,
@@ -43,6 +46,8 @@ pub(crate) struct Dialer {
     pub(crate) response_timeout: Duration,
     pub(crate) connection_timeout: Duration,
     pub(crate) runtime: Runtime,
+    /// The same, for the wait for an answer: a server does not follow a virtual clock.
+    pub(crate) real_time: Runtime,
 }
 
 impl Dialer {
@@ -64,6 +69,10 @@ impl Dialer {
             response_timeout: config.response_timeout,
             connection_timeout: config.connection_timeout,
             runtime: config.runtime.clone(),
+            real_time: match config.runtime.clone() {
+                runtime if runtime.is_background() => runtime,
+                runtime => runtime.with_clock(Arc::new(SystemClock::new())),
+            },
         })
     }
 
@@ -146,7 +155,7 @@ impl Dialer {
             let info = self.info.clone().set_addr(at.clone()).set_redis_settings(login);
             let connecting = async {
                 let (connection, driver) = self.transport.connect(info, config).await?;
-                let commands = Commands::new(connection, self.response_timeout, &self.runtime);
+                let commands = Commands::new(connection, self.response_timeout, &self.real_time);
                 let mut socket = Socket::new(commands, driver, &self.runtime);
                 if let Some(auth) = auth {
                     auth.exec_async(&mut socket.commands).await?;

@@ -39,6 +39,7 @@ mod server_side;
 mod stopped;
 mod summary_cost;
 mod support;
+mod timers;
 mod tls;
 mod urls;
 mod warnings;

@@ -14,7 +14,7 @@ mod sender;
 use std::{sync::Arc, time::Duration};
 
 use futures::channel::oneshot;
-use leasehold::{Effect, Error, ErrorKind, Result, Timestamp, runtime::is_unawaited};
+use leasehold::{Effect, Error, ErrorKind, Result, Runtime, Timestamp, runtime::is_unawaited};
 use redis::Value;
 
 pub(crate) use backlog::Class;
@@ -44,6 +44,7 @@ pub(crate) struct SendQueue {
     backlog: Arc<Backlog>,
     connection: Connection,
     script_path: ScriptPath,
+    real_time: Runtime,
 }
 
 impl SendQueue {
@@ -63,7 +64,8 @@ impl SendQueue {
             outbox: Outbox::default(),
         };
         connection.host(Box::pin(sender.run()));
-        Self { backlog, connection: connection.clone(), script_path }
+        let real_time = dialer.real_time.clone();
+        Self { backlog, connection: connection.clone(), script_path, real_time }
     }
 
     /// Adds an acquire. It is not sent if its caller is gone by then. The answer is `None` if the
@@ -130,12 +132,7 @@ impl SendQueue {
                 return Err(silent());
             }
             seen = [seen[1], answered];
-            #[allow(
-                clippy::disallowed_methods,
-                reason = "a server does not follow a virtual clock"
-            )]
-            let waited = tokio::time::timeout(self.backlog.timeout, &mut *answer).await;
-            if let Ok(answer) = waited {
+            if let Some(answer) = self.real_time.timeout(self.backlog.timeout, &mut *answer).await {
                 return answer.unwrap_or_else(|_ended| Err(silent()));
             }
         }

@@ -1,0 +1,62 @@
+//! Timeouts that set their timer only for what takes a while.
+
+use std::future::pending;
+
+use futures::{
+    StreamExt as _, executor::block_on, future::BoxFuture, poll, stream::FuturesUnordered,
+};
+use leasehold::{Runtime, VirtualClock};
+use tokio::runtime::Builder;
+
+use crate::support::secs;
+
+/// Its clock counts the timers.
+fn lazy() -> (Runtime, VirtualClock) {
+    let (runtime, clock) = Runtime::manual(0);
+    (runtime.with_lazy_timers(), clock)
+}
+
+fn executor() -> tokio::runtime::Runtime {
+    Builder::new_current_thread().enable_time().build().unwrap()
+}
+
+/// An operation that never ends, polled once on this executor.
+fn begin<'a>(runtime: &'a Runtime, on: &tokio::runtime::Runtime) -> BoxFuture<'a, Option<()>> {
+    let mut operation = Box::pin(runtime.timeout(secs(1), pending()));
+    assert!(on.block_on(async { poll!(&mut operation) }).is_pending());
+    operation
+}
+
+#[test]
+fn the_timer_comes_late_and_its_deadline_stays() {
+    let ((runtime, clock), here) = (lazy(), executor());
+    let operation = begin(&runtime, &here);
+    assert_eq!(clock.timers(), 0);
+    clock.jump_to(runtime.now() + secs(1));
+    assert_eq!(here.block_on(operation), None);
+}
+
+#[test]
+fn an_executor_that_stands_still_holds_up_no_timer_of_another() {
+    let ((runtime, clock), still, other) = (lazy(), executor(), executor());
+    let mut moved = begin(&runtime, &still);
+    let _begun_there = begin(&runtime, &other);
+    assert_eq!(clock.timers(), 1);
+    assert!(other.block_on(async { poll!(&mut moved) }).is_pending());
+    assert_eq!(clock.timers(), 2);
+}
+
+#[test]
+fn an_executor_that_ends_wakes_its_operations_and_leaves_the_list_to_the_next() {
+    let ((runtime, clock), first) = (lazy(), executor());
+    // Here only a wake gets it polled again.
+    let mut tasks = FuturesUnordered::from_iter([runtime.timeout(secs(1), pending::<()>())]);
+    let mut next = tasks.next();
+    assert!(first.block_on(async { poll!(&mut next) }).is_pending());
+    drop(first);
+    assert!(block_on(async { poll!(&mut next) }).is_pending());
+    assert_eq!(clock.timers(), 1);
+    let second = executor();
+    let _listed = begin(&runtime, &second);
+    assert_eq!(clock.timers(), 1);
+}
