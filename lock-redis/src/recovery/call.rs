@@ -135,10 +135,6 @@ impl RollCall {
         if asks {
             self.remember(memory, mem::take(&mut rolled.others), sent);
         }
-        if statement.call != Call::Restating {
-            let late = mem::take(&mut memory.late);
-            late.into_iter().filter(|_| rolled.was_open).for_each(|id| self.process.missed(id));
-        }
         let last = LastAnswer::of(&rolled, keyspace.life(), sent, now);
         let grants = last.grants();
         epoch.note_answer(last);

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use leasehold::{LeaseId, Timestamp};
+use leasehold::Timestamp;
 
 use super::{copies::Copies, notebook::Notebook, revoked::Revoked};
 use crate::{args::micros, info::field, reply::Listed};
@@ -18,8 +18,6 @@ pub(super) struct Memory {
     pub(super) absent: BTreeMap<String, String>,
     /// Those for which that is done, as an argument of the next call.
     pub(super) restated_for: String,
-    /// Restated leases whose keys may have been granted without them, if the epoch was open.
-    pub(super) late: Vec<LeaseId>,
     /// The mark of the last epoch in which this process was listed, and when that epoch was first
     /// recorded.
     epoch: (String, u64),

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use leasehold::{LeaseId, Result};
+use leasehold::Result;
 
 use super::{
     memory::Memory,
@@ -49,10 +49,7 @@ impl RollCall {
             leases.restated(self.number, self.runtime.now(), !epoch.is_settled(), lost_at);
         let chunks = whole_leases(&restated, at_once(connection));
         let each: Vec<_> = chunks.map(|some| self.restate_own(connection, epoch, some)).collect();
-        let mut answers = futures::stream::iter(each).buffered(RESTATING);
-        while let Some(late) = answers.try_next().await? {
-            memory.late.extend(late);
-        }
+        futures::stream::iter(each).buffered(RESTATING).try_collect::<()>().await?;
         self.call(connection, epoch, memory, call).await?;
         epoch.settle();
         memory.settled_since = epoch.last_answer().since;
@@ -63,17 +60,16 @@ impl RollCall {
         Ok(())
     }
 
-    /// Returns the leases that came [late](Restored::Late) if the epoch has opened meanwhile.
     async fn restate_own(
         &self,
         connection: &Connection,
         epoch: &Epoch,
         some: &[Restated],
-    ) -> Result<Vec<LeaseId>> {
+    ) -> Result<()> {
         let claims: Vec<_> = some.iter().map(|lease| (&lease.claim, lease.state)).collect();
-        let (answers, mut late) = (restate(connection, epoch, &claims).await?, Vec::new());
+        let answers = restate(connection, epoch, &claims).await?;
         if answers.is_empty() {
-            return Ok(late);
+            return Ok(());
         }
         let (leases, now) = (&self.process.leases, self.runtime.now());
         for (lease, answer) in some.iter().zip(answers).filter(|it| it.0.state.was_used()) {
@@ -89,11 +85,8 @@ impl RollCall {
                 }
                 Ok(Restored::No) | Err(_) => self.process.missed(lease.id),
                 Ok(restored) => {
-                    match restored {
-                        // The server may lose this knowledge before it answers the next call.
-                        Restored::Late if epoch.is_open() => self.process.missed(lease.id),
-                        Restored::Late => late.push(lease.id),
-                        _ => {}
+                    if restored == Restored::Late {
+                        self.process.missed(lease.id);
                     }
                     // Its release may have arrived first, and then this call has restored it. One
                     // that has run out ends by itself, and its id may be granted again.
@@ -105,7 +98,7 @@ impl RollCall {
         }
         leases.are_there(self.number, epoch, some);
         epoch.restate(some.len());
-        Ok(late)
+        Ok(())
     }
 
     /// Releases a lease that nobody holds, after its own release was answered.

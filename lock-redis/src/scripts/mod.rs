@@ -24,7 +24,7 @@ const NAMES: &str = "local FLOOR, LIFE = '{{prefix}}:floor', '{{prefix}}:life'\n
 const NAMES_IN_CLUSTER: &str =
     "local FLOOR, KEYS = KEYS[#KEYS], #KEYS > 0 and {KEYS[1]} or {unpack(ARGV, 1, #ARGV / 2)}\n";
 
-/// In a Cluster, a script that may make a floor gets the name of the epoch as its last argument.
+/// In a Cluster, a script that reads the epoch gets its name as the last argument.
 const LIFE_IN_CLUSTER: &str = "local LIFE = table.remove(ARGV)\n";
 
 /// The text of the `.lua` files. First the shared parts, in the order in which they build on each
@@ -82,6 +82,13 @@ enum Flags {
 }
 
 impl Flags {
+    const fn cross_slot(self) -> Self {
+        match self {
+            Self::DenyOom | Self::DenyOomAndCrossSlot => Self::DenyOomAndCrossSlot,
+            Self::AllowOom | Self::AllowOomAndCrossSlot => Self::AllowOomAndCrossSlot,
+        }
+    }
+
     /// The first line of a script, for a server that knows flags.
     const fn header(self) -> &'static str {
         match self {
@@ -157,12 +164,11 @@ impl Scripts {
         // The shared parts of scripts that can grant a key to its waiters.
         let to_grant = [QUEUE, SERVER, EPOCH];
         // For the scripts that read the epoch, whose name has another slot than their key.
-        let granting = |parts: &[&str]| match settings.cluster {
-            true => {
-                script(Flags::DenyOomAndCrossSlot, &[&[LIFE_IN_CLUSTER, names], parts].concat())
-            }
-            false => script(DenyOom, &[&[names], parts].concat()),
+        let with_epoch = |flags: Flags, parts: &[&str]| match settings.cluster {
+            true => script(flags.cross_slot(), &[&[LIFE_IN_CLUSTER, names], parts].concat()),
+            false => script(flags, &[&[names], parts].concat()),
         };
+        let granting = |parts: &[&str]| with_epoch(DenyOom, parts);
         let scripts = Self {
             dialect,
             sweep: script(AllowOomAndCrossSlot, &[names, clock, RECORD, LEASE, part::SWEEP]),
@@ -188,10 +194,13 @@ impl Scripts {
             try_commands: script(AllowOom, &[part::TRIAL]),
             roll_call: script(AllowOom, &[clock, SERVER, part::LIFETIME, part::ROLL]),
             read_pieces: script(AllowOom, &[part::PIECES]),
-            restate_leases: on_records(AllowOom, &[QUEUE], part::RESTATE),
+            restate_leases: with_epoch(
+                AllowOom,
+                &[clock, RECORD, LEASE, QUEUE, SERVER, EPOCH, part::RESTATE],
+            ),
         };
         let scripts = if settings.plain {
-            scripts.on_plain_keys([names, clock], script, granting)
+            scripts.on_plain_keys([names, clock], script, with_epoch)
         } else {
             scripts
         };

@@ -53,8 +53,8 @@ impl Op {
         !matches!(self, Self::Probe | Self::Fenced | Self::RollCall | Self::ReadPieces)
     }
 
-    /// Whether the script may make the token floor, for which it reads whether the epoch is open.
+    /// Whether the script reads whether the epoch is open.
     pub(crate) const fn reads_epoch(self) -> bool {
-        matches!(self, Self::Acquire | Self::Resume | Self::Group)
+        matches!(self, Self::Acquire | Self::Resume | Self::Group | Self::RestateLeases)
     }
 }

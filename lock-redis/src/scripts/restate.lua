@@ -3,7 +3,7 @@
 -- The state: `-` held, `r` released under its minimum hold, `x` released, `u` its release has no
 -- answer yet. `used` is 1 if its holder has relied on it in this epoch. Answers {now, …} with 1 done, 2 done, but its key may have been
 -- granted while it was used, 0 the lease is over, or the text of what failed.
-local since, open, mark = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1', ARGV[#ARGV]
+local since, open, mark = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1' or open_since(), ARGV[#ARGV]
 
 -- Whether a lease that this epoch has granted is live. An old primary may have gone on, and given
 -- out a greater token. A stored mark does not tell such a lease from one in a snapshot.
@@ -60,8 +60,8 @@ local function hold(r, want, token)
   if over or (not beside and (r.last > token or has_new_lease(r))) then return 0 end
   -- Every token of this epoch is in its record, or under the floor. The tombstone is for a holder that does not get this answer.
   -- It lasts as long as the lease, or for the tombstone ttl if that is being released.
-  local late = want.used and math.max(r.last, floor()) >= since
-  if late and open then bury(r, {'late ' .. want.id}, want.ttl > 1 and at + want.ttl) end
+  local late = want.used and open and math.max(r.last, floor()) >= since
+  if late then bury(r, {'late ' .. want.id}, want.ttl > 1 and at + want.ttl) end
   if not beside and r.used > 0 then
     -- They were over before this one was granted.
     redis.call('DEL', r.key .. ':s', r.key .. ':x')

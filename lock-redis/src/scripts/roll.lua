@@ -27,7 +27,7 @@
 -- Answers {0} if this is another epoch, {1} if it began again since the client came, else {2, now,
 -- since, closed, listed until, awaited, others, 1 if it grants and has no replica, from when leases
 -- may be extended (0: unknown), the notes to restate, `INFO replication`, by turns a process whose pieces are wanted
--- and the last one that the server has, when the last revocation came, 1 if it granted before this call}.
+-- and the last one that the server has, when the last revocation came}.
 -- In a Cluster, `INFO replication` gets the field `flushes`: how often the server was flushed.
 local at, knows, name = tonumber(now), ARGV[2], ARGV[3]
 local life, here, awaited = KEYS[1], KEYS[2], KEYS[3]
@@ -96,7 +96,7 @@ end
 
 local replicas = not string.find(replication, 'connected_slaves:0', 1, true)
 local own = read_note('n1 ' .. now .. ' ' .. ARGV[replicas and 13 or 12] .. ' ' .. ARGV[11])
-local absent, wanted, brought, was_open = {}, {}, {}, closed == '0'
+local absent, wanted, brought = {}, {}, {}
 local remembered = 19 + 3 * ARGV[18]
 for i = 19, remembered - 1, 3 do
   brought[ARGV[i]] = brought[ARGV[i]] or {}
@@ -233,4 +233,4 @@ for _, key in ipairs(ARGV[10] == 'all' and {awaited, here} or {}) do
   end
 end
 return {2, now, since, closed, ends, missing, others, alone and 1 or 0, extends or 0, absent, replication, wanted,
-  redis.call('HGET', notes, 'revoked') or '', was_open and 1 or 0}
+  redis.call('HGET', notes, 'revoked') or ''}

@@ -21,18 +21,20 @@ impl Scripts {
         self,
         [names, clock]: [&str; 2],
         script: impl Fn(Flags, &[&str]) -> Script,
-        granting: impl Fn(&[&str]) -> Script,
+        with_epoch: impl Fn(Flags, &[&str]) -> Script,
     ) -> Self {
         let allow_oom = |own| script(Flags::AllowOom, &[names, clock, VALUE, own]);
+        let with_epoch =
+            |flags, own| with_epoch(flags, &[clock, VALUE, part::SERVER, part::EPOCH, own]);
         Self {
-            acquire: granting(&[clock, VALUE, part::SERVER, part::EPOCH, ACQUIRE]),
+            acquire: with_epoch(Flags::DenyOom, ACQUIRE),
             extend: allow_oom(EXTEND),
             release: allow_oom(RELEASE),
             inspect: allow_oom(INSPECT),
             summary: allow_oom(SUMMARY),
             revoke: allow_oom(REVOKE),
             raise_token: allow_oom(RAISE),
-            restate_leases: allow_oom(RESTATE),
+            restate_leases: with_epoch(Flags::AllowOom, RESTATE),
             ..self
         }
     }

@@ -1,7 +1,7 @@
 -- Called and answered as the `restate.lua` of records. A lease that the server has forgotten comes
 -- back, unless another library holds the key or a newer lease was granted since. Older leases were
 -- over before it was granted, so it replaces them, and its release ends them.
-local reply, since, open = {now}, tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1'
+local reply, since, open = {now}, tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1' or open_since()
 for i, key in ipairs(KEYS) do
   local id, hold, holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
   local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([01])$')
@@ -15,12 +15,12 @@ for i, key in ipairs(KEYS) do
   if older then redis.call('DEL', key) end
   local free = (older or not seen[1]) and (seen[2] or '') <= token
   local done, late = false, used == '1' and (seen[3] == 'l'
-    or known ~= id and math.max(tonumber(seen[2] or 0), tonumber(floor()) or 0) >= since)
+    or open and known ~= id and math.max(tonumber(seen[2] or 0), tonumber(floor()) or 0) >= since)
   if state == 'x' or state == 'u' then
     local live = known == id and its_state == '-'
     if live then redis.call('DEL', key) end
     done = live or older or (free and state == 'u' and not seen[3])
-    if done then redis.call('SET', gone, late and open and 'l' or 'r', 'PX', millis({{tombstone}})) end
+    if done then redis.call('SET', gone, late and 'l' or 'r', 'PX', millis({{tombstone}})) end
     left = 0
   elseif known == id and its_state == '-' and state == '-' then
     left = math.max(left, redis.call('PTTL', key))
@@ -30,7 +30,7 @@ for i, key in ipairs(KEYS) do
     if known == id then redis.call('DEL', key) end
     done = redis.call('SET', key, value, 'NX', 'PX', left)
     if done and state == 'r' then redis.call('SET', gone, 'r', 'PX', left + millis({{tombstone}})) end
-    if done and late and open then redis.call('SET', gone, 'l', 'PX', left) end
+    if done and late then redis.call('SET', gone, 'l', 'PX', left) end
   end
   if done then keep_token(key, (seen[2] or '') > token and seen[2] or token, left) end
   -- Its work had ended before this epoch granted the key to another, so its release counts as done.

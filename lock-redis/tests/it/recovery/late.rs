@@ -165,9 +165,42 @@ fn a_second_restart_hides_no_loss_from_a_late_holder() {
     assert_eq!(late.run(guard.finish()).unwrap_err().kind(), ErrorKind::LeaseLost);
 }
 
+/// An operator opens the epoch right after the roll call that the holder makes before it restates.
+#[test]
+fn a_lost_answer_hides_no_loss_from_a_holder_that_takes_the_epoch_for_closed() {
+    for (is_plain, name) in [(false, "lh:{k}"), (true, "k")] {
+        let mut server = RedisServer::start();
+        let relay = Relay::to(&server);
+        let late = Process::start(at(relay.url()));
+        let holder = locker(&late, relay.url(), is_plain);
+        let guard = late.run(holder.lock("k").ttl(SECOND * 60).acquire()).unwrap();
+        server.restart_empty();
+        // In one step it does not both send a call and read its answer.
+        let step_until_there_is = |name| {
+            until(name, || {
+                late.run(tokio::task::yield_now());
+                server.command(&["EXISTS", name]).int() == 1
+            });
+        };
+        step_until_there_is("lh:awaited");
+        server.command(&["SET", "lh:life", "open"]);
+        let next = Process::start(config(&server));
+        let other = locker(&next, server.url(), is_plain);
+        next.run(async { other.acquire("k").await.unwrap().finish().await.unwrap() });
+        server.command(&["DEL", name]);
+
+        relay.delay(SECOND / 5);
+        step_until_there_is(name);
+        relay.disconnect();
+        relay.delay(Duration::ZERO);
+        let finished = late.run(guard.finish()).map_err(|error| error.kind());
+        assert_eq!(finished, Err(ErrorKind::LeaseLost), "plain: {is_plain}");
+    }
+}
+
 /// Its executor stands still between the calls of `run`.
-fn locker(process: &Process, server: &RedisServer, is_plain: bool) -> Locker {
-    let config = config(server).runtime(leasehold::Runtime::tokio());
+fn locker(process: &Process, url: String, is_plain: bool) -> Locker {
+    let config = at(url).runtime(leasehold::Runtime::tokio());
     let locker = match is_plain {
         true => patient(process.run(PlainRedis::connect(config)).unwrap()),
         false => patient(Arc::clone(&process.backend)),
@@ -182,7 +215,7 @@ fn locker(process: &Process, server: &RedisServer, is_plain: bool) -> Locker {
 fn finishes_at_once(is_plain: bool, began_before: bool) -> Vec<(String, bool)> {
     let mut server = RedisServer::start();
     let late = Process::start(config(&server));
-    let holder = locker(&late, &server, is_plain);
+    let holder = locker(&late, server.url(), is_plain);
     let mut guards = Vec::new();
     for key in ["used", "holds"] {
         let request = |kind| holder.lock(format!("{key} {kind}"));
@@ -201,7 +234,7 @@ fn finishes_at_once(is_plain: bool, began_before: bool) -> Vec<(String, bool)> {
     server.start_again();
 
     let next = Process::start(config(&server));
-    let other = locker(&next, &server, is_plain);
+    let other = locker(&next, server.url(), is_plain);
     let mut held = Vec::new();
     for key in &keys {
         let guard = next.run(other.acquire(key)).unwrap();
@@ -269,14 +302,14 @@ fn a_late_holder_that_finishes_at_once_after_a_flush_learns_of_its_loss() {
     let finished = [(false, false), (false, true), (true, false)].map(|(is_plain, has_waiter)| {
         let server = RedisServer::start();
         let late = Process::start(config(&server));
-        let holder = locker(&late, &server, is_plain);
+        let holder = locker(&late, server.url(), is_plain);
         let noted = |key| late.run(holder.lock(key).ttl(SECOND * 100).acquire()).unwrap();
         let (guard, _other) = (noted("k"), noted("other"));
         let witness = Process::start(config(&server));
-        let _witness = locker(&witness, &server, is_plain);
+        let _witness = locker(&witness, server.url(), is_plain);
         server.command(&["FLUSHALL"]);
         let next = Process::start(config(&server));
-        let other = locker(&next, &server, is_plain);
+        let other = locker(&next, server.url(), is_plain);
         next.run(async { other.acquire("k").await.unwrap().finish().await.unwrap() });
         until("it has restated", || {
             witness.live(SECOND / 10);
