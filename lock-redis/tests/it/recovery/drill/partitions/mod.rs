@@ -2,6 +2,7 @@
 //!
 //! With Sentinels, each side logs in as a user of its own, whom the other side then allows nothing.
 
+mod callers;
 mod old_grants;
 
 use leasehold::TryAcquire;

@@ -3,7 +3,10 @@
 use leasehold::{Extension, HandoverBackend as _, Resume, ResumeRequest};
 use leasehold_redis::PlainRedis;
 
-use super::*;
+use super::{
+    callers::{Caller, both_kinds},
+    *,
+};
 use crate::{
     recovery::failover::{Address, hang_up},
     support::shared,
@@ -23,11 +26,6 @@ impl Zones {
             is_granted(backend, "free") && self.far.command(&["EXISTS", name]).int() == 1
         });
     }
-}
-
-fn both_kinds(config: RedisConfig) -> [Box<dyn LockBackend>; 2] {
-    let plain = block_on(PlainRedis::connect(config.clone())).unwrap();
-    [Box::new(block_on(config.connect()).unwrap()), Box::new(plain)]
 }
 
 /// No caller may have that grant. But this one is blocked, so the grant is restated before it is
@@ -112,15 +110,6 @@ fn a_grant_of_an_old_primary_ends_no_lease_that_was_resumed_on_the_next() {
     assert!(!matches!(block_on(resuming), Ok(Resume::Granted(_))));
 }
 
-/// What a caller does that has not read its answer.
-#[derive(Clone, Copy)]
-enum Caller {
-    IsBlocked,
-    GivesUp,
-    /// It asks again under the same id, and is blocked then.
-    Repeats,
-}
-
 /// The lease is from before the failover, and its renewals go to the next primary. The old one
 /// grants its key to this caller.
 fn outlives_a_grant_without_a_vouch(caller: Caller) {
@@ -139,30 +128,7 @@ fn outlives_a_grant_without_a_vouch(caller: Caller) {
     }
     // Does at once what the end of the ttl does there.
     zones.near[0].command(&["DEL", "lh:{k}", "k"]);
-    let mut blocked = Vec::new();
-    for near in &near {
-        let mut trying = near.try_acquire(&stale);
-        until("the old primary has granted it", || {
-            assert!(futures::FutureExt::now_or_never(&mut trying).is_none());
-            block_on(near.inspect(stale.key())).unwrap().is_locked()
-        });
-        match caller {
-            Caller::IsBlocked => blocked.push(trying),
-            Caller::GivesUp => {
-                drop(trying);
-                block_on(near.release(stale.key(), stale.id())).unwrap();
-            }
-            Caller::Repeats => {
-                trying = near.try_acquire(&again);
-                until("the old primary has granted it again", || {
-                    assert!(futures::FutureExt::now_or_never(&mut trying).is_none());
-                    let state = block_on(near.inspect(stale.key())).unwrap();
-                    state.leases.iter().any(|it| it.remaining > stale.ttl().get() + SECOND)
-                });
-                blocked.push(trying);
-            }
-        }
-    }
+    let blocked = near.each_ref().map(|near| caller.asks(&**near, &stale, &again));
     zones.allow_near_at_far_sentinels("+@all");
     for near in &near {
         until("it uses the next primary", || is_granted(&**near, "also free"));
@@ -171,7 +137,7 @@ fn outlives_a_grant_without_a_vouch(caller: Caller) {
     block_on(near[0].runtime().sleep(SECOND * 4));
     let extend = |far: &dyn LockBackend| block_on(far.extend(held.key(), held.id(), held.ttl()));
     assert_eq!(far.map(|far| extend(&*far).unwrap()), [Extension::Extended; 2]);
-    for trying in blocked {
+    for trying in blocked.into_iter().flatten() {
         assert!(!matches!(block_on(trying), Ok(TryAcquire::Granted(_))));
     }
 }
