@@ -1,7 +1,7 @@
 //! Which of this process's leases a server must learn of, because it may have lost them or has got
 //! their slots.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold::{LeaseId, Timestamp};
 
@@ -38,14 +38,21 @@ impl Leases {
 
     /// Called when keys have moved to other servers. `at` says which server has a record now.
     /// Returns the servers that must learn of a lease.
+    ///
+    /// A grant that came after `counted` of its server stays there, with its release. It moves with
+    /// a later call if it gets a vouch, and else is forgotten when that epoch is left.
     pub(super) fn move_to(
         &self,
         at: impl Fn(&str) -> Option<usize>,
+        counted: &BTreeMap<usize, Timestamp>,
         now: Timestamp,
     ) -> BTreeSet<usize> {
         let mut table = self.change();
         let moved = table.all().filter_map(|held| {
             let next = at(held.args.record()).filter(|next| *next != held.node)?;
+            if held.began_after(held.node, counted.get(&held.node).copied().unwrap_or_default()) {
+                return None;
+            }
             (held.node, held.on_server, held.recorded) = (next, false, None);
             revise(held, now);
             Some(next)
@@ -150,7 +157,7 @@ mod tests {
         leases.table.lock().held.insert(lease.args.request.id(), lease);
         let restated = leases.restated(0, now, false, None);
         assert_eq!(restated.len(), 1);
-        leases.move_to(|_| Some(1), now);
+        leases.move_to(|_| Some(1), &BTreeMap::new(), now);
         leases.are_there(0, &Epoch::untracked(), &restated);
         assert!(leases.has_news(1));
         leases.are_there(1, &Epoch::untracked(), &leases.restated(1, now, false, None));

@@ -16,6 +16,7 @@ use leasehold::{
 use super::{
     leases::{Leases, Waiting},
     releases::{Ending, Releasing},
+    trust::Trusts,
 };
 use crate::{config::RedisConfig, reply::Freed};
 
@@ -26,6 +27,7 @@ const MOST_ANNOUNCED: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(super) leases: Leases,
+    pub(super) trusts: Trusts,
     /// The listeners that are notified of lost leases.
     pub(crate) revocations: RevocationListeners,
     is_watched: AtomicBool,
@@ -39,6 +41,7 @@ impl Process {
     pub(crate) fn new(config: &RedisConfig) -> Self {
         Self {
             leases: Leases::default(),
+            trusts: Trusts::default(),
             revocations: RevocationListeners::default(),
             is_watched: AtomicBool::new(false),
             votes: AtomicBool::new(false),
@@ -123,7 +126,7 @@ impl Process {
     /// Called when keys have moved to other servers. `at` says which server has a record now, by
     /// the number of its roll call. Returns the servers that must learn of a lease.
     pub(crate) fn move_to(&self, at: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
-        self.leases.move_to(at, self.runtime.now())
+        self.leases.move_to(at, &self.trusts.counted(), self.runtime.now())
     }
 
     /// Notifies the holder of a lease that was revoked on this key. This process has revoked it, or

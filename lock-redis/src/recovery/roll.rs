@@ -19,7 +19,7 @@ use super::{
     log,
     memory::Memory,
     process::Process,
-    trust::{Majority, Setup, Trust},
+    trust::{Majority, Setup, SharedTrust, Trust},
 };
 use crate::{
     config::{RedisConfig, Stores},
@@ -79,7 +79,7 @@ pub(crate) struct RollCall {
     /// When the majority was last asked. Locked while it is asked.
     pub(super) asking: sync::Mutex<Timestamp>,
     /// What is known of the primary that has stored the last note.
-    pub(super) trust: Mutex<Option<Trust>>,
+    pub(super) trust: SharedTrust,
     timeout: Duration,
     pub(super) runtime: Runtime,
     /// Until when this process is certainly listed, in ns of the local clock.
@@ -129,7 +129,7 @@ impl RollCall {
             address: Arc::clone(address),
             unvouched: AtomicBool::new(false),
             asking: sync::Mutex::default(),
-            trust: Mutex::default(),
+            trust: process.trusts.add(number),
             timeout: config.response_timeout * 3 + Duration::from_secs(1),
             runtime,
             listed: AtomicU64::new(0),

@@ -3,10 +3,10 @@
 //! The next primary waits only some seconds for an absent process, and then knows just what the
 //! notes say. So a process that has lost contact gives up each lease that no confirmed note covers.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use leasehold::Timestamp;
+use leasehold::{Timestamp, mutex::Mutex};
 use redis::ConnectionAddr;
 
 use super::{
@@ -55,6 +55,34 @@ pub(crate) trait Majority: Send + Sync {
 impl std::fmt::Debug for dyn Majority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.setup().fmt(f)
+    }
+}
+
+/// The trust of each roll call of a process, by its number. It outlasts a shard that is gone, whose
+/// leases have still to follow their slots.
+#[derive(Debug, Default)]
+pub(super) struct Trusts(Mutex<BTreeMap<usize, SharedTrust>>);
+
+pub(super) type SharedTrust = Arc<Mutex<Option<Trust>>>;
+
+impl Trusts {
+    pub(super) fn add(&self, at: usize) -> SharedTrust {
+        let trust = SharedTrust::default();
+        self.0.lock().insert(at, Arc::clone(&trust));
+        trust
+    }
+
+    /// Until when the grants of each server have counted. One whose roll call is gone is named for
+    /// the last time, since no further grant of it can come to count.
+    pub(super) fn counted(&self) -> BTreeMap<usize, Timestamp> {
+        let mut counted = BTreeMap::new();
+        self.0.lock().retain(|at, trust| {
+            let is_in_use = Arc::strong_count(trust) > 1;
+            let until = trust.lock().as_ref().and_then(Trust::grants_until);
+            counted.insert(*at, until.unwrap_or(Timestamp::MAX));
+            is_in_use
+        });
+        counted
     }
 }
 
