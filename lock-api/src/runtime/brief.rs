@@ -1,8 +1,9 @@
 //! Timeouts that set no timer for what ends within some milliseconds, as most operations do.
 //!
 //! For its first one or two ticks an operation only has an entry in a list. One task wakes those
-//! that are still there, and they then set their timers. An operation on another executor than that
-//! task sets its timer at once, since an executor may stand still.
+//! that are still there, and they then set their timers. That task runs where those would: on the
+//! background thread, or else on the caller's executor, whatever the runtime's spawner. An
+//! operation on another executor sets its timer at once, since an executor may stand still.
 
 use std::{
     pin::Pin,
@@ -14,7 +15,7 @@ use std::{
 use pin_project_lite::pin_project;
 use slab::Slab;
 
-use super::Runtime;
+use super::{Runtime, Spawn as _, TokioSpawn};
 use crate::{Sleep, Timestamp, mutex::Mutex};
 
 const TICK: Duration = Duration::from_millis(10);
@@ -33,7 +34,7 @@ struct State {
     tick: u64,
     /// The tick at which the last one came, if the task runs.
     last_came: Option<u64>,
-    /// The [executor](Runtime::executor) on which it runs.
+    /// The [`executor`] on which it runs.
     executor: u64,
 }
 
@@ -122,7 +123,24 @@ impl Brief {
     }
 }
 
+/// The number of the executor that has the caller's timers. Outside of tokio there may be none.
+fn executor(runtime: &Runtime) -> Option<u64> {
+    match runtime.is_background() {
+        true => Some(0),
+        false => Some(TokioSpawn.executor()).filter(|number| *number != 0),
+    }
+}
+
 impl Ticker {
+    fn start(self, runtime: &Runtime) {
+        if runtime.is_background() {
+            return runtime.spawn(Box::pin(self.run()));
+        }
+        TokioSpawn.spawn(Box::pin(self.run()));
+        // A worker of tokio keeps its latest task to itself, also while it is blocked.
+        TokioSpawn.spawn(Box::pin(async {}));
+    }
+
     async fn run(mut self) {
         while let Some(brief) = &self.0 {
             #[expect(clippy::disallowed_methods, reason = "no deadline depends on it")]
@@ -146,7 +164,7 @@ impl Drop for Ticker {
 impl<'a> Listed<'a> {
     fn new(runtime: &'a Runtime, waker: &Waker) -> Option<Self> {
         let brief = runtime.brief.as_ref().filter(|_| !runtime.is_parents())?;
-        let (executor, mut state) = (runtime.executor(), brief.0.lock());
+        let (executor, mut state) = (executor(runtime)?, brief.0.lock());
         let is_running = state.last_came.is_some();
         if is_running && state.executor != executor {
             return None;
@@ -157,7 +175,7 @@ impl<'a> Listed<'a> {
         drop(state);
         let listed = Self { runtime, brief, key };
         if !is_running {
-            runtime.spawn(Box::pin(Ticker(Some(Arc::clone(brief))).run()));
+            Ticker(Some(Arc::clone(brief))).start(runtime);
         }
         Some(listed)
     }
@@ -167,8 +185,8 @@ impl<'a> Listed<'a> {
         if self.runtime.is_parents() {
             return false;
         }
-        let (executor, mut state) = (self.runtime.executor(), self.brief.0.lock());
-        state.executor == executor
+        let (executor, mut state) = (executor(self.runtime), self.brief.0.lock());
+        Some(state.executor) == executor
             && state.entries[self.key].1.as_mut().map(|known| known.clone_from(waker)).is_some()
     }
 }

@@ -1,12 +1,12 @@
 //! Timeouts that set their timer only for what takes a while.
 
-use std::future::pending;
+use std::{future::pending, sync::Arc};
 
 use futures::{
     StreamExt as _, executor::block_on, future::BoxFuture, poll, stream::FuturesUnordered,
 };
-use leasehold::{Runtime, VirtualClock};
-use tokio::runtime::Builder;
+use leasehold::{Runtime, VirtualClock, runtime::Spawn};
+use tokio::runtime::{Builder, Handle};
 
 use crate::support::secs;
 
@@ -59,4 +59,39 @@ fn an_executor_that_ends_wakes_its_operations_and_leaves_the_list_to_the_next() 
     let second = executor();
     let _listed = begin(&runtime, &second);
     assert_eq!(clock.timers(), 1);
+}
+
+/// Starts all tasks on one executor, whoever asks.
+#[derive(Debug)]
+struct OnOne(Handle);
+
+impl Spawn for OnOne {
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.0.spawn(task);
+    }
+}
+
+#[test]
+fn a_spawner_whose_executor_stands_still_holds_up_no_timeout() {
+    let ((runtime, clock), still, here) = (lazy(), executor(), executor());
+    let runtime = runtime.with_spawner(Arc::new(OnOne(still.handle().clone()))).with_lazy_timers();
+    let operation = begin(&runtime, &here);
+    clock.jump_to(runtime.now() + secs(1));
+    assert_eq!(here.block_on(Runtime::tokio().timeout(secs(10), operation)), Some(None));
+}
+
+#[test]
+fn a_blocked_worker_holds_up_no_timeout_of_another_task() {
+    let ((runtime, clock), (begun, has_begun)) = (lazy(), std::sync::mpsc::channel());
+    let workers = Builder::new_multi_thread().worker_threads(2).enable_time().build().unwrap();
+    let ((_unblock, blocked), its_own) = (std::sync::mpsc::channel::<()>(), runtime.clone());
+    workers.spawn(async move {
+        let mut first = Box::pin(its_own.timeout(secs(1), pending::<()>()));
+        begun.send(poll!(&mut first)).unwrap();
+        blocked.recv().unwrap_err();
+    });
+    assert!(has_begun.recv().unwrap().is_pending());
+    let operation = begin(&runtime, &workers);
+    clock.jump_to(runtime.now() + secs(1));
+    assert_eq!(workers.block_on(Runtime::tokio().timeout(secs(10), operation)), Some(None));
 }
