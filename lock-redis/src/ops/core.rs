@@ -151,6 +151,9 @@ impl Core {
                 let answer = link.queue().script(Op::Downgrade, record, &args).await?;
                 let (now, downgraded) = reply::downgraded(&answer)?;
                 link.compare_clocks(sent, now);
+                if let (Ok(Downgrade::Lost), Some(roll_call)) = (&downgraded, link.roll_call()) {
+                    roll_call.check_loss(&link, &[id]).await?;
+                }
                 downgraded
             });
         match downgrading.await {

@@ -1,10 +1,10 @@
 //! A server that is flushed while its holders are there.
 
-use leasehold::{Extension, Locker, Release, TryAcquire};
+use leasehold::{Downgrade, DowngradeBackend as _, Extension, Locker, Release, TryAcquire};
 use leasehold_redis::PlainRedis;
 
 use super::*;
-use crate::support::{cluster::Cluster, eventually, server::until};
+use crate::support::{cluster::Cluster, eventually, server::until, shared};
 
 /// Tries for a held key until the server is open again, and then finds it held.
 async fn stays_held(backend: &dyn LockBackend, name: &str) {
@@ -131,4 +131,14 @@ async fn a_renewal_right_after_a_flush_loses_no_lease() {
     server.command(&["FLUSHALL"]);
     let extended = backend.extend(request.key(), request.id(), request.ttl()).await;
     assert_eq!(extended.unwrap(), Extension::Extended);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_return_of_permits_right_after_a_flush_loses_no_lease() {
+    let server = RedisServer::start();
+    let (backend, request) = (config(&server).connect().await.unwrap(), shared("k", 3, 4));
+    granted(&backend, &request).await;
+    server.command(&["FLUSHALL"]);
+    let kept = backend.keep_permits(request.key(), request.id(), 1).await;
+    assert_eq!(kept.unwrap(), Downgrade::Downgraded);
 }
