@@ -137,6 +137,25 @@ fn a_late_holder_is_notified_also_if_another_has_restated_for_it() {
     }
 }
 
+/// The witness has read the giver's note before the `detach`.
+#[test]
+fn a_handover_that_a_witness_has_restated_late_is_not_resumed() {
+    let mut server = RedisServer::start();
+    let giver = Process::start(config(&server));
+    let holder = locker(&giver, server.url(), false);
+    let guard = giver.run(holder.lock("k").ttl(SECOND * 100).acquire()).unwrap();
+    let witness = Process::start(config(&server));
+    let handover = giver.run(guard.detach()).unwrap();
+    server.restart_empty();
+    let next = Process::start(config(&server));
+    take_and_release(&next);
+    server.command(&["DEL", "lh:{k}"]);
+    step_until_there_is("lh:{k}", &witness, &server);
+    let worker = locker(&next, server.url(), false);
+    let resumed = next.run(async { worker.resume(handover).await.map(drop) });
+    assert_eq!(resumed.map_err(|error| error.kind()), Err(ErrorKind::LeaseLost));
+}
+
 /// The server answers the restating, and loses its data again before the holder's next call.
 #[test]
 fn a_second_restart_hides_no_loss_from_a_late_holder() {
@@ -175,14 +194,7 @@ fn a_lost_answer_hides_no_loss_from_a_holder_that_takes_the_epoch_for_closed() {
         let holder = locker(&late, relay.url(), is_plain);
         let guard = late.run(holder.lock("k").ttl(SECOND * 60).acquire()).unwrap();
         server.restart_empty();
-        // In one step it does not both send a call and read its answer.
-        let step_until_there_is = |name| {
-            until(name, || {
-                late.run(tokio::task::yield_now());
-                server.command(&["EXISTS", name]).int() == 1
-            });
-        };
-        step_until_there_is("lh:awaited");
+        step_until_there_is("lh:awaited", &late, &server);
         server.command(&["SET", "lh:life", "open"]);
         let next = Process::start(config(&server));
         let other = locker(&next, server.url(), is_plain);
@@ -190,7 +202,7 @@ fn a_lost_answer_hides_no_loss_from_a_holder_that_takes_the_epoch_for_closed() {
         server.command(&["DEL", name]);
 
         relay.delay(SECOND / 5);
-        step_until_there_is(name);
+        step_until_there_is(name, &late, &server);
         relay.disconnect();
         relay.delay(Duration::ZERO);
         let finished = late.run(guard.finish()).map_err(|error| error.kind());
@@ -198,8 +210,16 @@ fn a_lost_answer_hides_no_loss_from_a_holder_that_takes_the_epoch_for_closed() {
     }
 }
 
+/// In one step the process does not both send a call and read its answer.
+pub(super) fn step_until_there_is(name: &str, process: &Process, server: &RedisServer) {
+    until(name, || {
+        process.run(tokio::task::yield_now());
+        server.command(&["EXISTS", name]).int() == 1
+    });
+}
+
 /// Its executor stands still between the calls of `run`.
-fn locker(process: &Process, url: String, is_plain: bool) -> Locker {
+pub(super) fn locker(process: &Process, url: String, is_plain: bool) -> Locker {
     let config = at(url).runtime(leasehold::Runtime::tokio());
     let locker = match is_plain {
         true => patient(process.run(PlainRedis::connect(config)).unwrap()),
