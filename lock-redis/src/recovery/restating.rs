@@ -23,7 +23,7 @@ use crate::{
 const RESTATED_AT_ONCE: usize = 128;
 /// How many of these scripts are in flight at a time.
 const RESTATING: usize = 32;
-/// After this time, a release that was in flight has been answered, or is sent again.
+/// After this time, a release that was in flight has usually been answered.
 const AFTER_ITS_RELEASE: Duration = Duration::from_secs(1);
 
 impl RollCall {
@@ -101,8 +101,11 @@ impl RollCall {
         Ok(())
     }
 
-    /// Releases a lease that nobody holds, after its own release was answered.
+    /// Releases a lease that nobody holds. If its own release comes later, this has done its work.
     fn take_back(&self, connection: &Connection, lease: &Restated) {
+        if let Some(open) = self.process.leases.table.lock().releases.open.get_mut(&lease.id) {
+            open.restated = true;
+        }
         let (runtime, connection) = (self.runtime.clone(), connection.clone());
         let (key, id) = (lease.claim.key.clone(), [&lease.id.expose_hex(), " leave "].concat());
         self.runtime.spawn(Box::pin(async move {

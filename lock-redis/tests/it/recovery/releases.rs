@@ -3,8 +3,11 @@
 use leasehold::{Downgrade, DowngradeBackend as _, Extension, Locker, Release};
 use leasehold_redis::PlainRedis;
 
-use super::*;
-use crate::support::{Relay, eventually, shared};
+use super::{
+    late::{locker, step_until_there_is},
+    *,
+};
+use crate::support::{Relay, eventually, server::until, shared};
 
 /// Goes back to the last snapshot.
 fn crash(server: &mut RedisServer) {
@@ -73,6 +76,31 @@ async fn a_release_that_crosses_a_restart_succeeds() {
             assert!(backend.inspect(&key("hold")).await.unwrap().leases[0].released);
         }
     }
+}
+
+/// The release waits for the connection, and is not sent before the lease was taken back.
+#[test]
+fn a_release_that_begins_while_its_lease_is_restated_succeeds_though_it_is_slow() {
+    let finished = [(false, "lh:{k}"), (true, "k")].map(|(is_plain, name)| {
+        let mut server = RedisServer::start();
+        let relay = Relay::to(&server);
+        let process = Process::start(at(relay.url()));
+        let holder = locker(&process, relay.url(), is_plain);
+        let guard = process.run(holder.lock("k").ttl(SECOND * 60).acquire()).unwrap();
+        server.restart_empty();
+        step_until_there_is("lh:awaited", &process, &server);
+        relay.delay(SECOND / 5);
+        step_until_there_is(name, &process, &server);
+        let mut finishing = std::pin::pin!(guard.finish());
+        assert!(process.run(async { futures::poll!(&mut finishing) }).is_pending());
+        relay.delay(Duration::ZERO);
+        until("it is taken back", || {
+            process.live(SECOND / 10);
+            !process.run(holder.is_locked("k")).unwrap()
+        });
+        process.run(finishing).map_err(|error| error.kind())
+    });
+    assert_eq!(finished, [Ok(()); 2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
