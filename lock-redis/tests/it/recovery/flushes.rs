@@ -3,7 +3,10 @@
 use leasehold::{Downgrade, DowngradeBackend as _, Extension, Locker, Release, TryAcquire};
 use leasehold_redis::PlainRedis;
 
-use super::*;
+use super::{
+    late::{step_until_there_is, take_and_release},
+    *,
+};
 use crate::support::{cluster::Cluster, eventually, server::until, shared};
 
 /// Tries for a held key until the server is open again, and then finds it held.
@@ -109,6 +112,27 @@ fn no_held_key_is_granted_after_a_flush_in_a_quarantine_when_the_slot_of_the_lis
     move_the_lists(&cluster, true);
     flush_all(&cluster);
     holder.run(stays_held(&*holder.backend, "{k}"));
+}
+
+/// The holder stands still between its first roll call and its restating.
+#[test]
+fn a_late_holder_learns_of_its_loss_after_a_flush_though_the_slot_of_the_list_has_moved() {
+    let cluster = Cluster::start(2, false);
+    let (late, request) = (Process::start(at(cluster.url())), lease("k", 100));
+    let (key, id) = (request.key(), request.id());
+    late.run(granted(&*late.backend, &request));
+    let owner = cluster.owner(cluster.slot("k"));
+    let server = &cluster.nodes[owner].server;
+    let list = server.command(&["KEYS", "lh:life*"]).list().remove(0).text();
+    server.command(&["FLUSHALL"]);
+    step_until_there_is(&list, &late, server);
+    cluster.move_slot(cluster.slot(&list), 1 - owner);
+    let next = Process::start(at(cluster.url()));
+    next.run(opens(&next.backend));
+    take_and_release(&next);
+    server.command(&["DEL", "lh:{k}"]);
+    late.run(eventually("it is back", async || late.backend.health().await.is_ok()));
+    assert_eq!(late.run(late.backend.extend(key, id, request.ttl())).unwrap(), Extension::Lost);
 }
 
 /// To the new process the server looks unused, so it stays closed for only a second.

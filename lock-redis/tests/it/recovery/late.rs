@@ -42,7 +42,7 @@ fn comes_late(request: &AcquireRequest, meanwhile: impl Fn(&Process)) -> (RedisS
     (server, late)
 }
 
-fn take_and_release(process: &Process) {
+pub(super) fn take_and_release(process: &Process) {
     let request = lease("k", 30);
     process.run(granted(&*process.backend, &request));
     process.run(process.backend.release(request.key(), request.id())).unwrap();
