@@ -11,25 +11,20 @@ local function distrust(rs, mark, trust)
   return ends and math.max(ends, at + 1000)
 end
 
--- When the epoch began, if it is open. In a Cluster, `LIFE` can't be read while its slot moves; the
--- next roll call gives it another name. Until then the epoch counts as open, so that restating
--- hides no loss; but not for a grant on a server that was ever flushed.
-local function open_since(for_grant)
-  local life = redis.pcall('GET', LIFE)
-  if type(life) == 'table' then
-    local calls = for_grant and tostring(redis.pcall('INFO', 'commandstats')) or ''
-    life = not string.find(calls, 'cmdstat_flush%a+:calls=[1-9]') and 'open'
-  end
-  return life == 'open' and 1 or life and string.match(life .. ' ', '^%x+ (%d+) 0 ')
-end
-
 -- Only this makes a floor, and only in an open epoch: all other writes of it are `XX`. So a server that was flushed has none, and
--- grants nothing before its roll call. The first floor is below every token of the epoch.
+-- grants nothing before its roll call. The first floor is below every token of the epoch. In a Cluster, `LIFE` can't be read while
+-- its slot moves; the next roll call gives it another name. Until then the epoch counts as open,
+-- unless the server was ever flushed.
 local function ensure_floor(mark)
   if mark == BLANK then return true end
   known_floor = redis.call('GET', FLOOR)
   if known_floor then return true end
-  local since = open_since(true)
+  local life = redis.pcall('GET', LIFE)
+  if type(life) == 'table' then
+    local calls = tostring(redis.pcall('INFO', 'commandstats'))
+    life = not string.find(calls, 'cmdstat_flush%a+:calls=[1-9]') and 'open'
+  end
+  local since = life == 'open' and 1 or life and string.match(life .. ' ', '^%x+ (%d+) 0 ')
   return since and redis.call('SET', FLOOR, string.format('%016d', since - 1){{in_use}})
 end
 

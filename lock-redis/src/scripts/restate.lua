@@ -3,7 +3,7 @@
 -- The state: `-` held, `r` released under its minimum hold, `x` released, `u` its release has no
 -- answer yet. `used` is 1 if its holder has relied on it in this epoch. Answers {now, …} with 1 done, 2 done, but its key may have been
 -- granted while it was used, 0 the lease is over, or the text of what failed.
-local since, open, mark = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1' or open_since(), ARGV[#ARGV]
+local since, open, mark = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1' or may_be_open(), ARGV[#ARGV]
 
 -- Whether a lease that this epoch has granted is live. An old primary may have gone on, and given
 -- out a greater token. A stored mark does not tell such a lease from one in a snapshot.

@@ -24,17 +24,18 @@ impl Scripts {
         with_epoch: impl Fn(Flags, &[&str]) -> Script,
     ) -> Self {
         let allow_oom = |own| script(Flags::AllowOom, &[names, clock, VALUE, own]);
-        let with_epoch =
-            |flags, own| with_epoch(flags, &[clock, VALUE, part::SERVER, part::EPOCH, own]);
         Self {
-            acquire: with_epoch(Flags::DenyOom, ACQUIRE),
+            acquire: with_epoch(
+                Flags::DenyOom,
+                &[clock, VALUE, part::SERVER, part::EPOCH, ACQUIRE],
+            ),
             extend: allow_oom(EXTEND),
             release: allow_oom(RELEASE),
             inspect: allow_oom(INSPECT),
             summary: allow_oom(SUMMARY),
             revoke: allow_oom(REVOKE),
             raise_token: allow_oom(RAISE),
-            restate_leases: with_epoch(Flags::AllowOom, RESTATE),
+            restate_leases: with_epoch(Flags::AllowOom, &[clock, VALUE, part::OPENED, RESTATE]),
             ..self
         }
     }

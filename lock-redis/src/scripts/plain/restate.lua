@@ -1,7 +1,7 @@
 -- Called and answered as the `restate.lua` of records. A lease that the server has forgotten comes
 -- back, unless another library holds the key or a newer lease was granted since. Older leases were
 -- over before it was granted, so it replaces them, and its release ends them.
-local reply, since, open = {now}, tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1' or open_since()
+local reply, since, open = {now}, tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1' or may_be_open()
 for i, key in ipairs(KEYS) do
   local id, hold, holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
   local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([01])$')

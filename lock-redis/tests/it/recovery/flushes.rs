@@ -114,9 +114,9 @@ fn no_held_key_is_granted_after_a_flush_in_a_quarantine_when_the_slot_of_the_lis
     holder.run(stays_held(&*holder.backend, "{k}"));
 }
 
-/// The holder stands still between its first roll call and its restating.
-#[test]
-fn a_late_holder_learns_of_its_loss_after_a_flush_though_the_slot_of_the_list_has_moved() {
+/// The holder stands still between its first roll call and its restating. Meanwhile `rename` gives
+/// the list another name; it gets the old one, and the number of the server.
+fn comes_late_to_another_list(rename: impl Fn(&Cluster, &str, usize)) {
     let cluster = Cluster::start(2, false);
     let (late, request) = (Process::start(at(cluster.url())), lease("k", 100));
     let (key, id) = (request.key(), request.id());
@@ -126,13 +126,24 @@ fn a_late_holder_learns_of_its_loss_after_a_flush_though_the_slot_of_the_list_ha
     let list = server.command(&["KEYS", "lh:life*"]).list().remove(0).text();
     server.command(&["FLUSHALL"]);
     step_until_there_is(&list, &late, server);
-    cluster.move_slot(cluster.slot(&list), 1 - owner);
+    rename(&cluster, &list, owner);
     let next = Process::start(at(cluster.url()));
     next.run(opens(&next.backend));
     take_and_release(&next);
     server.command(&["DEL", "lh:{k}"]);
     late.run(eventually("it is back", async || late.backend.health().await.is_ok()));
     assert_eq!(late.run(late.backend.extend(key, id, request.ttl())).unwrap(), Extension::Lost);
+}
+
+#[test]
+fn a_late_holder_learns_of_its_loss_after_a_flush_though_the_slot_of_the_list_has_moved() {
+    comes_late_to_another_list(|cluster, list, at| cluster.move_slot(cluster.slot(list), 1 - at));
+}
+
+/// The old names stay, and say that the epoch is closed.
+#[test]
+fn a_late_holder_learns_of_its_loss_though_the_list_has_got_a_lower_number() {
+    comes_late_to_another_list(|cluster, _, at| cluster.move_slot(cluster.slot("0"), at));
 }
 
 /// To the new process the server looks unused, so it stays closed for only a second.
