@@ -29,6 +29,8 @@ pub(super) struct OwnLease {
     pub(super) recorded: Option<Timestamp>,
     /// Whether the server knows of it in the current epoch.
     pub(super) on_server: bool,
+    /// Whether its slot has moved since a server last had it for certain.
+    pub(super) has_moved: bool,
     /// Whether it came back after the server may have granted its key to another. It is stored
     /// until its holder has stopped, but counts as lost.
     pub(super) was_missed: bool,
@@ -138,6 +140,7 @@ pub(super) mod tests {
             permits: None,
             recorded: None,
             on_server: false,
+            has_moved: false,
             was_missed: false,
             may_delete: false,
             cover: NoteStatus::default(),

@@ -164,6 +164,7 @@ impl Leases {
             permits: None,
             recorded,
             on_server: true,
+            has_moved: false,
             was_missed: false,
             may_delete,
             // No caller gets it unless its grant counts as contact.

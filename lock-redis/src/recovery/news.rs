@@ -54,6 +54,7 @@ impl Leases {
                 return None;
             }
             (held.node, held.on_server, held.recorded) = (next, false, None);
+            held.has_moved = true;
             revise(held, now);
             Some(next)
         });
@@ -90,7 +91,7 @@ impl Leases {
             all.extend(held.claims(now, until).map(|claim| Restated { id, claim, state, until }));
         };
         for (id, held) in table.held.iter().filter(|(_, held)| is_unknown(held)) {
-            add(*id, held, State::Held, held.until);
+            add(*id, held, if held.has_moved { State::Moved } else { State::Held }, held.until);
         }
         for (id, open) in table.releases.open.iter_mut().filter(|_| new) {
             let was_used = lost_at.is_some_and(|instant| open.was_used_after(instant));
@@ -117,13 +118,15 @@ impl Leases {
         if !epoch.is_over() {
             for lease in restated {
                 let held = match lease.state {
-                    State::Held => table.held.get_mut(&lease.id),
+                    State::Held | State::Moved => table.held.get_mut(&lease.id),
                     _ => table.releases.open.get_mut(&lease.id).map(|open| {
                         open.may_be_lost = false;
                         &mut open.lease
                     }),
                 };
-                held.into_iter().for_each(|held| held.on_server |= held.node == at);
+                if let Some(held) = held.filter(|held| held.node == at) {
+                    (held.on_server, held.has_moved) = (true, false);
+                }
             }
         }
     }

@@ -37,6 +37,8 @@ pub(super) struct Claim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Held,
+    /// Held, and its slot came from another server, which may have lost it.
+    Moved,
     /// Released, but its minimum hold goes on.
     OnHold {
         was_used: bool,
@@ -49,10 +51,14 @@ pub(super) enum State {
 }
 
 impl State {
+    pub(super) const fn is_held(self) -> bool {
+        matches!(self, Self::Held | Self::Moved)
+    }
+
     /// Whether it matters to the holder if the key was granted in this epoch.
     pub(super) const fn was_used(self) -> bool {
         match self {
-            Self::Held => true,
+            Self::Held | Self::Moved => true,
             Self::OnHold { was_used } | Self::Releasing { was_used } => was_used,
             Self::Released => false,
         }
@@ -66,9 +72,9 @@ impl Claim {
 
     /// The arguments that restate it in this state.
     pub(super) fn args(&self, state: State) -> [String; 3] {
-        let used = u8::from(state.was_used());
+        let used = if state == State::Moved { 2 } else { u8::from(state.was_used()) };
         let state = match state {
-            State::Held => '-',
+            State::Held | State::Moved => '-',
             State::OnHold { .. } => 'r',
             State::Releasing { .. } => 'u',
             State::Released => 'x',

@@ -73,7 +73,7 @@ impl RollCall {
         }
         let (leases, now) = (&self.process.leases, self.runtime.now());
         for (lease, answer) in some.iter().zip(answers).filter(|it| it.0.state.was_used()) {
-            let is_held = lease.state == State::Held;
+            let is_held = lease.state.is_held();
             match answer {
                 // Another lease has taken its place, or it could not be restored.
                 Ok(Restored::No) | Err(_) if is_held => {

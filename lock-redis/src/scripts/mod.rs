@@ -57,7 +57,7 @@ mod part {
     pub(super) const RESUME: &str = include_str!("resume.lua");
     pub(super) const RAISE: &str = include_str!("raise.lua");
     pub(super) const TRIAL: &str = include_str!("trial.lua");
-    pub(super) const OPENED: &str = include_str!("opened.lua");
+    pub(super) const LATE: &str = include_str!("late.lua");
     pub(super) const ROLL: &str = concat!(include_str!("notes.lua"), include_str!("roll.lua"));
     pub(super) const PIECES: &str = include_str!("pieces.lua");
     pub(super) const RESTATE: &str =
@@ -197,7 +197,7 @@ impl Scripts {
             read_pieces: script(AllowOom, &[part::PIECES]),
             restate_leases: with_epoch(
                 AllowOom,
-                &[clock, RECORD, LEASE, QUEUE, part::OPENED, part::RESTATE],
+                &[clock, RECORD, LEASE, QUEUE, part::LATE, part::RESTATE],
             ),
         };
         let scripts = if settings.plain {

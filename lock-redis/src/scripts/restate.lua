@@ -1,9 +1,10 @@
 -- KEYS: one record per lease. ARGV, three for each: its claim as in `acquire.lua`;
 -- `<token> <left> <age> <state> <used>`, in µs; its mode. Last the epoch's `since`, 1 if it is known to be open, and its mark.
 -- The state: `-` held, `r` released under its minimum hold, `x` released, `u` its release has no
--- answer yet. `used` is 1 if its holder has relied on it in this epoch. Answers {now, …} with 1 done, 2 done, but its key may have been
--- granted while it was used, 0 the lease is over, or the text of what failed.
-local since, open, mark = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1' or may_be_open(), ARGV[#ARGV]
+-- answer yet. `used` is 1 if its holder has relied on it in this epoch, 2 if also on the server that its slot came from.
+-- Answers {now, …} with 1 done, 2 done, but its key may have been granted while it was used, 0 the lease is over, or the text of
+-- what failed.
+local mark = ARGV[#ARGV]
 
 -- Whether a lease that this epoch has granted is live. An old primary may have gone on, and given
 -- out a greater token. A stored mark does not tell such a lease from one in a snapshot.
@@ -60,7 +61,7 @@ local function hold(r, want, token)
   if over or (not beside and (r.last > token or has_new_lease(r))) then return 0 end
   -- Every token of this epoch is in its record, or under the floor. The tombstone is for a holder that does not get this answer.
   -- It lasts as long as the lease, or for the tombstone ttl if that is being released.
-  local late = want.used and open and math.max(r.last, floor()) >= since
+  local late = want.used and is_late(math.max(r.last, floor()), token, want.used)
   if late then bury(r, {'late ' .. want.id}, want.ttl > 1 and at + want.ttl) end
   if not beside and r.used > 0 then
     -- They were over before this one was granted.
@@ -92,8 +93,8 @@ local function release(r, want, token, answered)
 end
 
 local function restate(i)
-  local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([01])$')
-  local want = { ttl = math.max(tonumber(left), 1), granted = at - age, used = used == '1' }
+  local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([012])$')
+  local want = { ttl = math.max(tonumber(left), 1), granted = at - age, used = used ~= '0' and used }
   want.id, want.hold, want.holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
   local permits, limit = string.match(ARGV[3 * i], '^s(%d+)%.(%d+)$')
   want.permits, want.limit = tonumber(permits), tonumber(limit)

@@ -35,7 +35,7 @@ impl Scripts {
             summary: allow_oom(SUMMARY),
             revoke: allow_oom(REVOKE),
             raise_token: allow_oom(RAISE),
-            restate_leases: with_epoch(Flags::AllowOom, &[clock, VALUE, part::OPENED, RESTATE]),
+            restate_leases: with_epoch(Flags::AllowOom, &[clock, VALUE, part::LATE, RESTATE]),
             ..self
         }
     }

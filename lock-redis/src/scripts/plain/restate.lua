@@ -1,10 +1,10 @@
 -- Called and answered as the `restate.lua` of records. A lease that the server has forgotten comes
 -- back, unless another library holds the key or a newer lease was granted since. Older leases were
 -- over before it was granted, so it replaces them, and its release ends them.
-local reply, since, open = {now}, tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1' or may_be_open()
+local reply = {now}
 for i, key in ipairs(KEYS) do
   local id, hold, holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
-  local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([01])$')
+  local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([012])$')
   local last, gone = beside(key) .. ':plain', beside(key) .. ':gone:' .. id
   local seen = redis.call('MGET', key, last, gone)
   token, left = string.format('%016d', token), math.max(millis(left), 1)
@@ -14,8 +14,8 @@ for i, key in ipairs(KEYS) do
     and ({{stored_mark}} or not open or tonumber(its_token) < since)
   if older then redis.call('DEL', key) end
   local free = (older or not seen[1]) and (seen[2] or '') <= token
-  local done, late = false, used == '1' and (seen[3] == 'l'
-    or open and known ~= id and math.max(tonumber(seen[2] or 0), tonumber(floor()) or 0) >= since)
+  local done, late = false, used ~= '0' and (seen[3] == 'l'
+    or known ~= id and is_late(math.max(tonumber(seen[2] or 0), tonumber(floor()) or 0), tonumber(token), used))
   if state == 'x' or state == 'u' then
     local live = known == id and its_state == '-'
     if live then redis.call('DEL', key) end

@@ -1,3 +1,5 @@
+-- Shared by both `restate.lua`: whether a lease comes back too late.
+
 -- Whether the epoch may be open. In a Cluster its list can get another name: then `LIFE` can't be read, or is no longer written.
 -- The next list opens after a grace of its own.
 local function may_be_open()
@@ -5,4 +7,12 @@ local function may_be_open()
   if type(life) ~= 'string' then return life end
   local closed, written = string.match(life, '^%x+ %d+ (%d+) ?(%d*)$')
   return life == 'open' or closed == '0' or at - (tonumber(written or '') or at) >= {{grace}}
+end
+
+local since, open = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1' or may_be_open()
+
+-- Whether a key whose tokens go up to `last` may have been granted while its lease with `token` was lost. The epoch of this server
+-- says nothing of what happened before a slot came here.
+local function is_late(last, token, used)
+  return open and last >= since or used == '2' and last > token
 end
