@@ -157,6 +157,7 @@ impl Core {
                 downgraded
             });
         match downgrading.await {
+            Ok(_) if self.process.was_missed(id) => Ok(Downgrade::Lost),
             Ok(downgraded) => Ok(downgraded.answer),
             // Even if this call did nothing, this process may have stored the lease with its new
             // permits, after a restart of the server.

@@ -123,6 +123,11 @@ impl Process {
         }
     }
 
+    /// Whether a lease that is still held was [missed](Self::missed).
+    pub(crate) fn was_missed(&self, id: LeaseId) -> bool {
+        self.leases.table.lock().held.get(&id).is_some_and(|held| held.was_missed)
+    }
+
     /// Called when keys have moved to other servers. `at` says which server has a record now, by
     /// the number of its roll call. Returns the servers that must learn of a lease.
     pub(crate) fn move_to(&self, at: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {

@@ -177,3 +177,15 @@ async fn a_return_of_permits_right_after_a_flush_loses_no_lease() {
     let kept = backend.keep_permits(request.key(), request.id(), 1).await;
     assert_eq!(kept.unwrap(), Downgrade::Downgraded);
 }
+
+#[test]
+fn a_return_of_permits_right_after_a_flush_hides_no_loss() {
+    let server = RedisServer::start();
+    let (late, request) = (Process::start(config(&server)), shared("k", 3, 4));
+    late.run(granted(&*late.backend, &request));
+    server.command(&["FLUSHALL"]);
+    take_and_release(&Process::start(config(&server)));
+    server.command(&["DEL", "lh:{k}"]);
+    let kept = late.run(late.backend.keep_permits(request.key(), request.id(), 1));
+    assert_eq!(kept.unwrap(), Downgrade::Lost);
+}
