@@ -3,7 +3,7 @@
 use std::{pin::pin, sync::Arc};
 
 use futures::{executor::block_on, future::join_all};
-use leasehold::{ErrorKind, Extension, Guard, Locker, Loss, Release};
+use leasehold::{ErrorKind, Extension, Guard, Handover, Locker, Loss, Release};
 use leasehold_redis::PlainRedis;
 
 use super::*;
@@ -137,15 +137,19 @@ fn a_late_holder_is_notified_also_if_another_has_restated_for_it() {
     }
 }
 
-/// The witness has read the giver's note before the `detach`.
+/// A handover of `k`, and a witness that has read the giver's note before the `detach`.
+fn handover_and_witness(server: &RedisServer) -> (Handover, Process) {
+    let giver = Process::start(config(server));
+    let holder = locker(&giver, server.url(), false);
+    let guard = giver.run(holder.lock("k").ttl(SECOND * 100).acquire()).unwrap();
+    let witness = Process::start(config(server));
+    (giver.run(guard.detach()).unwrap(), witness)
+}
+
 #[test]
 fn a_handover_that_a_witness_has_restated_late_is_not_resumed() {
     let mut server = RedisServer::start();
-    let giver = Process::start(config(&server));
-    let holder = locker(&giver, server.url(), false);
-    let guard = giver.run(holder.lock("k").ttl(SECOND * 100).acquire()).unwrap();
-    let witness = Process::start(config(&server));
-    let handover = giver.run(guard.detach()).unwrap();
+    let (handover, witness) = handover_and_witness(&server);
     server.restart_empty();
     let next = Process::start(config(&server));
     take_and_release(&next);
@@ -154,6 +158,26 @@ fn a_handover_that_a_witness_has_restated_late_is_not_resumed() {
     let worker = locker(&next, server.url(), false);
     let resumed = next.run(async { worker.resume(handover).await.map(drop) });
     assert_eq!(resumed.map_err(|error| error.kind()), Err(ErrorKind::LeaseLost));
+}
+
+/// A documented limit: nothing that is left knows of the first `resume`.
+#[test]
+fn a_finished_handover_that_a_witness_restates_in_time_is_resumed_again_with_a_greater_token() {
+    let mut server = RedisServer::start();
+    let (handover, witness) = handover_and_witness(&server);
+    let work = |process: &Process, url| {
+        let worker = locker(process, url, false);
+        process.run(async {
+            let guard = worker.resume(handover.clone()).await.unwrap();
+            let token = guard.token();
+            guard.finish().await.map(|()| token).unwrap()
+        })
+    };
+    let first = work(&Process::start(config(&server)), server.url());
+    server.restart_empty();
+    step_until_there_is("lh:{k}", &witness, &server);
+    witness.run(opens(&witness.backend));
+    assert!(work(&witness, server.url()) > first);
 }
 
 /// The server answers the restating, and loses its data again before the holder's next call.
