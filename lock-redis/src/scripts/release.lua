@@ -19,6 +19,8 @@ for _, key in ipairs(KEYS) do
   if not lease or lease.hold == 'r' then
     if released ~= 1 and (lease or was_released(r, id)) then released = 2 end
     if released == 0 and r.id ~= id and not is_buried(r, 'revoked ' .. id) then released = 3 end
+    -- The answer of an earlier copy may have been lost.
+    if is_buried(r, 'late ' .. id) then released = 0 end
     bury(r, {id})
   else
     -- After a flush, another process may have restated it without its holder knowing.

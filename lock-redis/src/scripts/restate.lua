@@ -53,6 +53,8 @@ local function hold(r, want, token)
     if not known.permits then r.last = math.max(r.last, token) end
     if is_narrower(want, known) then narrow(r, want.id, find(r, want.id), want.permits) end
     r.dirty = true
+    -- Another process may have restated it late. Its work had ended by then, so its release counts as done.
+    if not want.used and r.tombs > at then redis.call('ZREM', r.key .. ':t', 'late ' .. want.id) end
     return came_late(r, want) and 2 or 1
   end
   local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)

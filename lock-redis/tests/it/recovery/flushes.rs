@@ -4,7 +4,7 @@ use leasehold::{Downgrade, DowngradeBackend as _, Extension, Locker, Release, Tr
 use leasehold_redis::PlainRedis;
 
 use super::{
-    late::{step_until_there_is, take_and_release},
+    late::{locker, step_until_there_is, take_and_release},
     *,
 };
 use crate::support::{cluster::Cluster, eventually, server::until, shared};
@@ -188,4 +188,26 @@ fn a_return_of_permits_right_after_a_flush_hides_no_loss() {
     server.command(&["DEL", "lh:{k}"]);
     let kept = late.run(late.backend.keep_permits(request.key(), request.id(), 1));
     assert_eq!(kept.unwrap(), Downgrade::Lost);
+}
+
+/// A witness has restated the lease late. The holder makes no roll call before its second release.
+#[test]
+fn a_repeated_release_hides_no_loss_after_a_flush() {
+    let server = RedisServer::start();
+    let late = Process::start(config(&server).response_timeout(SECOND));
+    let request = lease("k", 100);
+    // The release of the last noted lease would take a roll call along.
+    late.run(granted(&*late.backend, &lease("noted", 100)));
+    late.run(granted(&*late.backend, &request));
+    let witness = Process::start(config(&server));
+    let _listens = locker(&witness, server.url(), false);
+    server.command(&["FLUSHALL"]);
+    take_and_release(&Process::start(config(&server)));
+    server.command(&["DEL", "lh:{k}"]);
+    step_until_there_is("lh:{k}", &witness, &server);
+    let release = || late.run(late.backend.release(request.key(), request.id()));
+    server.command(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    release().unwrap_err();
+    server.command(&["CLIENT", "UNPAUSE"]);
+    assert_eq!(release().unwrap(), Release::NotHeld);
 }

@@ -307,6 +307,25 @@ fn a_late_holder_whose_work_had_ended_before_the_restart_has_lost_nothing() {
 }
 
 #[test]
+fn a_late_holder_whose_work_had_ended_has_lost_nothing_though_a_witness_restates_late() {
+    for hold in [SECOND / 1000, SECOND * 20] {
+        let mut server = RedisServer::start();
+        let late = Process::start(config(&server));
+        let holder = locker(&late, server.url(), false);
+        let guard = late.run(holder.lock("k").ttl(SECOND * 100).min_hold(hold).acquire()).unwrap();
+        let witness = Process::start(config(&server));
+        let mut finishing = pin!(guard.finish());
+        server.kill();
+        assert!(late.run(async { futures::poll!(&mut finishing) }).is_pending());
+        server.start_again();
+        take_and_release(&Process::start(config(&server)));
+        server.command(&["DEL", "lh:{k}"]);
+        step_until_there_is("lh:{k}", &witness, &server);
+        assert_eq!(late.run(finishing).map_err(|error| error.kind()), Ok(()), "{hold:?}");
+    }
+}
+
+#[test]
 fn a_late_holder_has_lost_its_lease_also_if_its_acquire_was_sent_twice() {
     let mut server = RedisServer::start();
     let relay = Relay::to(&server);
