@@ -208,17 +208,22 @@ fn a_second_restart_hides_no_loss_from_a_late_holder() {
     assert_eq!(late.run(guard.finish()).unwrap_err().kind(), ErrorKind::LeaseLost);
 }
 
-/// An operator opens the epoch right after the roll call that the holder makes before it restates.
+/// The holder of `k` stands still after its first roll call on a server that has restarted empty.
+pub(super) fn about_to_restate(is_plain: bool) -> (RedisServer, Relay, Process, Locker, Guard) {
+    let mut server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let process = Process::start(at(relay.url()));
+    let holder = locker(&process, relay.url(), is_plain);
+    let guard = process.run(holder.lock("k").ttl(SECOND * 60).acquire()).unwrap();
+    server.restart_empty();
+    step_until_there_is("lh:awaited", &process, &server);
+    (server, relay, process, holder, guard)
+}
+
 #[test]
 fn a_lost_answer_hides_no_loss_from_a_holder_that_takes_the_epoch_for_closed() {
     for (is_plain, name) in [(false, "lh:{k}"), (true, "k")] {
-        let mut server = RedisServer::start();
-        let relay = Relay::to(&server);
-        let late = Process::start(at(relay.url()));
-        let holder = locker(&late, relay.url(), is_plain);
-        let guard = late.run(holder.lock("k").ttl(SECOND * 60).acquire()).unwrap();
-        server.restart_empty();
-        step_until_there_is("lh:awaited", &late, &server);
+        let (server, relay, late, _holder, guard) = about_to_restate(is_plain);
         server.command(&["SET", "lh:life", "open"]);
         let next = Process::start(config(&server));
         let other = locker(&next, server.url(), is_plain);

@@ -4,7 +4,7 @@ use leasehold::{Downgrade, DowngradeBackend as _, Extension, Locker, Release};
 use leasehold_redis::PlainRedis;
 
 use super::{
-    late::{locker, step_until_there_is},
+    late::{about_to_restate, step_until_there_is},
     *,
 };
 use crate::support::{Relay, eventually, server::until, shared};
@@ -82,13 +82,7 @@ async fn a_release_that_crosses_a_restart_succeeds() {
 #[test]
 fn a_release_that_begins_while_its_lease_is_restated_succeeds_though_it_is_slow() {
     let finished = [(false, "lh:{k}"), (true, "k")].map(|(is_plain, name)| {
-        let mut server = RedisServer::start();
-        let relay = Relay::to(&server);
-        let process = Process::start(at(relay.url()));
-        let holder = locker(&process, relay.url(), is_plain);
-        let guard = process.run(holder.lock("k").ttl(SECOND * 60).acquire()).unwrap();
-        server.restart_empty();
-        step_until_there_is("lh:awaited", &process, &server);
+        let (server, relay, process, holder, guard) = about_to_restate(is_plain);
         relay.delay(SECOND / 5);
         step_until_there_is(name, &process, &server);
         let mut finishing = std::pin::pin!(guard.finish());
