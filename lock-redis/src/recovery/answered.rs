@@ -86,7 +86,7 @@ impl Answered {
     }
 
     /// Keeps those that still matter: the latest ones of leases that would not have ended yet. An
-    /// exclusive one stands for the earlier ones of its key that would have ended no later.
+    /// exclusive one covers the earlier ones of its key that would have ended no later.
     fn compact(&mut self, now: Timestamp) {
         let mut covered = HashMap::with_capacity_and_hasher(MOST, RandomState::default());
         let is_uncovered = |release: &&Release| {

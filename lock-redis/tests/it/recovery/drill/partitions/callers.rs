@@ -24,6 +24,13 @@ pub(super) fn blocked<'a>(backend: &'a dyn LockBackend, request: &'a AcquireRequ
     trying
 }
 
+/// The callers that are still blocked go on, and get no lease.
+pub(super) fn none_is_granted(blocked: [Option<Trying<'_>>; 2]) {
+    for trying in blocked.into_iter().flatten() {
+        assert!(!matches!(block_on(trying), Ok(TryAcquire::Granted(_))));
+    }
+}
+
 /// What a caller does that has not read its answer.
 #[derive(Clone, Copy)]
 pub(super) enum Caller {

@@ -3,7 +3,7 @@
 use leasehold::Extension;
 
 use super::{
-    callers::{Caller, blocked, both_kinds},
+    callers::{Caller, blocked, both_kinds, none_is_granted},
     *,
 };
 use crate::support::cluster::Node;
@@ -31,21 +31,21 @@ fn near_config(cluster: &Cluster) -> RedisConfig {
 }
 
 /// From now on only this primary gives the near side a slot map, or a vouch.
-fn near_hears_only(cluster: &Cluster, primary: usize) {
+fn near_may_ask_only(cluster: &Cluster, primary: usize) {
     for (number, node) in cluster.nodes.iter().enumerate() {
         let commands = if number == primary { "+@all" } else { "-cluster" };
         node.server.command(&["ACL", "SETUSER", "near", commands]);
     }
 }
 
-fn near_hears_all(cluster: &Cluster) {
+fn near_may_ask_all(cluster: &Cluster) {
     for node in &cluster.nodes {
         node.server.command(&["ACL", "SETUSER", "near", "+@all"]);
     }
 }
 
 /// Returns a primary that goes on without a word from the others, who have elected its replica in
-/// its place. One side stands still while the other forgets it, so that it is not told.
+/// its place. One side stands still while the other forgets it, so that it never learns of that.
 fn depose(cluster: &mut Cluster, primary: usize) -> Node {
     let (old, replica) = (&cluster.nodes[primary], primary + 3);
     let others = || cluster.nodes.iter().filter(|node| node.id != old.id);
@@ -85,7 +85,7 @@ impl Split {
         for far in &far {
             block_on(granted(&**far, &held));
         }
-        near_hears_only(&cluster, FROM);
+        near_may_ask_only(&cluster, FROM);
         let old = depose(&mut cluster, FROM);
         block_on(near[0].runtime().sleep(VOUCH_ENDS));
         // Does at once what the end of the ttl does there.
@@ -96,7 +96,7 @@ impl Split {
     /// When the near side is back, the slot is on another shard.
     fn ends_after_a_move(&self) {
         self.cluster.move_slot(self.cluster.slot("k"), TO);
-        near_hears_all(&self.cluster);
+        near_may_ask_all(&self.cluster);
         self.until_near_is_granted("c");
     }
 
@@ -119,9 +119,7 @@ fn outlives_a_grant_whose_slot_moves(caller: Caller) {
     let blocked = split.near.each_ref().map(|near| caller.asks(&**near, &stale, &again));
     split.ends_after_a_move();
     split.far_keeps_its_lease();
-    for trying in blocked.into_iter().flatten() {
-        assert!(!matches!(block_on(trying), Ok(TryAcquire::Granted(_))));
-    }
+    none_is_granted(blocked);
 }
 
 #[test]
@@ -159,7 +157,7 @@ fn a_grant_that_gets_its_vouch_after_the_move_follows_its_slot() {
     // Without a locker, its notes would name no lease.
     let locker = Locker::new(near.clone());
     block_on(async { locker.acquire("k").await.unwrap().finish().await.unwrap() });
-    near_hears_only(&cluster, FROM);
+    near_may_ask_only(&cluster, FROM);
     cluster.nodes[FROM + 3].server.command(&["CONFIG", "SET", "masterauth", "wrong"]);
     cluster.nodes[FROM].server.command(&["CLIENT", "KILL", "TYPE", "replica"]);
     block_on(pass(&near, VOUCH_ENDS));
@@ -167,7 +165,7 @@ fn a_grant_that_gets_its_vouch_after_the_move_follows_its_slot() {
     let trying = blocked(&near, &request);
     cluster.move_slot(cluster.slot("k"), TO);
     assert!(block_on(near.inspect(request.key())).unwrap().is_locked());
-    near_hears_all(&cluster);
+    near_may_ask_all(&cluster);
     assert!(matches!(block_on(trying).unwrap(), TryAcquire::Granted(_)));
 
     let next = &cluster.nodes[TO].server;

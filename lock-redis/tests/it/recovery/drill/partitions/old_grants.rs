@@ -4,7 +4,7 @@ use leasehold::{Extension, HandoverBackend as _, Resume, ResumeRequest};
 use leasehold_redis::PlainRedis;
 
 use super::{
-    callers::{Caller, both_kinds},
+    callers::{Caller, both_kinds, none_is_granted},
     *,
 };
 use crate::{
@@ -137,9 +137,7 @@ fn outlives_a_grant_without_a_vouch(caller: Caller) {
     block_on(near[0].runtime().sleep(SECOND * 4));
     let extend = |far: &dyn LockBackend| block_on(far.extend(held.key(), held.id(), held.ttl()));
     assert_eq!(far.map(|far| extend(&*far).unwrap()), [Extension::Extended; 2]);
-    for trying in blocked.into_iter().flatten() {
-        assert!(!matches!(block_on(trying), Ok(TryAcquire::Granted(_))));
-    }
+    none_is_granted(blocked);
 }
 
 #[test]
