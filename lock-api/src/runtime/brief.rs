@@ -80,26 +80,37 @@ impl<F: Future> Future for Timeout<'_, F> {
         if let Poll::Ready(output) = this.future.poll(context) {
             return Poll::Ready(Some(output));
         }
-        let (runtime, timeout) = (*this.runtime, *this.timeout);
+        this.stage.poll(this.runtime, *this.timeout, context).map(|()| None)
+    }
+}
+
+impl<'a> Stage<'a> {
+    /// Ready when the time is up. Not generic, so that all timeouts share its code.
+    fn poll(
+        &mut self,
+        runtime: &'a Runtime,
+        timeout: Duration,
+        context: &mut Context<'_>,
+    ) -> Poll<()> {
         loop {
-            let deadline = match &mut *this.stage {
-                Stage::New => {
+            let deadline = match self {
+                Self::New => {
                     let deadline = runtime.now() + timeout;
                     if timeout > TICK * 3
                         && let Some(listed) = Listed::new(runtime, context.waker())
                     {
-                        *this.stage = Stage::Listed(listed, deadline);
+                        *self = Self::Listed(listed, deadline);
                         return Poll::Pending;
                     }
                     deadline
                 }
-                Stage::Listed(listed, _) if listed.goes_on(context.waker()) => {
+                Self::Listed(listed, _) if listed.goes_on(context.waker()) => {
                     return Poll::Pending;
                 }
-                Stage::Listed(_, deadline) => *deadline,
-                Stage::Timed(timer) => return timer.as_mut().poll(context).map(|()| None),
+                Self::Listed(_, deadline) => *deadline,
+                Self::Timed(timer) => return timer.as_mut().poll(context),
             };
-            *this.stage = Stage::Timed(runtime.sleep_until(deadline));
+            *self = Self::Timed(runtime.sleep_until(deadline));
         }
     }
 }
