@@ -1,7 +1,8 @@
 //! What a server says of itself.
 
+use futures::future::join_all;
 use leasehold::{Error, Result};
-use redis::{RedisResult, Value, aio::ConnectionLike};
+use redis::{Cmd, RedisResult, Value};
 
 use crate::{error, reply};
 
@@ -15,16 +16,20 @@ pub(crate) struct ServerInfo {
 
 impl ServerInfo {
     /// Reads `INFO`. Also gives the connection this name for operators, if this user may do so.
-    pub(crate) async fn read(socket: &mut impl ConnectionLike, name: Option<&str>) -> Result<Self> {
-        let mut commands = redis::pipe();
-        for section in ["server", "replication", "memory"] {
-            commands.cmd("INFO").arg(section);
+    pub(crate) async fn read<F: Future<Output = RedisResult<Value>>>(
+        ask: impl Fn(&Cmd) -> F,
+        name: Option<&str>,
+    ) -> Result<Self> {
+        let sections =
+            ["server", "replication", "memory"].map(|it| ask(redis::cmd("INFO").arg(it)));
+        let naming = name.map(|name| ask(redis::cmd("CLIENT").arg("SETNAME").arg(name)));
+        let answers = join_all(sections.into_iter().chain(naming)).await;
+        // A refusal is an answer, and only the first two commands must not get one.
+        if let Some(Err(error)) =
+            answers.iter().find(|it| it.as_ref().is_err_and(|it| it.code().is_none()))
+        {
+            return Err(error::connecting(error.clone()));
         }
-        if let Some(name) = name {
-            commands.cmd("CLIENT").arg("SETNAME").arg(name);
-        }
-        let answers: Vec<RedisResult<Value>> =
-            commands.ignore_errors().query_async(socket).await.map_err(error::connecting)?;
         let mut answers = answers.into_iter().map(|answer| answer.map_err(error::connecting));
         let mut next = || answers.next().unwrap_or_else(|| Err(unlike()));
         let mut info = String::new();

@@ -3,11 +3,10 @@
 use std::{fmt, pin::pin};
 
 use futures::future::select;
-use redis::{
-    ConnectionAddr,
-    aio::{AsyncPushSender, SendError},
-};
+use redis::ConnectionAddr;
 use tokio::sync::watch;
+
+use super::{commands::Commands, socket::Socket};
 
 /// The current address of a server. `Display` shows host and port, or the path of the socket, and
 /// never the user or the password.
@@ -61,28 +60,21 @@ impl Moved {
 /// another server has taken over.
 #[derive(Clone, Debug)]
 pub(crate) struct Ended {
-    /// Nothing is ever sent on this channel. Its sender is dropped with the connection.
-    closed: watch::Receiver<()>,
+    commands: Commands,
     moved: Moved,
 }
 
 impl Ended {
-    /// The connection must be made with the returned push handler, which it drops when it ends.
-    pub(crate) fn new(moved: Moved) -> (Self, impl AsyncPushSender) {
-        let (alive, closed) = watch::channel(());
-        let handler = move |_message| {
-            let _until_the_connection_ends = &alive;
-            Ok::<_, SendError>(())
-        };
-        (Self { closed, moved }, handler)
+    pub(crate) fn new(socket: &Socket, moved: Moved) -> Self {
+        Self { commands: socket.commands.clone(), moved }
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.closed.has_changed().is_err() || self.moved.0.has_changed().unwrap_or(true)
+        self.commands.is_closed() || self.moved.0.has_changed().unwrap_or(true)
     }
 
     /// Waits until the connection is useless.
-    pub(crate) async fn wait(mut self) {
-        select(pin!(self.closed.changed()), pin!(self.moved.wait())).await;
+    pub(crate) async fn wait(self) {
+        select(pin!(self.commands.closed()), pin!(self.moved.wait())).await;
     }
 }

@@ -1,15 +1,14 @@
 //! Makes one connection, with the settings for its socket and its certificates.
 
-use std::{io, pin::Pin, time::Duration};
+use std::{io, time::Duration};
 
 use futures::{
     FutureExt as _,
-    future::{BoxFuture, ready, select_ok},
+    future::{BoxFuture, select_ok},
 };
 use leasehold::Result;
 use redis::{
-    AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisResult,
-    aio::{AsyncStream, MultiplexedConnection},
+    ConnectionAddr, ConnectionInfo, RedisResult,
     io::tcp::{
         TcpSettings,
         socket2::{SockRef, TcpKeepalive},
@@ -19,9 +18,11 @@ use tokio::net::{TcpStream, lookup_host};
 
 #[cfg(feature = "tls")]
 use super::tls::Tls;
+use super::{
+    relay,
+    wire::{self, Channels, Stream},
+};
 use crate::config::RedisConfig;
-
-type Stream = Pin<Box<dyn AsyncStream + Send + Sync>>;
 
 /// TCP settings by which the kernel notices a dead peer: by unacknowledged data, or by probes on an
 /// idle connection. Unacknowledged data must not arrive much later. So the kernel drops it after
@@ -69,22 +70,17 @@ impl Transport {
         Ok(Self {})
     }
 
-    /// Connects and logs in. The caller bounds how long that takes, and runs the future that comes
-    /// with the connection: it reads and writes the socket.
+    /// Connects, and returns the future that serves the channels. The caller bounds how long it
+    /// takes to connect.
     pub(super) async fn connect(
         &self,
         info: ConnectionInfo,
-        config: AsyncConnectionConfig,
-    ) -> RedisResult<(MultiplexedConnection, BoxFuture<'static, ()>)> {
-        let Some(stream) = self.open(&info).await? else {
-            let client = Client::open(info)?;
-            let commands = client.get_multiplexed_async_connection_with_config(&config).await?;
-            let drives_itself = ready(()).boxed();
-            return Ok((commands, drives_itself));
-        };
-        let (commands, driver) =
-            MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
-        Ok((commands, driver.boxed()))
+        channels: Channels,
+    ) -> RedisResult<BoxFuture<'static, ()>> {
+        match self.open(&info).await? {
+            Some(stream) => Ok(wire::run(stream, channels).boxed()),
+            None => relay::open(info, channels).await,
+        }
     }
 
     /// `None` if only the `redis` crate can open it.

@@ -11,15 +11,16 @@ use std::{
 use futures::future::BoxFuture;
 use leasehold::{Effect, Error, ErrorKind, Result, Runtime, runtime::SystemClock, timeout_at};
 use redis::{
-    AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ProtocolVersion, PushInfo,
-    RedisConnectionInfo, Value, aio::AsyncPushSender,
+    Cmd, ConnectionAddr, ConnectionInfo, Msg, ProtocolVersion, RedisConnectionInfo, Value,
 };
 use tokio::sync::mpsc;
 
 use super::{
     client::{Transport, tcp},
     commands::Commands,
+    login::log_in,
     socket::Socket,
+    wire::Channels,
 };
 use crate::{
     config::{Credentials, Provider, RedisConfig},
@@ -27,11 +28,8 @@ use crate::{
     info::ServerInfo,
 };
 
-/// How many commands a connection buffers before it has written them.
-const BUFFERED_COMMANDS: usize = 1024;
-
-/// Messages that the server pushes. The channel closes when the connection ends.
-pub(crate) type Messages = mpsc::UnboundedReceiver<PushInfo>;
+/// Messages that are published. The channel closes when the connection ends.
+pub(crate) type Messages = mpsc::UnboundedReceiver<Msg>;
 
 /// The settings that all connections of a backend have in common.
 pub(crate) struct Dialer {
@@ -53,12 +51,9 @@ pub(crate) struct Dialer {
 impl Dialer {
     pub(crate) fn new(config: &RedisConfig) -> Result<Self> {
         let info = config.server.endpoints()?.info.set_tcp_settings(tcp(config.user_timeout));
-        // `CLIENT SETINFO` is not sent. If a server turns a client away, it says so in the answer
-        // to the first command, and the library ignores errors of this one. Where the command is
-        // not allowed, it would also leave a denial in the server's log.
-        let settings = info.redis_settings().clone().set_skip_set_lib_name();
-        // Only this version of the protocol lets a client notice that its connection was closed.
-        let info = info.set_redis_settings(settings.set_protocol(ProtocolVersion::RESP3));
+        // With this version of the protocol, a connection that subscribes still takes commands.
+        let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
+        let info = info.set_redis_settings(settings);
         Ok(Self {
             info,
             transport: Transport::new(config)?,
@@ -85,11 +80,10 @@ impl Dialer {
     pub(crate) async fn open(
         &self,
         address: &ConnectionAddr,
-        pushes: impl AsyncPushSender,
+        messages: Option<mpsc::UnboundedSender<Msg>>,
     ) -> Result<(Socket, ServerInfo)> {
-        let config = connection_config().set_push_sender(pushes);
-        let mut socket = self.connect(address, self.server_login().await?, config).await?;
-        let info = ServerInfo::read(&mut socket.commands, Some(&self.name)).await?;
+        let socket = self.connect(address, self.server_login().await?, messages).await?;
+        let info = ServerInfo::read(|it| socket.commands.ask(it), Some(&self.name)).await?;
         Ok((socket, info))
     }
 
@@ -132,10 +126,10 @@ impl Dialer {
         login: RedisConnectionInfo,
         commands: &[Cmd],
     ) -> Result<Vec<Value>> {
-        let mut socket = self.connect(at, login, connection_config()).await?;
+        let socket = self.connect(at, login, None).await?;
         let mut answers = Vec::new();
         for command in commands {
-            answers.push(command.query_async(&mut socket.commands).await.map_err(error::command)?);
+            answers.push(socket.commands.ask(command).await.map_err(error::command)?);
         }
         Ok(answers)
     }
@@ -145,22 +139,19 @@ impl Dialer {
         &'a self,
         at: &'a ConnectionAddr,
         login: RedisConnectionInfo,
-        config: AsyncConnectionConfig,
+        messages: Option<mpsc::UnboundedSender<Msg>>,
     ) -> BoxFuture<'a, Result<Socket>> {
         Box::pin(async move {
-            // The `redis` crate leaves out a user who has no password, and stays the default user.
-            let user =
-                login.username().filter(|user| *user != "default" && login.password().is_none());
-            let auth = user.map(|user| redis::cmd("AUTH").arg(user).arg("").clone());
+            let (queue, queued) = mpsc::unbounded_channel();
+            let commands = Commands::new(queue, self.response_timeout, &self.real_time);
+            // Before anything is read, since a server that turns a client away says so at once.
+            let logged_in = log_in(&commands, &login);
             let info = self.info.clone().set_addr(at.clone()).set_redis_settings(login);
             let connecting = async {
-                let (connection, driver) = self.transport.connect(info, config).await?;
-                let commands = Commands::new(connection, self.response_timeout, &self.real_time);
-                let mut socket = Socket::new(commands, driver, &self.runtime);
-                if let Some(auth) = auth {
-                    auth.exec_async(&mut socket.commands).await?;
-                }
-                Ok(socket)
+                let channels = Channels { commands: queued, messages };
+                let driver = self.transport.connect(info, channels).await?;
+                let socket = Socket::new(commands, driver, &self.runtime);
+                logged_in.await.map(|()| socket)
             };
             let timeout = self.connection_timeout;
             let connected =
@@ -194,8 +185,7 @@ impl Dialer {
         }
         // RESP3 begins with a command, whose answer shows if a client certificate was refused.
         let protocol = if self.is_tls() { ProtocolVersion::RESP3 } else { ProtocolVersion::RESP2 };
-        let settings =
-            RedisConnectionInfo::default().set_skip_set_lib_name().set_protocol(protocol);
+        let settings = RedisConnectionInfo::default().set_protocol(protocol);
         Ok(match &self.sentinel_login {
             Some(login) => login.put_into(settings),
             None => settings,
@@ -205,12 +195,4 @@ impl Dialer {
     fn is_tls(&self) -> bool {
         matches!(self.info.addr(), ConnectionAddr::TcpTls { .. })
     }
-}
-
-/// Without the timeouts of the `redis` crate: [`Dialer::connect`] and [`Commands`] have their own.
-fn connection_config() -> AsyncConnectionConfig {
-    AsyncConnectionConfig::new()
-        .set_connection_timeout(None)
-        .set_response_timeout(None)
-        .set_pipeline_buffer_size(BUFFERED_COMMANDS)
 }

@@ -12,8 +12,9 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{Error, Result, Runtime, Timestamp, mutex::Mutex};
 use redis::{Cmd, ConnectionAddr, RedisError, ServerErrorKind, Value};
+use smallvec::SmallVec;
 
-use super::{address::Ended, epoch::Epoch, socket::Socket};
+use super::{address::Ended, epoch::Epoch, resp, socket::Socket};
 use crate::{
     error,
     info::ServerInfo,
@@ -113,7 +114,7 @@ impl Connection {
 
     /// Asks again what the server says of itself.
     pub(crate) async fn server_info(&self) -> Result<ServerInfo> {
-        ServerInfo::read(&mut self.0.socket.commands.clone(), None).await
+        ServerInfo::read(|command| self.0.socket.commands.ask(command), None).await
     }
 
     /// The epoch of the server, as far as this process knows.
@@ -220,7 +221,7 @@ impl Connection {
                 break;
             }
             let flushes = self.flushes();
-            let answer = self.send(&call("EVALSHA", script.sha(), keys, args)).await;
+            let answer = self.send(call("EVALSHA", script.sha(), keys, args)).await;
             let forgotten = redis::ErrorKind::Server(ServerErrorKind::NoScript);
             if !matches!(&answer, Err(error) if error.kind() == forgotten) {
                 return answer.map_err(error::command);
@@ -231,7 +232,7 @@ impl Connection {
             }
         }
         let by_text = call("EVAL", script.source(), keys, args);
-        self.send(&by_text).await.map_err(error::command)
+        self.send(by_text).await.map_err(error::command)
     }
 
     /// How often the server has turned out to have forgotten its scripts.
@@ -247,18 +248,17 @@ impl Connection {
 
     /// Runs a command that is no script.
     pub(crate) async fn command(&self, command: &Cmd) -> Result<Value, Error> {
-        self.send(command).await.map_err(error::command)
+        self.send(command.get_packed_command()).await.map_err(error::command)
     }
 
-    async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
+    async fn send(&self, command: Vec<u8>) -> Result<Value, RedisError> {
         let before = self.0.timeouts.so_far();
         let answer = self.0.socket.commands.send(command).await;
-        let answer = answer.and_then(Value::extract_error);
         let Err(error) = answer else {
             self.0.timeouts.reset();
             return answer;
         };
-        // A parse error means that the answer was cut off.
+        // An answer that can't be parsed ends the connection, like one that is cut off.
         let cut = error.kind() == redis::ErrorKind::Parse;
         let error =
             if cut { io::Error::new(io::ErrorKind::UnexpectedEof, error).into() } else { error };
@@ -315,18 +315,14 @@ impl TimeoutStreak {
     }
 }
 
-fn call<K: AsRef<str>>(command: &str, script: &str, keys: &[K], args: &[&[u8]]) -> Cmd {
-    let words = keys.iter().map(|key| key.as_ref().len()).chain(args.iter().map(|arg| arg.len()));
-    let size = command.len() + script.len() + 4 + words.sum::<usize>();
-    let mut cmd = Cmd::with_capacity(3 + keys.len() + args.len(), size);
-    cmd.arg(command).arg(script).arg(keys.len());
-    for key in keys {
-        cmd.arg(key.as_ref());
-    }
-    for arg in args {
-        cmd.arg(*arg);
-    }
-    cmd
+/// Encodes the call of a script.
+fn call<K: AsRef<str>>(command: &str, script: &str, keys: &[K], args: &[&[u8]]) -> Vec<u8> {
+    let mut digits = itoa::Buffer::new();
+    let mut words = SmallVec::<[&[u8]; 8]>::with_capacity(3 + keys.len() + args.len());
+    words.extend_from_slice(&[command, script, digits.format(keys.len())].map(str::as_bytes));
+    words.extend(keys.iter().map(|key| key.as_ref().as_bytes()));
+    words.extend_from_slice(args);
+    resp::encode(&words)
 }
 
 impl std::fmt::Debug for Connection {

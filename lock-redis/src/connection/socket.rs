@@ -2,7 +2,7 @@
 
 use std::{
     future::{pending, poll_fn},
-    pin::pin,
+    pin::{Pin, pin},
     sync::{
         Arc,
         atomic::{AtomicU8, Ordering},
@@ -10,10 +10,7 @@ use std::{
     task::{Context, Poll, Wake, Waker},
 };
 
-use futures::{
-    future::{BoxFuture, select},
-    task::AtomicWaker,
-};
+use futures::{future::BoxFuture, task::AtomicWaker};
 use leasehold::Runtime;
 use tokio::sync::mpsc;
 
@@ -50,7 +47,7 @@ impl Socket {
         runtime.spawn(Box::pin(async {
             // The socket first: after a pause of this thread, an answer that lies there has not
             // timed out.
-            until_idle(select(pin!(driving), pin!(hosting))).await;
+            until_idle([pin!(driving), pin!(hosting)]).await;
         }));
         Self { commands, guests }
     }
@@ -63,29 +60,36 @@ impl Socket {
     }
 }
 
-/// Polls `future` again at once if it is woken during its poll, as when its parts wake each other.
-async fn until_idle<F: Future + Unpin>(mut future: F) -> F::Output {
-    let wakes = Arc::new(Wakes::default());
-    let waker = Waker::from(Arc::clone(&wakes));
+/// Polls each of the parts when it is woken, until one has ended. If one wakes the other, that is
+/// polled at once.
+async fn until_idle(mut parts: [Pin<&mut (dyn Future<Output = ()> + Send)>; 2]) {
+    let wakes = Arc::new(Wakes { state: AtomicU8::new(PARTS[0] | PARTS[1]), ..Wakes::default() });
+    let wakers = PARTS.map(|bit| Waker::from(Arc::new(Part { bit, wakes: Arc::clone(&wakes) })));
     poll_fn(|context| {
         wakes.task.register(context.waker());
         for _ in 0..POLLS_IN_A_ROW {
-            wakes.state.swap(POLLED, Ordering::AcqRel);
-            let polled = pin!(&mut future).poll(&mut Context::from_waker(&waker));
-            if wakes.state.swap(0, Ordering::AcqRel) & WOKEN == 0 || polled.is_ready() {
-                return polled;
+            let woken = wakes.state.swap(POLLED, Ordering::AcqRel);
+            for ((part, waker), bit) in parts.iter_mut().zip(&wakers).zip(PARTS) {
+                if woken & bit != 0
+                    && part.as_mut().poll(&mut Context::from_waker(waker)).is_ready()
+                {
+                    return Poll::Ready(());
+                }
+            }
+            if wakes.state.fetch_and(!POLLED, Ordering::AcqRel) == POLLED {
+                return Poll::Pending;
             }
         }
         context.waker().wake_by_ref();
         Poll::Pending
     })
-    .await
+    .await;
 }
 
+/// The bits of [`Wakes::state`]: the task is being polled, and each part that was woken.
 const POLLED: u8 = 1;
-const WOKEN: u8 = 2;
+const PARTS: [u8; 2] = [2, 4];
 
-/// Wakes the task, unless that is being polled.
 #[derive(Default)]
 struct Wakes {
     /// Each access is a read-modify-write, so a poll sees what was done before each earlier wake.
@@ -93,14 +97,20 @@ struct Wakes {
     task: AtomicWaker,
 }
 
-impl Wake for Wakes {
+/// Marks its part, and wakes the task unless that is being polled.
+struct Part {
+    bit: u8,
+    wakes: Arc<Wakes>,
+}
+
+impl Wake for Part {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if self.state.fetch_or(WOKEN, Ordering::AcqRel) & POLLED == 0 {
-            self.task.wake();
+        if self.wakes.state.fetch_or(self.bit, Ordering::AcqRel) & POLLED == 0 {
+            self.wakes.task.wake();
         }
     }
 }
@@ -109,8 +119,14 @@ impl Wake for Wakes {
 mod tests {
     use super::*;
 
-    /// Whether a future that wakes itself so often ends in one poll, and whether its task is woken.
-    fn first_poll(mut wakes: usize) -> (bool, bool) {
+    /// Whether a part that wakes itself so often ends in one poll of the task, whether the task is
+    /// woken, and how often the other part is polled.
+    fn first_poll(mut wakes: usize) -> (bool, bool, usize) {
+        let mut polls = 0;
+        let idle = poll_fn(|_| {
+            polls += 1;
+            Poll::Pending
+        });
         let waking = poll_fn(|context| {
             let Some(left) = wakes.checked_sub(1) else { return Poll::Ready(()) };
             wakes = left;
@@ -118,14 +134,15 @@ mod tests {
             Poll::Pending
         });
         let task = Arc::new(Wakes::default());
-        let waker = Waker::from(Arc::clone(&task));
-        let polled = pin!(until_idle(waking)).poll(&mut Context::from_waker(&waker));
-        (polled.is_ready(), task.state.load(Ordering::Relaxed) == WOKEN)
+        let waker = Waker::from(Arc::new(Part { bit: PARTS[0], wakes: Arc::clone(&task) }));
+        let polled =
+            pin!(until_idle([pin!(idle), pin!(waking)])).poll(&mut Context::from_waker(&waker));
+        (polled.is_ready(), task.state.load(Ordering::Relaxed) != 0, polls)
     }
 
     #[test]
     fn a_wake_during_a_poll_passes_no_scheduler_until_others_must_have_their_turn() {
-        assert_eq!(first_poll(POLLS_IN_A_ROW - 1), (true, false));
-        assert_eq!(first_poll(POLLS_IN_A_ROW), (false, true));
+        assert_eq!(first_poll(POLLS_IN_A_ROW - 1), (true, false, 1));
+        assert_eq!(first_poll(POLLS_IN_A_ROW), (false, true, 1));
     }
 }

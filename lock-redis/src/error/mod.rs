@@ -60,7 +60,6 @@ pub(crate) fn connecting(error: RedisError) -> Error {
         known("what answers there is no Redis server, or it wants `rediss://`")
     } else {
         let kind = match error.kind() {
-            redis::ErrorKind::AuthenticationFailed => ErrorKind::Denied,
             redis::ErrorKind::InvalidClientConfig => ErrorKind::Invalid,
             _ => ErrorKind::Unavailable,
         };
@@ -71,9 +70,7 @@ pub(crate) fn connecting(error: RedisError) -> Error {
 
 /// Whether a server wants a login, or another one.
 pub(crate) fn refuses_login(error: &Error) -> bool {
-    let cause = error.source().and_then(|cause| cause.downcast_ref::<RedisError>());
     matches!(error.code(), Some("NOAUTH" | "WRONGPASS" | "NOPERM"))
-        || cause.is_some_and(|cause| cause.kind() == redis::ErrorKind::AuthenticationFailed)
 }
 
 /// Adds the server's address to a failure to connect.
@@ -164,7 +161,7 @@ fn foreign_record(text: &str) -> Option<&str> {
 /// Code and text of a server's error, or the text of any other error.
 fn text_of(error: &RedisError) -> String {
     if error.kind() == redis::ErrorKind::RESP3NotSupported {
-        // The client library replaces the server's text for this error, and for no other.
+        // Behind the relay, the `redis` crate replaces the server's text for this error.
         return "ERR unknown command 'HELLO'".to_owned();
     }
     match (error.code(), error.detail()) {

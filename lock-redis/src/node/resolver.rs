@@ -22,7 +22,7 @@ pub(crate) trait Resolver: Majority {
     }
 
     /// Refuses a new connection that has reached the wrong server.
-    async fn verify(&self, _socket: &mut Commands, _info: &ServerInfo) -> Result<()> {
+    async fn verify(&self, _socket: &Commands, _info: &ServerInfo) -> Result<()> {
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use std::{
 
 use futures::future::{Either, select};
 use leasehold::{ErrorKind, LockKey, Result, Runtime};
-use redis::{Msg, PushInfo};
+use redis::Msg;
 use tokio::sync::{Notify, watch};
 
 use crate::{backend::RedisBackend, error, node::Connector, ops::Core};
@@ -120,7 +120,7 @@ async fn listen_once(
     mut channels: BTreeSet<String>,
 ) -> Result<()> {
     let first: Vec<_> = channels.iter().cloned().collect();
-    let (mut connection, mut messages, _moved) = connector.listen(&first).await?;
+    let (connection, mut messages, _moved) = connector.listen(&first).await?;
     // Earlier events were missed, so the waiters try now.
     tell(watched, &first);
     loop {
@@ -130,7 +130,7 @@ async fn listen_once(
             Either::Left((None, _)) | Either::Right((Err(_), _)) => return Ok(()),
         };
         if let Some(message) = message {
-            tell(watched, freed(message).as_slice());
+            tell(watched, freed(&message).as_slice());
             continue;
         }
         let now: BTreeSet<_> = watched.borrow_and_update().keys().cloned().collect();
@@ -148,8 +148,7 @@ async fn listen_once(
 }
 
 /// The channel of the key that was freed, if one was.
-fn freed(message: PushInfo) -> Option<String> {
-    let message = Msg::from_push_info(message)?;
+fn freed(message: &Msg) -> Option<String> {
     let frees = FREES.contains(&message.get_payload_bytes());
     frees.then(|| message.get_channel_name().to_owned())
 }

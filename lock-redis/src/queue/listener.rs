@@ -11,7 +11,7 @@ use futures::{
     future::{Either, join_all, select},
 };
 use leasehold::{Backoff, ErrorKind, Result, mutex::Mutex, observe};
-use redis::{Msg, PushInfo, Value};
+use redis::{Msg, Value};
 use tokio::sync::watch;
 
 use super::{
@@ -128,22 +128,22 @@ impl Listener {
         while let Either::Left((Some(message), _)) =
             select(pin!(messages.recv()), &mut failing).await
         {
-            self.deliver(message);
+            self.deliver(&message);
         }
         // Messages that had already arrived.
         while let Some(Some(message)) = messages.recv().now_or_never() {
-            self.deliver(message);
+            self.deliver(&message);
         }
         Ok(())
     }
 
     /// Waits until the subscription must be replaced: its connection is dead, or stuck with an old
     /// message in it, or leads to another server than the commands do.
-    async fn fails(&self, mut connection: Socket) {
+    async fn fails(&self, connection: Socket) {
         loop {
             self.core.runtime.sleep(self.core.ticket_ttl).await;
             let mut silent = 0;
-            while redis::cmd("PING").query_async::<Value>(&mut connection.commands).await.is_err() {
+            while connection.commands.ask(&redis::cmd("PING")).await.is_err() {
                 silent += 1;
                 if silent == 2 {
                     return;
@@ -190,11 +190,7 @@ impl Listener {
         passed.is_none_or(|passed| Duration::from_micros(passed) >= REMEMBERED / 2)
     }
 
-    fn deliver(&self, message: PushInfo) {
-        // Confirmations, and the end of the connection, are no messages.
-        let Some(message) = Msg::from_push_info(message) else {
-            return;
-        };
+    fn deliver(&self, message: &Msg) {
         let text = String::from_utf8_lossy(message.get_payload_bytes());
         match Push::read(&text, &self.core.keyspace) {
             Some(Push::Granted { id, key, grant }) => {

@@ -298,11 +298,11 @@ impl Resolver for Shard {
         Err(unavailable("another node of the Cluster has these keys").with_code("MOVED"))
     }
 
-    async fn verify(&self, socket: &mut Commands, info: &ServerInfo) -> Result<()> {
+    async fn verify(&self, socket: &Commands, info: &ServerInfo) -> Result<()> {
         if !info.is_of_a_cluster() {
             return Err(foreign_node());
         }
-        let answer = report::command("SLOTS").query_async(socket).await;
+        let answer = socket.ask(&report::command("SLOTS")).await;
         let ranges = slots::read(&answer.map_err(error::connecting)?).unwrap_or_default();
         match self.cluster.upgrade() {
             Some(cluster) if cluster.state.lock().map.shares_a_node(&ranges) => Ok(()),

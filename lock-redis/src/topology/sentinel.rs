@@ -82,7 +82,7 @@ impl Resolver for Sentinels {
         }
     }
 
-    async fn verify(&self, _socket: &mut Commands, info: &ServerInfo) -> Result<()> {
+    async fn verify(&self, _socket: &Commands, info: &ServerInfo) -> Result<()> {
         let (mut known, mark) = (self.known.lock(), Some(info.mark().unwrap_or_default()));
         if let Some((_, Err(error))) = &known.search
             && known.primary != mark

@@ -71,43 +71,40 @@ impl Sender {
         flushes: &mut u64,
         context: &mut Context<'_>,
     ) -> Poll<()> {
-        loop {
-            while in_flight.front_mut().is_some_and(|first| first.poll_unpin(context).is_ready()) {
-                if let Some(MaybeDone::Done(answered)) = in_flight.pop_front() {
-                    self.record(answered);
-                }
-            }
-            if in_flight.is_empty() {
-                *flushes = self.connection.flushes();
-            } else if *flushes != self.connection.flushes() {
-                // The server has lost its scripts. Each one in flight is sent again as soon as it
-                // is refused, and a new one must not get ahead of them.
-                for script in in_flight.iter_mut().skip(1) {
-                    let _recorded_in_its_turn = script.poll_unpin(context);
-                }
-                return Poll::Pending;
-            }
-            let clock = self.connection.runtime().clock();
-            let taken = rest.take().or_else(|| self.backlog.take(context.waker(), clock));
-            let Some(mut entries) = taken else { return Poll::Ready(()) };
-            if entries.is_empty() {
-                return Poll::Pending;
-            }
-            // A crowd that is answered at once comes back at once, and then it and the server only
-            // take turns. Two halves that are written apart keep both at work.
-            if entries.len() >= WORTH_HALVING && in_flight.is_empty() && self.has_own_thread() {
-                *rest = Some(entries.split_off(entries.len() / 2));
-            }
-            self.send_all(entries, |script| {
-                let mut script = maybe_done(script);
-                let _taken_in_its_turn = script.poll_unpin(context);
-                in_flight.push_back(script);
-            });
-            if rest.is_some() {
-                context.waker().wake_by_ref();
-                return Poll::Pending;
+        while in_flight.front_mut().is_some_and(|first| first.poll_unpin(context).is_ready()) {
+            if let Some(MaybeDone::Done(answered)) = in_flight.pop_front() {
+                self.record(answered);
             }
         }
+        if in_flight.is_empty() {
+            *flushes = self.connection.flushes();
+        } else if *flushes != self.connection.flushes() {
+            // The server has lost its scripts. Each one in flight is sent again as soon as it
+            // is refused, and a new one must not get ahead of them.
+            for script in in_flight.iter_mut().skip(1) {
+                let _recorded_in_its_turn = script.poll_unpin(context);
+            }
+            return Poll::Pending;
+        }
+        let clock = self.connection.runtime().clock();
+        let taken = rest.take().or_else(|| self.backlog.take(context.waker(), clock));
+        let Some(mut entries) = taken else { return Poll::Ready(()) };
+        if entries.is_empty() {
+            return Poll::Pending;
+        }
+        // A crowd that is answered at once comes back at once, and then it and the server only
+        // take turns. Two halves that are written apart keep both at work.
+        if entries.len() >= WORTH_HALVING && in_flight.is_empty() && self.has_own_thread() {
+            *rest = Some(entries.split_off(entries.len() / 2));
+        }
+        self.send_all(entries, |script| {
+            let mut script = maybe_done(script);
+            let _taken_in_its_turn = script.poll_unpin(context);
+            in_flight.push_back(script);
+        });
+        // The socket has its turn before anything else is done.
+        context.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// On any other runtime, this task runs among its callers.
