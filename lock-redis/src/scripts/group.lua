@@ -7,33 +7,38 @@
 -- Answers now if all were done, each token being now; else now, and by turns the number of each other one and its own answer:
 -- false if that failed, and is to be tried alone. Now is 0 if all were releases that needed no clock.
 local call, KEYS, ARGV = redis.pcall, KEYS, ARGV
-local count, done = #KEYS, 0
-local releases = 2 * count + 1 - #ARGV
-local values = {{bulk}} and call('MGET', unpack(KEYS))
-if values and values.err then values = nil end
+local count = #KEYS
+local releases, done, values = 2 * count + 1 - #ARGV, 0
 
 -- A record that is still as it was granted is deleted: nobody waits, and the floor has its token. What is done leaves `KEYS`.
 -- It is first marked in `ARGV`, so that a group of only such releases needs no copy of its keys.
-for i = 1, releases do
-  local mine = ARGV[i + 1]
-  if #mine > 35 and mine == (values and values[i] or call('GET', KEYS[i])) then done, ARGV[i + 1] = done + 1, false end
-end
-if done == count then
-  redis.call('DEL', unpack(KEYS))
-  return 0
-elseif done > 0 then
-  local names, n = {unpack(KEYS)}, 0
+if count > 1 then
+  values = {{bulk}} and call('MGET', unpack(KEYS))
+  if values and values.err then values = nil end
   for i = 1, releases do
-    if not ARGV[i + 1] then
-      n = n + 1
-      names[n], KEYS[i] = KEYS[i], false
-    end
+    local mine = ARGV[i + 1]
+    if #mine > 35 and mine == (values and values[i] or call('GET', KEYS[i])) then done, ARGV[i + 1] = done + 1, false end
   end
-  redis.call('DEL', unpack(names, 1, n))
+  if done == count then
+    redis.call('DEL', unpack(KEYS))
+    return 0
+  elseif done > 0 then
+    local names, n = {unpack(KEYS)}, 0
+    for i = 1, releases do
+      if not ARGV[i + 1] then
+        n = n + 1
+        names[n], KEYS[i] = KEYS[i], false
+      end
+    end
+    redis.call('DEL', unpack(names, 1, n))
+  end
+elseif releases == 1 and #ARGV[2] > 35 and ARGV[2] == call('GET', KEYS[1]) then
+  redis.call('DEL', KEYS[1])
+  return 0
 end
 
 {{clock}}
-local head, reply, floor, terms, ttl, granted, decide = ARGV[1], now
+local head, reply, floor, terms, ttl, granted, decide, seen = ARGV[1], now
 
 -- The server has lost its data, behind a proxy that kept the connection.
 if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, 7) then
@@ -42,6 +47,16 @@ if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, 
     if KEYS[i] then reply[#reply + 1], reply[#reply + 2] = i, false end
   end
   return reply
+end
+
+-- The caller of a lone request waits for each step of this script, so a key without a record skips the loop below.
+if count == 1 and releases == 0 then
+  seen = call('GET', KEYS[1])
+  if not seen then
+    {{raise_floor}}
+    if floor < now and call('SET', KEYS[1], head .. ' ' .. now .. string.format(' %016d ', now + string.match(ARGV[2], '%d+'))
+      .. now .. ' ------------------------------------------------' .. ARGV[3]{{in_use}}).ok then return now end
+  end
 end
 
 -- Keys without a record get theirs in one command, and without a time to live: the sweep finds what a crash leaves. Only the first
@@ -78,7 +93,7 @@ local sub, find = string.sub, string.find
 for i = 1, count do
   local key, done, args = KEYS[i], nil, nil
   if key then
-    local v, id, mine = call('GET', key), i <= releases and ARGV[i + 1], nil
+    local v, id, mine = seen or call('GET', key), i <= releases and ARGV[i + 1], nil
     -- Text has no `err`.
     if v and v.err then v = nil end
     if id then
