@@ -24,7 +24,7 @@ impl ServerInfo {
             ["server", "replication", "memory"].map(|it| ask(redis::cmd("INFO").arg(it)));
         let naming = name.map(|name| ask(redis::cmd("CLIENT").arg("SETNAME").arg(name)));
         let answers = join_all(sections.into_iter().chain(naming)).await;
-        // A refusal is an answer, and only the first two commands must not get one.
+        // The last two commands may be refused, but each must be answered.
         if let Some(Err(error)) =
             answers.iter().find(|it| it.as_ref().is_err_and(|it| it.code().is_none()))
         {

@@ -124,6 +124,7 @@ mod tests {
     use futures::future::join_all;
     use leasehold_test_servers::RedisServer;
     use redis::{IntoConnectionInfo as _, Msg, ProtocolVersion, RedisConnectionInfo};
+    use tokio::task::yield_now;
 
     use super::{
         super::{client::Transport, login::log_in, relay, wire::Channels},
@@ -167,6 +168,25 @@ mod tests {
             for (before, answer) in join_all(swaps).await.into_iter().skip(1).enumerate() {
                 assert_eq!(answer.unwrap(), Value::BulkString(text(before)), "relayed: {relayed}");
             }
+        }
+    }
+
+    /// With one thread, `yield_now` lets the connection take what it can.
+    #[tokio::test]
+    async fn a_command_that_is_given_up_while_the_socket_is_full_is_not_sent() {
+        for relayed in [false, true] {
+            let server = RedisServer::start();
+            let (commands, _messages) = connect(&server, relayed).await;
+            server.pause();
+            let long = commands.ask(redis::cmd("SET").arg("long").arg(vec![0_u8; 32 << 20]));
+            let given_up = commands.ask(redis::cmd("SET").arg("k").arg("late"));
+            yield_now().await;
+            drop(given_up);
+            yield_now().await;
+            server.resume();
+            long.await.unwrap();
+            let found = commands.ask(redis::cmd("GET").arg("k")).await.unwrap();
+            assert_eq!(found, Value::Nil, "relayed: {relayed}");
         }
     }
 

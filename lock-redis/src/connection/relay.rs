@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use futures::{
     StreamExt as _,
-    future::{BoxFuture, select},
+    future::{BoxFuture, Either, select},
     stream::poll_fn,
 };
 use redis::{
@@ -16,10 +16,11 @@ use tokio::{sync::mpsc, task::unconstrained};
 
 use super::wire::{Channels, Command};
 
-/// How many commands are passed on before the first of them is answered.
-const IN_FLIGHT: usize = 1024;
+/// How many commands the crate buffers before it has written them.
+const BUFFERED: usize = 1024;
 
-/// Connects, and returns the future that serves the channels until the connection ends.
+/// Connects, and returns the future that serves the channels until the connection ends. The crate
+/// passes messages on only after a login of its own, which ours then repeats.
 pub(super) async fn open(
     info: ConnectionInfo,
     Channels { mut commands, messages }: Channels,
@@ -29,14 +30,12 @@ pub(super) async fn open(
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(None)
         .set_response_timeout(None)
-        .set_pipeline_buffer_size(IN_FLIGHT)
+        .set_pipeline_buffer_size(BUFFERED)
         .set_push_sender(sender);
     // The crate would ignore a refusal of `CLIENT SETINFO`, which the server logs as a denial.
     let settings = info.redis_settings().clone().set_skip_set_lib_name();
     let client = Client::open(info.set_redis_settings(settings))?;
     let connection = client.get_multiplexed_async_connection_with_config(&config).await?;
-    let sending = poll_fn(move |context| commands.poll_recv(context))
-        .for_each_concurrent(IN_FLIGHT, move |command| pass(connection.clone(), command));
     let listening = async move {
         while let Some(push) = pushes.recv().await.filter(|it| it.kind != PushKind::Disconnection) {
             if let (Some(messages), Some(message)) = (&messages, Msg::from_push_info(push)) {
@@ -44,19 +43,22 @@ pub(super) async fn open(
             }
         }
     };
-    Ok(Box::pin(async move {
-        // The first poll of a command must send it, or a later one could overtake it.
-        select(pin!(unconstrained(sending)), pin!(listening)).await;
-    }))
+    let sending = poll_fn(move |context| commands.poll_recv(context))
+        .take_until(listening)
+        .for_each_concurrent(None, move |command| pass(connection.clone(), command));
+    // The first poll of a command must send it, or a later one could overtake it.
+    Ok(Box::pin(unconstrained(sending)))
 }
 
-async fn pass(mut connection: MultiplexedConnection, Command { bytes, caller }: Command) {
-    if caller.is_closed() {
-        return;
-    }
-    let answering = async {
+async fn pass(mut connection: MultiplexedConnection, Command { bytes, mut caller }: Command) {
+    let answering = pin!(async {
         let words: Vec<Vec<u8>> = redis::from_redis_value(redis::parse_redis_value(&bytes)?)?;
         connection.send_packed_command(Cmd::new().arg(words)).await
+    });
+    // The crate leaves out a command whose future is dropped before its turn.
+    let answer = match select(pin!(caller.closed()), answering).await {
+        Either::Left(_gone) => return,
+        Either::Right((answer, _)) => answer,
     };
-    drop(caller.send(answering.await));
+    drop(caller.send(answer));
 }

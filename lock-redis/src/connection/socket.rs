@@ -47,7 +47,7 @@ impl Socket {
         runtime.spawn(Box::pin(async {
             // The socket first: after a pause of this thread, an answer that lies there has not
             // timed out.
-            until_idle([pin!(driving), pin!(hosting)]).await;
+            poll_when_woken([pin!(driving), pin!(hosting)]).await;
         }));
         Self { commands, guests }
     }
@@ -62,7 +62,7 @@ impl Socket {
 
 /// Polls each of the parts when it is woken, until one has ended. If one wakes the other, that is
 /// polled at once.
-async fn until_idle(mut parts: [Pin<&mut (dyn Future<Output = ()> + Send)>; 2]) {
+async fn poll_when_woken(mut parts: [Pin<&mut (dyn Future<Output = ()> + Send)>; 2]) {
     let wakes = Arc::new(Wakes { state: AtomicU8::new(PARTS[0] | PARTS[1]), ..Wakes::default() });
     let wakers = PARTS.map(|bit| Waker::from(Arc::new(Part { bit, wakes: Arc::clone(&wakes) })));
     poll_fn(|context| {
@@ -135,8 +135,8 @@ mod tests {
         });
         let task = Arc::new(Wakes::default());
         let waker = Waker::from(Arc::new(Part { bit: PARTS[0], wakes: Arc::clone(&task) }));
-        let polled =
-            pin!(until_idle([pin!(idle), pin!(waking)])).poll(&mut Context::from_waker(&waker));
+        let polled = pin!(poll_when_woken([pin!(idle), pin!(waking)]))
+            .poll(&mut Context::from_waker(&waker));
         (polled.is_ready(), task.state.load(Ordering::Relaxed) != 0, polls)
     }
 

@@ -60,6 +60,7 @@ pub(crate) fn connecting(error: RedisError) -> Error {
         known("what answers there is no Redis server, or it wants `rediss://`")
     } else {
         let kind = match error.kind() {
+            redis::ErrorKind::AuthenticationFailed => ErrorKind::Denied,
             redis::ErrorKind::InvalidClientConfig => ErrorKind::Invalid,
             _ => ErrorKind::Unavailable,
         };
@@ -70,7 +71,9 @@ pub(crate) fn connecting(error: RedisError) -> Error {
 
 /// Whether a server wants a login, or another one.
 pub(crate) fn refuses_login(error: &Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<RedisError>());
     matches!(error.code(), Some("NOAUTH" | "WRONGPASS" | "NOPERM"))
+        || cause.is_some_and(|cause| cause.kind() == redis::ErrorKind::AuthenticationFailed)
 }
 
 /// Adds the server's address to a failure to connect.
