@@ -297,8 +297,8 @@ async fn a_script_that_fails_in_the_middle_may_have_had_an_effect() {
 async fn a_full_server_is_named_with_its_setting() {
     let server = RedisServer::start();
     let url = format!("{}?protocol=resp3", server.tcp_url());
-    server.command(&["CONFIG", "SET", "maxclients", "1"]);
-    let _the_one = server.client();
+    let mut the_one = server.client();
+    the_one.call(&["CONFIG", "SET", "maxclients", "1"]).unwrap();
     let error = refused(&url).await;
     says(&error, ErrorKind::Unavailable, Some("ERR"), "`maxclients`");
 }
