@@ -310,15 +310,15 @@ async fn a_wrong_password_is_told_from_one_too_many_and_from_none() {
     let named = refused(&resp3(server.url_as("nobody", SECRET))).await;
     says(&named, ErrorKind::Denied, Some("WRONGPASS"), "refused the user or the password");
     let port = server.listen();
-    let mut admin = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
-    server.command(&["CONFIG", "SET", "requirepass", "right"]);
+    let mut admin = server.client();
+    admin.call(&["CONFIG", "SET", "requirepass", "right"]).unwrap();
     let wrong = refused(&resp3(server.url_as("default", SECRET))).await;
     says(&wrong, ErrorKind::Denied, Some("WRONGPASS"), "refused the user or the password");
     // Without a colon it is the user.
     for url in [format!("redis://127.0.0.1:{port}"), format!("redis://{SECRET}@127.0.0.1:{port}")] {
         says(&refused(&url).await, ErrorKind::Denied, Some("NOAUTH"), "redis://:PASSWORD@host");
     }
-    let log = format!("{:?}", redis::cmd("ACL").arg("LOG").query::<redis::Value>(&mut admin));
+    let log = format!("{:?}", admin.call(&["ACL", "LOG"]));
     assert!(log.contains("nobody") && !log.contains(SECRET), "{log}");
 }
 
