@@ -1,6 +1,7 @@
 //! A single connection to a server: how it is made, what runs on it, and when it has ended.
 
 mod address;
+mod call;
 mod client;
 mod commands;
 mod dialer;

@@ -1,7 +1,7 @@
 //! One connection to a server, shared by many operations.
 
 use std::{
-    io,
+    io, mem,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
@@ -12,9 +12,8 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{Error, Result, Runtime, Timestamp, mutex::Mutex};
 use redis::{Cmd, ConnectionAddr, RedisError, ServerErrorKind, Value};
-use smallvec::SmallVec;
 
-use super::{address::Ended, epoch::Epoch, resp, socket::Socket};
+use super::{address::Ended, call::Call, epoch::Epoch, socket::Socket};
 use crate::{
     error,
     info::ServerInfo,
@@ -164,37 +163,34 @@ impl Connection {
             || self.0.epoch.lock().is_over()
     }
 
-    /// Runs a script. The first call on a connection sends the whole text, later ones only the
-    /// digest. If the server does not know the digest, it has run nothing, and the text is sent
-    /// again.
+    /// Runs a script.
     pub(crate) async fn run<K: AsRef<str> + Sync>(
         &self,
         op: Op,
         keys: &[K],
         args: &[&[u8]],
     ) -> Result<Value> {
-        match &self.0.declared {
-            Some(keyspace) if op.takes_records() => {
-                self.run_declared(keyspace, op, keys, args).boxed().await
-            }
-            _ => self.run_with(op, keys, args).await,
-        }
+        self.start(op, keys, args).await
     }
 
-    /// In a Cluster, a script declares further names of its key. A server that is migrating the
-    /// slot refuses the script as a whole if one of them is missing there.
-    async fn run_declared<K: AsRef<str> + Sync>(
+    /// As [`run`](Self::run), but the call is in the socket's queue when this returns. Its timeout
+    /// begins with the first poll.
+    pub(crate) fn start(
         &self,
-        keyspace: &Keyspace,
         op: Op,
-        keys: &[K],
+        keys: &[impl AsRef<str>],
         args: &[&[u8]],
-    ) -> Result<Value> {
+    ) -> BoxFuture<'_, Result<Value>> {
+        let Some(keyspace) = self.0.declared.as_ref().filter(|_| op.takes_records()) else {
+            return self.call(op, keys, args);
+        };
+        // In a Cluster, a script declares further names of its key. A server that is migrating the
+        // slot refuses the script as a whole if one of them is missing there.
         let mut all: Vec<_> = keys.iter().flat_map(|key| keyspace.all_of(key.as_ref())).collect();
         all.extend(keys.first().map(|key| keyspace.floor_of(key.as_ref())));
         let life = op.reads_epoch().then(|| self.epoch().last_answer().life.clone());
         let args: Vec<_> = args.iter().copied().chain(life.as_deref().map(str::as_bytes)).collect();
-        self.run_with(op, &all, &args).await
+        self.call(op, &all, &args)
     }
 
     /// Runs a script that takes any number of records, which in a Cluster may be in different
@@ -205,34 +201,42 @@ impl Connection {
         };
         let floors: Vec<_> = records.iter().map(|record| keyspace.floor_of(record)).collect();
         let names: Vec<_> = records.iter().chain(&floors).map(String::as_bytes).collect();
-        self.run_with(op, &[""; 0], &names).await
+        self.call(op, &[""; 0], &names).await
     }
 
-    async fn run_with<K: AsRef<str> + Sync>(
+    /// The first call on a connection sends the whole text, later ones only the digest. If the
+    /// server does not know the digest, it has run nothing, and the call is sent again.
+    fn call(
         &self,
         op: Op,
-        keys: &[K],
+        keys: &[impl AsRef<str>],
         args: &[&[u8]],
-    ) -> Result<Value> {
+    ) -> BoxFuture<'_, Result<Value>> {
         let (script, known) = (self.0.scripts.get(op), &self.0.known[op as usize]);
-        // After a refusal, another call may have sent the text.
-        for _ in 0..2 {
-            if !known.load(Ordering::Relaxed) && !known.swap(true, Ordering::Relaxed) {
-                break;
+        let call = Call::new(script.sha(), keys, args);
+        let send = move |may_be_known: bool| {
+            let by_digest = may_be_known
+                && (known.load(Ordering::Relaxed) || known.swap(true, Ordering::Relaxed));
+            let bytes = if by_digest { call.by_digest() } else { call.by_text(script.source()) };
+            (by_digest.then(|| self.flushes()), self.send(bytes))
+        };
+        let (mut flushes, mut sent) = send(true);
+        Box::pin(async move {
+            // After the first refusal, another call may have sent the text.
+            let mut may_be_known = true;
+            loop {
+                let answer = sent.await;
+                let Some(before) = flushes.filter(|_| answer.as_ref().is_err_and(is_forgotten))
+                else {
+                    return answer.map_err(error::command);
+                };
+                // The others are gone too, and a call that is refused is overtaken by later ones.
+                if self.0.flushes.fetch_max(before + 1, Ordering::Relaxed) == before {
+                    self.0.known.iter().for_each(|known| known.store(false, Ordering::Relaxed));
+                }
+                (flushes, sent) = send(mem::take(&mut may_be_known));
             }
-            let flushes = self.flushes();
-            let answer = self.send(call("EVALSHA", script.sha(), keys, args)).await;
-            let forgotten = redis::ErrorKind::Server(ServerErrorKind::NoScript);
-            if !matches!(&answer, Err(error) if error.kind() == forgotten) {
-                return answer.map_err(error::command);
-            }
-            // The others are gone too, and a call that is refused is overtaken by later ones.
-            if self.0.flushes.fetch_max(flushes + 1, Ordering::Relaxed) == flushes {
-                self.0.known.iter().for_each(|known| known.store(false, Ordering::Relaxed));
-            }
-        }
-        let by_text = call("EVAL", script.source(), keys, args);
-        self.send(by_text).await.map_err(error::command)
+        })
     }
 
     /// How often the server has turned out to have forgotten its scripts.
@@ -251,13 +255,15 @@ impl Connection {
         self.send(command.get_packed_command()).await.map_err(error::command)
     }
 
-    async fn send(&self, command: Vec<u8>) -> Result<Value, RedisError> {
+    fn send(&self, command: Vec<u8>) -> impl Future<Output = Result<Value, RedisError>> {
         let before = self.0.timeouts.so_far();
-        let answer = self.0.socket.commands.send(command).await;
-        let Err(error) = answer else {
-            self.0.timeouts.reset();
-            return answer;
-        };
+        self.0.socket.commands.send(command).map(move |answer| {
+            answer.inspect(|_| self.0.timeouts.reset()).map_err(|error| self.failed(error, before))
+        })
+    }
+
+    /// Takes note of a command's error. When it was sent, `before` others in a row had no answer.
+    fn failed(&self, error: RedisError, before: u32) -> RedisError {
         // An answer that can't be parsed ends the connection, like one that is cut off.
         let cut = error.kind() == redis::ErrorKind::Parse;
         let error =
@@ -270,11 +276,10 @@ impl Connection {
         }
         // The server may have changed, so the next script checks its epoch.
         self.0.looked.store(0, Ordering::Relaxed);
-        Err(error)
+        error
     }
 
-    /// Whether the connection must be replaced after this error. When the command was sent,
-    /// `before` others in a row had no answer.
+    /// Whether the connection must be replaced after this error.
     fn ends_with(&self, error: &RedisError, before: u32) -> bool {
         if error.is_timeout() {
             return self.0.timeouts.goes_on(before);
@@ -315,14 +320,8 @@ impl TimeoutStreak {
     }
 }
 
-/// Encodes the call of a script.
-fn call<K: AsRef<str>>(command: &str, script: &str, keys: &[K], args: &[&[u8]]) -> Vec<u8> {
-    let mut digits = itoa::Buffer::new();
-    let mut words = SmallVec::<[&[u8]; 8]>::with_capacity(3 + keys.len() + args.len());
-    words.extend_from_slice(&[command, script, digits.format(keys.len())].map(str::as_bytes));
-    words.extend(keys.iter().map(|key| key.as_ref().as_bytes()));
-    words.extend_from_slice(args);
-    resp::encode(&words)
+fn is_forgotten(error: &RedisError) -> bool {
+    error.kind() == redis::ErrorKind::Server(ServerErrorKind::NoScript)
 }
 
 impl std::fmt::Debug for Connection {

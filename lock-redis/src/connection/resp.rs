@@ -1,4 +1,4 @@
-//! The bytes of RESP, the protocol of Redis.
+//! Reads RESP, the protocol of Redis.
 //!
 //! Numbers, strings and lists, of which the answers of scripts consist, are read here. What is rare
 //! is only delimited, and left to the parser of the `redis` crate.
@@ -12,26 +12,6 @@ const DEPTH: usize = 100;
 
 /// The room for unread bytes that is kept after a long answer.
 const KEPT: usize = 64 * 1024;
-
-/// Appends the number of a command's words (`*`), or the length of one of them (`$`).
-fn push_length(bytes: &mut Vec<u8>, kind: u8, length: usize) {
-    bytes.push(kind);
-    bytes.extend(itoa::Buffer::new().format(length).bytes());
-    bytes.extend_from_slice(b"\r\n");
-}
-
-/// Encodes a command.
-pub(super) fn encode(words: &[&[u8]]) -> Vec<u8> {
-    // With room for the lengths and line ends.
-    let mut bytes = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum());
-    push_length(&mut bytes, b'*', words.len());
-    for word in words {
-        push_length(&mut bytes, b'$', word.len());
-        bytes.extend_from_slice(word);
-        bytes.extend_from_slice(b"\r\n");
-    }
-    bytes
-}
 
 /// Reads values from bytes that arrive in pieces of any size.
 #[derive(Debug, Default)]
@@ -121,7 +101,10 @@ fn element(bytes: &[u8]) -> RedisResult<Option<(Element, usize)>> {
 }
 
 fn number(line: &[u8]) -> RedisResult<i64> {
-    let (sign, digits) = line.strip_prefix(b"-").map_or((1, line), |digits| (-1, digits));
+    let (sign, digits) = match line {
+        [b'-', digits @ ..] => (-1, digits),
+        [b'+', digits @ ..] | digits => (1, digits),
+    };
     let number = digits.iter().try_fold(0_i64, |number, digit| {
         let digit = char::from(*digit).to_digit(10)?;
         number.checked_mul(10)?.checked_add(sign * i64::from(digit))
@@ -194,9 +177,14 @@ mod tests {
         Ok(values)
     }
 
+    fn bulk(text: &[u8]) -> Vec<u8> {
+        [format!("${}\r\n", text.len()).as_bytes(), text, b"\r\n"].concat()
+    }
+
     fn any_value() -> impl Strategy<Value = Vec<u8>> {
         let rare = [
             "_",
+            ":+1",
             "$-1",
             "*-1",
             "+OK",
@@ -218,7 +206,7 @@ mod tests {
             select(rare.to_vec()).prop_map(|text| format!("{text}\r\n").into_bytes()),
             prop_oneof![any::<i64>(), Just(i64::MIN)]
                 .prop_map(|it| format!(":{it}\r\n").into_bytes()),
-            vec(select(b"\r\n$1\xff".to_vec()), 0..12).prop_map(|it| encode(&[&it]).split_off(4)),
+            vec(select(b"\r\n$1\xff".to_vec()), 0..12).prop_map(|it| bulk(&it)),
         ];
         single.prop_recursive(4, 32, 4, |part| {
             (select(vec!['*', '~', '%']), vec(part, 0..5)).prop_map(|(kind, parts)| {
@@ -239,12 +227,6 @@ mod tests {
             let expected: Vec<_> =
                 values.iter().map(|it| redis::parse_redis_value(it).unwrap()).collect();
             prop_assert_eq!(read(&values.concat(), piece).unwrap(), expected);
-        }
-
-        #[test]
-        fn commands_are_encoded_as_by_the_redis_crate(words in vec(vec(any::<u8>(), 0..120), 1..12)) {
-            let expected = redis::Cmd::new().arg(&words).get_packed_command();
-            prop_assert_eq!(encode(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()), expected);
         }
     }
 
@@ -271,7 +253,7 @@ mod tests {
             assert_eq!(read(format!("{kind}{}\r\n", i32::MAX).as_bytes(), 64).unwrap(), []);
         }
         let mut parser = Parser::default();
-        parser.feed(&encode(&[&vec![0; 4 * KEPT]]));
+        parser.feed(&bulk(&vec![0; 4 * KEPT]));
         assert!(parser.next().unwrap().is_some() && parser.next().unwrap().is_none());
         assert!(parser.bytes.capacity() <= KEPT);
     }

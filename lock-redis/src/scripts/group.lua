@@ -3,15 +3,25 @@
 -- Any other case is left to `decide`, which is put in below: `release_fast.lua` and `acquire_fast.lua`, and behind them `release.lua` and `acquire.lua`.
 -- KEYS: a lock key for each. ARGV: 1 `lh1 - ` and the epoch mark; for each release the id and ` 0 `, or, if the id need not be
 -- remembered, the record as this script grants it on a key without one; for each request its ttl, with a space and its ticket if it
--- may wait (see `acquire.lua`), and then its claim.
+-- may wait (see `acquire.lua`), and then its claim. The caller of a lone operation waits for each step of this script, so two
+-- have shorter ways: a release by its record leaves out the first argument, and a request adds its ttl by itself.
 -- Answers now if all were done, each token being now; else now, and by turns the number of each other one and its own answer:
 -- false if that failed, and is to be tried alone. Now is 0 if all were releases that needed no clock.
 local call, KEYS, ARGV = redis.pcall, KEYS, ARGV
+
+-- A record that is still as it was granted is deleted: nobody waits, and the floor has its token.
+if not ARGV[2] then
+  if call('GET', KEYS[1]) == ARGV[1] then
+    redis.call('DEL', KEYS[1])
+    return 0
+  end
+  ARGV[1], ARGV[2] = string.sub(ARGV[1], 1, 30), ARGV[1]
+end
 local count = #KEYS
 local releases, done, values = 2 * count + 1 - #ARGV, 0
 
--- A record that is still as it was granted is deleted: nobody waits, and the floor has its token. What is done leaves `KEYS`.
--- It is first marked in `ARGV`, so that a group of only such releases needs no copy of its keys.
+-- The same for several. What is done leaves `KEYS`. It is first marked in `ARGV`, so that a group of only such releases needs no
+-- copy of its keys.
 if count > 1 then
   values = {{bulk}} and call('MGET', unpack(KEYS))
   if values and values.err then values = nil end
@@ -32,9 +42,6 @@ if count > 1 then
     end
     redis.call('DEL', unpack(names, 1, n))
   end
-elseif releases == 1 and #ARGV[2] > 35 and ARGV[2] == call('GET', KEYS[1]) then
-  redis.call('DEL', KEYS[1])
-  return 0
 end
 
 {{clock}}
@@ -49,14 +56,20 @@ if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, 
   return reply
 end
 
--- The caller of a lone request waits for each step of this script, so a key without a record skips the loop below.
-if count == 1 and releases == 0 then
-  seen = call('GET', KEYS[1])
-  if not seen then
-    {{raise_floor}}
-    if floor < now and call('SET', KEYS[1], head .. ' ' .. now .. string.format(' %016d ', now + string.match(ARGV[2], '%d+'))
-      .. now .. ' ------------------------------------------------' .. ARGV[3]{{in_use}}).ok then return now end
+-- A lone request. If the floor does not allow its token, its record is taken back. Nothing may fail before that, so it is done by an
+-- expiry in the past: a user who may `SET` need not be allowed to `DEL`.
+if releases < 0 then
+  if {{nx_with_get}} then
+    local token = now + 0
+    seen = call('SET', KEYS[1], head .. ' ' .. now .. string.format(' %016d ', token + ARGV[4]) .. now
+      .. ' ------------------------------------------------' .. ARGV[3], 'NX', 'GET'{{in_use}})
+    if not seen then
+      {{raise_floor}}
+      if floor == 'below' then return token end
+      redis.call('SET', KEYS[1], '', 'PXAT', '1')
+    end
   end
+  releases = 0
 end
 
 -- Keys without a record get theirs in one command, and without a time to live: the sweep finds what a crash leaves. Only the first
@@ -82,7 +95,7 @@ if values and count > releases + 1 then
     terms = nil
     {{raise_floor}}
     -- `MGET` shows a value of another type as none. Then this sets nothing.
-    if floor < now and call('MSETNX', unpack(all, 1, n)) == 1 then
+    if floor == 'below' and call('MSETNX', unpack(all, 1, n)) == 1 then
       if done + n / 2 == count then return now end
       for j = 1, n, 2 do KEYS[first[all[j]]] = false end
     end
@@ -116,7 +129,7 @@ for i = 1, count do
         ttl = string.match(terms, '%d+')
       end
       -- Free, and known to this epoch.
-      if v == false and floor < now or v and find(v, '0000000000000000', 49, true) == 49 and find(v, head, 1, true) == 1
+      if v == false and floor == 'below' or v and find(v, '0000000000000000', 49, true) == 49 and find(v, head, 1, true) == 1
         and string.byte(v, 131) ~= 45 and sub(v, 32, 47) < now and not find(v, sub(claim, 1, 16), 83, true) then
         granted = granted or string.format(' %016d ', now + ttl)
         -- The id that was released moves up to those that are gone.

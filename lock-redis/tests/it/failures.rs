@@ -3,11 +3,12 @@
 
 use std::{error::Error as _, time::Duration};
 
+use futures::future::join_all;
 use leasehold::{AdminBackend, Effect, Error, ErrorKind, Extension, LockBackend, Release};
 
 use crate::support::{
     self, RedisServer, builder, defaults, exclusive, fixture, granted, granted_after_recovery, key,
-    long, server::until,
+    long, server::until, shared,
 };
 
 /// Everything an error can show.
@@ -29,7 +30,7 @@ async fn a_replica_is_unavailable_not_held() {
     let mine = exclusive("k");
     let errors = [
         backend.try_acquire(&mine).await.map(drop).unwrap_err(),
-        backend.try_acquire(&support::shared("k", 1, 2)).await.map(drop).unwrap_err(),
+        backend.try_acquire(&shared("k", 1, 2)).await.map(drop).unwrap_err(),
         backend.release(&key("k"), mine.id()).await.map(drop).unwrap_err(),
         backend.extend(&key("k"), mine.id(), long()).await.map(drop).unwrap_err(),
         backend.inspect(&key("k")).await.map(drop).unwrap_err(),
@@ -49,7 +50,7 @@ async fn a_replica_is_unavailable_not_held() {
 #[tokio::test]
 async fn without_memory_nothing_is_granted_but_leases_live_on_and_end() {
     let (server, backend) = fixture().await;
-    let mine = [exclusive("mine"), support::shared("shared", 1, 2)];
+    let mine = [exclusive("mine"), shared("shared", 1, 2)];
     for request in &mine {
         granted(&backend, request).await;
         let extended = backend.extend(request.key(), request.id(), long()).await.unwrap();
@@ -184,6 +185,22 @@ async fn a_silent_server_makes_the_effect_unknown_and_giving_the_id_up_leaves_no
         let error = backend.try_acquire(&request).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::IdReused, "{error}");
     }
+}
+
+#[tokio::test]
+async fn scripts_that_are_sent_together_time_out_together() {
+    let (server, timeout) = (RedisServer::start(), Duration::from_secs(20));
+    let config = builder(&server).runtime(support::runtime()).response_timeout(timeout);
+    let backend = config.lanes(1).connect().await.unwrap();
+    granted(&backend, &shared("warm", 1, 0)).await;
+    // Each is a script of its own.
+    let requests = ["a", "b", "c", "d"].map(|name| shared(name, 1, 0));
+    let began = backend.runtime().now();
+    let answers =
+        unanswered(&server, join_all(requests.iter().map(|it| backend.try_acquire(it)))).await;
+    assert!(answers.iter().all(Result::is_err), "{answers:?}");
+    let took = backend.runtime().now().since(began);
+    assert!(took < timeout * 2, "{took:?}");
 }
 
 #[tokio::test]

@@ -3,27 +3,40 @@
 use leasehold::{Result, Timestamp};
 use redis::Value;
 
-use super::operation::{Acquiring, Operation};
+use super::operation::{Acquiring, Answer, Operation};
 use crate::{
-    args::{Record, micros, push_number},
+    args::{Record, ReleaseArgs, micros, push_number},
     connection::Connection,
     error::unexpected_reply,
     reply,
     scripts::Op,
 };
 
-/// Sends these operations, of which the releases must come first.
-pub(super) async fn send(
+/// Sends these operations, of which the releases must come first. `head` is the
+/// [beginning of a record](crate::connection::Epoch::record_head).
+pub(super) fn send<'a>(
     operations: &[Operation],
     op: Op,
-    connection: &Connection,
+    connection: &'a Connection,
+    head: &str,
     now: Timestamp,
-) -> Result<Value> {
-    let epoch = connection.epoch();
-    let head = epoch.record_head();
-    let mut keys = Vec::with_capacity(operations.len());
+) -> Answer<'a> {
     // One argument of each operation is written now, in its part of this text.
     let mut text = String::with_capacity(operations.len() * 224);
+    // These two have arguments of their own, which save the script some steps.
+    match operations {
+        [Operation::Release(ReleaseArgs { record: Record::AsGranted(lease), .. }, _)] => {
+            lease.push_record(&mut text, head);
+            return connection.start(op, &[lease.args.record()], &[text.as_bytes()]);
+        }
+        [Operation::Acquire(acquiring @ Acquiring { args, .. }, _)] => {
+            let ttl = push_terms(&mut text, acquiring, now);
+            let all = [head, &text, args.claim(), &text[..ttl]];
+            return connection.start(op, &[args.record()], &all.map(str::as_bytes));
+        }
+        _ => {}
+    }
+    let mut keys = Vec::with_capacity(operations.len());
     let mut parts = Vec::with_capacity(operations.len());
     let mut last_terms = None;
     for operation in operations {
@@ -36,7 +49,7 @@ pub(super) async fn send(
                     Record::Named(_) => release.push_id(&mut text),
                 }
             }
-            Operation::Acquire(Acquiring { args, ticket, .. }, _) => {
+            Operation::Acquire(acquiring @ Acquiring { args, ticket, .. }, _) => {
                 keys.push(args.record());
                 let ttl = args.request.ttl();
                 // Mostly it is that of the request before. All tickets have the same channel.
@@ -45,11 +58,7 @@ pub(super) async fn send(
                     parts.extend_from_within(parts.len() - 1..);
                     continue;
                 }
-                push_number(&mut text, micros(ttl.get()));
-                if let Some(ticket) = ticket {
-                    text.push(' ');
-                    ticket.push(&mut text, now);
-                }
+                push_terms(&mut text, acquiring, now);
             }
             Operation::Script(..) => {}
         }
@@ -63,7 +72,18 @@ pub(super) async fn send(
             args.push(acquiring.args.claim().as_bytes());
         }
     }
-    connection.run(op, &keys, &args).await
+    connection.start(op, &keys, &args)
+}
+
+/// Appends the ttl of a request, and its ticket if it has one. Returns where the ttl ends.
+fn push_terms(text: &mut String, acquiring: &Acquiring, now: Timestamp) -> usize {
+    push_number(text, micros(acquiring.args.request.ttl().get()));
+    let end = text.len();
+    if let Some(ticket) = &acquiring.ticket {
+        text.push(' ');
+        ticket.push(text, now);
+    }
+    end
 }
 
 /// What the script has answered to each operation.

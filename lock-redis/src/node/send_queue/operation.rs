@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::channel::oneshot::Sender;
+use futures::{channel::oneshot::Sender, future::BoxFuture};
 use leasehold::{Error, Grant, Result, Timestamp};
 use redis::Value;
 
@@ -14,6 +14,9 @@ use crate::{
     reply::{self, AcquireReply, Freed},
     scripts::Op,
 };
+
+/// The answer to a script that is in the socket's queue.
+pub(super) type Answer<'a> = BoxFuture<'a, Result<Value>>;
 
 /// An operation, with the way back to its caller.
 #[derive(Debug)]
@@ -65,7 +68,7 @@ impl Acquiring {
             && self.ticket.as_ref().is_none_or(|ticket| ticket.line_until.is_none())
     }
 
-    async fn send(&self, connection: &Connection, now: Timestamp) -> Result<Value> {
+    fn send<'a>(&self, connection: &'a Connection, now: Timestamp) -> Answer<'a> {
         let (request, resumes) = (&self.args.request, self.args.resumes);
         let mut ticket = resumes.map(|id| id.expose_hex()).unwrap_or_default();
         self.ticket.iter().for_each(|it| it.push(&mut ticket, now));
@@ -77,7 +80,7 @@ impl Acquiring {
             [self.args.claim(), &ttl, self.epoch.record_head(), &ticket, &mode, &self.quarantine];
         let args: Vec<_> = args.into_iter().chain(line.as_deref()).map(str::as_bytes).collect();
         let op = if resumes.is_some() { Op::Resume } else { Op::Acquire };
-        connection.run(op, &self.args.records().collect::<Vec<_>>(), &args).await
+        connection.start(op, &self.args.records().collect::<Vec<_>>(), &args)
     }
 
     fn record(
@@ -102,13 +105,13 @@ impl Acquiring {
     }
 }
 
-async fn send_release(release: &ReleaseArgs, connection: &Connection) -> Result<Value> {
+fn send_release<'a>(release: &ReleaseArgs, connection: &'a Connection) -> Answer<'a> {
     let (epoch, mut id) = (connection.epoch(), String::new());
     release.push_id(&mut id);
     let mark_and_quarantine = [epoch.mark(), " ", &epoch.quarantine_arg()].concat();
     let args = [id.as_bytes(), mark_and_quarantine.as_bytes(), b"delete"];
     let args = if matches!(release.record, Record::AsGranted(_)) { &args } else { &args[..2] };
-    connection.run(Op::Release, &[release.record.name()], args).await
+    connection.start(Op::Release, &[release.record.name()], args)
 }
 
 impl Operation {
@@ -122,13 +125,13 @@ impl Operation {
     }
 
     /// Sends it as a script of its own.
-    pub(super) async fn send(&self, connection: &Connection, now: Timestamp) -> Result<Value> {
+    pub(super) fn send<'a>(&self, connection: &'a Connection, now: Timestamp) -> Answer<'a> {
         match self {
-            Self::Acquire(acquiring, _) => acquiring.send(connection, now).await,
-            Self::Release(release, _) => send_release(release, connection).await,
+            Self::Acquire(acquiring, _) => acquiring.send(connection, now),
+            Self::Release(release, _) => send_release(release, connection),
             Self::Script(Script { op, keys, args }, _) => {
                 let args: Vec<_> = args.iter().map(Vec::as_slice).collect();
-                connection.run(*op, keys, &args).await
+                connection.start(*op, keys, &args)
             }
         }
     }

@@ -10,7 +10,7 @@ use std::{
 
 use futures::{
     FutureExt as _,
-    future::{BoxFuture, MaybeDone, maybe_done},
+    future::{MaybeDone, maybe_done},
 };
 use leasehold::{Effect, Result, Timestamp};
 use redis::Value;
@@ -21,7 +21,7 @@ use super::{
     backlog::{Backlog, Entry},
     delivery::{Outbox, WORTH_A_TASK},
     group::{self, Answers},
-    operation::Operation,
+    operation::{Answer, Operation},
 };
 use crate::{
     args::Record,
@@ -41,49 +41,55 @@ pub(super) struct Sender {
     pub(super) outbox: Outbox,
 }
 
-/// One script, with its answer.
-struct Answered {
+/// One script that is in the socket's queue, or further on its way.
+struct Script<'a> {
     operations: Vec<Operation>,
     grouped: bool,
     sent: Timestamp,
-    answer: Result<Value>,
+    answer: MaybeDone<Answer<'a>>,
 }
 
-/// The scripts in flight, the earliest first.
-type InFlight<'a> = VecDeque<MaybeDone<BoxFuture<'a, Answered>>>;
+/// What the task keeps between two polls.
+#[derive(Default)]
+struct Progress<'a> {
+    /// The earliest first.
+    in_flight: VecDeque<Script<'a>>,
+    /// How many of the latest were not polled yet. The first poll sets a timeout, which can wait
+    /// until the socket has had its turn.
+    unpolled: usize,
+    /// What was taken, and is sent after the socket has had its turn.
+    rest: Option<Vec<Entry>>,
+    /// [`Connection::flushes`] when nothing was last in flight.
+    flushes: u64,
+}
 
 impl Sender {
     pub(super) async fn run(self) {
-        let (mut in_flight, mut rest, mut flushes) = (InFlight::new(), None, 0);
-        // The first poll of a script must send it, whatever is left of the task's budget.
-        unconstrained(poll_fn(|context| {
-            self.poll(&mut in_flight, &mut rest, &mut flushes, context)
-        }))
-        .await;
+        let mut progress = Progress::default();
+        // An answer that has come must be seen, whatever is left of the task's budget.
+        unconstrained(poll_fn(|context| self.poll(&mut progress, context))).await;
     }
 
-    /// `rest`: what was taken, and is sent after the socket has had its turn. `flushes`:
-    /// [`Connection::flushes`] when nothing was last in flight.
-    fn poll<'a>(
-        &'a self,
-        in_flight: &mut InFlight<'a>,
-        rest: &mut Option<Vec<Entry>>,
-        flushes: &mut u64,
-        context: &mut Context<'_>,
-    ) -> Poll<()> {
-        while in_flight.front_mut().is_some_and(|first| first.poll_unpin(context).is_ready()) {
-            if let Some(MaybeDone::Done(answered)) = in_flight.pop_front() {
-                self.record(answered);
+    fn poll<'a>(&'a self, progress: &mut Progress<'a>, context: &mut Context<'_>) -> Poll<()> {
+        let Progress { in_flight, unpolled, rest, flushes } = progress;
+        while in_flight.front_mut().is_some_and(|it| it.answer.poll_unpin(context).is_ready()) {
+            if let Some(Script { operations, grouped, sent, answer: MaybeDone::Done(answer) }) =
+                in_flight.pop_front()
+            {
+                self.record(operations, grouped, sent, answer);
             }
         }
         if in_flight.is_empty() {
             *flushes = self.connection.flushes();
-        } else if *flushes != self.connection.flushes() {
-            // The server has lost its scripts. Each one in flight is sent again as soon as it
-            // is refused, and a new one must not get ahead of them.
-            for script in in_flight.iter_mut().skip(1) {
-                let _recorded_in_its_turn = script.poll_unpin(context);
-            }
+        }
+        // If the server has lost its scripts, each one in flight is sent again as soon as it is
+        // refused, and a new one must not get ahead of them.
+        let is_flushed = *flushes != self.connection.flushes();
+        let begun = in_flight.len().saturating_sub(mem::take(unpolled));
+        for script in in_flight.iter_mut().skip(if is_flushed { 1 } else { begun.max(1) }) {
+            let _recorded_in_its_turn = script.answer.poll_unpin(context);
+        }
+        if is_flushed {
             return Poll::Pending;
         }
         let clock = self.connection.runtime().clock();
@@ -98,9 +104,8 @@ impl Sender {
             *rest = Some(entries.split_off(entries.len() / 2));
         }
         self.send_all(entries, |script| {
-            let mut script = maybe_done(script);
-            let _taken_in_its_turn = script.poll_unpin(context);
             in_flight.push_back(script);
+            *unpolled += 1;
         });
         // The socket has its turn before anything else is done.
         context.waker().wake_by_ref();
@@ -113,12 +118,9 @@ impl Sender {
     }
 
     /// Makes scripts of these entries: a group of those that follow each other and fit one.
-    fn send_all<'a>(
-        &'a self,
-        mut entries: Vec<Entry>,
-        mut start: impl FnMut(BoxFuture<'a, Answered>),
-    ) {
-        let (now, is_open) = (self.connection.runtime().now(), self.connection.epoch().is_open());
+    fn send_all<'a>(&'a self, mut entries: Vec<Entry>, mut start: impl FnMut(Script<'a>)) {
+        let (now, epoch) = (self.connection.runtime().now(), self.connection.epoch());
+        let (is_open, head) = (epoch.is_open(), epoch.record_head());
         if self.connection.is_broken() {
             self.backlog.ended(entries.len(), None);
             let error = self.connection.why_unsent();
@@ -134,7 +136,7 @@ impl Sender {
         for Entry { operation, grouped, .. } in entries {
             let grouped = grouped && is_open;
             if !group.is_empty() && (!grouped || group.len() == size) {
-                start(self.send_group(mem::take(&mut group), now));
+                start(self.send_group(mem::take(&mut group), head, now));
             }
             if operation.is_unwanted() {
                 self.backlog.ended(1, None);
@@ -142,22 +144,21 @@ impl Sender {
                 group.reserve_exact(size - group.len());
                 group.push(operation);
             } else {
-                start(Box::pin(async move {
-                    let answer = operation.send(&self.connection, now).await;
-                    Answered { operations: vec![operation], grouped, sent: now, answer }
-                }));
+                let answer = maybe_done(operation.send(&self.connection, now));
+                start(Script { operations: vec![operation], grouped, sent: now, answer });
             }
         }
         if !group.is_empty() {
-            start(self.send_group(group, now));
+            start(self.send_group(group, head, now));
         }
     }
 
     fn send_group(
         &self,
         mut operations: Vec<Operation>,
+        head: &str,
         sent: Timestamp,
-    ) -> BoxFuture<'_, Answered> {
+    ) -> Script<'_> {
         // An acquire in the same group then finds a released key free.
         move_to_end(&mut operations, |it| !matches!(it, Operation::Release(..)));
         // Records that stay after their release would make a script in bulk cost more, not less.
@@ -174,13 +175,17 @@ impl Sender {
             && operations.iter().filter(|it| leaves_nothing(it)).count() * 2 > operations.len();
         self.server.wrote_in_bulk.fetch_or(in_bulk, Ordering::Relaxed);
         let op = if in_bulk { Op::GroupInBulk } else { Op::Group };
-        Box::pin(async move {
-            let answer = group::send(&operations, op, &self.connection, sent).await;
-            Answered { operations, grouped: true, sent, answer }
-        })
+        let answer = maybe_done(group::send(&operations, op, &self.connection, head, sent));
+        Script { operations, grouped: true, sent, answer }
     }
 
-    fn record(&self, Answered { operations, grouped, sent, answer }: Answered) {
+    fn record(
+        &self,
+        operations: Vec<Operation>,
+        grouped: bool,
+        sent: Timestamp,
+        answer: Result<Value>,
+    ) {
         let took = self.connection.runtime().now().since(sent);
         self.backlog.ended(operations.len(), Some(took));
         let error = match answer {

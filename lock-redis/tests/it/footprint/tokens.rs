@@ -51,6 +51,26 @@ async fn tokens_grow_over_a_step_back_of_the_clock() {
 }
 
 #[tokio::test]
+async fn tokens_grow_for_a_user_who_may_not_delete() {
+    let server = RedisServer::start();
+    let last = take_and_release(&at(server.url()).connect().await.unwrap()).await;
+    expire_records(&server);
+    let next = after_a_step_back(at(server.url())).connect().await.unwrap();
+    server.command(&["ACL", "SETUSER", "default", "-del"]);
+    assert!(granted(&next, &exclusive("k")).await.token > last);
+}
+
+#[tokio::test]
+async fn nothing_is_granted_or_left_while_the_floor_can_not_be_raised() {
+    let server = RedisServer::start();
+    let backend = at(server.url()).connect().await.unwrap();
+    server.command(&["DEL", "lh:floor"]);
+    server.command(&["RPUSH", "lh:floor", "foreign"]);
+    let error = backend.try_acquire(&exclusive("k")).await.unwrap_err();
+    assert_eq!(of_keys(&server), [""; 0], "{error}");
+}
+
+#[tokio::test]
 async fn tokens_grow_on_plain_keys() {
     let server = RedisServer::start();
     let last = take_and_release(&PlainRedis::connect(at(server.url())).await.unwrap()).await;
