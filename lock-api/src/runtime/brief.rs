@@ -18,7 +18,9 @@ use slab::Slab;
 use super::{Runtime, Spawn as _, TokioSpawn};
 use crate::{Sleep, Timestamp, mutex::Mutex};
 
-const TICK: Duration = Duration::from_millis(10);
+/// While a timer is about to end, each pause of its executor reprograms the hardware's timer. In a
+/// virtual machine that takes microseconds, so ticks are rare.
+const TICK: Duration = Duration::from_millis(50);
 
 /// An entry is woken at this tick after it came.
 const TICKS: u64 = 2;
