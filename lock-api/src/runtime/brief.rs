@@ -1,4 +1,4 @@
-//! Timeouts that set no timer for what ends within some milliseconds, as most operations do.
+//! Timeouts that set no timer for what ends within 50 ms, as most operations do.
 //!
 //! For its first one or two ticks an operation only has an entry in a list. One task wakes those
 //! that are still there, and they then set their timers. That task runs where those would: on the

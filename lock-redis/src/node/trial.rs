@@ -12,7 +12,7 @@ pub(super) enum Trial {
     Passed { bulk: bool },
     /// The server can't be tried now.
     NotNow,
-    /// It does not run a script with flags, whatever its version says.
+    /// Whatever its version says, it lacks what came with Redis 7: script flags, or `SET NX GET`.
     NoFlags,
     /// Its scripts can't read the epoch's mark from `INFO`.
     NoInfo,
@@ -47,6 +47,7 @@ pub(super) async fn trial(
     for refused in words.chunks_exact(2) {
         match (refused[0], refused[1], error::caught(refused[1]).kind()) {
             ("BULK", ..) => bulk = false,
+            ("NX", ..) => return Ok(Trial::NoFlags),
             (_, _, ErrorKind::Unavailable) => return Ok(Trial::NotNow),
             ("INFO", ..) => return Ok(Trial::NoInfo),
             ("PROXY", ..) => return Err(Error::unsupported(PROXY)),

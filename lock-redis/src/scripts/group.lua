@@ -4,7 +4,7 @@
 -- KEYS: a lock key for each. ARGV: 1 `lh1 - ` and the epoch mark; for each release the id and ` 0 `, or, if the id need not be
 -- remembered, the record as this script grants it on a key without one; for each request its ttl, with a space and its ticket if it
 -- may wait (see `acquire.lua`), and then its claim. The caller of a lone operation waits for each step of this script, so two
--- have shorter ways: a release by its record leaves out the first argument, and a request adds its ttl by itself.
+-- have shorter ways: a release by its record leaves out the first argument, and a request repeats its bare ttl as a fourth.
 -- Answers now if all were done, each token being now; else now, and by turns the number of each other one and its own answer:
 -- false if that failed, and is to be tried alone. Now is 0 if all were releases that needed no clock.
 local call, KEYS, ARGV = redis.pcall, KEYS, ARGV
@@ -56,8 +56,8 @@ if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, 
   return reply
 end
 
--- A lone request. If the floor does not allow its token, its record is taken back. Nothing may fail before that, so it is done by an
--- expiry in the past: a user who may `SET` need not be allowed to `DEL`.
+-- A lone request, which has one argument too many for the count of releases. Unless the floor was below its token, its record is
+-- taken back. That must not fail, so it is done by an expiry in the past: a user who may `SET` need not be allowed to `DEL`.
 if releases < 0 then
   if {{nx_with_get}} then
     local token = now + 0
@@ -119,7 +119,7 @@ for i = 1, count do
     end
     if id then
       -- By id, expiry and time of grant become zero (see `save`), and the record stays for a moment as the tombstone of its id.
-      done = done and (mine and floor ~= 'none' and call('DEL', key) == 1
+      done = done and floor ~= 'refused' and (mine and floor ~= 'none' and call('DEL', key) == 1
         or call('SETRANGE', key, '48', '0000000000000000 0000000000000000') == #v and call('PEXPIRE', key, '{{linger}}'))
       args = done or {id, sub(head, 7) .. ' '}
     else

@@ -1,6 +1,7 @@
 -- Does once what the scripts of locks do, with names under which nothing stands, and leaves nothing there.
 -- KEYS: as a record's. ARGV: 1 the mark of this life of the server's data, empty if no script is to look for it.
--- Answers what the server refuses: by turns a command, and why. `BULK` stands for the commands that only groups in bulk need.
+-- Answers what the server refuses: by turns a command, and why. `BULK` stands for the commands that only groups in bulk need, and
+-- `NX` for a wrong answer to `SET NX GET`.
 local refused = {}
 local function try(...)
   local answer = redis.pcall(...)
@@ -22,6 +23,11 @@ end
 local record, beside, sorted = KEYS[1], KEYS[1] .. ':w', KEYS[1] .. ':x'
 try('GET', record)
 try('SET', record, '', 'XX')
+-- Some imitations of Redis ignore `GET` here, and `group.lua` would take a held key for free.
+if {{nx_with_get}} and redis.pcall('SET', record, 'held', 'PX', 1000).ok then
+  local was = redis.pcall('SET', record, '', 'NX', 'GET')
+  if was ~= 'held' and not (was and was.err) then refused = {'NX', 'hides the value'} end
+end
 try('SETRANGE', record, 0, '')
 try('PEXPIRE', record, 1)
 try('DEL', record, beside, sorted)

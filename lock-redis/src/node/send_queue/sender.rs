@@ -79,12 +79,13 @@ impl Sender {
                 self.record(operations, grouped, sent, answer);
             }
         }
+        let latest = self.connection.flushes();
         if in_flight.is_empty() {
-            *flushes = self.connection.flushes();
+            *flushes = latest;
         }
         // If the server has lost its scripts, each one in flight is sent again as soon as it is
         // refused, and a new one must not get ahead of them.
-        let is_flushed = *flushes != self.connection.flushes();
+        let is_flushed = *flushes != latest;
         let begun = in_flight.len().saturating_sub(mem::take(unpolled));
         for script in in_flight.iter_mut().skip(if is_flushed { 1 } else { begun.max(1) }) {
             let _recorded_in_its_turn = script.answer.poll_unpin(context);

@@ -61,13 +61,16 @@ async fn tokens_grow_for_a_user_who_may_not_delete() {
 }
 
 #[tokio::test]
-async fn nothing_is_granted_or_left_while_the_floor_can_not_be_raised() {
-    let server = RedisServer::start();
+async fn no_token_is_given_or_forgotten_while_the_floor_can_not_be_raised() {
+    let (server, lease) = (RedisServer::start(), exclusive("held"));
     let backend = at(server.url()).connect().await.unwrap();
+    granted(&backend, &lease).await;
     server.command(&["DEL", "lh:floor"]);
     server.command(&["RPUSH", "lh:floor", "foreign"]);
     let error = backend.try_acquire(&exclusive("k")).await.unwrap_err();
-    assert_eq!(of_keys(&server), [""; 0], "{error}");
+    assert_eq!(of_keys(&server), ["lh:{held}"], "{error}");
+    backend.release(lease.key(), lease.id()).await.unwrap_err();
+    assert!(pttl(&server, "lh:{held}") > 60_000);
 }
 
 #[tokio::test]
