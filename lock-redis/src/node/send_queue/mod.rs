@@ -117,7 +117,7 @@ impl SendQueue {
             if self.connection.runtime().is_background() {
                 return answer.await.unwrap_or_else(|_ended| Err(silent()));
             }
-            self.watch_sender(&mut answer).await
+            Box::pin(self.watch_sender(&mut answer)).await
         }
     }
 
