@@ -1,7 +1,7 @@
 -- Does once what the scripts of locks do, with names under which nothing stands, and leaves nothing there.
 -- KEYS: as a record's. ARGV: 1 the mark of this life of the server's data, empty if no script is to look for it.
--- Answers what the server refuses: by turns a command, and why. `BULK` stands for the commands that only groups in bulk need, and
--- `NX` for a wrong answer to `SET NX GET`.
+-- Answers what the server refuses: by turns a command, and why. `BULK` means the commands that only groups in bulk need, and
+-- `NX` a wrong answer to `SET NX GET`.
 local refused = {}
 local function try(...)
   local answer = redis.pcall(...)

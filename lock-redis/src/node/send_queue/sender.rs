@@ -42,7 +42,7 @@ pub(super) struct Sender {
 }
 
 /// One script that is in the socket's queue, or further on its way.
-struct Script<'a> {
+struct InFlight<'a> {
     operations: Vec<Operation>,
     grouped: bool,
     sent: Timestamp,
@@ -53,7 +53,7 @@ struct Script<'a> {
 #[derive(Default)]
 struct Progress<'a> {
     /// The earliest first.
-    in_flight: VecDeque<Script<'a>>,
+    in_flight: VecDeque<InFlight<'a>>,
     /// How many of the latest were not polled yet. The first poll sets a timeout, which can wait
     /// until the socket has had its turn.
     unpolled: usize,
@@ -73,7 +73,7 @@ impl Sender {
     fn poll<'a>(&'a self, progress: &mut Progress<'a>, context: &mut Context<'_>) -> Poll<()> {
         let Progress { in_flight, unpolled, rest, flushes } = progress;
         while in_flight.front_mut().is_some_and(|it| it.answer.poll_unpin(context).is_ready()) {
-            if let Some(Script { operations, grouped, sent, answer: MaybeDone::Done(answer) }) =
+            if let Some(InFlight { operations, grouped, sent, answer: MaybeDone::Done(answer) }) =
                 in_flight.pop_front()
             {
                 self.record(operations, grouped, sent, answer);
@@ -119,7 +119,7 @@ impl Sender {
     }
 
     /// Makes scripts of these entries: a group of those that follow each other and fit one.
-    fn send_all<'a>(&'a self, mut entries: Vec<Entry>, mut start: impl FnMut(Script<'a>)) {
+    fn send_all<'a>(&'a self, mut entries: Vec<Entry>, mut start: impl FnMut(InFlight<'a>)) {
         let (now, epoch) = (self.connection.runtime().now(), self.connection.epoch());
         let (is_open, head) = (epoch.is_open(), epoch.record_head());
         if self.connection.is_broken() {
@@ -146,7 +146,7 @@ impl Sender {
                 group.push(operation);
             } else {
                 let answer = maybe_done(operation.send(&self.connection, now));
-                start(Script { operations: vec![operation], grouped, sent: now, answer });
+                start(InFlight { operations: vec![operation], grouped, sent: now, answer });
             }
         }
         if !group.is_empty() {
@@ -159,7 +159,7 @@ impl Sender {
         mut operations: Vec<Operation>,
         head: &str,
         sent: Timestamp,
-    ) -> Script<'_> {
+    ) -> InFlight<'_> {
         // An acquire in the same group then finds a released key free.
         move_to_end(&mut operations, |it| !matches!(it, Operation::Release(..)));
         // Records that stay after their release would make a script in bulk cost more, not less.
@@ -177,7 +177,7 @@ impl Sender {
         self.server.wrote_in_bulk.fetch_or(in_bulk, Ordering::Relaxed);
         let op = if in_bulk { Op::GroupInBulk } else { Op::Group };
         let answer = maybe_done(group::send(&operations, op, &self.connection, head, sent));
-        Script { operations, grouped: true, sent, answer }
+        InFlight { operations, grouped: true, sent, answer }
     }
 
     fn record(
