@@ -7,7 +7,7 @@ use crate::{Clock, Runtime};
 pub use crate::{
     mutex::Mutex,
     opaque::Opaque,
-    runtime::{unawaited::is_unawaited, yielding::yield_now},
+    runtime::{simulated::SimulatedThread, unawaited::is_unawaited, yielding::yield_now},
     time::timeout,
 };
 
@@ -26,4 +26,10 @@ pub mod event {
 #[must_use]
 pub fn with_clock(runtime: Runtime, clock: Arc<dyn Clock>) -> Runtime {
     runtime.with_clock(clock)
+}
+
+/// The same runtime with its tasks on a simulated background thread.
+#[must_use]
+pub fn with_simulated_thread(runtime: Runtime, thread: Arc<dyn SimulatedThread>) -> Runtime {
+    runtime.with_simulated_thread(thread)
 }
