@@ -23,6 +23,7 @@ mod info;
 mod key;
 mod reply;
 mod scripts;
+mod watch;
 
 mod connection;
 
@@ -34,6 +35,8 @@ mod topology;
 
 mod ops;
 
+#[doc(hidden)]
+pub mod __internal;
 mod backend;
 mod fenced;
 #[cfg(feature = "__fuzzing")]

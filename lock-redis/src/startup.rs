@@ -12,7 +12,6 @@ use leasehold::{
     backend::RevocationListener,
     observe, timeout_at,
 };
-use tokio::sync::watch;
 
 use crate::{
     config::RedisConfig,
@@ -20,6 +19,7 @@ use crate::{
     queue::Queue,
     recovery::{Process, SHORT_QUARANTINE},
     topology::Nodes,
+    watch,
 };
 
 /// The pauses between attempts.
@@ -124,10 +124,10 @@ impl Startup {
         let (runtime, mut failure) = (&self.config.runtime, self.keep_trying());
         let until = until.unwrap_or_else(|| runtime.now() + self.config.response_timeout);
         // Both waits also end with the task.
-        drop(failure.wait_for(Option::is_some).await);
+        failure.wait_for(Option::is_some).await.ok();
         let refused =
             |failure: &Option<Error>| failure.as_ref().is_some_and(|it| !it.is_retryable());
-        let waiting = async { drop(failure.wait_for(refused).await) };
+        let waiting = failure.wait_for(refused);
         timeout_at(runtime.clock(), until, waiting).await;
         self.connected().ok_or_else(|| {
             let error = failure.borrow().clone().unwrap_or_else(|| {

@@ -4,6 +4,7 @@ mod address_map;
 #[cfg(feature = "tls")]
 mod certificates;
 mod credentials;
+mod machine;
 mod overrides;
 mod server;
 mod unsafe_settings;
@@ -13,7 +14,7 @@ mod validate;
 #[cfg(feature = "tls")]
 mod verifier;
 
-use std::{fmt, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use leasehold::Runtime;
 
@@ -22,6 +23,7 @@ pub(crate) use address_map::AddressMap;
 pub(crate) use certificates::Certificates;
 pub use credentials::Credentials;
 pub(crate) use credentials::Provider;
+pub use machine::{Machine, Socket};
 pub(crate) use server::Server;
 pub use unsafe_settings::UnsafeSettings;
 pub(crate) use url::Endpoints;
@@ -70,6 +72,8 @@ pub struct RedisConfig {
     pub(crate) full_quarantine: bool,
     pub(crate) quarantine_margin: Duration,
     pub(crate) runtime: Runtime,
+    /// `None` outside of a simulation.
+    pub(crate) machine: Option<Arc<dyn Machine>>,
     #[cfg(feature = "tls")]
     pub(crate) certificates: Certificates,
     pub(crate) stores: Stores,
@@ -117,6 +121,7 @@ impl RedisConfig {
             full_quarantine: false,
             quarantine_margin: Duration::from_secs(12),
             runtime: Runtime::background(),
+            machine: None,
             #[cfg(feature = "tls")]
             certificates: Certificates::default(),
             stores: Stores::Records,

@@ -4,9 +4,9 @@ use std::{fmt, pin::pin};
 
 use futures::future::select;
 use redis::ConnectionAddr;
-use tokio::sync::watch;
 
 use super::{commands::Closed, socket::Socket};
+use crate::watch;
 
 /// The current address of a server. `Display` shows host and port, or the path of the socket, and
 /// never the user or the password.
@@ -29,7 +29,7 @@ impl Address {
 
     /// Has all connections to the server replaced.
     pub(crate) fn reconnect(&self) {
-        self.0.send_modify(|_same| {});
+        self.0.send_if_modified(|_same| true);
     }
 
     /// The current address, and the means to notice when it changes.

@@ -1,6 +1,6 @@
 //! Makes one connection, with the settings for its socket and its certificates.
 
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt as _,
@@ -20,7 +20,7 @@ use tokio::net::{TcpStream, lookup_host};
 use super::stream::Stream;
 #[cfg(feature = "tls")]
 use super::tls::Tls;
-use crate::config::RedisConfig;
+use crate::config::{Machine, RedisConfig};
 
 /// TCP settings by which the kernel notices a dead peer: by unacknowledged data, or by probes on an
 /// idle connection. Unacknowledged data must not arrive much later. So the kernel drops it after
@@ -39,13 +39,25 @@ pub(super) fn tcp(user_timeout: Duration) -> TcpSettings {
 
 /// Opens sockets. TLS whose settings come from the `redis` crate is left to that.
 pub(super) struct Transport {
+    machine: Option<Arc<dyn Machine>>,
+    user_timeout: Duration,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
 }
 
 impl Transport {
-    #[cfg(feature = "tls")]
     pub(super) fn new(config: &RedisConfig) -> Result<Self> {
+        Ok(Self {
+            machine: config.machine.clone(),
+            user_timeout: config.user_timeout,
+            #[cfg(feature = "tls")]
+            tls: Self::tls(config)?,
+        })
+    }
+
+    /// `None` without TLS, or if that is left to the `redis` crate.
+    #[cfg(feature = "tls")]
+    fn tls(config: &RedisConfig) -> Result<Option<Tls>> {
         let certificates = &config.certificates;
         let is_ours = match config.server.endpoints()?.info.addr() {
             ConnectionAddr::TcpTls { insecure: false, tls_params: None, .. } => true,
@@ -60,12 +72,7 @@ impl Transport {
                 false
             }
         };
-        Ok(Self { tls: is_ours.then(|| Tls::new(certificates)).transpose()? })
-    }
-
-    #[cfg(not(feature = "tls"))]
-    pub(super) const fn new(_config: &RedisConfig) -> Result<Self> {
-        Ok(Self {})
+        is_ours.then(|| Tls::new(certificates)).transpose()
     }
 
     /// Connects and logs in. The caller bounds how long that takes, and runs the future that comes
@@ -90,11 +97,14 @@ impl Transport {
     async fn open(&self, info: &ConnectionInfo) -> io::Result<Option<Stream>> {
         let settings = info.tcp_settings();
         Ok(Some(match (info.addr(), self) {
+            (ConnectionAddr::Tcp(host, port), Self { machine: Some(machine), .. }) => {
+                Stream::new(machine.connect(host, *port, self.user_timeout).await?, false)
+            }
             (ConnectionAddr::Tcp(host, port), _) => {
                 Stream::new(open_tcp(host, *port, settings).await?, false)
             }
             #[cfg(feature = "tls")]
-            (ConnectionAddr::TcpTls { host, port, .. }, Self { tls: Some(tls) }) => {
+            (ConnectionAddr::TcpTls { host, port, .. }, Self { tls: Some(tls), .. }) => {
                 Stream::new(tls.secure(host, open_tcp(host, *port, settings).await?).await?, true)
             }
             #[cfg(unix)]

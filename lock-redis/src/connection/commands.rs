@@ -16,12 +16,9 @@ use redis::{
     Cmd, Msg, PushInfo, RedisResult, Value,
     aio::{AsyncPushSender, MultiplexedConnection, SendError},
 };
-use tokio::{
-    sync::{mpsc, watch},
-    task::unconstrained,
-};
+use tokio::{sync::mpsc, task::unconstrained};
 
-use crate::info::ServerInfo;
+use crate::{info::ServerInfo, watch};
 
 /// Long enough for the executor to look at its sockets.
 const LAST_LOOK: Duration = Duration::from_millis(1);

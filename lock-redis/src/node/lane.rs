@@ -7,7 +7,6 @@ use leasehold::{
     __internal::{Mutex, yield_now},
     Error, Result, Timestamp, observe, timeout_at,
 };
-use tokio::sync::watch;
 
 use super::{
     backoff::{LONGEST_PAUSE, ReconnectBackoff},
@@ -15,7 +14,10 @@ use super::{
     link::Link,
     outage::OutageLog,
 };
-use crate::error::{has_moved, unavailable};
+use crate::{
+    error::{has_moved, unavailable},
+    watch,
+};
 
 /// How long an operation waits for a connection if all attempts to connect have failed for a while.
 const WAIT_WHILE_FAILING: Duration = Duration::from_millis(200);
@@ -105,8 +107,8 @@ impl Lane {
             let until = if futile { until.min(runtime.now() + WAIT_WHILE_FAILING) } else { until };
             loop {
                 let result = async {
-                    let result = attempt.result.wait_for(Option::is_some).await;
-                    result.ok().and_then(|result| result.clone())
+                    attempt.result.wait_for(Option::is_some).await.ok()?;
+                    attempt.result.borrow().clone()
                 };
                 let latest_end = attempt.begun + self.longest_attempt();
                 match timeout_at(runtime.clock(), until.min(latest_end), result).await.flatten() {

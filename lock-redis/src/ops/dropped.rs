@@ -12,7 +12,8 @@ use std::{
 use foldhash::fast::RandomState;
 use leasehold::LockKey;
 use smallvec::SmallVec;
-use tokio::{sync::watch, task::unconstrained};
+
+use crate::watch;
 
 /// For each key the numbers of its releases, which grow.
 type Keys = HashMap<LockKey, SmallVec<[u64; 2]>, RandomState>;
@@ -86,8 +87,7 @@ impl Earlier<'_> {
     /// Waits until all are answered, or have failed.
     pub(super) async fn ended(self) {
         let mut keys = self.dropped.keys.subscribe();
-        // Under a `block_on` within a task, tokio's budget is never refilled.
-        drop(unconstrained(keys.wait_for(|all| !self.are_among(all))).await);
+        let _the_sender_is_borrowed = keys.wait_for(|all| !self.are_among(all)).await;
     }
 }
 

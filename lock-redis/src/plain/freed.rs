@@ -11,9 +11,9 @@ use std::{
 use futures::future::{Either, select};
 use leasehold::{ErrorKind, LockKey, Result, Runtime, observe};
 use redis::Msg;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
-use crate::{backend::RedisBackend, error, node::Connector, ops::Core};
+use crate::{backend::RedisBackend, error, node::Connector, ops::Core, watch};
 
 /// How long to wait before connecting again, and how long if this user may not subscribe.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -100,8 +100,10 @@ impl Drop for Watch {
 /// Listens until the backend is gone.
 async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, runtime: Runtime) {
     loop {
-        let some = watched.wait_for(|watched| !watched.is_empty()).await;
-        let Ok(channels) = some.map(|some| some.keys().cloned().collect()) else { return };
+        if watched.wait_for(|watched| !watched.is_empty()).await.is_err() {
+            return;
+        }
+        let channels = watched.borrow_and_update().keys().cloned().collect();
         let pause = match listen_once(&mut watched, &connector, channels).await {
             Err(error) if error.kind() == ErrorKind::Denied => {
                 observe::debug!(%error, "this user may not listen for keys that become free");

@@ -12,7 +12,6 @@ use futures::{
 };
 use leasehold::{__internal::Mutex, Backoff, ErrorKind, Result, observe};
 use redis::{Msg, Value};
-use tokio::sync::watch;
 
 use super::{
     push::Push,
@@ -22,6 +21,7 @@ use crate::{
     connection::Socket,
     node::{Link, Node},
     ops::{self, Core},
+    watch,
 };
 
 /// The pauses before connecting again.

@@ -10,17 +10,16 @@ use std::{
     time::Duration,
 };
 
-use foldhash::fast::RandomState;
+use foldhash::fast::FixedState;
 use leasehold::{
     __internal::Mutex, FencingToken, LeaseId, LockKey, Mode, Timestamp, Ttl, backend::Grant,
 };
-use tokio::sync::watch;
 
 use super::{
     held::{NoteStatus, OwnLease},
     releases::{Ending, Releases, Releasing},
 };
-use crate::{args::AcquireArgs, connection::Epoch, reply::Freed, scripts::DOUBT};
+use crate::{args::AcquireArgs, connection::Epoch, reply::Freed, scripts::DOUBT, watch};
 
 /// The leases that this process has received, on all servers of a backend.
 #[derive(Debug, Default)]
@@ -35,10 +34,10 @@ pub(super) struct Leases {
 
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    pub(super) held: HashMap<LeaseId, OwnLease, RandomState>,
+    pub(super) held: HashMap<LeaseId, OwnLease, FixedState>,
     pub(super) releases: Releases,
     /// The ends of leases that were [set aside](Leases::set_aside) before a server knew of them.
-    aside: HashMap<LeaseId, Timestamp, RandomState>,
+    aside: HashMap<LeaseId, Timestamp, FixedState>,
     /// The servers whose note names a lease that is no longer held there.
     pub(super) outdated: BTreeSet<usize>,
     /// The servers at which the call that corrects this has no answer.

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, mem, ops::RangeInclusive, time::Duration};
 
-use foldhash::fast::RandomState;
+use foldhash::fast::FixedState;
 use leasehold::{LeaseId, Timestamp};
 
 use super::{cover::Covered, held::OwnLease, leases::Leases, note, pieces::Pieces};
@@ -22,7 +22,7 @@ pub(super) struct Notebook {
     pub(super) stored: u64,
     /// The text of the next piece.
     open: String,
-    entries: HashMap<LeaseId, Entry, RandomState>,
+    entries: HashMap<LeaseId, Entry, FixedState>,
     /// The length of all pieces, and of the lines that still count.
     bytes: usize,
     live_bytes: usize,

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use foldhash::fast::RandomState;
+use foldhash::fast::FixedState;
 use leasehold::{LeaseId, LockKey, Timestamp};
 
 use super::{answered::Answered, held::OwnLease};
@@ -34,7 +34,7 @@ pub(crate) struct Ending {
 #[derive(Debug, Default)]
 pub(super) struct Releases {
     /// Those that have no answer yet, or whose minimum hold goes on.
-    pub(super) open: HashMap<LeaseId, Open, RandomState>,
+    pub(super) open: HashMap<LeaseId, Open, FixedState>,
     pub(super) answered: Answered,
 }
 

@@ -13,7 +13,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{
     __internal::Mutex, Effect, Error, Holder, LeaseId, Result, Runtime, Timestamp, timeout_at,
 };
-use tokio::sync::{self, Notify, watch};
+use tokio::sync::{self, Notify};
 
 use super::{
     log,
@@ -27,6 +27,7 @@ use crate::{
     error::unavailable,
     key::Keyspace,
     scripts::GRACE,
+    watch,
 };
 
 /// The quarantine after a restart is usually shorter than this, so connecting and extending wait
@@ -112,13 +113,15 @@ impl RollCall {
     ) -> Option<Self> {
         let (whole, runtime) = (config.quarantine()?, config.runtime.clone());
         let id = runtime.lease_id().expose_hex();
+        let process_name =
+            config.machine.as_ref().map_or_else(Holder::this_process, |it| it.process());
         let epoch = Epoch::new("", EpochOrigin::New, runtime.now());
         Some(Self {
             process: Arc::clone(process),
             number,
             epoch: Mutex::new(Arc::new(epoch)),
             keyspace: Arc::clone(keyspace),
-            name: format!("{} {}", &id[..16], Holder::this_process().encode()),
+            name: format!("{} {}", &id[..16], process_name.encode()),
             grace: if config.full_quarantine { whole } else { GRACE },
             margin: config.quarantine_margin.max(LISTED_LONGER),
             older: whole,

@@ -4,14 +4,13 @@
 use std::time::Duration;
 
 use leasehold::{Result, Timestamp, observe, timeout_at};
-use tokio::sync::watch;
 
 use super::{
     cover::Lack,
     roll::{Call, RollCall},
     trust::Setup,
 };
-use crate::{connection::Connection, scripts::DOUBT};
+use crate::{connection::Connection, scripts::DOUBT, watch};
 
 /// For how long a confirmation is asked for at full rate. A healthy replica takes a second.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);

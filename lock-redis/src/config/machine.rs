@@ -1,0 +1,24 @@
+//! What a backend takes from its machine, besides its runtime.
+
+use std::{io, pin::Pin, time::Duration};
+
+use futures::future::BoxFuture;
+use leasehold::Holder;
+use redis::aio::AsyncStream;
+
+/// An open connection.
+pub type Socket = Pin<Box<dyn AsyncStream + Send + Sync>>;
+
+/// A simulated machine, in place of the operating system.
+pub trait Machine: Send + Sync {
+    /// Opens a TCP connection. It ends when sent data has no acknowledgement for `user_timeout`.
+    fn connect(
+        &self,
+        host: &str,
+        port: u16,
+        user_timeout: Duration,
+    ) -> BoxFuture<'static, io::Result<Socket>>;
+
+    /// Describes the process, in place of [`Holder::this_process`].
+    fn process(&self) -> Holder;
+}

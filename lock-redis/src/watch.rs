@@ -1,0 +1,143 @@
+//! Tokio's `watch` channel, with receivers that are woken in the order in which they began to wait.
+//!
+//! Tokio wakes them in a random order. That would decide which of them sends first, so no
+//! simulated run could be repeated.
+
+use std::{ops::Deref, sync::Arc};
+
+use futures::FutureExt as _;
+use tokio::{
+    sync::{
+        Notify,
+        watch::{self, Ref, error::RecvError},
+    },
+    task::unconstrained,
+};
+
+/// The only sender of a channel.
+#[derive(Debug, Default)]
+pub(crate) struct Sender<T> {
+    value: watch::Sender<T>,
+    /// Dropped after `value`, so that the receivers find the channel closed.
+    bell: Bell,
+}
+
+#[derive(Debug, Default)]
+struct Bell(Arc<Notify>);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Receiver<T> {
+    value: watch::Receiver<T>,
+    bell: Arc<Notify>,
+}
+
+pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
+    let sender = Sender::new(value);
+    let receiver = sender.subscribe();
+    (sender, receiver)
+}
+
+impl<T> Sender<T> {
+    pub(crate) fn new(value: T) -> Self {
+        Self { value: watch::Sender::new(value), bell: Bell::default() }
+    }
+
+    pub(crate) fn subscribe(&self) -> Receiver<T> {
+        Receiver { value: self.value.subscribe(), bell: Arc::clone(&self.bell.0) }
+    }
+
+    pub(crate) fn borrow(&self) -> Ref<'_, T> {
+        self.value.borrow()
+    }
+
+    pub(crate) fn receiver_count(&self) -> usize {
+        self.value.receiver_count()
+    }
+
+    /// Waits until all receivers are gone.
+    pub(crate) async fn closed(&self) {
+        self.value.closed().await;
+    }
+
+    pub(crate) fn send_replace(&self, value: T) {
+        self.value.send_replace(value);
+        self.bell.0.notify_waiters();
+    }
+
+    /// `modify` returns whether the receivers are to see a change.
+    pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) {
+        if self.value.send_if_modified(modify) {
+            self.bell.0.notify_waiters();
+        }
+    }
+}
+
+impl Drop for Bell {
+    fn drop(&mut self) {
+        self.0.notify_waiters();
+    }
+}
+
+impl<T> Receiver<T> {
+    /// Waits for a value that this receiver has not seen. An error if the sender is gone.
+    pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
+        loop {
+            let rung = self.bell.notified();
+            match unconstrained(self.value.changed()).now_or_never() {
+                Some(changed) => return changed,
+                None => rung.await,
+            }
+        }
+    }
+
+    /// Waits until the value is as wanted. An error if the sender is gone before.
+    pub(crate) async fn wait_for(
+        &mut self,
+        mut is_wanted: impl FnMut(&T) -> bool,
+    ) -> Result<(), RecvError> {
+        while !is_wanted(&self.borrow_and_update()) {
+            self.changed().await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn borrow_and_update(&mut self) -> Ref<'_, T> {
+        self.value.borrow_and_update()
+    }
+}
+
+/// For all that does not wait, since tokio's ways to wait take a mutable reference.
+impl<T> Deref for Receiver<T> {
+    type Target = watch::Receiver<T>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.value
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{StreamExt as _, stream::FuturesUnordered};
+
+    use super::*;
+
+    #[test]
+    fn receivers_are_woken_in_their_order_by_a_change_and_by_the_end() {
+        for ends in [false, true] {
+            let (sender, receiver) = channel(0);
+            let wait = |number| {
+                let mut receiver = receiver.clone();
+                async move { (number, receiver.wait_for(|value| *value == 1).await.is_err()) }
+            };
+            let mut waiting: FuturesUnordered<_> = (0..20).map(wait).collect();
+            assert!(waiting.next().now_or_never().is_none());
+            if ends {
+                drop(sender)
+            } else {
+                sender.send_replace(1)
+            }
+            let woken: Vec<_> = futures::executor::block_on(waiting.collect());
+            assert_eq!(woken, (0..20).map(|number| (number, ends)).collect::<Vec<_>>());
+        }
+    }
+}
