@@ -9,8 +9,9 @@
 //! | [`suite`] | your own backend: a test for each promise, and generated programs | `suite` |
 //! | [`history`] | recording what a backend answered, checking it, and reporting why it is wrong | `history` |
 //!
-//! All features are on by default, and each includes those below it. With
-//! `default-features = false` only the mocks are compiled.
+//! These features are on by default, and each includes those below it. With
+//! `default-features = false` only the mocks are compiled. The feature `redis`, which is off by
+//! default, lets the harness run your service on the real Redis backend and simulated servers.
 #![cfg_attr(
     not(feature = "harness"),
     allow(dead_code, unused_imports, rustdoc::broken_intra_doc_links, reason = "for the rest")
@@ -52,6 +53,9 @@ pub mod sim;
 #[cfg_attr(not(semver), doc(hidden))]
 pub mod vectors;
 
+#[cfg(feature = "redis")]
+#[doc(hidden)]
+pub mod __internal;
 #[cfg(feature = "history")]
 mod call;
 #[cfg(feature = "suite")]

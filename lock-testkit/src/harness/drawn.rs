@@ -175,6 +175,21 @@ impl Drawing {
         })
     }
 
+    /// Plans in which Redis loses data while a lease is held, and nothing else goes wrong. Leases
+    /// outlive that, so a service without fencing must too.
+    pub(super) fn lost_data(self: Arc<Self>) -> impl Strategy<Value = FaultPlan> {
+        (pick(), select(vec![0, 500, 3_000]), 0_u32..6).prop_map(move |(pick, millis, lost)| {
+            let down = Span::Time(Duration::from_millis(millis));
+            let action = match lost {
+                0..3 => Action::Restart { data: false, down },
+                _ => Action::Failover { lost: lost - 2, down },
+            };
+            let when = self.stop(pick).map(|stop| stop.trigger(false, stop.nth));
+            let when = when.or_else(|| among(&self.survey.grants, pick.place).cloned());
+            plan(when.map(|when| Fault { action, when }))
+        })
+    }
+
     /// Plans in which a request is dropped at one of its accesses: just before it, or while it
     /// waits for the answer.
     pub(super) fn cancellations(self: Arc<Self>) -> impl Strategy<Value = FaultPlan> {

@@ -32,6 +32,7 @@ use crate::{
 pub struct SearchResult<Op, Out> {
     /// How many seeds were run, including the one that failed. Each seed has seven plans: three of
     /// faults early in a run, one without faults, and three that are drawn from what that one did.
+    /// On Redis it has eight.
     pub plans: u64,
     /// In how many runs a check gave up without a verdict.
     pub undecided: u64,
@@ -186,8 +187,10 @@ impl<S: Subject> Harness<S> {
         }
         let late = self.allowed(of().late_holders(self.unfenced, self.faults));
         let unconfirmed = of().unconfirmed_leases().boxed();
+        let lost_data = self.sim.is_on_redis().then(|| of().lost_data().boxed());
         [(!seed, late), (mix(!seed), Union::new(others).boxed()), (mix(mix(!seed)), unconfirmed)]
             .into_iter()
+            .chain(lost_data.map(|plans| (mix(mix(mix(!seed))), plans)))
             .find_map(|(of_plan, plans)| self.attempt(seed, tree(of_plan, plans)?, tally).err())
     }
 

@@ -36,6 +36,9 @@ pub use scenario::{Scenario, ScenarioService};
 pub use store::SimStore;
 pub use subject::Subject;
 
+#[cfg(feature = "redis")]
+#[doc(inline)]
+pub use crate::sim::SimRedis;
 #[doc(inline)]
 pub use crate::sim::{Choices, FaultPlan, Finding, Kinds, Node, Run, Sim, SimReplay, Storm};
 

@@ -174,6 +174,16 @@ impl<S: Subject> Harness<S> {
         self
     }
 
+    /// Runs the real Redis backend in each client, against these simulated servers:
+    /// [`Sim::on_redis`]. Each seed then has an eighth plan, with a restart without data or a
+    /// failover. Call it after [`simulation`](Self::simulation), which replaces it.
+    #[cfg(feature = "redis")]
+    #[must_use]
+    pub fn on_redis(mut self, redis: super::SimRedis) -> Self {
+        self.sim = self.sim.on_redis(redis);
+        self
+    }
+
     /// For a service that relies on its lock alone, without fencing tokens or idempotency keys:
     /// finds its other mistakes.
     ///

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Action, Change, Fault, FaultPlan, Leg, Operation, SENDING, Trigger};
+use super::plan::{Action, Change, Fault, FaultPlan, Leg, Line, Operation, SENDING, Trigger, What};
 
 /// A fault plan, with the number of occasions that each fault still waits for.
 #[derive(Debug)]
@@ -16,6 +16,9 @@ pub(super) struct Armed {
 #[derive(Debug)]
 struct Aimed {
     fault: Fault,
+    line: Line,
+    /// From when occasions count.
+    from: Duration,
     /// How many occasions are left until the fault happens.
     left: u32,
     /// Whether the fault has happened, and struck a client or the server.
@@ -48,8 +51,8 @@ pub(super) enum Sends {
 }
 
 impl Armed {
-    pub(super) fn new(plan: &FaultPlan) -> Self {
-        let left = |fault: &Fault| match &fault.when {
+    pub(super) fn new(plan: &FaultPlan, ttl: Duration) -> Self {
+        let left = |line: &Line| match &line.when {
             Trigger::At(_) => 0,
             Trigger::Grant { nth, .. }
             | Trigger::Message { nth, .. }
@@ -57,7 +60,9 @@ impl Armed {
         };
         let aim = |fault: &Fault| {
             let struck = fault.client_limit().is_some();
-            Aimed { fault: fault.clone(), left: if struck { 0 } else { left(fault) }, struck }
+            let line = fault.line();
+            let (left, from) = (if struck { 0 } else { left(&line) }, line.from.of(ttl));
+            Aimed { fault: fault.clone(), line, from, left, struck }
         };
         let faults: Vec<_> = plan.faults.iter().map(aim).collect();
         let waiting = faults.iter().filter(|aimed| aimed.left > 0).count();
@@ -66,8 +71,10 @@ impl Armed {
 
     /// The faults that happen at a fixed time: the time and the index of each.
     pub(super) fn timed(&self, ttl: Duration) -> Vec<(Duration, usize)> {
-        let at = |(place, aimed): (usize, &Aimed)| match aimed.fault.when {
-            Trigger::At(span) if !aimed.is_of_message() => Some((span.of(ttl), place)),
+        let at = |(place, aimed): (usize, &Aimed)| match aimed.line.when {
+            Trigger::At(span) if !aimed.is_of_message() => {
+                Some((span.of(ttl) + aimed.line.plus.of(ttl), place))
+            }
             _ => None,
         };
         self.faults.iter().enumerate().filter_map(at).collect()
@@ -79,8 +86,8 @@ impl Armed {
         missed.map(|aimed| aimed.fault.clone()).collect()
     }
 
-    pub(super) fn fault(&self, place: usize) -> Option<&Fault> {
-        self.faults.get(place).map(|aimed| &aimed.fault)
+    pub(super) fn fault(&self, place: usize) -> Option<(&Fault, &Line)> {
+        self.faults.get(place).map(|aimed| (&aimed.fault, &aimed.line))
     }
 
     /// Records that the fault at index `place` struck somebody.
@@ -90,14 +97,14 @@ impl Armed {
         }
     }
 
-    /// The indices of the faults that happen on this occasion.
-    pub(super) fn due(&mut self, occasion: Occasion<'_>, client: u32) -> Vec<usize> {
+    /// The indices of the faults that happen on this occasion, which comes `at` this time.
+    pub(super) fn due(&mut self, occasion: Occasion<'_>, client: u32, at: Duration) -> Vec<usize> {
         let mut due = Vec::new();
         if self.waiting == 0 {
             return due;
         }
         for (place, aimed) in self.faults.iter_mut().enumerate() {
-            if aimed.left > 0 && aimed.waits_for(occasion, client) {
+            if aimed.left > 0 && at >= aimed.from && aimed.waits_for(occasion, client) {
                 aimed.left -= 1;
                 if aimed.left == 0 {
                     due.push(place);
@@ -111,17 +118,21 @@ impl Armed {
 
 impl Aimed {
     fn is_of_message(&self) -> bool {
-        matches!(self.fault.action, Action::Message { .. })
+        matches!(self.line.what, What::Action(Action::Message { .. }))
     }
 
     fn waits_for(&self, occasion: Occasion<'_>, client: u32) -> bool {
-        let (of, same) = match (&self.fault.when, occasion) {
+        let client_fits = |of: &Option<u32>| of.is_none_or(|of| of == client);
+        let (of, same) = match (&self.line.when, occasion) {
             (Trigger::Grant { client, .. }, Occasion::Grant) => (client, !self.is_of_message()),
             (Trigger::Message { operation, client, .. }, Occasion::Message(sent)) => {
                 (client, operation.covers(sent))
             }
             (Trigger::Point { name, client, .. }, Occasion::Point { name: at, sends }) => {
-                let fits = match self.fault.action {
+                let What::Action(action) = self.line.what else {
+                    return name == at && client_fits(client);
+                };
+                let fits = match action {
                     Action::Message { change: Change::Delay(_), .. } => sends >= Sends::Surely,
                     Action::Message {
                         leg: Leg::Reply,
@@ -138,6 +149,6 @@ impl Aimed {
             }
             _ => return false,
         };
-        same && of.is_none_or(|of| of == client)
+        same && client_fits(of)
     }
 }

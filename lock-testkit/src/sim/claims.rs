@@ -149,7 +149,7 @@ impl World {
         let longest = state.host.longest_ttl;
         drop(state);
         let settings = &self.settings;
-        let waits = settings.quarantine() >= settings.ttl.max(longest);
+        let waits = settings.deploy.is_none() && settings.quarantine() >= settings.ttl.max(longest);
         let last = step.max(revoked).max(loss.filter(|_| !waits));
         self.was_granted_before(key, token, last)
     }

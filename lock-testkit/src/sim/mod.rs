@@ -26,6 +26,7 @@ mod choices;
 mod claims;
 mod clock;
 mod coverage;
+mod deployment;
 mod driver;
 mod exchange;
 mod hunt;
@@ -36,14 +37,18 @@ mod network;
 mod node;
 mod outcome;
 mod plan;
+#[cfg(feature = "redis")]
+pub(crate) mod redis;
 mod server;
 mod settings;
 mod shrink;
 mod simulation;
 mod strike;
 mod tenure;
+mod thread;
 mod trace;
 mod waits;
+mod watched;
 mod way;
 mod world;
 
@@ -59,6 +64,8 @@ pub use plan::{
     Action, Change, Fault, FaultPlan, Kinds, Leg, Operation, ParsePlanError, Span, Trigger, Who,
     plans,
 };
+#[cfg(feature = "redis")]
+pub use redis::SimRedis;
 pub use settings::Storm;
 pub(crate) use shrink::{Parts, Smallest, shrink};
 pub use simulation::Sim;

@@ -8,12 +8,13 @@ use leasehold::{LeaseId, Timestamp, backend::RevocationListener};
 use super::{
     armed::Occasion,
     call::Call,
+    deployment::Strike,
     exchange::{About, Said},
     message::Reply,
-    plan::{Change, Leg},
+    plan::{Change, Leg, RedisFault},
     trace::Step,
     way::Way,
-    world::{Event, GrantNote, Letter, Open, State, World},
+    world::{Event, GrantNote, Letter, Open, Order, State, World},
 };
 use crate::call::Request;
 
@@ -36,22 +37,8 @@ impl World {
         if !state.lives(client, life) {
             return call;
         }
-        let operation = ask.operation();
-        let now = self.now();
-        let about = Arc::new(About::of(&ask, within));
-        let sends = Step::Sends { client, call: number, operation, about: Arc::clone(&about) };
-        state.trace.add(now.as_nanos(), sends);
+        let about = self.note_request(&mut state, client, number, &ask, within);
         let ends = ask.gives_back();
-        if let Some(request) = ask.acquire_request() {
-            let asked = state.host.shortest_ttl.into_iter().chain([request.ttl().get()]);
-            state.host.shortest_ttl = asked.min();
-            state.host.longest_ttl = state.host.longest_ttl.max(request.ttl().get());
-            state.waits.asks(client, request, now);
-        }
-        if let Some(id) = ends {
-            state.forget_wait(id, now);
-            state.give_back(id, now);
-        }
         // If no deadline ends the wait within the run, the client must notice by itself that a
         // message was lost.
         let (horizon, calm) = self.settings.phases();
@@ -65,6 +52,45 @@ impl World {
             Letter { call: number, client, life, ask, within, reply, epoch, copy: false, in_task };
         self.post(&mut state, letter, &request);
         call
+    }
+
+    /// Records that a client sends the request with the number `call`.
+    pub(super) fn note_request(
+        &self,
+        state: &mut State,
+        client: u32,
+        call: u64,
+        ask: &Request,
+        within: Duration,
+    ) -> Arc<About> {
+        let operation = ask.operation();
+        let now = self.now();
+        let about = Arc::new(About::of(ask, within));
+        let sends = Step::Sends { client, call, operation, about: Arc::clone(&about) };
+        state.trace.add(now.as_nanos(), sends);
+        if let Some(request) = ask.acquire_request() {
+            let asked = state.host.shortest_ttl.into_iter().chain([request.ttl().get()]);
+            state.host.shortest_ttl = asked.min();
+            state.host.longest_ttl = state.host.longest_ttl.max(request.ttl().get());
+            state.waits.asks(client, request, now);
+        }
+        if let Some(id) = ask.gives_back() {
+            state.forget_wait(id, now);
+            state.give_back(id, now);
+        }
+        about
+    }
+
+    /// As [`strike_call`](Self::strike_call) for a real backend, whose messages travel on TCP.
+    pub(super) fn strike_connection(&self, state: &mut State, client: u32, ask: &Request) {
+        let (there, back) = self.strike_call(state, client, ask);
+        for (leg, changes) in [(Leg::Request, there), (Leg::Reply, back)] {
+            for change in changes {
+                let (fault, holder) = (RedisFault::Message(leg, change), Some(client));
+                let strike = Strike { number: usize::MAX, fault, lasts: Duration::ZERO, holder };
+                state.orders.push_back(Order::Strike(strike));
+            }
+        }
     }
 
     /// Carries out the faults that wait for this request. Returns the changes to the request, and
@@ -116,20 +142,7 @@ impl World {
     pub(super) fn answer(&self, letter: &Letter, asked_at: Timestamp, mut reply: Reply) {
         let now = self.now();
         let mut state = self.state();
-        if let (Some(token), Some(asked)) = (reply.token(), letter.ask.acquire_request()) {
-            let (client, life, id) = (letter.client, letter.life, asked.id());
-            let (copy, in_task) = (letter.copy, letter.in_task);
-            let note = GrantNote { asked: asked_at, client, life, id, copy, in_task };
-            for key in asked.keys() {
-                state.grants.entry((key.clone(), token)).or_insert(note);
-            }
-        }
-        state.record_answer(letter, &reply, now);
-        if reply.grant().is_none()
-            && let Some(request) = letter.ask.acquire_request()
-        {
-            reply.holders = state.holders_of(request.keys(), now);
-        }
+        state.note_answer(letter, asked_at, &mut reply, now);
         state.trace.add(now.as_nanos(), Step::Answers { call: letter.call });
         let at = now + state.latency(self.settings.latency);
         let Some(link) = state.link(letter.client) else { return };
@@ -154,20 +167,32 @@ impl World {
             return;
         }
         let Some(open) = state.calls.remove(&call) else { return };
+        self.note_heard(&mut state, client, call, open.about, &reply);
+        drop(state);
+        // A caller that dropped its call receives nothing.
+        let _unheard = open.answer.send(Some(reply));
+    }
+
+    /// Records that a client receives a reply, and carries out the faults that wait for a grant.
+    pub(super) fn note_heard(
+        &self,
+        state: &mut State,
+        client: u32,
+        call: u64,
+        about: Arc<About>,
+        reply: &Reply,
+    ) {
         let token = reply.token();
-        let step = Step::Hears { client, call, about: open.about, said: Said::of(&reply) };
-        state.trace.add(now, step);
+        let step = Step::Hears { client, call, about, said: Said::of(reply) };
+        state.trace.add(self.now().as_nanos(), step);
         if token.is_some() {
             state.last_granted = Some(client);
-            let _no_message = self.occur(&mut state, Occasion::Grant, client);
-            self.storm(&mut state, client, format_args!("after its grant"));
+            let _no_message = self.occur(state, Occasion::Grant, client);
+            self.storm(state, client, format_args!("after its grant"));
         }
         for claim in state.claims.take_ended(client) {
             state.events.put(self.now(), Event::Claim(claim));
         }
-        drop(state);
-        // A caller that dropped its call receives nothing.
-        let _unheard = open.answer.send(Some(reply));
     }
 
     /// Records that a caller dropped its call. If the call waited for a key, the server is
@@ -216,6 +241,30 @@ impl World {
 }
 
 impl State {
+    /// Records what the server's answer says of its leases.
+    pub(super) fn note_answer(
+        &mut self,
+        letter: &Letter,
+        asked_at: Timestamp,
+        reply: &mut Reply,
+        now: Timestamp,
+    ) {
+        if let (Some(token), Some(asked)) = (reply.token(), letter.ask.acquire_request()) {
+            let (client, life, id) = (letter.client, letter.life, asked.id());
+            let (copy, in_task) = (letter.copy, letter.in_task);
+            let note = GrantNote { asked: asked_at, client, life, id, copy, in_task };
+            for key in asked.keys() {
+                self.grants.entry((key.clone(), token)).or_insert(note);
+            }
+        }
+        self.record_answer(letter, reply, now);
+        if reply.grant().is_none()
+            && let Some(request) = letter.ask.acquire_request()
+        {
+            reply.holders = self.holders_of(request.keys(), now);
+        }
+    }
+
     /// Whether the client is up, and has not crashed since this life began.
     pub(super) fn lives(&mut self, client: u32, life: u32) -> bool {
         self.link(client).is_some_and(|link| link.up && link.life == life)

@@ -1,9 +1,10 @@
 //! The settings of a run, apart from its fault plan.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use super::{
     choices::Chooser,
+    deployment::Deploy,
     plan::{Change, Span},
 };
 
@@ -16,6 +17,10 @@ pub(super) struct Settings {
     pub(super) quarantine: Option<Duration>,
     pub(super) clock_offset: Option<Duration>,
     pub(super) storm: Storm,
+    /// How often the timers of tokio are looked at, at most.
+    pub(super) timer_resolution: Duration,
+    /// The servers that the clients use in place of the lock server.
+    pub(super) deploy: Option<Arc<dyn Deploy>>,
     /// How long faults may happen, and how long the clients have afterwards to finish.
     pub(super) phases: Option<(Duration, Duration)>,
 }
@@ -23,7 +28,9 @@ pub(super) struct Settings {
 impl Settings {
     /// How long faults may happen, and how long the clients have afterwards to finish.
     pub(super) fn phases(&self) -> (Duration, Duration) {
-        self.phases.unwrap_or((self.ttl * 30, self.ttl * 60))
+        // Real servers take seconds to recover, however short the leases are.
+        let least = if self.deploy.is_some() { Duration::from_secs(1) } else { Duration::ZERO };
+        self.phases.unwrap_or((self.ttl.max(least) * 30, self.ttl.max(least) * 60))
     }
 
     /// How long a client waits for the answer to an operation.
@@ -50,6 +57,8 @@ impl Default for Settings {
             quarantine: None,
             clock_offset: None,
             storm: Storm::default(),
+            timer_resolution: Duration::from_millis(1),
+            deploy: None,
             phases: None,
         }
     }

@@ -4,8 +4,10 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use super::{
     armed::Occasion,
+    deployment::Strike,
     outcome::FaultNote,
-    plan::{Action, Change, Fault, Leg, Who},
+    plan::{Action, Change, Keeps, Leg, Place, RedisFault, Span, What, Who},
+    thread::thread_of,
     trace::Ended,
     trace::Step,
     world::{Event, Order, Over, SERVER, State, World},
@@ -23,8 +25,16 @@ impl World {
         if !state.stormy {
             return Vec::new();
         }
-        let due = state.armed.due(occasion, client);
-        due.into_iter().filter_map(|place| self.strike_nth(state, place, Some(client))).collect()
+        let (now, mut changes) = (self.now(), Vec::new());
+        for place in state.armed.due(occasion, client, Duration::from_nanos(now.as_nanos())) {
+            match state.armed.fault(place).map_or(Span::ZERO, |(_, line)| line.plus) {
+                Span::ZERO => changes.extend(self.strike_nth(state, place, Some(client))),
+                plus => state
+                    .events
+                    .put(now + plus.of(self.settings.ttl), Event::Fault(place, Some(client))),
+            }
+        }
+        changes
     }
 
     /// Pauses a client at random; `when` describes the moment in reports.
@@ -38,9 +48,9 @@ impl World {
     }
 
     /// Carries out the fault at index `place`, whose time has come.
-    pub(super) fn strike_timed(&self, place: usize) {
+    pub(super) fn strike_timed(&self, place: usize, subject: Option<u32>) {
         let mut state = self.state();
-        let subject = state.last_granted;
+        let subject = subject.or(state.last_granted);
         let _no_message = self.strike_nth(&mut state, place, subject);
     }
 
@@ -52,28 +62,47 @@ impl World {
         place: usize,
         subject: Option<u32>,
     ) -> Option<(Leg, Change)> {
-        let fault = state.armed.fault(place)?.clone();
-        let before = state.notes.len();
-        self.strike(state, &fault, subject);
+        let (fault, line) = state.armed.fault(place)?;
+        let (words, what): (Arc<str>, _) = (fault.to_string().into(), line.what.clone());
+        let (before, is_deployed) = (state.notes.len(), self.deployment.get().is_some());
+        match if is_deployed { on_redis(what.clone()) } else { what.clone() } {
+            What::Action(action) => self.strike(state, action, words, subject),
+            What::Block(who, span) if is_deployed => {
+                for client in clients(state, who, subject) {
+                    self.block(state, client, span.of(self.settings.ttl), &words);
+                }
+            }
+            What::Redis(fault, span) if is_deployed => {
+                let lasts = span.of(self.settings.ttl);
+                let number = self.note(state, words, None, lasts);
+                state.orders.push_back(Order::Strike(Strike {
+                    number,
+                    fault,
+                    lasts,
+                    holder: subject,
+                }));
+                state.events.put(self.now() + lasts, Event::Over(Over::Strike, number));
+            }
+            What::Block(..) | What::Redis(..) => {}
+        }
         if state.notes.len() > before {
             state.armed.struck(place);
         }
-        match fault.action {
-            Action::Message { leg, change } => Some((leg, change)),
+        match what {
+            What::Action(Action::Message { leg, change }) => Some((leg, change)),
             _ => None,
         }
     }
 
     /// Carries out a fault, and notes it if it strikes somebody. `subject` is the client that the
     /// trigger is about.
-    fn strike(&self, state: &mut State, fault: &Fault, subject: Option<u32>) {
-        if fault.action.who().is_some_and(|who| owners(state, who, subject).is_empty()) {
+    fn strike(&self, state: &mut State, action: Action, words: Arc<str>, subject: Option<u32>) {
+        if action.who().is_some_and(|who| owners(state, who, subject).is_empty()) {
             return;
         }
         let ttl = self.settings.ttl;
-        let words: Arc<str> = fault.to_string().into();
         let now = self.now();
-        match fault.action {
+        match action {
             Action::Pause { who, span } => {
                 for owner in owners(state, who, subject) {
                     self.pause(state, owner, span.of(ttl), &words);
@@ -130,10 +159,19 @@ impl World {
             None => &mut state.host.pauses,
         };
         *pauses += 1;
-        state.orders.push_back(Order::Pause(owner));
+        state.orders.extend([Order::Pause(owner), Order::Pause(thread_of(owner))]);
         let client = Some(owner).filter(|owner| *owner != SERVER);
         let note = self.note(state, Arc::clone(words), client, span);
         state.events.put(self.now() + span, Event::Over(Over::Pause(owner), note));
+    }
+
+    /// Pauses a client's own code, and lets the thread of its backend go on.
+    fn block(&self, state: &mut State, client: u32, span: Duration, words: &Arc<str>) {
+        let Some(link) = state.link(client) else { return };
+        link.blocks += 1;
+        state.orders.push_back(Order::Pause(client));
+        let note = self.note(state, Arc::clone(words), Some(client), span);
+        state.events.put(self.now() + span, Event::Over(Over::Block(client), note));
     }
 
     fn crash(&self, state: &mut State, client: u32, down: Option<Duration>, words: &Arc<str>) {
@@ -247,11 +285,11 @@ impl World {
     }
 
     /// Ends a fault.
-    pub(super) fn over(&self, over: Over, note: usize) {
+    pub(super) fn over(&self, over: Over, number: usize) {
         let now = self.now();
         let mut state = self.state();
         let state = &mut *state;
-        if let Some(note) = state.notes.get_mut(note) {
+        if let Some(note) = state.notes.get_mut(number) {
             note.to_ns = now.as_nanos();
             state.trace.add(now.as_nanos(), Step::Over(Arc::clone(&note.words)));
         }
@@ -263,9 +301,20 @@ impl World {
                 };
                 *pauses -= 1;
                 if *pauses == 0 {
-                    state.orders.push_back(Order::Resume(owner));
+                    state.orders.push_back(Order::Resume(thread_of(owner)));
+                    if state.link(owner).is_none_or(|link| link.blocks == 0) {
+                        state.orders.push_back(Order::Resume(owner));
+                    }
                 }
             }
+            Over::Block(client) => {
+                let Some(link) = state.link(client) else { return };
+                link.blocks -= 1;
+                if link.blocks == 0 && link.pauses == 0 {
+                    state.orders.push_back(Order::Resume(client));
+                }
+            }
+            Over::Strike => state.orders.push_back(Order::Heal(number)),
             Over::Partition(cut) => {
                 for client in cut {
                     if let Some(link) = state.link(client) {
@@ -276,6 +325,25 @@ impl World {
             Over::Crash(client) => state.orders.push_back(Order::Begin(client)),
             Over::Restart => state.host.downs -= 1,
         }
+    }
+}
+
+/// What a fault of the lock server, or of the way to it, is on Redis.
+fn on_redis(what: What) -> What {
+    let What::Action(action) = what else { return what };
+    let place = Place::Server(None);
+    match action {
+        Action::Pause { who: Who::Server, span } => What::Redis(RedisFault::Freeze(place), span),
+        Action::Partition { who, span } => {
+            let from = vec![Place::Clients(if who == Who::Server { Who::Clients } else { who })];
+            What::Redis(RedisFault::Cut { from, to: vec![Place::Servers], both_ways: true }, span)
+        }
+        Action::Restart { data, down } => {
+            let keeps = if data { Keeps::Everything } else { Keeps::Nothing };
+            What::Redis(RedisFault::Stop { place, keeps, silently: false }, down)
+        }
+        Action::Failover { lost, down } => What::Redis(RedisFault::FailOver { lost }, down),
+        _ => what,
     }
 }
 

@@ -153,6 +153,9 @@ pub(crate) enum Step {
     Fault(Arc<str>),
     Over(Arc<str>),
     Calm,
+    /// Something happens to the servers of a deployment.
+    #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only Redis is deployed"))]
+    Servers(Arc<str>),
     /// A client wrote these words into the trace.
     Words {
         client: u32,
@@ -278,6 +281,7 @@ impl fmt::Display for Step {
             }
             Self::Fault(what) => write!(f, "fault: {what}"),
             Self::Over(what) => write!(f, "over: {what}"),
+            Self::Servers(words) => f.write_str(words),
             Self::Calm => f.write_str("calm"),
             Self::Words { client, words } => write!(f, "client {client}: {words}"),
         }

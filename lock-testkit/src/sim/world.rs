@@ -2,11 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, MutexGuard},
+    sync::{Arc, MutexGuard, OnceLock},
     time::Duration,
 };
 
-use futures::channel::oneshot::Sender;
+use futures::{channel::oneshot::Sender, future::BoxFuture};
 use leasehold::{
     __internal::Mutex, Clock as _, FencingToken, LeaseId, LockKey, Timestamp, VirtualClock,
     backend::RevocationListeners,
@@ -17,6 +17,7 @@ use super::{
     choices::Chooser,
     clock::LocalClock,
     coverage::Coverage,
+    deployment::{Deployment, Strike},
     exchange::About,
     ledger::{Claims, Tenures, Waits},
     machine,
@@ -36,12 +37,17 @@ pub(super) struct World {
     pub(super) truth: VirtualClock,
     pub(super) settings: Settings,
     pub(super) server_clock: LocalClock,
+    /// What the clients use in place of the lock server, if anything.
+    pub(super) deployment: OnceLock<Box<dyn Deployment>>,
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) chooser: Chooser,
+    /// Chooses the next task in place of `chooser`, by the seed alone. A real backend makes far too
+    /// many such choices for a replay line.
+    pub(super) scheduler: Option<Chooser>,
     pub(super) armed: Armed,
     /// Whether faults may still happen.
     pub(super) stormy: bool,
@@ -90,8 +96,8 @@ pub(super) enum Event {
     Revoked { client: u32, id: LeaseId },
     /// A client is notified that it can't rely on the lease of this id and number.
     Unconfirmed { client: u32, id: LeaseId, lease: u32 },
-    /// A fault of the plan is due.
-    Fault(usize),
+    /// A fault of the plan is due. If an occasion has made it so, the client is that of the occasion.
+    Fault(usize, Option<u32>),
     /// A fault ends. The number is its index in [`State::notes`].
     Over(Over, usize),
     /// A client's claim to hold a lease is checked.
@@ -142,6 +148,9 @@ pub(super) enum Over {
     Partition(Vec<u32>),
     Crash(u32),
     Restart,
+    Block(u32),
+    /// A fault of the deployment.
+    Strike,
 }
 
 /// What the driver must do, because only the driver has the tasks.
@@ -159,6 +168,10 @@ pub(super) enum Order {
     FailOver(u32),
     /// Stop judging the server: the specification does not cover what it does from now on.
     StopJudging,
+    /// Begin a fault of the deployment.
+    Strike(Strike),
+    /// End the fault of the deployment that has this number.
+    Heal(usize),
 }
 
 /// A client's machine and its connection.
@@ -178,6 +191,8 @@ pub(super) struct Link {
     pub(super) life: u32,
     /// How many pauses of the client are not over yet.
     pub(super) pauses: u32,
+    /// How many blocks of its own code are not over yet.
+    pub(super) blocks: u32,
     /// How many partitions now cut the client off from the server.
     pub(super) cuts: u32,
     pub(super) last_request: Timestamp,
@@ -248,7 +263,13 @@ impl World {
         server_clock: LocalClock,
         state: State,
     ) -> Self {
-        Self { truth, settings, server_clock, state: Mutex::new(state) }
+        Self {
+            truth,
+            settings,
+            server_clock,
+            deployment: OnceLock::new(),
+            state: Mutex::new(state),
+        }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -262,7 +283,9 @@ impl World {
     /// Chooses an index below `count`.
     pub(super) fn choose(&self, count: usize) -> usize {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        usize::try_from(self.state().chooser.below(count)).unwrap_or(0)
+        let state = &mut *self.state();
+        let chooser = state.scheduler.as_mut().unwrap_or(&mut state.chooser);
+        usize::try_from(chooser.below(count)).unwrap_or(0)
     }
 
     /// Adds a step to the trace.
@@ -315,7 +338,7 @@ impl Events {
     /// Removes and returns the events of faults: the beginnings and the ends that are still to
     /// come.
     pub(super) fn take_ends(&mut self) -> Vec<Event> {
-        let ends = |event: &Event| matches!(event, Event::Over(..) | Event::Fault(_));
+        let ends = |event: &Event| matches!(event, Event::Over(..) | Event::Fault(..));
         let places = self.queue.iter().filter(|(_, event)| ends(event));
         let places: Vec<_> = places.map(|(place, _)| *place).collect();
         places.into_iter().filter_map(|place| self.queue.remove(&place)).collect()
@@ -333,7 +356,13 @@ pub(super) struct Tasks {
 }
 
 impl leasehold::runtime::Spawn for Tasks {
-    fn spawn(&self, task: futures::future::BoxFuture<'static, ()>) {
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.spawn_for(self.client, task);
+    }
+}
+
+impl Tasks {
+    pub(super) fn spawn_for(&self, owner: u32, task: BoxFuture<'static, ()>) {
         let mut state = self.world.state();
         let lives = state.link(self.client).is_none_or(|link| link.up && link.life == self.life);
         drop(state);
@@ -342,7 +371,7 @@ impl leasehold::runtime::Spawn for Tasks {
                 Some(host) => host.of(task),
                 None => task,
             };
-            self.incoming.push(self.client, task);
+            self.incoming.push(owner, task);
         }
     }
 }

@@ -50,10 +50,13 @@ impl Driver<'_> {
                 let listeners = self.world.state().link(client).map(|it| Arc::clone(&it.listeners));
                 listeners.inspect(|listeners| listeners.notify_unconfirmed(id));
             }
-            Event::Fault(place) => self.world.strike_timed(place),
+            Event::Fault(place, client) => self.world.strike_timed(place, client),
             Event::Over(over, note) => self.over(over, note),
             Event::Claim(number) => {
-                self.world.look_at_claim(number, |key, token| self.server.has(key, token));
+                self.world.look_at_claim(number, |key, token| match self.world.deployment.get() {
+                    Some(deployment) => deployment.live_tokens().contains(&token),
+                    None => self.server.has(key, token),
+                });
             }
             Event::Errand(errand) => self.run_errand(errand),
         }

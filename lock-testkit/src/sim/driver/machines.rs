@@ -9,6 +9,7 @@ use super::Driver;
 use crate::sim::{
     machine::{Machine, Turn},
     outcome::Finding,
+    thread::thread_of,
     trace::Step,
 };
 
@@ -19,10 +20,14 @@ impl Driver<'_> {
         let Some(link) = state.link(client) else { return };
         (link.up, link.returns) = (true, false);
         link.listeners = Arc::default();
+        if self.world.deployment.get().is_some() {
+            // The clock of a real backend begins with its process.
+            link.clock.step(i64::MIN);
+        }
         let (life, clock, ahead) = (link.life, link.clock.clone(), link.ahead);
         drop(state);
         self.world.step(Step::Begins { client, life, ahead });
-        let machine = Arc::new(Machine::new(clock, self.world.settings.ttl));
+        let machine = Arc::new(Machine::new(clock, &self.world.settings));
         let host = Arc::clone(machine.host());
         self.machines.insert(client, machine);
         let current = host.enter();
@@ -38,6 +43,7 @@ impl Driver<'_> {
         let host = machine.as_ref().map(|machine| Arc::clone(machine.host()));
         let _current = host.as_ref().map(|host| host.enter());
         self.executor.drop_all_of(owner);
+        self.executor.drop_all_of(thread_of(owner));
         for message in machine.iter().flat_map(|machine| machine.take_panics()) {
             self.report(Finding::Panicked { client: owner, message });
         }

@@ -19,6 +19,7 @@ use super::{
     node::Node,
     outcome::Finding,
     server::Server,
+    thread::client_of,
     trace::Step,
     world::{Event, Order, SERVER, World},
 };
@@ -47,6 +48,9 @@ pub(super) struct Driver<'a> {
     pub(super) handlers: BTreeSet<(u32, u64, TaskId)>,
     /// How many polls and events there were since time last moved forward.
     pub(super) busy: u32,
+    /// With a deployment, when the timers of tokio are next worth a look. It has many steps between
+    /// two looks.
+    pub(super) next_look: Timestamp,
 }
 
 /// With more polls and events per client than this while no time passes, a client is in an endless
@@ -157,7 +161,8 @@ impl Driver<'_> {
                 }
                 Polled::Ran => {}
                 Polled::Ended(task) => self.ended(task),
-                Polled::Panicked(task, client) => {
+                Polled::Panicked(task, owner) => {
+                    let client = client_of(owner);
                     self.ended(task);
                     let message = panic_words(&*self.executor.take_panic());
                     self.report(Finding::Panicked { client, message });
@@ -191,9 +196,18 @@ impl Driver<'_> {
             self.happen(event);
             return None;
         }
-        let next = self.next_event();
-        if self.tick_while(|at| at == now || at <= end && next.is_none_or(|next| at < next)) {
+        if let Some(deployment) = self.world.deployment.get().filter(|it| it.next_event() <= now) {
+            deployment.advance(&self.world);
             return None;
+        }
+        let next = self.next_event();
+        if next.is_none_or(|next| next >= self.next_look) {
+            if self.tick_while(|at| at == now || at <= end && next.is_none_or(|next| at < next)) {
+                return None;
+            }
+            if self.world.deployment.get().is_some() {
+                self.next_look = now + self.world.settings.timer_resolution / 4;
+            }
         }
         match next {
             Some(next) if next <= end => {
@@ -211,7 +225,8 @@ impl Driver<'_> {
     /// When the next timer of the simulation or the next event is due.
     fn next_event(&self) -> Option<Timestamp> {
         let timer = self.world.truth.next_deadline().filter(|at| *at < Timestamp::MAX);
-        timer.into_iter().chain(self.world.state().events.next()).min()
+        let deployment = self.world.deployment.get().map(|it| it.next_event());
+        timer.into_iter().chain(deployment).chain(self.world.state().events.next()).min()
     }
 
     fn pass_time_until(&mut self, at: Timestamp) {
@@ -239,6 +254,12 @@ impl Driver<'_> {
                     self.handlers.clear();
                     self.world.state().host.held.clear();
                     self.world.break_calls(|_, _| true);
+                }
+                Order::Strike(strike) => {
+                    self.world.deployment.get().inspect(|it| it.strike(&self.world, &strike));
+                }
+                Order::Heal(number) => {
+                    self.world.deployment.get().inspect(|it| it.heal(&self.world, number));
                 }
                 Order::StopJudging => self.server.stop_judging(),
                 Order::LoseData => {

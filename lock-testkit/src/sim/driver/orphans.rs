@@ -29,7 +29,13 @@ impl Driver<'_> {
         let settings = &self.world.settings;
         let time = (settings.op_timeout() + settings.latency) * 2;
         self.drive_until(self.world.now() + time, false);
-        let leases = self.server.leases();
+        let leases = match self.world.deployment.get().map(|it| it.live_tokens()) {
+            Some(live) => {
+                let state = self.world.state();
+                state.grants.keys().filter(|(_, token)| live.contains(token)).cloned().collect()
+            }
+            None => self.server.leases(),
+        };
         let mut state = self.world.state();
         let mut orphans = Vec::new();
         if state.host.last_data_loss.is_some() {

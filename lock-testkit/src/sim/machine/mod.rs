@@ -19,10 +19,7 @@ use tokio::{
 };
 
 use self::blocking::Gate;
-use super::clock::LocalClock;
-
-/// The resolution of tokio's timers.
-const MILLISECOND: Duration = Duration::from_millis(1);
+use super::{clock::LocalClock, settings::Settings};
 
 /// The runtime of one life of a client. Dropping it drops its tasks.
 pub(super) struct Machine {
@@ -73,18 +70,20 @@ struct Times {
     ran: Timestamp,
     /// When the runtime must next look at its timers.
     tick: Timestamp,
+    /// The least time between two looks.
+    resolution: Duration,
 }
 
 impl Times {
     /// Notes that code of the client runs, which may set a timer.
     fn runs(&mut self, now: Timestamp) {
-        (self.ran, self.tick) = (now, self.tick.min(now + MILLISECOND));
+        (self.ran, self.tick) = (now, self.tick.min(now + self.resolution));
     }
 
     /// Notes a look at the timers, and sets the next.
     fn looks(&mut self, now: Timestamp, ttl: Duration) {
         let idle = now.since(self.ran);
-        self.tick = now + (idle / 16).min(idle.max(ttl) / 100).max(MILLISECOND);
+        self.tick = now + (idle / 16).min(idle.max(ttl) / 100).max(self.resolution);
     }
 }
 
@@ -121,7 +120,8 @@ impl Host {
 }
 
 impl Machine {
-    pub(super) fn new(clock: LocalClock, ttl: Duration) -> Self {
+    pub(super) fn new(clock: LocalClock, settings: &Settings) -> Self {
+        let Settings { ttl, timer_resolution: resolution, .. } = *settings;
         let mut builder = Builder::new_current_thread();
         // One task for each `block_on`, and tasks that were woken within the runtime first.
         builder.enable_time().start_paused(true).event_interval(1).global_queue_interval(u32::MAX);
@@ -132,7 +132,7 @@ impl Machine {
         let host = Arc::new(Host {
             handle,
             clock,
-            times: Mutex::new(Times { set: now, ran: now, tick: now + MILLISECOND }),
+            times: Mutex::new(Times { set: now, ran: now, tick: now + resolution, resolution }),
         });
         let state = State {
             fired: now,

@@ -1,12 +1,16 @@
 //! Fault plans: what goes wrong in a run, and when, as a value.
 
+mod line;
 mod read;
+mod redis;
 mod span;
 mod strategy;
 mod words;
 mod write;
 
+pub(crate) use line::{Line, What};
 pub use read::ParsePlanError;
+pub(crate) use redis::{EVENTS, Keeps, Place, RedisFault};
 pub use span::Span;
 pub use strategy::{Kinds, plans};
 pub(crate) use words::is_point;
@@ -20,6 +24,8 @@ pub(crate) const EVERY_ACCESS: &str = "every-access";
 /// What the name of a point begins with in a fault that strikes `while sending` the access.
 pub(crate) const SENDING: &str = "sending ";
 
+/// What the name of a point begins with in a fault that strikes `on` an event of Redis.
+pub(crate) const ON: &str = "on ";
 /// The name of the point in the line `only N clients`. No plan can name it otherwise.
 const THE_START: &str = "the start";
 
@@ -112,10 +118,11 @@ pub enum Action {
     /// being dropped leaves the machine. After `SPAN` the client's code starts again. Without
     /// `SPAN` the client stays down.
     ///
-    /// Two other lines are values of this variant too; make them by parsing their text.
+    /// Other lines are values of this variant too; make them by parsing their text.
     /// `unconfirm holder` is a crash of the server that a replica may take over from: the holder is
     /// told that its leases are unconfirmed, and their keys stay taken until it releases them.
-    /// `only N clients` keeps the other clients from starting.
+    /// `only N clients` keeps the other clients from starting. So are the lines with `from` or
+    /// `plus`, and the faults of a simulated Redis.
     Crash {
         /// Which client. For the server, use [`Restart`](Self::Restart).
         who: Who,

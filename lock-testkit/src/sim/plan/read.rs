@@ -3,7 +3,8 @@
 use std::str::FromStr;
 
 use super::{
-    ASK, Action, Change, Fault, FaultPlan, Leg, SENDING, Span, Trigger, Who,
+    ASK, Action, Change, EVENTS, Fault, FaultPlan, Leg, Line, ON, RedisFault, SENDING, Span,
+    Trigger, What, Who,
     words::{Part, Word, Words},
 };
 
@@ -33,7 +34,7 @@ impl FromStr for FaultPlan {
                 let mut words = Words::of(part, line + 1, column);
                 column += part.chars().count() + 1;
                 if words.peek().is_some() && !words.take("nothing") {
-                    faults.push(fault(&mut words)?);
+                    faults.push(self::line(&mut words)?.into_fault(part));
                 }
                 words.end()?;
             }
@@ -42,7 +43,29 @@ impl FromStr for FaultPlan {
     }
 }
 
-const ACTIONS: &str = "`pause`, `crash`, `partition`, `lose`, `delay`, `reorder`, `duplicate`, `restart`, `failover`, `unconfirm`, `step`, `skew`, `cancel`, `overlap` or `only`";
+const ACTIONS: &str = "`pause`, `crash`, `partition`, `lose`, `delay`, `reorder`, `duplicate`, `restart`, `failover`, `unconfirm`, `step`, `skew`, `cancel`, `overlap`, `only` or a fault of Redis";
+
+pub(super) fn line(words: &mut Words<'_>) -> Result<Line, ParsePlanError> {
+    let what = if words.take("block") {
+        Some(What::Block(words.who(&[Part::Clients])?, words.after("for")?))
+    } else {
+        RedisFault::read(words)?.map(|(fault, span)| What::Redis(fault, span))
+    };
+    let mut line = match what {
+        Some(what) => {
+            Line { what, when: trigger(words, false)?, from: Span::ZERO, plus: Span::ZERO }
+        }
+        None => Line::of(fault(words)?),
+    };
+    if !matches!(line.when, Trigger::At(_)) && words.take("from") {
+        line.from = words.span()?;
+    }
+    // A message is gone by then.
+    if !matches!(line.what, What::Action(Action::Message { .. })) && words.take("plus") {
+        line.plus = words.span()?;
+    }
+    Ok(line)
+}
 
 fn fault(words: &mut Words<'_>) -> Result<Fault, ParsePlanError> {
     let action = match words.next(ACTIONS)?.text {
@@ -155,7 +178,7 @@ fn request(words: &mut Words<'_>, change: &str) -> Result<Trigger, ParsePlanErro
 /// Reads when the fault happens: at the start, if there are no more words. A fault of `holder`
 /// can't happen at the start, because nobody holds a lease yet.
 fn trigger(words: &mut Words<'_>, holder: bool) -> Result<Trigger, ParsePlanError> {
-    const WHEN: &str = "`at`, `after`, `before`, `while` or the end";
+    const WHEN: &str = "`at`, `after`, `before`, `while`, `on` or the end";
     let word = match words.peek() {
         None if holder => words.next("`at`, `after` or `before`, when there is a holder,")?,
         None => return Ok(Trigger::At(Span::ZERO)),
@@ -185,6 +208,16 @@ fn trigger(words: &mut Words<'_>, holder: bool) -> Result<Trigger, ParsePlanErro
             words.word("while")?;
             words.word("sending")?;
             let name = format!("{SENDING}{}", words.name()?);
+            Ok(Trigger::Point { name, nth: words.nth()?, client: words.client("of")? })
+        }
+        "on" => {
+            words.word("on")?;
+            let expected = EVENTS.map(|event| format!("`{event}`")).join(", ");
+            let event = words.next(&expected)?;
+            if !EVENTS.contains(&event.text) {
+                return Err(event.not(expected));
+            }
+            let name = format!("{ON}{}", event.text);
             Ok(Trigger::Point { name, nth: words.nth()?, client: words.client("of")? })
         }
         _ => Err(word.not(WHEN)),

@@ -145,6 +145,12 @@ impl<'a> Words<'a> {
         Ok(who)
     }
 
+    /// Reads this word, and the span that follows it.
+    pub(super) fn after(&mut self, word: &str) -> Result<Span, ParsePlanError> {
+        self.word(word)?;
+        self.span()
+    }
+
     pub(super) fn down(&mut self) -> Result<Span, ParsePlanError> {
         if self.take("for") { self.span() } else { Ok(Span::ZERO) }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{ASK, Action, Change, Fault, FaultPlan, Leg, SENDING, Trigger, Who};
+use super::{ASK, Action, Change, Fault, FaultPlan, Leg, ON, SENDING, Trigger, Who};
 
 impl fmt::Display for FaultPlan {
     /// The faults with semicolons between them, on one line; an empty plan is `nothing`.
@@ -20,6 +20,9 @@ impl fmt::Display for FaultPlan {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(text) = self.text() {
+            return f.write_str(text);
+        }
         if let Action::Message { leg, change } = &self.action {
             return message(f, *leg, *change, &self.when);
         }
@@ -101,8 +104,12 @@ impl fmt::Display for Trigger {
                 of_client(f, "of", *client)
             }
             Self::Point { name, nth, client } => {
-                let when = if name.starts_with(SENDING) { "while" } else { "before" };
-                write!(f, "{when} {name} {nth}")?;
+                let when = match name {
+                    _ if name.starts_with(ON) => "",
+                    _ if name.starts_with(SENDING) => "while ",
+                    _ => "before ",
+                };
+                write!(f, "{when}{name} {nth}")?;
                 of_client(f, "of", *client)
             }
         }

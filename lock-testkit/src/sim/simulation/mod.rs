@@ -11,6 +11,7 @@ use std::{
 
 use futures::FutureExt as _;
 use leasehold::{
+    __internal::with_simulated_thread,
     LockBackend, Runtime, Timestamp,
     runtime::{Entropy, SeededEntropy},
 };
@@ -26,6 +27,8 @@ use super::{
     plan::FaultPlan,
     server::{Made, Server, Start, memory},
     settings::{Settings, Storm},
+    thread::Thread,
+    watched::Watched,
     world::{Tasks, World},
 };
 use crate::{
@@ -225,6 +228,26 @@ impl Sim {
         self
     }
 
+    /// Runs the real Redis backend in each client, against these simulated servers. They take the
+    /// place of the lock server, and of its [`quarantine`](Self::quarantine).
+    #[cfg(feature = "redis")]
+    #[must_use]
+    pub fn on_redis(mut self, redis: super::SimRedis) -> Self {
+        self.settings.deploy = Some(Arc::new(redis));
+        self
+    }
+
+    pub(crate) const fn is_on_redis(&self) -> bool {
+        self.settings.deploy.is_some()
+    }
+
+    /// Lets the timers of tokio be this late, which saves time if no client's code has one.
+    #[cfg(feature = "redis")]
+    pub(crate) const fn timer_resolution(mut self, resolution: Duration) -> Self {
+        self.settings.timer_resolution = resolution;
+        self
+    }
+
     /// Runs the code of every client, and judges what happened. A client that restarts after a
     /// crash begins its code again.
     ///
@@ -261,6 +284,7 @@ impl Sim {
             last_poll: Timestamp::ORIGIN,
             handlers: BTreeSet::new(),
             busy: 0,
+            next_look: Timestamp::ORIGIN,
         };
         driver.run();
         driver.end();
@@ -279,17 +303,30 @@ impl Sim {
         );
         drop(state);
         let entropy = self.entropy(u64::from(client) << 32 | u64::from(life));
-        let runtime = Runtime::new(Arc::new(clock.clone()), entropy, Arc::new(tasks));
-        let backend = SimBackend {
-            world: Arc::clone(world),
-            client,
-            life,
-            clock,
-            runtime: runtime.clone(),
-            capabilities: server.backend().capabilities(),
-            votes: server.backend().voter().is_some(),
-            hands_over: server.backend().handover().is_some(),
-            listeners,
+        let (runtime, backend): (_, Arc<dyn LockBackend>) = match world.deployment.get() {
+            Some(deployment) => {
+                let thread = Arc::new(Thread::new(tasks));
+                let runtime = Runtime::new(Arc::new(clock), entropy, Arc::<Thread>::clone(&thread));
+                let runtime = with_simulated_thread(runtime, thread);
+                let inner = deployment.backend(client, life, &runtime);
+                let world = Arc::clone(world);
+                (runtime, Arc::new(Watched { world, client, life, inner, listeners }))
+            }
+            None => {
+                let runtime = Runtime::new(Arc::new(clock.clone()), entropy, Arc::new(tasks));
+                let backend = SimBackend {
+                    world: Arc::clone(world),
+                    client,
+                    life,
+                    clock,
+                    runtime: runtime.clone(),
+                    capabilities: server.backend().capabilities(),
+                    votes: server.backend().voter().is_some(),
+                    hands_over: server.backend().handover().is_some(),
+                    listeners,
+                };
+                (runtime, Arc::new(backend))
+            }
         };
         let recorder =
             Recorder::over(backend, clients.clone(), format!("c{client}")).forwarding_all();

@@ -53,7 +53,8 @@ impl Sim {
         let links: Vec<_> = (0..clients).map(|_| self.link(&truth, &mut chooser)).collect();
         let state = State {
             chooser,
-            armed: Armed::new(&self.plan),
+            scheduler: self.settings.deploy.as_ref().map(|_| Chooser::seeded(mix(!self.seed))),
+            armed: Armed::new(&self.plan, self.settings.ttl),
             stormy: true,
             events: self.events(),
             orders: VecDeque::new(),
@@ -75,6 +76,9 @@ impl Sim {
         };
         let settings = self.settings.clone();
         let world = Arc::new(World::new(truth.clone(), settings, server_clock.clone(), state));
+        if let Some(deploy) = &self.settings.deploy {
+            world.deployment.get_or_init(|| deploy.deploy(&world, self.seed));
+        }
         let tasks = Tasks {
             incoming: executor.incoming().clone(),
             world: Arc::clone(&world),
@@ -114,6 +118,7 @@ impl Sim {
             returns: false,
             life: 0,
             pauses: 0,
+            blocks: 0,
             cuts: 0,
             last_request: Timestamp::ORIGIN,
             last_reply: Timestamp::ORIGIN,
@@ -124,8 +129,8 @@ impl Sim {
     /// The faults that happen at a fixed time.
     fn events(&self) -> Events {
         let mut events = Events::default();
-        for (at, place) in Armed::new(&self.plan).timed(self.settings.ttl) {
-            events.put(Timestamp::ORIGIN + at, Event::Fault(place));
+        for (at, place) in Armed::new(&self.plan, self.settings.ttl).timed(self.settings.ttl) {
+            events.put(Timestamp::ORIGIN + at, Event::Fault(place, None));
         }
         events
     }

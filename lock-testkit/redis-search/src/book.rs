@@ -1,0 +1,212 @@
+//! What the programs of a run have asked for, held and given back, in true time.
+
+use std::{
+    sync::{Arc, MutexGuard},
+    time::Duration,
+};
+
+use leasehold::{__internal::Mutex, Handover, Lease, Loss};
+
+use crate::{case::Site, work::Habits};
+
+/// The limit of every semaphore.
+pub(crate) const LIMIT: u32 = 3;
+
+/// The time since the run began.
+pub(crate) type Time = Duration;
+
+/// A client, and how often it had crashed before.
+pub(crate) type Process = (u32, u32);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Book(Arc<Mutex<Pages>>);
+
+#[derive(Debug, Default)]
+pub(crate) struct Pages {
+    /// The keys, each with its name on a server.
+    pub(crate) keys: Vec<(String, String)>,
+    pub(crate) tenures: Vec<Tenure>,
+    /// The tenures whose programs have a guard now, with its lease.
+    pub(crate) held: Vec<(usize, Lease)>,
+    /// The tenures whose guards were valid at the same time, although they exclude each other.
+    pub(crate) overlaps: Vec<(Time, Vec<usize>)>,
+    pub(crate) revocations: Vec<Revocation>,
+    /// The leases that wait for their next holder, each with its key.
+    pub(crate) handovers: Vec<(usize, Handover)>,
+    /// When each process started, and when it crashed.
+    pub(crate) processes: Vec<(Process, Time, Time)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Share {
+    All,
+    Read,
+    Permits(u32),
+}
+
+/// One request for one key, and what has come of it. Its lease has the request's number for a label.
+#[derive(Debug)]
+pub(crate) struct Tenure {
+    pub(crate) request: usize,
+    pub(crate) key: usize,
+    pub(crate) process: Process,
+    pub(crate) terms: Terms,
+    pub(crate) asked: Time,
+    /// When the program got a valid guard, and its token.
+    pub(crate) got: Option<(Time, u64)>,
+    /// When the program last began to change the lease's mode or ttl, and when it was last answered
+    /// that it has narrowed it.
+    pub(crate) changed: Time,
+    pub(crate) narrowed: Option<Time>,
+    /// When another program first got a guard that excludes this one.
+    pub(crate) rival: Option<Time>,
+    pub(crate) end: Option<End>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Terms {
+    pub(crate) share: Share,
+    pub(crate) ttl: Duration,
+    pub(crate) wait: Duration,
+    pub(crate) renews: bool,
+    /// Whether the lease may stay when the program is done with it: for a minimum hold or a handover.
+    pub(crate) may_stay: bool,
+    /// Whether only an outage excuses a refusal, if the key is free.
+    pub(crate) must_get_a_free_key: bool,
+}
+
+/// How a program stopped to work, or to wait.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct End {
+    pub(crate) at: Time,
+    pub(crate) how: How,
+    /// Until when its guard would have been valid.
+    pub(crate) valid_until: Time,
+    pub(crate) loss: Option<Loss>,
+    /// Whether the server has answered that it had the lease to the end, and when.
+    pub(crate) answer: Option<(bool, Time)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum How {
+    Refused,
+    Cancelled,
+    Done,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Revocation {
+    pub(crate) key: usize,
+    pub(crate) by: Process,
+    pub(crate) asked: Time,
+    pub(crate) answered: Option<Time>,
+}
+
+impl Book {
+    pub(crate) fn new(site: &Site, habits: &Habits) -> Self {
+        let keys = habits.all_keys().map(|key| (key.clone(), name_of(&key, site))).collect();
+        Self(Arc::new(Mutex::new(Pages { keys, ..Pages::default() })))
+    }
+
+    pub(crate) fn open(&self) -> MutexGuard<'_, Pages> {
+        self.0.lock()
+    }
+}
+
+/// The name under which a server has the leases of a key.
+pub(crate) fn name_of(key: &str, site: &Site) -> String {
+    if site.plain_keys { key.to_owned() } else { format!("lh:{{{key}}}") }
+}
+
+impl Share {
+    pub(crate) const fn permits(self) -> u32 {
+        match self {
+            Self::All => 0,
+            Self::Read => 1,
+            Self::Permits(permits) => permits,
+        }
+    }
+
+    pub(crate) fn excludes(self, other: Self) -> bool {
+        self == Self::All || other == Self::All
+    }
+}
+
+impl Pages {
+    /// Records a request for these keys. Returns its number, which is that of its first tenure.
+    pub(crate) fn ask(
+        &mut self,
+        keys: &[usize],
+        process: Process,
+        terms: Terms,
+        now: Time,
+    ) -> usize {
+        let request = self.tenures.len();
+        self.tenures.extend(keys.iter().map(|&key| Tenure {
+            request,
+            key,
+            process,
+            terms,
+            asked: now,
+            got: None,
+            changed: now,
+            narrowed: None,
+            rival: None,
+            end: None,
+        }));
+        request
+    }
+
+    /// The tenure that a lease on a server belongs to.
+    pub(crate) fn tenure_of(&self, holder: &str, key: usize) -> Option<usize> {
+        let request = holder.split('\t').next()?.parse().ok()?;
+        let mut its =
+            self.tenures.iter().enumerate().skip(request).take_while(|it| it.1.request == request);
+        its.find(|(_, tenure)| tenure.key == key).map(|(number, _)| number)
+    }
+
+    /// Records that a program has got a guard, and who else has one.
+    pub(crate) fn get(&mut self, number: usize, lease: &Lease, now: Time) {
+        if !lease.is_valid() {
+            return;
+        }
+        let Tenure { key, terms: Terms { share, .. }, .. } = self.tenures[number];
+        (self.tenures[number].got, self.tenures[number].changed) =
+            (Some((now, lease.token().get())), now);
+        let (mut parties, mut permits) = (vec![number], share.permits());
+        for (other, lease) in self
+            .held
+            .iter()
+            .filter(|(other, _)| self.tenures[*other].key == key)
+            .collect::<Vec<_>>()
+        {
+            let theirs = &mut self.tenures[*other];
+            if theirs.terms.share.excludes(share) {
+                theirs.rival.get_or_insert(now);
+                self.overlaps.extend(lease.is_valid().then(|| (now, vec![number, *other])));
+            } else if lease.is_valid() && share != Share::Read {
+                permits += theirs.terms.share.permits();
+                parties.push(*other);
+            }
+        }
+        self.overlaps.extend((permits > LIMIT).then_some((now, parties)));
+        self.held.push((number, lease.clone()));
+    }
+
+    /// Records that a program no longer works or waits under this request.
+    pub(crate) fn end(&mut self, request: usize, how: How, now: Time) -> Vec<Lease> {
+        let mut leases = Vec::new();
+        for (number, tenure) in self.tenures.iter_mut().enumerate().skip(request) {
+            if tenure.request != request {
+                break;
+            }
+            let lease =
+                self.held.iter().position(|it| it.0 == number).map(|at| self.held.remove(at).1);
+            let valid_until = now + lease.as_ref().map_or(Duration::ZERO, Lease::remaining);
+            let loss = lease.as_ref().and_then(Lease::loss);
+            tenure.end.get_or_insert(End { at: now, how, valid_until, loss, answer: None });
+            leases.extend(lease);
+        }
+        leases
+    }
+}

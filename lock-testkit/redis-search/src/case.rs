@@ -1,0 +1,159 @@
+//! One run: its servers, its clients and its faults, all drawn from a seed.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use leasehold_testkit::{
+    __internal::{Observer, on_tuned_redis},
+    harness::{FaultPlan, Run, Sim, SimRedis},
+    sim::Attempt,
+};
+
+use crate::{
+    book::Book,
+    dice::Dice,
+    judge::{self, Watcher},
+    storms,
+    work::{self, Habits},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Setup {
+    One,
+    Address,
+    Sentinels,
+    Cluster,
+    Quorum,
+}
+
+impl Setup {
+    /// Whether a majority decides which server is the primary.
+    pub(crate) const fn has_majority(self) -> bool {
+        matches!(self, Self::Sentinels | Self::Cluster)
+    }
+}
+
+/// The servers of a run, and how its clients are set up.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Site {
+    pub(crate) setup: Setup,
+    pub(crate) clients: u32,
+    pub(crate) replicas: u32,
+    pub(crate) plain_keys: bool,
+    pub(crate) full_quarantine: bool,
+    pub(crate) failover_timeout: u32,
+    sentinels_in_url: usize,
+    needs_replica: bool,
+    pub(crate) may_evict: bool,
+    latency: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Case {
+    pub(crate) seed: u64,
+    pub(crate) site: Site,
+    habits: Habits,
+    pub(crate) plan: FaultPlan,
+    /// When the last fault of the drawn plan is over.
+    storms_end: Duration,
+    /// How long the programs go on after that. Only a long time shows what is slow to recover.
+    calm: Duration,
+}
+
+impl Site {
+    fn draw(dice: &mut Dice) -> Self {
+        use Setup::{Address, Cluster, One, Quorum, Sentinels};
+        let setup = dice.pick(&[
+            One, One, One, One, Address, Address, Sentinels, Sentinels, Sentinels, Cluster,
+            Cluster, Quorum,
+        ]);
+        let is_fleet = setup == One && dice.percent(6);
+        let replicas = match setup {
+            One | Quorum => 0,
+            Address | Sentinels => dice.pick(&[1, 2]),
+            Cluster => dice.pick(&[0, 1, 1, 1, 1]),
+        };
+        Self {
+            setup,
+            clients: if is_fleet { dice.pick(&[40, 56]) } else { dice.pick(&[2, 3, 3, 4, 4, 5]) },
+            replicas,
+            plain_keys: dice.percent(12),
+            full_quarantine: dice.percent(4),
+            failover_timeout: dice.pick(&[1_000, 2_000, 4_000]),
+            sentinels_in_url: dice.pick(&[1, 2, 3, 3]),
+            needs_replica: replicas > 0 && dice.percent(10),
+            may_evict: dice.percent(10),
+            latency: Duration::from_micros(dice.pick(&[200, 1_000, 5_000, 20_000])),
+        }
+    }
+
+    /// Whether so many processes run that not all of them read the registry.
+    pub(crate) const fn is_fleet(&self) -> bool {
+        self.clients > 32
+    }
+
+    /// Whether there are only exclusive locks, and no queues.
+    pub(crate) fn is_simple(&self) -> bool {
+        self.plain_keys || self.setup == Setup::Quorum
+    }
+}
+
+impl Case {
+    pub(crate) fn draw(seed: u64) -> Self {
+        let site = Site::draw(&mut Dice::new(seed, 1));
+        let habits = Habits::draw(&mut Dice::new(seed, 2), &site);
+        let (plan, storms_end) = storms::draw(&mut Dice::new(seed, 3), &site, &habits);
+        let calm = Duration::from_secs(if site.is_fleet() {
+            0
+        } else {
+            Dice::new(seed, 4).pick(&[1, 10])
+        });
+        Self { seed, site, habits, plan, storms_end, calm }
+    }
+
+    pub(crate) fn attempt(&self) -> Attempt {
+        Attempt { seed: self.seed, plan: self.plan.clone(), choices: None }
+    }
+
+    /// Runs the programs of this case under the plan of `attempt`, and judges the run. `also` sees
+    /// the servers too.
+    pub(crate) fn run(&self, attempt: &Attempt, also: Option<Arc<dyn Observer>>) -> Run {
+        let (site, until) = (self.site, self.storms_end + self.calm);
+        let book = Book::new(&site, &self.habits);
+        let watcher = Arc::new(Watcher::new(site, book.clone(), also));
+        let redis = match site.setup {
+            Setup::One => SimRedis::one_server(),
+            Setup::Address => SimRedis::replicas_behind_one_address(),
+            Setup::Sentinels => SimRedis::sentinels(),
+            Setup::Cluster => SimRedis::cluster(),
+            Setup::Quorum => SimRedis::quorum(),
+        };
+        let redis = if site.plain_keys { redis.on_plain_keys() } else { redis };
+        let redis = redis.settings(move |config| match site.full_quarantine {
+            true => config.full_quarantine().max_ttl(work::SHORT_TTLS),
+            false => config,
+        });
+        let sim = Sim::new(0).clients(site.clients).latency(site.latency).attempt(attempt);
+        let sim = on_tuned_redis(
+            sim.phases(self.storms_end, Duration::from_secs(200)),
+            redis,
+            |tuning| {
+                tuning.replicas = site.replicas as usize;
+                tuning.failover_timeout = Duration::from_millis(site.failover_timeout.into());
+                tuning.sentinels_in_url = site.sentinels_in_url;
+                tuning.needs_replica = site.needs_replica;
+                tuning.may_evict = site.may_evict && !site.plain_keys;
+                tuning.observer = Some(Arc::<Watcher>::clone(&watcher));
+            },
+        );
+        let mut run = sim
+            .run(|node| work::program(node, self.seed, self.habits.clone(), book.clone(), until));
+        judge::judge(&mut run, &site, &book, &watcher);
+        run
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "seed {}\n{:?}\n{:?}", self.seed, self.site, self.habits)
+    }
+}

@@ -1,0 +1,226 @@
+//! The assumptions of `docs/guarantees.md`, applied to what really happened to a lease.
+//!
+//! Plans are not restricted to these assumptions. So a run has leases that must survive its faults,
+//! and others that need not.
+
+use std::time::Duration;
+
+use leasehold_testkit::harness::Run;
+
+use super::events::{Grant, Kind, Outage, Seen, Spans};
+use crate::{
+    book::{Pages, Process, Time},
+    case::{Setup, Site},
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// How long before and after an outage a process must be in contact.
+const AROUND: Duration = Duration::from_secs(2);
+/// The same before the outage for a process that is to know the locks of others.
+const TO_READ: Duration = Duration::from_secs(4);
+const TO_READ_IN_A_FLEET: Duration = Duration::from_secs(7);
+/// How much of its data a server may lose in a restart, and still know an absent holder's locks.
+const LOST_IN_A_RESTART: Duration = Duration::from_secs(2);
+/// For how long an old primary may go on with a lock that its replica no longer follows.
+const LOST_IN_A_FAILOVER: Duration = Duration::from_secs(8);
+/// Outages that are closer to each other count as one.
+const APART: Duration = Duration::from_secs(7);
+/// For how long after a failover Sentinels or a Cluster can still confirm the old primary.
+pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(3_500);
+
+/// All that is known of a run when it is over.
+pub(super) struct Facts<'a> {
+    pub(super) site: &'a Site,
+    pub(super) pages: &'a Pages,
+    pub(super) seen: &'a Seen,
+    /// When each client was frozen.
+    frozen: Vec<Spans>,
+    /// When any fault was going on.
+    pub(super) faults: Spans,
+    /// When the servers' clock was set, and whether forward.
+    pub(super) steps: Vec<(Time, bool)>,
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn new(run: &Run, site: &'a Site, pages: &'a Pages, seen: &'a Seen) -> Self {
+        let frozen = vec![Spans::default(); site.clients as usize + 1];
+        let mut facts =
+            Self { site, pages, seen, frozen, faults: Spans::default(), steps: Vec::new() };
+        for note in &run.faults {
+            let [from, to] = [note.from_ns, note.to_ns].map(Time::from_nanos);
+            facts.faults.add(from, to);
+            if let Some(client) = note.client.filter(|_| note.words.starts_with("pause")) {
+                facts.frozen[client as usize].add(from, to);
+            } else if note.words.starts_with("step clock of server") {
+                facts.steps.push((from, note.words.contains("by +")));
+            }
+        }
+        facts
+    }
+
+    /// When a process started, and when it ended.
+    pub(super) fn life(&self, process: Process) -> (Time, Time) {
+        let mut all = self.pages.processes.iter();
+        all.find(|it| it.0 == process).map_or((Time::MAX, Time::MAX), |it| (it.1, it.2))
+    }
+
+    /// Whether a process was neither frozen, cut off nor delayed for all of this time.
+    pub(super) fn is_in_contact(&self, process: Process, from: Time, to: Time) -> bool {
+        let (client, (started, ended)) = (process.0 as usize, self.life(process));
+        let from = from.max(started);
+        ended >= to
+            && !self.seen.troubles[client].touch(from, to)
+            && !self.frozen[client].touch(from, to)
+    }
+
+    /// Whether no server was away at any of this time, and no slot moved.
+    pub(super) fn are_servers_calm(&self, from: Time, to: Time) -> bool {
+        !self.seen.migrations.touch(from, to)
+            && self.seen.outages.iter().all(|it| it.down > to || it.back < from)
+    }
+
+    /// The grant behind a tenure's guard, or else its last one.
+    pub(super) fn grant(&self, number: usize) -> Option<&Grant> {
+        let (grants, got) = (&self.seen.stored[number].grants, self.pages.tenures[number].got);
+        let its = grants.iter().find(|grant| got.is_some_and(|(_, token)| token == grant.token));
+        if self.site.setup == Setup::Quorum { grants.first() } else { its.or(grants.last()) }
+    }
+
+    /// The losses of data until `until` that may have taken this lease.
+    pub(super) fn losses(&self, number: usize, until: Time) -> impl Iterator<Item = &Outage> {
+        let (grant, tenure) = (self.grant(number), &self.pages.tenures[number]);
+        let is_anywhere = self.site.setup == Setup::Quorum
+            || self.seen.moves[tenure.key].touch(tenure.asked, until);
+        self.seen.outages.iter().filter(move |loss| {
+            let Some(grant) = grant.filter(|it| is_anywhere || it.shard == loss.shard) else { return false };
+            let is_by_old_primary =
+                matches!(loss.kind, Kind::Failover { old, demoted } if old == grant.server && grant.at <= demoted);
+            loss.has_lost_data() && loss.down <= until && (grant.at <= loss.back || is_by_old_primary)
+        })
+    }
+
+    /// The tenures of the same request, with this one. They are lost together.
+    fn siblings(&self, number: usize) -> impl Iterator<Item = usize> {
+        let (tenures, request) = (&self.pages.tenures, self.pages.tenures[number].request);
+        (request..tenures.len()).take_while(move |it| tenures[*it].request == request)
+    }
+
+    /// Whether nothing that the guarantees admit can have ended this lease before `until`.
+    pub(super) fn must_last(&self, number: usize, until: Time) -> bool {
+        let tenure = &self.pages.tenures[number];
+        let is_of_request = |key| self.siblings(number).any(|it| self.pages.tenures[it].key == key);
+        let may_be_revoked = self.pages.revocations.iter().any(|it| {
+            is_of_request(it.key)
+                && it.asked <= until
+                && it.answered.is_none_or(|at| at >= tenure.asked)
+        });
+        let is_cut_short =
+            self.steps.iter().any(|(at, forward)| *forward && (tenure.asked..=until).contains(at));
+        !may_be_revoked
+            && !is_cut_short
+            && self.losses(number, until).all(|it| self.survives(number, it, until))
+    }
+
+    /// Whether a lease that need not last has taken the place of this one. An old primary that goes
+    /// on gives out greater tokens, and the greatest token wins when both are reclaimed.
+    pub(super) fn may_be_displaced(&self, number: usize, until: Time) -> bool {
+        let (tenure, Some(grant)) = (&self.pages.tenures[number], self.grant(number)) else {
+            return false;
+        };
+        let is_rival = |other: usize| {
+            let theirs = &self.pages.tenures[other];
+            let counts = theirs.got.is_some() || self.site.setup == Setup::Address;
+            let is_later =
+                self.grant(other).is_some_and(|it| it.at <= until && it.token > grant.token);
+            theirs.key == tenure.key && counts && is_later && !self.must_last(other, until)
+        };
+        let has_failed_over =
+            self.losses(number, until).any(|it| matches!(it.kind, Kind::Failover { .. }));
+        has_failed_over && (0..self.seen.stored.len()).any(is_rival)
+    }
+
+    fn survives(&self, number: usize, loss: &Outage, until: Time) -> bool {
+        let tenure = &self.pages.tenures[number];
+        if self.steps.iter().any(|(at, _)| *at <= until) {
+            return false;
+        }
+        let (begins, ends) = self.incident(loss, until);
+        let has_moved = self.seen.migrations.touch(begins.saturating_sub(APART), until)
+            || self.seen.moves[tenure.key].touch(tenure.asked, until);
+        match loss.kind {
+            Kind::Failover { old, .. } => {
+                let is_close =
+                    self.last_prolonged(number, old, loss) <= loss.kept_until + LOST_IN_A_FAILOVER;
+                let is_known = self.is_published(number, loss.kept_until)
+                    || self.gives_up(number, loss, until);
+                is_close && (self.site.full_quarantine || (is_known && !has_moved))
+            }
+            _ if self.site.full_quarantine => true,
+            Kind::Restart | Kind::Flush => {
+                // The servers of a quorum tell nobody of a flush.
+                let is_told = loss.kind == Kind::Restart || self.site.setup != Setup::Quorum;
+                let reclaims =
+                    self.is_in_contact(tenure.process, begins.saturating_sub(AROUND), ends);
+                let is_kept = loss.down <= loss.kept_until + LOST_IN_A_RESTART
+                    && self.is_published(number, loss.kept_until);
+                (is_told && reclaims)
+                    || !has_moved && (is_kept || is_told && self.has_witness(number, begins, ends))
+            }
+        }
+    }
+
+    /// From when until when a process must be in contact for this loss and the outages around it.
+    fn incident(&self, loss: &Outage, until: Time) -> (Time, Time) {
+        let (mut begins, mut ends) = (loss.down, loss.back);
+        let outages =
+            self.seen.outages.iter().filter(|it| it.shard == loss.shard && it.down <= until);
+        for outage in outages.clone().chain(outages.rev()) {
+            if outage.down < ends + APART && begins < outage.back + APART {
+                (begins, ends) = (begins.min(outage.down), ends.max(outage.back));
+            }
+        }
+        (begins, until.min(ends + AROUND))
+    }
+
+    /// Whether the holder was in contact for a second with this lease, and that before `before`.
+    fn is_published(&self, number: usize, before: Time) -> bool {
+        let tenure = &self.pages.tenures[number];
+        let seconds = (0..).map(|quarter| tenure.changed + SECOND * quarter / 4);
+        seconds.take_while(|from| *from + SECOND <= before).any(|from| {
+            self.is_in_contact(tenure.process, from, from + SECOND)
+                && self.are_servers_calm(from.saturating_sub(AROUND), from + SECOND)
+        })
+    }
+
+    fn has_witness(&self, number: usize, begins: Time, ends: Time) -> bool {
+        let to_read = if self.site.is_fleet() { TO_READ_IN_A_FLEET } else { TO_READ };
+        let from = begins.saturating_sub(to_read);
+        let is_witness = |(process, started, _): &(Process, Time, Time)| {
+            *started <= from && self.is_in_contact(*process, from, ends)
+        };
+        self.is_published(number, from + SECOND) && self.pages.processes.iter().any(is_witness)
+    }
+
+    /// Whether the holder gives its lease up in time by itself, and the next primary waits for that.
+    fn gives_up(&self, number: usize, loss: &Outage, until: Time) -> bool {
+        let process = self.pages.tenures[number].process;
+        let from = loss.kept_until.saturating_sub(TO_READ);
+        let has_locked = self
+            .pages
+            .tenures
+            .iter()
+            .any(|it| it.process == process && it.got.is_some_and(|got| got.0 <= from));
+        let is_registered = has_locked
+            && self.is_in_contact(process, from, loss.kept_until)
+            && self.are_servers_calm(from, loss.kept_until.saturating_sub(Duration::from_nanos(1)));
+        is_registered && !self.frozen[process.0 as usize].touch(loss.kept_until, until)
+    }
+
+    /// When the old primary last gave the lease more time that its holder can have relied on.
+    fn last_prolonged(&self, number: usize, old: usize, loss: &Outage) -> Time {
+        let counts =
+            |at: &Time| !self.site.setup.has_majority() || *at <= loss.back + CONFIRMED_FOR;
+        let by_old = self.seen.stored[number].prolonged.iter().filter(|it| it.0 == old);
+        by_old.map(|it| it.1).filter(counts).max().unwrap_or_default()
+    }
+}

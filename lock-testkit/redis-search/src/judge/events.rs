@@ -1,0 +1,102 @@
+//! What happened to the servers of a run, and to the ways to them.
+
+use std::time::Duration;
+
+use crate::book::Time;
+
+/// The times in which something was so. The last one may have no end yet.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Spans(pub(super) Vec<(Time, Time)>);
+
+impl Spans {
+    /// Records whether it is so now.
+    pub(super) fn note(&mut self, is_so: bool, now: Time) {
+        match self.0.last_mut().filter(|(_, end)| *end == Time::MAX) {
+            Some((_, end)) if !is_so => *end = now,
+            None if is_so => self.0.push((now, Time::MAX)),
+            _ => {}
+        }
+    }
+
+    /// Records that it was so from one time to another.
+    pub(super) fn add(&mut self, from: Time, to: Time) {
+        self.0.insert(0, (from, to));
+    }
+
+    /// Whether it was so at any time from one to the other.
+    pub(super) fn touch(&self, from: Time, to: Time) -> bool {
+        self.0.iter().any(|(begins, ends)| *begins <= to && *ends >= from)
+    }
+}
+
+/// A time in which a shard had no primary, or the instant at which it got another or was flushed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Outage {
+    pub(super) shard: usize,
+    pub(super) down: Time,
+    pub(super) back: Time,
+    /// The shard went on with its data of this time.
+    pub(super) kept_until: Time,
+    pub(super) kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Restart,
+    Flush,
+    /// `demoted`: when the old primary became a replica.
+    Failover {
+        old: usize,
+        demoted: Time,
+    },
+}
+
+impl Outage {
+    pub(super) fn has_lost_data(&self) -> bool {
+        self.kind != Kind::Restart || self.kept_until < self.down
+    }
+}
+
+/// A lease that a server has stored for the first time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Grant {
+    pub(super) token: u64,
+    pub(super) server: usize,
+    pub(super) shard: usize,
+    pub(super) at: Time,
+    /// For how long the server had been replaced by then, if it was.
+    pub(super) replaced_for: Option<Duration>,
+}
+
+/// What the servers have done with the lease of one tenure.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Stored {
+    /// A request that is repeated after a loss can be granted again, with another token.
+    pub(super) grants: Vec<Grant>,
+    /// Each time at which a server gave it a later end: the server, the time, and that end.
+    pub(super) prolonged: Vec<(usize, Time, u64)>,
+    pub(super) revoked: Option<Time>,
+    /// When it was first seen in each of the states that break a rule.
+    pub(super) missing: Option<Time>,
+    pub(super) unregistered: Option<Time>,
+    pub(super) granted_whole: Option<Time>,
+    pub(super) back_after_revocation: Option<Time>,
+    /// When it was seen with more than its program still had.
+    pub(super) left_over: Vec<Time>,
+}
+
+/// All that the [`Watcher`](super::Watcher) has seen.
+#[derive(Debug, Default)]
+pub(super) struct Seen {
+    pub(super) outages: Vec<Outage>,
+    /// When each client was cut off, or delayed, or had a connection reset.
+    pub(super) troubles: Vec<Spans>,
+    /// When any slot was migrating, and when that of each key was.
+    pub(super) migrations: Spans,
+    pub(super) moves: Vec<Spans>,
+    /// When each key had a lease.
+    pub(super) taken: Vec<Spans>,
+    /// For each tenure.
+    pub(super) stored: Vec<Stored>,
+    pub(super) failed_scripts: Vec<String>,
+}

@@ -1,0 +1,135 @@
+//! Searches the Redis backend for faults. Each seed is one run of the real `Locker`, backend and
+//! scripts in the simulator of the testkit. `docs/search.md` explains how to use and extend it.
+#![expect(clippy::print_stdout, reason = "this is a command")]
+
+mod book;
+mod case;
+mod dice;
+mod judge;
+mod storms;
+mod transcript;
+mod work;
+
+use std::{
+    process::ExitCode,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    thread,
+};
+
+use clap::{Parser, Subcommand};
+use leasehold_testkit::{
+    __internal::shrink,
+    harness::{FaultPlan, Run},
+};
+
+use crate::{
+    case::{Case, Setup},
+    transcript::Transcript,
+};
+
+/// The system's allocator takes a fifth of the time of a run.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Searches the Redis backend for faults. Ends with 1 if it finds one.
+#[derive(Parser)]
+struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Runs many seeds, and prints a line for each that fails.
+    Hunt {
+        /// How many seeds.
+        seeds: u64,
+        /// The first seed.
+        #[arg(long, default_value_t = 0)]
+        first: u64,
+        /// Leaves out the seeds of other setups.
+        #[arg(long)]
+        setup: Option<Setup>,
+        /// Stops when so many seeds have failed.
+        #[arg(long, default_value_t = 10)]
+        failures: u64,
+    },
+    /// Runs one seed, and prints what happened. If it fails, its plan is made small first.
+    Replay {
+        seed: u64,
+        /// A plan to run in place of the seed's own.
+        #[arg(long)]
+        plan: Option<FaultPlan>,
+        /// Also prints each command that a server has run.
+        #[arg(long)]
+        commands: bool,
+    },
+}
+
+fn main() -> ExitCode {
+    let passed = match Args::parse().command {
+        Command::Hunt { seeds, first, setup, failures } => {
+            hunt(first..first.saturating_add(seeds), setup, failures)
+        }
+        Command::Replay { seed, plan, commands } => replay(seed, plan, commands),
+    };
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn hunt(seeds: std::ops::Range<u64>, setup: Option<Setup>, most_failures: u64) -> bool {
+    let [next, ran, failed, granted, millis] = [seeds.start, 0, 0, 0, 0].map(AtomicU64::new);
+    let search = || {
+        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Relaxed))
+            .take_while(|it| seeds.contains(it));
+        let cases = seeds.take_while(|_| failed.load(Relaxed) < most_failures).map(Case::draw);
+        for case in cases.filter(|case| setup.is_none_or(|it| it == case.site.setup)) {
+            let run = case.run(&case.attempt(), None);
+            ran.fetch_add(1, Relaxed);
+            granted.fetch_add(run.coverage.granted, Relaxed);
+            millis.fetch_add(run.ended_ns / 1_000_000, Relaxed);
+            if let Some(finding) = run.finding() {
+                failed.fetch_add(1, Relaxed);
+                println!("seed {} ({:?}): {finding}", case.seed, case.site.setup);
+            }
+        }
+    };
+    let threads = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(search))));
+    let [ran, failed, granted, millis] = [ran, failed, granted, millis].map(AtomicU64::into_inner);
+    println!(
+        "{failed} of {ran} seeds failed, in {} simulated seconds with {granted} grants",
+        millis / 1_000
+    );
+    failed == 0
+}
+
+fn replay(seed: u64, plan: Option<FaultPlan>, commands: bool) -> bool {
+    let mut case = Case::draw(seed);
+    let is_drawn = plan.is_none();
+    case.plan = plan.unwrap_or(case.plan);
+    let mut run = case.run(&case.attempt(), None);
+    if is_drawn && !run.is_ok() {
+        run = shrink(run, |attempt| case.run(attempt, None));
+    }
+    let mut attempt = case.attempt();
+    (attempt.plan, attempt.choices) = (run.replay.plan.clone(), Some(run.replay.choices.clone()));
+    let transcript = Arc::<Transcript>::default();
+    let again = case.run(&attempt, commands.then(|| Arc::<Transcript>::clone(&transcript) as _));
+    print_trace(&again, transcript.take());
+    println!("\n{case}\n\nplan:");
+    run.replay.plan.faults.iter().for_each(|fault| println!("  {fault}"));
+    println!("\nreplay: {}", run.replay);
+    run.findings.iter().for_each(|finding| println!("finding: {finding}"));
+    run.is_ok()
+}
+
+/// Prints the trace of a run and the lines of its transcript, in the order of their times.
+fn print_trace(run: &Run, mut lines: Vec<(u64, String)>) {
+    let steps = leasehold_testkit::__internal::steps(&run.trace);
+    lines.extend(steps);
+    lines.sort_by_key(|(at, _)| *at);
+    lines.iter().for_each(|(_, line)| println!("{line}"));
+}

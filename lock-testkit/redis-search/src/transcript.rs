@@ -1,0 +1,40 @@
+//! Writes down all that the servers of a run do.
+
+use std::{fmt::Write as _, mem, time::Duration};
+
+use leasehold::__internal::Mutex;
+use leasehold_testkit::__internal::{Event, Observer, View};
+
+/// The lines, each with its time in ns.
+#[derive(Debug, Default)]
+pub(crate) struct Transcript(Mutex<Vec<(u64, String)>>);
+
+impl Transcript {
+    pub(crate) fn take(&self) -> Vec<(u64, String)> {
+        mem::take(&mut self.0.lock())
+    }
+}
+
+impl Observer for Transcript {
+    fn observe(&self, event: &Event<'_>, view: &View<'_>) {
+        let mut line = format!("{:?} ", Duration::from_nanos(view.now().as_nanos()));
+        let _infallible = match event {
+            Event::Tick | Event::Closed { .. } => return,
+            Event::Ran { server, connection, client, words, reply, .. } => {
+                let show = |word: &[u8]| String::from_utf8_lossy(word).replace(['\r', '\n'], " ");
+                let is_script = words[0].starts_with(b"EVAL");
+                let words = words.iter().enumerate().filter(|(place, _)| !is_script || *place != 1);
+                let (words, mut answer) = (words.map(|(_, word)| show(word)), Vec::new());
+                reply.write(&mut answer);
+                let (words, answer) = (words.collect::<Vec<_>>().join(" | "), show(&answer));
+                write!(
+                    line,
+                    "client {client} to server-{} on {connection}: {words} => {answer}",
+                    server + 1
+                )
+            }
+            other => write!(line, "{other:?}"),
+        };
+        self.0.lock().push((view.now().as_nanos(), line));
+    }
+}

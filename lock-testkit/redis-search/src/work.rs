@@ -1,0 +1,384 @@
+//! The programs of a run. They use only the public interface of a `Locker`.
+
+use std::time::Duration;
+
+use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use leasehold::{Config, Downgrade, Guard, Lease, LockRequest, Locker, Release, timeout_at};
+use leasehold_testkit::harness::Node;
+
+use crate::{
+    book::{Book, How, LIMIT, Process, Revocation, Share, Terms, Time},
+    case::Site,
+    dice::Dice,
+};
+
+/// The longest ttl under a full quarantine.
+pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
+/// How many keys only probes ask for. In a Cluster they are on all shards.
+const PROBED: usize = 3;
+
+/// What the programs of a run have in common. Times are in ms.
+#[derive(Clone, Debug)]
+pub(crate) struct Habits {
+    /// Those that begin with `rw` are read/write locks, and those with `sem` semaphores.
+    pub(crate) keys: Vec<String>,
+    ttls: Vec<u32>,
+    holds: &'static [u32],
+    /// The role of each client, from the first on, and again from the beginning.
+    roles: Vec<Role>,
+    revokes: bool,
+    is_simple: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// It has so many tasks that take locks all the time.
+    Busy(u32),
+    /// It takes a lock now and then, so the server forgets it in between.
+    Sporadic,
+    /// It asks for keys that nobody holds.
+    Probe,
+    /// It never takes a lock.
+    Idle,
+}
+
+impl Habits {
+    pub(crate) fn draw(dice: &mut Dice, site: &Site) -> Self {
+        use Role::{Busy, Idle, Probe, Sporadic};
+        let kinds: &[_] = if site.is_simple() { &["k"] } else { &["k", "k", "k", "rw", "sem"] };
+        let keys =
+            (0..dice.pick(&[2, 4, 6, 10])).map(|it| format!("{}{it}", dice.pick(kinds))).collect();
+        let ttls: &[_] = if site.full_quarantine { &[3, 10] } else { &[3, 5, 10, 10, 30, 30, 70] };
+        let holds: &[&[_]] =
+            &[&[100, 1_000, 10_000], &[5_000, 25_000], &[30, 300, 2_000, 20_000], &[2, 20_000]];
+        let roles = match site.is_fleet() {
+            true => vec![Busy(2), Sporadic, Sporadic, Sporadic, Probe, Sporadic, Idle],
+            false => {
+                let others = (1..site.clients).map(|_| {
+                    dice.pick(&[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Probe, Idle])
+                });
+                [Busy(3)].into_iter().chain(others).collect()
+            }
+        };
+        Self {
+            keys,
+            ttls: (0..2).map(|_| dice.pick(ttls) * 1_000).collect(),
+            holds: dice.pick(holds),
+            roles,
+            revokes: dice.percent(15),
+            is_simple: site.is_simple(),
+        }
+    }
+
+    pub(crate) fn all_keys(&self) -> impl Iterator<Item = String> {
+        self.keys.iter().cloned().chain((0..PROBED).map(|number| format!("probe{number}")))
+    }
+}
+
+/// One process, until it crashes.
+struct Program {
+    node: Node,
+    locker: Locker,
+    process: Process,
+    habits: Habits,
+    book: Book,
+    /// When it stops to take locks.
+    until: Time,
+}
+
+/// A request in the book. It ends when this is dropped, which a crash does too.
+struct Entry<'a> {
+    program: &'a Program,
+    request: usize,
+}
+
+pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, until: Time) {
+    let process = (node.number(), node.life());
+    let mut dice = Dice::new(seed, 1 << 32 | u64::from(process.0) << 16 | u64::from(process.1));
+    let role = habits.roles[(process.0 as usize - 1) % habits.roles.len()];
+    let program =
+        Program { locker: node.locker_with(Config::default()), node, process, habits, book, until };
+    program.book.open().processes.push((process, program.now(), Time::MAX));
+    let mut tasks = FuturesUnordered::new();
+    match role {
+        Role::Busy(count) => {
+            tasks.extend((0..count).map(|_| program.work(dice.split(), &[5, 300, 1_500]).boxed()));
+        }
+        Role::Sporadic => tasks.push(program.work(dice.split(), &[4_000, 9_000]).boxed()),
+        Role::Probe => tasks.push(program.probe(dice.split()).boxed()),
+        Role::Idle => {}
+    }
+    if program.habits.revokes && dice.percent(50) {
+        tasks.push(program.revoke(dice.split()).boxed());
+    }
+    while tasks.next().await.is_some() {}
+    program.sleep(until).await;
+    program.get_in(&mut dice).await;
+}
+
+impl Program {
+    fn now(&self) -> Time {
+        Time::from_nanos(self.node.true_time().as_nanos())
+    }
+
+    /// Sleeps, but not beyond the end of the work.
+    async fn sleep(&self, time: Duration) {
+        self.node.runtime().sleep(time.min(self.until.saturating_sub(self.now()))).await;
+    }
+
+    async fn within<T>(&self, time: Duration, future: impl Future<Output = T> + Send) -> Option<T> {
+        let runtime = self.node.runtime();
+        timeout_at(runtime.clock(), runtime.now() + time, future).await
+    }
+
+    fn key(&self, key: usize) -> String {
+        self.book.open().keys[key].0.clone()
+    }
+
+    async fn work(&self, mut dice: Dice, pauses: &[u32]) {
+        // A process that has just started often asks at once.
+        let mut pause = if dice.percent(50) { Duration::ZERO } else { dice.span(pauses) };
+        while self.now() + pause < self.until {
+            self.sleep(pause).await;
+            // Dice for each round, so that a fault changes no later choice.
+            self.round(&mut dice.split()).await;
+            pause = Duration::from_millis(20) + dice.span(pauses);
+        }
+    }
+
+    async fn round(&self, dice: &mut Dice) {
+        let key = dice.number(0..self.habits.keys.len().try_into().unwrap_or(1)) as usize;
+        let (name, is_simple) = (&self.habits.keys[key], self.habits.is_simple);
+        let share = match &name[..1] {
+            "r" if dice.percent(55) => Share::Read,
+            "s" => Share::Permits(dice.pick(&[1, 1, 2])),
+            _ => Share::All,
+        };
+        let wait = Duration::from_secs(dice.pick(&[0, 0, 1, 6, 10]));
+        let mut terms = Terms {
+            share,
+            ttl: Duration::from_millis(dice.pick(&self.habits.ttls).into()),
+            wait,
+            renews: dice.percent(75),
+            may_stay: false,
+            must_get_a_free_key: wait.as_secs() > 5,
+        };
+        let is_plain_lock = |key: &String| key.starts_with('k') && !is_simple;
+        if is_plain_lock(name)
+            && self.habits.keys.get(key + 1).is_some_and(is_plain_lock)
+            && dice.percent(15)
+        {
+            return self
+                .hold_two(key, Terms { must_get_a_free_key: false, renews: true, ..terms }, dice)
+                .await;
+        }
+        let handed = self.book.open().handovers.pop_if(|(of, _)| *of == key);
+        let (hands_over, min_hold) =
+            (is_plain_lock(name) && dice.percent(5), !is_simple && dice.percent(4));
+        terms.may_stay = hands_over || min_hold;
+        terms.must_get_a_free_key &= handed.is_none();
+        let request = match (share, handed) {
+            (_, Some((_, handover))) => self.locker.resume(handover),
+            (Share::All, None) => self.locker.lock(name),
+            (Share::Read, None) => self.locker.read(name),
+            (Share::Permits(permits), None) => self.locker.semaphore(name, LIMIT).permits(permits),
+        };
+        let request = if min_hold { request.min_hold(Duration::from_secs(1)) } else { request };
+        let patience = if dice.percent(8) { dice.span(&[3, 50, 2_000]) } else { self.until * 2 };
+        let Some((entry, mut guard)) = self.acquire(request, key, terms, patience).await else {
+            return;
+        };
+        let (hold, stops) = (dice.span(self.habits.holds), dice.percent(60));
+        if dice.percent(40) {
+            self.hold(guard.lease(), hold / 2, stops).await;
+            self.change(&entry, &mut guard, dice).await;
+        }
+        self.hold(guard.lease(), hold, stops).await;
+        entry.end(How::Done);
+        match dice.number(0..10) {
+            _ if hands_over => {
+                let handover = guard.detach().await.ok();
+                self.book.open().handovers.extend(handover.map(|handover| (key, handover)));
+            }
+            0..2 => drop(guard),
+            2 => drop(guard.finish().await),
+            _ => entry.answered(guard.release().await),
+        }
+    }
+
+    async fn acquire(
+        &self,
+        request: LockRequest,
+        key: usize,
+        terms: Terms,
+        patience: Duration,
+    ) -> Option<(Entry<'_>, Guard)> {
+        let entry = self.enter(&[key], terms);
+        let request = request.label(entry.request.to_string()).ttl(terms.ttl).wait(terms.wait);
+        let request =
+            if terms.renews { request.keep_alive() } else { request.without_keep_alive() };
+        match self.within(patience, request.acquire()).await? {
+            Ok(guard) => {
+                entry.get(0, guard.lease());
+                Some((entry, guard))
+            }
+            Err(error) => {
+                self.node.say(format!("request {} fails: {error}", entry.request));
+                entry.end(How::Refused);
+                None
+            }
+        }
+    }
+
+    async fn hold_two(&self, first: usize, terms: Terms, dice: &mut Dice) {
+        let (entry, keys) =
+            (self.enter(&[first, first + 1], terms), &self.habits.keys[first..first + 2]);
+        let request = self.locker.lock_all(keys).label(entry.request.to_string()).ttl(terms.ttl);
+        let Ok(set) = request.wait(terms.wait).keep_alive().acquire().await else { return };
+        let leases: Vec<_> = keys.iter().filter_map(|key| set.lease(key)).collect();
+        leases.iter().enumerate().for_each(|(place, lease)| entry.get(place, lease));
+        self.hold(leases[0], dice.span(self.habits.holds), dice.percent(60)).await;
+        entry.end(How::Done);
+        drop(set.finish().await);
+    }
+
+    /// Works for a time. Some programs do not stop when they lose their lease.
+    async fn hold(&self, lease: &Lease, time: Duration, stops: bool) {
+        let (work, lost) = (self.sleep(time).boxed(), lease.lost().boxed());
+        if stops { drop(futures::future::select(work, lost).await) } else { work.await }
+    }
+
+    /// Narrows or extends a lease.
+    async fn change(&self, entry: &Entry<'_>, guard: &mut Guard, dice: &mut Dice) {
+        let Terms { share, renews, .. } = self.book.open().tenures[entry.request].terms;
+        let begin = |share| {
+            let tenure = &mut self.book.open().tenures[entry.request];
+            (tenure.terms.share, tenure.changed) = (share, self.now());
+        };
+        let narrowed = match share {
+            Share::All if guard.lease().key().as_str().starts_with('r') => {
+                begin(Share::Read);
+                guard.downgrade().await
+            }
+            Share::Permits(2) => {
+                begin(Share::Permits(1));
+                guard.keep_permits(1).await
+            }
+            _ if renews => return,
+            _ => {
+                begin(share);
+                drop(
+                    guard.extend(Duration::from_millis(dice.pick(&self.habits.ttls).into())).await,
+                );
+                return begin(share);
+            }
+        };
+        if matches!(narrowed, Ok(Downgrade::Downgraded)) {
+            self.book.open().tenures[entry.request].narrowed = Some(self.now());
+        }
+    }
+
+    async fn probe(&self, mut dice: Dice) {
+        while self.now() < self.until {
+            self.try_a_free_key(&mut dice, Duration::from_secs(1)).await;
+            self.sleep(dice.span(&[1_000])).await;
+        }
+    }
+
+    async fn try_a_free_key(&self, dice: &mut Dice, wait: Duration) -> bool {
+        let key = self.habits.keys.len() + dice.number(0..PROBED.try_into().unwrap_or(1)) as usize;
+        let ttl = Duration::from_secs(3);
+        let terms = Terms {
+            share: Share::All,
+            ttl,
+            wait,
+            renews: false,
+            may_stay: false,
+            must_get_a_free_key: true,
+        };
+        let acquired = self.acquire(self.locker.lock(self.key(key)), key, terms, wait * 10).await;
+        let Some((entry, guard)) = acquired else { return false };
+        entry.end(How::Done);
+        entry.answered(guard.release().await);
+        true
+    }
+
+    /// When the faults are over, every process gets a lock again. Otherwise the run does not end.
+    async fn get_in(&self, dice: &mut Dice) {
+        while !self.try_a_free_key(dice, Duration::from_secs(10)).await {
+            self.node.runtime().sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn revoke(&self, mut dice: Dice) {
+        loop {
+            self.sleep(dice.span(&[8_000])).await;
+            if self.now() >= self.until {
+                return;
+            }
+            let key = dice.number(0..self.habits.keys.len().try_into().unwrap_or(1)) as usize;
+            let number = {
+                let revocations = &mut self.book.open().revocations;
+                revocations.push(Revocation {
+                    key,
+                    by: self.process,
+                    asked: self.now(),
+                    answered: None,
+                });
+                revocations.len() - 1
+            };
+            if self.locker.revoke(self.key(key)).await.is_ok() {
+                self.book.open().revocations[number].answered = Some(self.now());
+            }
+        }
+    }
+
+    fn enter(&self, keys: &[usize], terms: Terms) -> Entry<'_> {
+        let request = self.book.open().ask(keys, self.process, terms, self.now());
+        Entry { program: self, request }
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        let mut pages = self.book.open();
+        let mine = pages.processes.iter_mut().filter(|(process, ..)| *process == self.process);
+        mine.for_each(|(.., ended)| *ended = self.now());
+    }
+}
+
+impl Entry<'_> {
+    /// Records the guard for the request's key at this place.
+    fn get(&self, place: usize, lease: &Lease) {
+        let Program { node, book, .. } = self.program;
+        node.say(format!(
+            "request {} holds {} by token {}",
+            self.request,
+            lease.key(),
+            lease.token()
+        ));
+        book.open().get(self.request + place, lease, self.program.now());
+    }
+
+    fn end(&self, how: How) {
+        let Program { node, book, .. } = self.program;
+        let leases = book.open().end(self.request, how, self.program.now());
+        if let Some(lease) = leases.first() {
+            node.say(format!("request {} ends, loss: {:?}", self.request, lease.loss()));
+        }
+    }
+
+    fn answered(&self, released: leasehold::Result<Release>) {
+        if let Some((end, released)) =
+            self.program.book.open().tenures[self.request].end.as_mut().zip(released.ok())
+        {
+            end.answer = Some((released == Release::Released, self.program.now()));
+        }
+    }
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        self.end(How::Cancelled);
+    }
+}

@@ -1,0 +1,223 @@
+//! Sentinels. Each has a view of its own, and together they replace a primary that is silent.
+
+use std::time::Duration;
+
+use leasehold::Timestamp;
+
+use super::{
+    network::{Host, PORT},
+    process::{Bytes, Reply, text},
+    site::{Site, Unit},
+};
+
+const PING: Duration = Duration::from_secs(1);
+const HELLO: Duration = Duration::from_secs(2);
+/// How long Sentinels let an old primary be, once they reach it.
+const BEFORE_DEMOTION: Duration = Duration::from_secs(8);
+/// How many Sentinels must find the primary dead.
+const QUORUM: usize = 2;
+
+#[derive(Debug)]
+pub(super) struct Sentinel {
+    pub(super) unit: Unit,
+    config: Config,
+    /// Since when it watches the primary of that configuration.
+    since: Timestamp,
+    peers: [Peer; Self::COUNT],
+    /// A server that wrongly takes itself for the primary, and since when this Sentinel knows.
+    impostor: Option<(usize, Timestamp)>,
+}
+
+/// Which server is the primary after so many failovers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Config {
+    failovers: u64,
+    primary: usize,
+}
+
+/// What a Sentinel knows of another.
+#[derive(Clone, Copy, Debug, Default)]
+struct Peer {
+    hello: Timestamp,
+    pong: Timestamp,
+    /// When the first ping without an answer was sent.
+    open_ping: Option<Timestamp>,
+    /// A hello that waits in the socket.
+    unread: Option<Config>,
+}
+
+impl Sentinel {
+    pub(super) const COUNT: usize = 3;
+
+    pub(super) fn at_first() -> Self {
+        let (unit, since) = (Unit::started_at(Timestamp::ORIGIN), Timestamp::ORIGIN);
+        Self { unit, config: Config::default(), since, peers: Default::default(), impostor: None }
+    }
+
+    /// It keeps its configuration, and takes the Sentinels in its file for heard just now.
+    pub(super) fn restart(&mut self, now: Timestamp) {
+        (self.unit.is_up, self.unit.started, self.since, self.impostor) = (true, now, now, None);
+        self.peers.fill(Peer { hello: now, pong: now, open_ping: Some(now), unread: None });
+    }
+
+    /// After a freeze, it takes the hellos in its sockets for new ones.
+    pub(super) fn read_hellos(&mut self, now: Timestamp) {
+        for peer in &mut self.peers {
+            let Some(config) = peer.unread.take_if(|_| self.unit.runs()) else { continue };
+            peer.hello = now;
+            if config > self.config {
+                (self.config, self.since) = (config, now);
+            }
+        }
+    }
+}
+
+impl Site {
+    pub(super) fn keep_sentinels(&mut self) {
+        for index in 0..Sentinel::COUNT {
+            if self.sentinels[index].unit.runs() && self.is_due(index, PING) {
+                self.ping_all(index);
+                self.correct_servers(index);
+            }
+            if self.is_due(index, HELLO) {
+                self.say_hello(index);
+            }
+        }
+        let now = self.now();
+        self.sentinels.iter_mut().for_each(|sentinel| sentinel.read_hellos(now));
+        if let Some(leader) = (0..Sentinel::COUNT).find(|it| self.may_lead(*it, true)) {
+            self.lead_failover(leader);
+        }
+    }
+
+    fn ping_all(&mut self, index: usize) {
+        let (now, me) = (self.now(), Host::Sentinel(index));
+        for host in self.hosts().filter(|host| *host != me) {
+            let is_answered = self.talk(me, host);
+            match host {
+                Host::Sentinel(other) => {
+                    let peer = &mut self.sentinels[index].peers[other];
+                    peer.pong = if is_answered { now } else { peer.pong };
+                    peer.open_ping = peer.open_ping.or(Some(now)).filter(|_| !is_answered);
+                }
+                _ if is_answered => self.network.note_ping(me, host, now),
+                _ => {}
+            }
+        }
+    }
+
+    fn say_hello(&mut self, index: usize) {
+        let (config, runs) = (self.sentinels[index].config, self.sentinels[index].unit.runs());
+        for other in (0..Sentinel::COUNT).filter(|other| runs && *other != index) {
+            if self.network.passes(Host::Sentinel(index), Host::Sentinel(other)) {
+                self.sentinels[other].peers[index].unread = Some(config);
+            }
+        }
+    }
+
+    fn is_current(&self, index: usize) -> bool {
+        self.sentinels[index].config.failovers == self.layout.epoch
+    }
+
+    /// Whether a majority would vote for this Sentinel. If the primary `must_be_dead`, only those
+    /// do that have found it so.
+    fn may_lead(&self, leader: usize, must_be_dead: bool) -> bool {
+        let agrees = |index: usize| {
+            let Sentinel { config, since, .. } = &self.sentinels[index];
+            let heard = self.network.last_ping(Host::Sentinel(index), Host::Server(config.primary));
+            let is_dead =
+                self.now().since(heard.max(*since)) > self.setup.tuning.failover_timeout + PING;
+            self.is_current(index)
+                && (is_dead || !must_be_dead)
+                && self.talk(Host::Sentinel(leader), Host::Sentinel(index))
+        };
+        agrees(leader) && (0..Sentinel::COUNT).filter(|index| agrees(*index)).count() >= QUORUM
+    }
+
+    /// `SENTINEL FAILOVER`, at a Sentinel that reaches a majority.
+    pub(super) fn plan_sentinel_failover(&mut self) {
+        if let Some(leader) = (0..Sentinel::COUNT).find(|it| self.may_lead(*it, false)) {
+            self.lead_failover(leader);
+        }
+    }
+
+    fn lead_failover(&mut self, leader: usize) {
+        let reached = |server: &usize| self.talk(Host::Sentinel(leader), Host::Server(*server));
+        let replicas = self.replicas_of(0).filter(reached);
+        let Some(new) = replicas.max_by_key(|it| self.servers[*it].offset) else { return };
+        self.promote(new);
+        self.close_all(Host::Server(new), false);
+        let (config, now) = (Config { failovers: self.layout.epoch, primary: new }, self.now());
+        (self.sentinels[leader].config, self.sentinels[leader].since) = (config, now);
+        // The others read that with the next tick.
+        self.say_hello(leader);
+    }
+
+    /// Lets a Sentinel that knows the primary make replicas of the other servers that it reaches.
+    fn correct_servers(&mut self, index: usize) {
+        let (now, me, primary) = (self.now(), Host::Sentinel(index), self.primary(0));
+        let before = self.sentinels[index].impostor.take();
+        if !self.is_current(index) || !self.talk(me, Host::Server(primary)) {
+            return;
+        }
+        for server in (0..self.servers.len()).filter(|server| *server != primary) {
+            if self.servers[server].follows == Some(primary) || !self.talk(me, Host::Server(server))
+            {
+                continue;
+            }
+            let since = before.filter(|(it, _)| *it == server).map_or(now, |(_, since)| since);
+            if self.servers[server].follows.is_none() && now.since(since) < BEFORE_DEMOTION {
+                self.sentinels[index].impostor.get_or_insert((server, since));
+            } else {
+                self.follow(server, primary);
+                self.close_all(Host::Server(server), false);
+            }
+        }
+    }
+
+    /// Lets all Sentinels know the rightful primary.
+    pub(super) fn tell_sentinels(&mut self) {
+        let (config, now) =
+            (Config { failovers: self.layout.epoch, primary: self.primary(0) }, self.now());
+        self.sentinels.iter_mut().for_each(|it| (it.config, it.since) = (config, now));
+    }
+
+    pub(super) fn ask_sentinel(&self, index: usize, words: &[Bytes]) -> Reply {
+        let Sentinel { config, since, peers, unit, .. } = &self.sentinels[index];
+        let age = |instant: Timestamp| self.now().since(instant).as_millis();
+        match words.get(1).map(|word| text(word)) {
+            _ if text(&words[0]) == "HELLO" => Reply::ok(),
+            Some("MYID") => Reply::bulk(format!("{:040}", index + 1)),
+            Some("GET-MASTER-ADDR-BY-NAME") => {
+                let address = [Host::Server(config.primary).name(), PORT.to_string()];
+                Reply::Array(address.map(Reply::bulk).into())
+            }
+            Some("MASTER") => fields(&[
+                ("config-epoch", config.failovers.into()),
+                ("num-slaves", self.setup.tuning.replicas as u128),
+                ("num-other-sentinels", Sentinel::COUNT as u128 - 1),
+                ("quorum", QUORUM as u128),
+                ("down-after-milliseconds", self.setup.tuning.failover_timeout.as_millis()),
+                ("role-reported-time", age(*since.max(&unit.started))),
+            ]),
+            Some("SENTINELS") => {
+                let others = peers.iter().enumerate().filter(|(other, _)| *other != index);
+                let peer = |(_, peer): (_, &Peer)| {
+                    fields(&[
+                        ("last-hello-message", age(peer.hello)),
+                        ("last-ok-ping-reply", age(peer.pong)),
+                        ("last-ping-sent", peer.open_ping.map_or(0, age)),
+                    ])
+                };
+                Reply::Array(others.map(peer).collect())
+            }
+            _ => Reply::Error("ERR unknown command".to_owned()),
+        }
+    }
+}
+
+fn fields(all: &[(&str, u128)]) -> Reply {
+    let each =
+        all.iter().flat_map(|(name, value)| [Reply::bulk(name), Reply::bulk(value.to_string())]);
+    Reply::Array(each.collect())
+}

@@ -1,0 +1,132 @@
+//! Takes the commands that have arrived to the processes, and their replies back.
+
+use std::mem;
+
+use super::{
+    Event,
+    network::Host,
+    process::{Bytes, ConnectionId, Reply, read_command, text},
+    setup::Topology,
+    site::{Due, Site},
+    stored,
+    tcp::Direction,
+};
+
+impl Site {
+    /// Called when something has arrived on a connection of this host.
+    pub(super) fn wake(&mut self, host: Host, id: ConnectionId) {
+        let readable = &mut self.unit_mut(host).readable;
+        if !readable.contains(&id) {
+            readable.push_back(id);
+            if readable.len() == 1 {
+                self.serve(host);
+            }
+        }
+    }
+
+    /// Runs commands for as long as the process has the time.
+    pub(super) fn serve(&mut self, host: Host) {
+        let now = self.now();
+        loop {
+            let unit = self.unit_mut(host);
+            let (Some(&id), busy_until) = (unit.readable.front(), unit.busy_until) else { return };
+            if !unit.runs() {
+                return;
+            } else if busy_until > now {
+                return self.schedule(busy_until, Due::Turn(host));
+            }
+            let Some((client, words)) = self.next_command(id) else {
+                self.unit_mut(host).readable.pop_front();
+                continue;
+            };
+            let unit = self.unit_mut(host);
+            unit.busy_until = now + unit.cost;
+            let reply = match host {
+                Host::Server(server) => self.run(server, id, client, &words),
+                Host::Sentinel(sentinel) => self.ask_sentinel(sentinel, &words),
+                Host::Client(_) => Reply::Nil,
+            };
+            self.reply(id, &reply);
+            if words[0].starts_with(b"EVAL") && self.lose_reply.remove(&client) {
+                self.reset(id);
+            }
+        }
+    }
+
+    /// Takes the next command of a connection. If its end comes next, this closes it.
+    fn next_command(&mut self, id: ConnectionId) -> Option<(u32, Vec<Bytes>)> {
+        let connection = self.connections.get_mut(&id)?;
+        if let Some((words, length)) = read_command(&connection.requests) {
+            connection.requests.drain(..length);
+            return Some((connection.client, words));
+        }
+        if connection.is_finished {
+            self.close(id, true);
+        }
+        None
+    }
+
+    fn reply(&mut self, id: ConnectionId, reply: &Reply) {
+        let mut bytes = Vec::new();
+        reply.write(&mut bytes);
+        self.send(id, Direction::ToClient, Some(bytes));
+    }
+
+    fn run(
+        &mut self,
+        server: usize,
+        connection: ConnectionId,
+        client: u32,
+        words: &[Bytes],
+    ) -> Reply {
+        self.set_context(server);
+        let was_open = self.servers[server].is_open;
+        let process = &mut self.servers[server].process;
+        let reply = process.call(connection, words);
+        let (written, published) =
+            (mem::take(&mut process.written), mem::take(&mut process.published));
+        self.occasions.push(("on command", client));
+        if let Some(life) = written.iter().find(|name| stored::is_life(name)) {
+            let is_open = stored::open_epoch(&process.data, life, process.millis()).is_some();
+            self.servers[server].is_open = is_open;
+            self.occasions.push(("on heartbeat", client));
+            self.occasions.extend((is_open && !was_open).then_some(("on opening", client)));
+        } else if !written.is_empty() {
+            self.last_used = self.servers[server].shard;
+            self.occasions.extend((!was_open).then_some(("on reclaim", client)));
+        }
+        if !written.is_empty() {
+            self.commit(server, words.iter().skip(2).map(|word| word.len()).sum());
+        }
+        for (channel, message) in published {
+            self.publish(server, &channel, &message);
+        }
+        self.report(&Event::Ran {
+            server,
+            connection,
+            client,
+            words,
+            reply: &reply,
+            written: &written,
+        });
+        reply
+    }
+
+    /// Sends a message to its subscribers. In a Cluster, it reaches those of the other nodes too.
+    fn publish(&mut self, from: usize, channel: &Bytes, message: &Bytes) {
+        let push = Reply::Push([&b"message"[..], channel, message].map(Reply::bulk).into());
+        let is_handoff = ["look ", "grant "].iter().any(|it| text(message).starts_with(it));
+        for server in 0..self.servers.len() {
+            let is_reached = self.setup.topology == Topology::Cluster
+                && self.talk(Host::Server(from), Host::Server(server));
+            if server != from && !is_reached {
+                continue;
+            }
+            for id in self.servers[server].process.subscribers(channel).collect::<Vec<_>>() {
+                self.reply(id, &push);
+                let receiver = self.connections.get(&id).filter(|_| is_handoff && server == from);
+                self.occasions.extend(receiver.map(|it| ("on handoff", it.client)));
+            }
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! What an observer of the servers sees. Servers are named by their indices.
+
+use std::{collections::BTreeSet, fmt::Debug, time::Duration};
+
+use leasehold::Timestamp;
+
+use super::{
+    network::Host,
+    process::{Bytes, Data, Reply, slot},
+    setup::Topology,
+    site::Site,
+    stored::{self, StoredLease},
+};
+
+/// Looks at the servers after each of their steps.
+pub trait Observer: Debug + Send + Sync {
+    /// Called when this has just happened. No client's code runs meanwhile.
+    fn observe(&self, event: &Event<'_>, view: &View<'_>);
+}
+
+/// A step of the servers.
+#[derive(Debug)]
+#[expect(missing_docs, reason = "the variants explain their fields")]
+pub enum Event<'a> {
+    /// Time has passed, or a fault has begun or ended.
+    Tick,
+    /// A server has run a command of a client, which has changed the names in `written`.
+    Ran {
+        server: usize,
+        connection: u64,
+        client: u32,
+        words: &'a [Bytes],
+        reply: &'a Reply,
+        written: &'a BTreeSet<Bytes>,
+    },
+    /// A server has closed its end of a connection.
+    Closed { server: usize, connection: u64 },
+    /// A fault has ended a connection of this client.
+    Reset { client: u32 },
+    /// A server has a new process.
+    Started { server: usize },
+    /// A server's process has ended, and the data of the instant `kept_until` is left.
+    Stopped { server: usize, kept_until: Timestamp, silently: bool },
+    /// A server has lost all its data, and goes on.
+    Flushed { server: usize },
+    /// A server has forgotten its scripts.
+    ScriptsFlushed { server: usize },
+    /// A replica has taken over, with the data that its primary had at `kept_until`.
+    Promoted { old: usize, new: usize, kept_until: Timestamp },
+    /// An old primary has become a replica.
+    Demoted { server: usize },
+    /// A slot has begun to migrate, or names have followed it.
+    Migrates,
+}
+
+/// The servers at one instant.
+#[derive(Debug)]
+pub struct View<'a>(pub(super) &'a Site);
+
+impl View<'_> {
+    /// The true time.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        self.0.now()
+    }
+
+    /// What the servers' clocks show, in µs.
+    #[must_use]
+    pub fn wall_time(&self) -> u64 {
+        self.0.wall_time()
+    }
+
+    /// The rightful primary of each shard. Each server of a quorum is a shard.
+    pub fn primaries(&self) -> impl Iterator<Item = usize> {
+        self.0.layout.shards.iter().map(|members| members[0])
+    }
+
+    /// The shard of a server.
+    #[must_use]
+    pub fn shard(&self, server: usize) -> usize {
+        self.0.servers[server].shard
+    }
+
+    /// The rightful primaries that are responsible for a name. There is none while its slot moves.
+    pub fn owners(&self, name: &[u8]) -> impl Iterator<Item = usize> {
+        let Site { layout, setup, .. } = self.0;
+        let slot = (setup.topology == Topology::Cluster).then(|| slot(name));
+        self.primaries().filter(move |server| {
+            slot.is_none_or(|it| {
+                layout.shard_of(it) == self.shard(*server) && !layout.migrating.contains_key(&it)
+            })
+        })
+    }
+
+    /// Whether any slot is migrating.
+    #[must_use]
+    pub fn is_migrating(&self) -> bool {
+        !self.0.layout.migrating.is_empty()
+    }
+
+    /// Whether a server has a process, be that frozen or not.
+    #[must_use]
+    pub fn is_up(&self, server: usize) -> bool {
+        self.0.servers[server].unit.is_up
+    }
+
+    /// Whether a server is up, and would run scripts for the keys that it has.
+    #[must_use]
+    pub fn serves(&self, server: usize) -> bool {
+        let process = &self.0.servers[server].process;
+        self.is_up(server)
+            && process.cluster.as_ref().is_none_or(|it| it.is_ok)
+            && !self.0.lacks_replicas(server)
+    }
+
+    /// What a server has stored.
+    #[must_use]
+    pub fn data(&self, server: usize) -> &Data {
+        &self.0.servers[server].process.data
+    }
+
+    /// The `run_id` and the `master_replid` of a server.
+    #[must_use]
+    pub fn ids(&self, server: usize) -> [&str; 2] {
+        let server = &self.0.servers[server];
+        [&server.process.run_id, &server.history_id]
+    }
+
+    /// Whether a server has recorded that its present epoch is open.
+    #[must_use]
+    pub fn is_open(&self, server: usize) -> bool {
+        let (data, mark) = (self.data(server), self.ids(server).map(|id| &id[..12]).concat());
+        let mut lives = data.iter(0).map(|(name, _)| name).filter(|name| stored::is_life(name));
+        self.is_up(server) && lives.any(|life| stored::open_epoch(data, life, 0) == Some(&mark))
+    }
+
+    /// The live leases that a server has under the name of a record or of a plain key.
+    #[must_use]
+    pub fn leases(&self, server: usize, name: &[u8]) -> Vec<StoredLease<'_>> {
+        stored::leases(self.data(server), name, self.wall_time())
+    }
+
+    /// Whether nothing delays a client on its way to the rightful primaries and the Sentinels. A
+    /// process that is down, and refuses connections, delays nobody.
+    #[must_use]
+    pub fn is_in_contact(&self, client: u32) -> bool {
+        let site = self.0;
+        let sentinels = (0..site.sentinels.len()).map(Host::Sentinel);
+        let answers = |host| {
+            let unit = site.unit(host);
+            site.network.connects(Host::Client(client), host)
+                && unit.freezes == 0
+                && unit.cost == Duration::ZERO
+        };
+        self.primaries().map(Host::Server).chain(sentinels).all(answers)
+            && site.network.delays.iter().all(|(_, slowed, _)| *slowed != client)
+            && site.held.iter().all(|((held, _), until)| *held != client || *until <= site.now())
+    }
+}
