@@ -96,7 +96,7 @@ pub(super) enum Event {
     Revoked { client: u32, id: LeaseId },
     /// A client is notified that it can't rely on the lease of this id and number.
     Unconfirmed { client: u32, id: LeaseId, lease: u32 },
-    /// A fault of the plan is due. If an occasion has made it so, the client is that of the occasion.
+    /// A fault of the plan is due. The client is that of its occasion, if it had one.
     Fault(usize, Option<u32>),
     /// A fault ends. The number is its index in [`State::notes`].
     Over(Over, usize),

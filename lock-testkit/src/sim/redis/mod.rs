@@ -1,4 +1,4 @@
-//! Redis, imitated within the process, so that the real backend and its scripts run on virtual time.
+//! Redis, imitated in the process, so that the real backend and its scripts run on virtual time.
 //!
 //! [`process`] is one server's data and commands. A [`site::Site`] has the processes of a run, and
 //! adds what lies between them: [`tcp`], [`replication`], [`sentinel`]s and the [`cluster`].
