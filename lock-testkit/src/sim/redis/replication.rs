@@ -91,7 +91,7 @@ impl Server {
 
     /// The last instant before its last `count` writes.
     pub(super) fn before_writes(&self, count: usize) -> Option<Timestamp> {
-        let first = self.versions.iter().rev().take(count).last();
+        let first = self.versions.iter().rev().take(count).next_back();
         first.map(|(at, ..)| at.before(Duration::from_nanos(1)))
     }
 
