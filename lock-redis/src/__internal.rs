@@ -7,7 +7,6 @@ use crate::RedisConfig;
 pub use crate::config::{Machine, Socket};
 
 /// The same settings for a process on a simulated machine.
-#[must_use]
 pub fn on_machine(mut config: RedisConfig, machine: Arc<dyn Machine>) -> RedisConfig {
     config.machine = Some(machine);
     config

@@ -55,7 +55,10 @@ impl<T> Sender<T> {
     }
 
     /// Waits until all receivers are gone.
-    pub(crate) async fn closed(&self) {
+    pub(crate) async fn closed(&self)
+    where
+        T: Send + Sync,
+    {
         self.value.closed().await;
     }
 
@@ -78,7 +81,7 @@ impl Drop for Bell {
     }
 }
 
-impl<T> Receiver<T> {
+impl<T: Send + Sync> Receiver<T> {
     /// Waits for a value that this receiver has not seen. An error if the sender is gone.
     pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
         loop {
@@ -93,7 +96,7 @@ impl<T> Receiver<T> {
     /// Waits until the value is as wanted. An error if the sender is gone before.
     pub(crate) async fn wait_for(
         &mut self,
-        mut is_wanted: impl FnMut(&T) -> bool,
+        mut is_wanted: impl FnMut(&T) -> bool + Send,
     ) -> Result<(), RecvError> {
         while !is_wanted(&self.borrow_and_update()) {
             self.changed().await?;
@@ -132,9 +135,9 @@ mod tests {
             let mut waiting: FuturesUnordered<_> = (0..20).map(wait).collect();
             assert!(waiting.next().now_or_never().is_none());
             if ends {
-                drop(sender)
+                drop(sender);
             } else {
-                sender.send_replace(1)
+                sender.send_replace(1);
             }
             let woken: Vec<_> = futures::executor::block_on(waiting.collect());
             assert_eq!(woken, (0..20).map(|number| (number, ends)).collect::<Vec<_>>());
