@@ -10,6 +10,7 @@ use crate::{
     config::AddressMap,
     connection::{Commands, Dialer},
     error::{self, unexpected_reply},
+    info::field,
     reply,
 };
 
@@ -62,7 +63,7 @@ impl Answer {
         let fields: Fields = from_redis_value_ref(&master).unwrap_or_default();
         let watched_for = millis(&fields, "role-reported-time").unwrap_or_default();
         let (id, peers) = try_join(
-            unless_refused(&socket.commands, &["MYID"]),
+            unless_refused(&socket.commands, &question(&["MYID"])),
             Peers::ask(&socket.commands, name, watched_for),
         )
         .await?;
@@ -96,8 +97,9 @@ impl Answer {
 impl Peers {
     /// `watched_for`: since when the Sentinel knows this primary. Earlier hellos don't count.
     async fn ask(sentinel: &Commands, name: &str, watched_for: Duration) -> Result<Self> {
-        if let Some(list) = unless_refused(sentinel, &["SENTINELS", name]).await? {
+        if let Some(list) = unless_refused(sentinel, &question(&["SENTINELS", name])).await? {
             let peers: Vec<Fields> = from_redis_value_ref(&list).unwrap_or_default();
+            let watched_for = watched_for.min(awake_for(sentinel).await?);
             let ages = peers.iter().filter_map(last_heard);
             let mut ages: Vec<_> = ages.filter(|age| *age + STARTING < watched_for).collect();
             ages.sort_unstable();
@@ -123,9 +125,22 @@ fn last_heard(peer: &Fields) -> Option<Duration> {
     has_answered.then_some(millis(peer, "last-hello-message")?.max(pong))
 }
 
+/// For how long a Sentinel has run since it last stood still. It has read old hellos then, and a
+/// pong that came later does not make them newer. Before Redis 7, it only says that this was within
+/// the last 30 s.
+async fn awake_for(sentinel: &Commands) -> Result<Duration> {
+    let answer = unless_refused(sentinel, redis::cmd("INFO").arg("sentinel")).await?;
+    let info = answer.as_ref().and_then(reply::text).unwrap_or_default();
+    let seconds = field(info, "sentinel_tilt_since_seconds").and_then(|it| it.parse().ok());
+    Ok(match field(info, "sentinel_tilt") {
+        Some("1") => Duration::from_secs(seconds.unwrap_or_default()),
+        _ => Duration::MAX,
+    })
+}
+
 /// `None` if this user may not ask that, or the Sentinel is too old for it.
-async fn unless_refused(sentinel: &Commands, words: &[&str]) -> Result<Option<Value>> {
-    match sentinel.ask(&question(words)).await {
+async fn unless_refused(sentinel: &Commands, question: &Cmd) -> Result<Option<Value>> {
+    match sentinel.ask(question).await {
         Err(error) if error.code().is_some() => Ok(None),
         answer => answer.map(Some).map_err(error::command),
     }

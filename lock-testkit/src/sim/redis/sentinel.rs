@@ -14,10 +14,13 @@ const PING: Duration = Duration::from_secs(1);
 const HELLO: Duration = Duration::from_secs(2);
 /// How long Sentinels let an old primary be, once they reach it.
 const BEFORE_DEMOTION: Duration = Duration::from_secs(8);
+/// A Sentinel that has stood still for so long says so for a while.
+const TILTS_AFTER: Duration = Duration::from_secs(2);
+const TILTS_FOR: Duration = Duration::from_secs(30);
 /// How many Sentinels must find the primary dead.
 const QUORUM: usize = 2;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Sentinel {
     pub(super) unit: Unit,
     config: Config,
@@ -26,6 +29,9 @@ pub(super) struct Sentinel {
     peers: [Peer; Self::COUNT],
     /// A server that wrongly takes itself for the primary, and since when this Sentinel knows.
     impostor: Option<(usize, Timestamp)>,
+    /// When it has last looked at its clock, and when it has last found that it had stood still.
+    looked: Timestamp,
+    tilted: Option<Timestamp>,
 }
 
 /// Which server is the primary after so many failovers.
@@ -50,18 +56,23 @@ impl Sentinel {
     pub(super) const COUNT: usize = 3;
 
     pub(super) fn at_first() -> Self {
-        let (unit, since) = (Unit::started_at(Timestamp::ORIGIN), Timestamp::ORIGIN);
-        Self { unit, config: Config::default(), since, peers: Default::default(), impostor: None }
+        Self { unit: Unit::started_at(Timestamp::ORIGIN), ..Self::default() }
     }
 
     /// It keeps its configuration, and takes the Sentinels in its file for heard just now.
     pub(super) fn restart(&mut self, now: Timestamp) {
         (self.unit.is_up, self.unit.started, self.since, self.impostor) = (true, now, now, None);
+        (self.looked, self.tilted) = (now, None);
         self.peers.fill(Peer { hello: now, pong: now, open_ping: Some(now), unread: None });
     }
 
     /// After a freeze, it takes the hellos in its sockets for new ones.
     pub(super) fn read_hellos(&mut self, now: Timestamp) {
+        if self.unit.runs() {
+            let has_stood_still = now.since(std::mem::replace(&mut self.looked, now)) > TILTS_AFTER;
+            let goes_on = self.tilted.filter(|since| now.since(*since) < TILTS_FOR);
+            self.tilted = has_stood_still.then_some(now).or(goes_on);
+        }
         for peer in &mut self.peers {
             let Some(config) = peer.unread.take_if(|_| self.unit.runs()) else { continue };
             peer.hello = now;
@@ -183,10 +194,15 @@ impl Site {
     }
 
     pub(super) fn ask_sentinel(&self, index: usize, words: &[Bytes]) -> Reply {
-        let Sentinel { config, since, peers, unit, .. } = &self.sentinels[index];
+        let Sentinel { config, since, peers, unit, tilted, .. } = &self.sentinels[index];
         let age = |instant: Timestamp| self.now().since(instant).as_millis();
         match words.get(1).map(|word| text(word)) {
             _ if text(&words[0]) == "HELLO" => Reply::ok(),
+            Some("sentinel") => Reply::bulk(format!(
+                "sentinel_tilt:{}\r\nsentinel_tilt_since_seconds:{}\r\n",
+                u8::from(tilted.is_some()),
+                tilted.map_or(0, age) / 1_000
+            )),
             Some("MYID") => Reply::bulk(format!("{:040}", index + 1)),
             Some("GET-MASTER-ADDR-BY-NAME") => {
                 let address = [Host::Server(config.primary).name(), PORT.to_string()];
