@@ -87,8 +87,8 @@ end
 -- One without an answer is recorded in any case, so that it finds its lease released.
 local function release(r, want, token, answered)
   local ends_older = not want.permits and (r.mark ~= mark or r.last < since) and (alone(r) or r.used > 0)
-  -- This epoch has granted others beside them, which stay.
-  if not want.permits and not ends_older and r.used > 0 then
+  -- Later ones may stand beside them, and stay.
+  if not want.permits and r.used > 0 then
     drop_shared_if(r, function(d) return d.token < math.min(token, since) end)
   end
   if answered and not ends_older and not find(r, want.id) then return 1 end
@@ -99,6 +99,8 @@ local function release(r, want, token, answered)
     -- An earlier copy has done it.
     answer = came_late(r, want) and 2 or 1
   end
+  -- It has not taken the place of an older one if its own id has a tombstone.
+  if ends_older and alone(r) and r.last < token then r.expiry, r.dirty = at, true end
   return answer
 end
 
