@@ -143,7 +143,7 @@ impl Lane {
             Some(Ok(_broken)) => None,
             Some(Err(cause)) => Some(cause.clone()),
             None => {
-                let late = self.connector.runtime().now() > attempt.begun + self.longest_attempt();
+                let late = self.connector.runtime().now() >= attempt.begun + self.longest_attempt();
                 if !late && attempt.result.has_changed().is_ok() {
                     return Err(attempt.clone());
                 }
