@@ -199,7 +199,8 @@ impl Site {
         if let Some(known) =
             primary.replicas.iter_mut().find(|it| it.server == index && !it.has_left)
         {
-            if replica.unit.runs() && self.network.passes(from, to) {
+            let has_its_copy = replica.history_id == primary.history_id;
+            if has_its_copy && replica.unit.runs() && self.network.passes(from, to) {
                 known.unread = Some(replica.offset);
             }
         } else if can_connect {

@@ -100,6 +100,7 @@ impl Site {
                 (Direction::ToServer, Some(_)) if !connection.is_open_at_server => {
                     self.send(id, Direction::ToClient, None);
                 }
+                (Direction::ToServer, None) if !connection.is_open_at_server => {}
                 (Direction::ToServer, bytes) => {
                     connection.is_finished |= bytes.is_none();
                     connection.requests.extend(bytes.unwrap_or_default());
