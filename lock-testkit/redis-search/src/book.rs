@@ -7,7 +7,7 @@ use std::{
 
 use leasehold::{__internal::Mutex, Handover, Lease, Loss};
 
-use crate::{case::Site, work::Habits};
+use crate::{case::Site, habits::Habits};
 
 /// The limit of every semaphore.
 pub(crate) const LIMIT: u32 = 3;
@@ -33,6 +33,8 @@ pub(crate) struct Pages {
     pub(crate) revocations: Vec<Revocation>,
     /// The leases that wait for their next holder, each with its key.
     pub(crate) handovers: Vec<(usize, Handover)>,
+    /// The keys whose holders have crashed.
+    pub(crate) left_by_the_dead: Vec<usize>,
     /// When each process started, and when it crashed.
     pub(crate) processes: Vec<(Process, Time, Time)>,
 }

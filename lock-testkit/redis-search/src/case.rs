@@ -11,9 +11,9 @@ use leasehold_testkit::{
 use crate::{
     book::Book,
     dice::Dice,
+    habits::{Habits, SHORT_TTLS},
     judge::{self, Watcher},
-    storms,
-    work::{self, Habits},
+    storms, work,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -64,7 +64,7 @@ impl Site {
         use Setup::{Address, Cluster, One, Quorum, Sentinels};
         let setup = dice.pick(&[
             One, One, One, One, Address, Address, Sentinels, Sentinels, Sentinels, Cluster,
-            Cluster, Quorum,
+            Cluster, Cluster, Quorum,
         ]);
         let is_fleet = setup == One && dice.percent(6);
         let replicas = match setup {
@@ -129,7 +129,7 @@ impl Case {
         };
         let redis = if site.plain_keys { redis.on_plain_keys() } else { redis };
         let redis = redis.settings(move |config| match site.full_quarantine {
-            true => config.full_quarantine().max_ttl(work::SHORT_TTLS),
+            true => config.full_quarantine().max_ttl(SHORT_TTLS),
             false => config,
         });
         let sim = Sim::new(0).clients(site.clients).latency(site.latency).attempt(attempt);

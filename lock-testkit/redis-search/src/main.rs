@@ -5,7 +5,9 @@
 mod book;
 mod case;
 mod dice;
+mod habits;
 mod judge;
+mod plans;
 mod storms;
 mod transcript;
 mod work;
@@ -57,6 +59,8 @@ enum Command {
         #[arg(long, default_value_t = 10)]
         failures: u64,
     },
+    /// Runs the fixed plans, and prints a line for each that fails.
+    Plans,
     /// Runs one seed, and prints what happened. If it fails, its plan is made small first.
     Replay {
         seed: u64,
@@ -74,6 +78,7 @@ fn main() -> ExitCode {
         Command::Hunt { seeds, first, setup, failures } => {
             hunt(first..first.saturating_add(seeds), setup, failures)
         }
+        Command::Plans => plans::pass(),
         Command::Replay { seed, plan, commands } => replay(seed, plan, commands),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }

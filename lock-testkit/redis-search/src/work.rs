@@ -8,72 +8,9 @@ use leasehold_testkit::harness::Node;
 
 use crate::{
     book::{Book, How, LIMIT, Process, Revocation, Share, Terms, Time},
-    case::Site,
     dice::Dice,
+    habits::{Habits, PROBED, Role},
 };
-
-/// The longest ttl under a full quarantine.
-pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
-/// How many keys only probes ask for. In a Cluster they are on all shards.
-const PROBED: usize = 3;
-
-/// What the programs of a run have in common. Times are in ms.
-#[derive(Clone, Debug)]
-pub(crate) struct Habits {
-    /// Those that begin with `rw` are read/write locks, and those with `sem` semaphores.
-    pub(crate) keys: Vec<String>,
-    ttls: Vec<u32>,
-    holds: &'static [u32],
-    /// The role of each client, from the first on, and again from the beginning.
-    roles: Vec<Role>,
-    revokes: bool,
-    is_simple: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
-    /// It has so many tasks that take locks all the time.
-    Busy(u32),
-    /// It takes a lock now and then, so the server forgets it in between.
-    Sporadic,
-    /// It asks for keys that nobody holds.
-    Probe,
-    /// It never takes a lock.
-    Idle,
-}
-
-impl Habits {
-    pub(crate) fn draw(dice: &mut Dice, site: &Site) -> Self {
-        use Role::{Busy, Idle, Probe, Sporadic};
-        let kinds: &[_] = if site.is_simple() { &["k"] } else { &["k", "k", "k", "rw", "sem"] };
-        let keys =
-            (0..dice.pick(&[2, 4, 6, 10])).map(|it| format!("{}{it}", dice.pick(kinds))).collect();
-        let ttls: &[_] = if site.full_quarantine { &[3, 10] } else { &[3, 5, 10, 10, 30, 30, 70] };
-        let holds: &[&[_]] =
-            &[&[100, 1_000, 10_000], &[5_000, 25_000], &[30, 300, 2_000, 20_000], &[2, 20_000]];
-        let roles = match site.is_fleet() {
-            true => vec![Busy(2), Sporadic, Sporadic, Sporadic, Probe, Sporadic, Idle],
-            false => {
-                let others = (1..site.clients).map(|_| {
-                    dice.pick(&[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Probe, Idle])
-                });
-                [Busy(3)].into_iter().chain(others).collect()
-            }
-        };
-        Self {
-            keys,
-            ttls: (0..2).map(|_| dice.pick(ttls) * 1_000).collect(),
-            holds: dice.pick(holds),
-            roles,
-            revokes: dice.percent(15),
-            is_simple: site.is_simple(),
-        }
-    }
-
-    pub(crate) fn all_keys(&self) -> impl Iterator<Item = String> {
-        self.keys.iter().cloned().chain((0..PROBED).map(|number| format!("probe{number}")))
-    }
-}
 
 /// One process, until it crashes.
 struct Program {
@@ -310,13 +247,16 @@ impl Program {
         }
     }
 
+    /// As an operator, revokes what a dead process has left, and now and then any lock.
     async fn revoke(&self, mut dice: Dice) {
         loop {
-            self.sleep(dice.span(&[8_000])).await;
+            self.sleep(dice.span(&[1_000])).await;
             if self.now() >= self.until {
                 return;
             }
-            let key = dice.number(0..self.habits.keys.len().try_into().unwrap_or(1)) as usize;
+            let any = dice.number(0..self.habits.keys.len().try_into().unwrap_or(1)) as usize;
+            let stuck = self.book.open().left_by_the_dead.pop();
+            let Some(key) = stuck.or(dice.percent(10).then_some(any)) else { continue };
             let number = {
                 let revocations = &mut self.book.open().revocations;
                 revocations.push(Revocation {
@@ -379,6 +319,11 @@ impl Entry<'_> {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
+        let mut pages = self.program.book.open();
+        let held = pages.held.iter().find(|(number, _)| *number == self.request);
+        let key = held.map(|(number, _)| pages.tenures[*number].key);
+        pages.left_by_the_dead.extend(key);
+        drop(pages);
         self.end(How::Cancelled);
     }
 }

@@ -17,12 +17,14 @@ const SECOND: Duration = Duration::from_secs(1);
 /// How long before and after an outage a process must be in contact.
 const AROUND: Duration = Duration::from_secs(2);
 /// The same before the outage for a process that is to know the locks of others.
-const TO_READ: Duration = Duration::from_secs(4);
+pub(super) const TO_READ: Duration = Duration::from_secs(4);
 const TO_READ_IN_A_FLEET: Duration = Duration::from_secs(7);
 /// How much of its data a server may lose in a restart, and still know an absent holder's locks.
 const LOST_IN_A_RESTART: Duration = Duration::from_secs(2);
 /// For how long an old primary may go on with a lock that its replica no longer follows.
 const LOST_IN_A_FAILOVER: Duration = Duration::from_secs(8);
+/// The default of `quarantine_margin`.
+const MARGIN: Duration = Duration::from_secs(12);
 /// Outages that are closer to each other count as one.
 const APART: Duration = Duration::from_secs(7);
 /// For how long after a failover Sentinels or a Cluster can still confirm the old primary.
@@ -35,6 +37,8 @@ pub(super) struct Facts<'a> {
     pub(super) seen: &'a Seen,
     /// When each client was frozen.
     frozen: Vec<Spans>,
+    /// When its own code could not run, although its backend could.
+    pub(super) blocked: Vec<Spans>,
     /// When any fault was going on.
     pub(super) faults: Spans,
     /// When the servers' clock was set, and whether forward.
@@ -44,13 +48,15 @@ pub(super) struct Facts<'a> {
 impl<'a> Facts<'a> {
     pub(super) fn new(run: &Run, site: &'a Site, pages: &'a Pages, seen: &'a Seen) -> Self {
         let frozen = vec![Spans::default(); site.clients as usize + 1];
-        let mut facts =
-            Self { site, pages, seen, frozen, faults: Spans::default(), steps: Vec::new() };
+        let (blocked, faults, steps) = (frozen.clone(), Spans::default(), Vec::new());
+        let mut facts = Self { site, pages, seen, frozen, blocked, faults, steps };
         for note in &run.faults {
             let [from, to] = [note.from_ns, note.to_ns].map(Time::from_nanos);
             facts.faults.add(from, to);
             if let Some(client) = note.client.filter(|_| note.words.starts_with("pause")) {
                 facts.frozen[client as usize].add(from, to);
+            } else if let Some(client) = note.client.filter(|_| note.words.starts_with("block")) {
+                facts.blocked[client as usize].add(from, to);
             } else if note.words.starts_with("step clock of server") {
                 facts.steps.push((from, note.words.contains("by +")));
             }
@@ -79,6 +85,17 @@ impl<'a> Facts<'a> {
             && self.seen.outages.iter().all(|it| it.down > to || it.back < from)
     }
 
+    /// The same, and no process can still have been with an old primary, or have refused the new one.
+    pub(super) fn are_servers_settled(&self, from: Time, to: Time) -> bool {
+        let lingers = |it: &Outage| match it.kind {
+            Kind::Failover { demoted, .. } if self.site.setup == Setup::Address => {
+                it.down <= to && demoted.saturating_add(MARGIN) >= from
+            }
+            _ => false,
+        };
+        self.are_servers_calm(from, to) && !self.seen.outages.iter().any(lingers)
+    }
+
     /// The grant behind a tenure's guard, or else its last one.
     pub(super) fn grant(&self, number: usize) -> Option<&Grant> {
         let (grants, got) = (&self.seen.stored[number].grants, self.pages.tenures[number].got);
@@ -105,18 +122,21 @@ impl<'a> Facts<'a> {
         (request..tenures.len()).take_while(move |it| tenures[*it].request == request)
     }
 
+    pub(super) fn may_be_revoked(&self, number: usize, until: Time) -> bool {
+        let asked = self.pages.tenures[number].asked;
+        self.pages.revocations.iter().any(|it| {
+            self.siblings(number).any(|sibling| self.pages.tenures[sibling].key == it.key)
+                && it.asked <= until
+                && it.answered.is_none_or(|at| at >= asked)
+        })
+    }
+
     /// Whether nothing that the guarantees admit can have ended this lease before `until`.
     pub(super) fn must_last(&self, number: usize, until: Time) -> bool {
         let tenure = &self.pages.tenures[number];
-        let is_of_request = |key| self.siblings(number).any(|it| self.pages.tenures[it].key == key);
-        let may_be_revoked = self.pages.revocations.iter().any(|it| {
-            is_of_request(it.key)
-                && it.asked <= until
-                && it.answered.is_none_or(|at| at >= tenure.asked)
-        });
         let is_cut_short =
             self.steps.iter().any(|(at, forward)| *forward && (tenure.asked..=until).contains(at));
-        !may_be_revoked
+        !self.may_be_revoked(number, until)
             && !is_cut_short
             && self.losses(number, until).all(|it| self.survives(number, it, until))
     }
@@ -145,8 +165,9 @@ impl<'a> Facts<'a> {
             return false;
         }
         let (begins, ends) = self.incident(loss, until);
-        let has_moved = self.seen.migrations.touch(begins.saturating_sub(APART), until)
-            || self.seen.moves[tenure.key].touch(tenure.asked, until);
+        let key_has_moved = self.seen.moves[tenure.key].touch(tenure.asked, until);
+        let has_moved =
+            key_has_moved || self.seen.migrations.touch(begins.saturating_sub(APART), until);
         match loss.kind {
             Kind::Failover { old, .. } => {
                 let is_close =
@@ -163,8 +184,8 @@ impl<'a> Facts<'a> {
                     self.is_in_contact(tenure.process, begins.saturating_sub(AROUND), ends);
                 let is_kept = loss.down <= loss.kept_until + LOST_IN_A_RESTART
                     && self.is_published(number, loss.kept_until);
-                (is_told && reclaims)
-                    || !has_moved && (is_kept || is_told && self.has_witness(number, begins, ends))
+                let is_known = is_kept || is_told && self.has_witness(number, begins, ends);
+                (is_told && reclaims && !key_has_moved) || (is_known && !has_moved)
             }
         }
     }
@@ -183,7 +204,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Whether the holder was in contact for a second with this lease, and that before `before`.
-    fn is_published(&self, number: usize, before: Time) -> bool {
+    pub(super) fn is_published(&self, number: usize, before: Time) -> bool {
         let tenure = &self.pages.tenures[number];
         let seconds = (0..).map(|quarter| tenure.changed + SECOND * quarter / 4);
         seconds.take_while(|from| *from + SECOND <= before).any(|from| {

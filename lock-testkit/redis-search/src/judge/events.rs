@@ -57,6 +57,24 @@ impl Outage {
     }
 }
 
+/// A time in which a rightful primary had a closed epoch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Grace {
+    pub(super) shard: usize,
+    pub(super) begins: Time,
+    pub(super) ends: Time,
+    /// Whether the epoch has opened then. Otherwise it, or the run, is over.
+    pub(super) has_opened: bool,
+}
+
+/// A heartbeat that a rightful primary has run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Heartbeat {
+    pub(super) at: Time,
+    pub(super) client: u32,
+    pub(super) server: usize,
+}
+
 /// A lease that a server has stored for the first time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Grant {
@@ -77,10 +95,13 @@ pub(super) struct Stored {
     pub(super) prolonged: Vec<(usize, Time, u64)>,
     pub(super) revoked: Option<Time>,
     /// When it was first seen in each of the states that break a rule.
-    pub(super) missing: Option<Time>,
+    pub(super) over_the_limit: Option<Time>,
+    pub(super) reclaimed_unconfirmed: Option<Time>,
     pub(super) unregistered: Option<Time>,
     pub(super) granted_whole: Option<Time>,
     pub(super) back_after_revocation: Option<Time>,
+    /// When its guard was valid, and an open server did not have it.
+    pub(super) missing: Vec<Time>,
     /// When it was seen with more than its program still had.
     pub(super) left_over: Vec<Time>,
 }
@@ -89,6 +110,12 @@ pub(super) struct Stored {
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub(super) outages: Vec<Outage>,
+    pub(super) graces: Vec<Grace>,
+    pub(super) heartbeats: Vec<Heartbeat>,
+    /// When any rightful primary was up, and refused all writes.
+    pub(super) refusals: Spans,
+    /// When a server has started that was no rightful primary.
+    pub(super) other_starts: Vec<Time>,
     /// When each client was cut off, or delayed, or had a connection reset.
     pub(super) troubles: Vec<Spans>,
     /// When any slot was migrating, and when that of each key was.

@@ -1,0 +1,92 @@
+//! The rules for grace periods. Each says whether the one with a number broke it.
+
+use std::time::Duration;
+
+use super::{
+    assumption::{Facts, TO_READ},
+    events::{Grace, Kind, Outage},
+};
+use crate::{
+    book::{Process, Time},
+    case::Setup,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// What the calls that end a grace period may take.
+const TO_OPEN: Duration = Duration::from_secs(2);
+/// How long a process may take to copy the pieces of the manifests that a heartbeat has named.
+const TO_COPY: Duration = Duration::from_millis(200);
+
+/// The outage that a grace period follows.
+fn cause<'a>(facts: &'a Facts<'_>, grace: &Grace) -> Option<&'a Outage> {
+    facts.seen.outages.iter().rfind(|it| it.shard == grace.shard && it.back <= grace.begins)
+}
+
+/// The grace period of the same shard before the one with this number.
+fn before<'a>(facts: &'a Facts<'_>, number: usize) -> Option<&'a Grace> {
+    facts.seen.graces[..number].iter().rfind(|it| it.shard == facts.seen.graces[number].shard)
+}
+
+/// Whether the servers' clock can be believed, and each registry has stayed where it was.
+fn is_measurable(facts: &Facts<'_>, until: Time) -> bool {
+    facts.steps.is_empty() && !facts.seen.migrations.touch(Time::ZERO, until)
+}
+
+/// Processes that the server does not know get the time to come back.
+pub(super) fn is_too_short(facts: &Facts<'_>, number: usize) -> bool {
+    let grace = &facts.seen.graces[number];
+    let has_failed_over =
+        cause(facts, grace).is_some_and(|it| matches!(it.kind, Kind::Failover { .. }));
+    let least =
+        if has_failed_over && facts.site.setup == Setup::Sentinels { SECOND * 4 } else { SECOND };
+    grace.has_opened
+        && grace.ends + Duration::from_millis(1) < grace.begins + least
+        && is_measurable(facts, grace.ends)
+}
+
+/// Only behind one address can a process doubt that an open epoch is the latest.
+pub(super) fn is_without_cause(facts: &Facts<'_>, number: usize) -> bool {
+    let grace = &facts.seen.graces[number];
+    let is_again = before(facts, number).is_some_and(|before| {
+        before.has_opened && cause(facts, grace).is_none_or(|it| it.back < before.ends)
+    });
+    is_again && facts.site.setup != Setup::Address && is_measurable(facts, grace.begins)
+}
+
+/// One process in contact reclaims for all that are absent, as soon as those have given up the rest.
+pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
+    let Facts { site, seen, pages, .. } = facts;
+    let grace = &seen.graces[number];
+    let Some((outage, before)) = cause(facts, grace).zip(before(facts, number)) else {
+        return false;
+    };
+    let read_from = outage.down.saturating_sub(TO_READ);
+    let in_contact = |until: Time| {
+        let each = pages.processes.iter().filter(move |(_, started, _)| *started <= until);
+        each.map(move |(process, started, _): &(Process, Time, Time)| {
+            *started <= read_from && facts.is_in_contact(*process, read_from, until)
+        })
+    };
+    let outlasts = |seconds: u32| {
+        let until = grace.begins + SECOND * seconds + TO_OPEN;
+        (grace.ends > until
+            && !seen.refusals.touch(grace.begins, until)
+            && is_measurable(facts, until))
+        .then_some(until)
+    };
+    let [with_all, with_one] = match (site.setup, outage.kind) {
+        (Setup::Address, _) => [4, 16],
+        (Setup::Sentinels, _) => [4, 8],
+        (_, Kind::Flush) => [4, 5],
+        _ => [1, 5],
+    };
+    let was_copying = seen.heartbeats.iter().any(|it| {
+        it.at <= outage.down
+            && it.at + TO_COPY >= outage.kept_until.max(outage.down.saturating_sub(TO_COPY))
+    });
+    // In a fleet, the one process may not have read the registry.
+    let knows_all = !outage.has_lost_data() || !(was_copying || site.is_fleet());
+    let is_overdue = outlasts(with_all).is_some_and(|until| in_contact(until).all(|it| it))
+        || outlasts(with_one).is_some_and(|until| knows_all && in_contact(until).any(|it| it));
+    is_overdue && !site.full_quarantine && before.has_opened && before.ends <= read_from
+}

@@ -1,0 +1,95 @@
+//! The rules without which a lease would end, or a key stay taken, for no good reason. Each says when
+//! the tenure with a number broke it.
+
+use std::time::Duration;
+
+use leasehold::Loss;
+
+use super::assumption::Facts;
+use crate::{
+    book::{How, Tenure, Time},
+    case::Setup,
+};
+
+/// How long a process in contact may take to free what it no longer holds.
+const TO_FREE: Duration = Duration::from_secs(6);
+/// How long after the last fault a free key may be refused, if no process has died.
+const TO_RECOVER: Duration = Duration::from_secs(8);
+/// How long a waiter may wait for a key that is free.
+const TO_HAND_OVER: Duration = Duration::from_secs(5);
+
+/// A lease that is kept alive ends early only in a fault. One of 30 s outlives any restart.
+pub(super) fn ends_without_cause(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, process, got, end, .. } = facts.pages.tenures[number];
+    let at = end
+        .filter(|it| terms.renews && matches!(it.loss, Some(Loss::Expired | Loss::Unconfirmed)))?
+        .at;
+    let from = got?.0.saturating_sub(terms.ttl.max(TO_RECOVER));
+    let is_calm = !facts.faults.touch(from, at) && facts.are_servers_calm(from, at);
+    let has_only_restarted = facts.site.setup == Setup::One
+        && terms.ttl >= Duration::from_secs(30)
+        && facts.is_in_contact(process, from, at)
+        && facts.must_last(number, at);
+    (is_calm || has_only_restarted).then_some(at)
+}
+
+pub(super) fn is_granted_whole(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    facts.seen.stored[number].granted_whole
+}
+
+/// A process in contact frees what it has given up, for as long as that would have lasted.
+pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, process, got, narrowed, end, .. } = facts.pages.tenures[number];
+    let given_up = narrowed.or(end.map(|end| end.at)).filter(|_| !terms.may_stay)?;
+    let lasts_until = match (got, end) {
+        (Some(_), Some(end)) => end.valid_until,
+        _ => facts.grant(number)?.at + terms.ttl / 2,
+    };
+    facts.seen.stored[number].left_over.iter().copied().find(|at| {
+        let from = at.saturating_sub(TO_FREE);
+        let is_due =
+            end.map_or(given_up, |end| if end.at <= *at { end.at } else { given_up }) <= from;
+        is_due
+            && *at < lasts_until
+            && facts.is_in_contact(process, from, *at)
+            && !facts.blocked[process.0 as usize].touch(from, *at)
+            && facts.are_servers_settled(from, *at)
+    })
+}
+
+/// Nobody brings back a lease that was revoked after its holder's death, while the revoker is there.
+pub(super) fn is_back_after_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let (stored, tenure) = (&facts.seen.stored[number], &facts.pages.tenures[number]);
+    let (revoked, at) = (stored.revoked?, stored.back_after_revocation?);
+    let is_remembered = facts.pages.revocations.iter().any(|it| {
+        let answered = it
+            .answered
+            .filter(|answered| it.key == tenure.key && (it.asked..=*answered).contains(&revoked));
+        answered.is_some_and(|answered| facts.are_servers_calm(it.asked, answered))
+            && facts.is_in_contact(it.by, it.asked, at)
+    });
+    // A server that goes back to before the revocation has the lease itself.
+    let is_in_old_data =
+        facts.losses(number, at).any(|it| it.kept_until > Time::ZERO && it.kept_until <= revoked);
+    let is_dead = facts.life(tenure.process).1 < revoked;
+    (is_dead && is_remembered && !is_in_old_data && !facts.seen.migrations.touch(revoked, at))
+        .then_some(at)
+}
+
+pub(super) fn is_refused_without_cause(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { key, terms, asked, end, .. } = facts.pages.tenures[number];
+    let at = end
+        .filter(|it| {
+            it.how == How::Refused && terms.must_get_a_free_key && !facts.site.full_quarantine
+        })?
+        .at;
+    let from = at.saturating_sub(TO_RECOVER + terms.wait.min(TO_HAND_OVER));
+    let is_free = !facts.seen.taken[key].touch(asked.max(at.saturating_sub(TO_HAND_OVER)), at);
+    // A new epoch may have to wait for the leases of a process that has died.
+    let has_died = facts.pages.processes.iter().any(|(.., ended)| *ended < at);
+    let waits_for_the_dead =
+        (has_died && facts.seen.outages.iter().any(|it| it.down < at)) || !facts.steps.is_empty();
+    let is_calm =
+        from > Time::ZERO && !facts.faults.touch(from, at) && facts.are_servers_settled(from, at);
+    (is_free && is_calm && !waits_for_the_dead).then_some(at)
+}

@@ -1,0 +1,155 @@
+//! The rules without which two could hold one lock. Each says when the tenure with a number broke it.
+
+use std::time::Duration;
+
+use leasehold::Loss;
+
+use super::{
+    assumption::{CONFIRMED_FOR, Facts, TO_READ},
+    events::{Heartbeat, Kind},
+};
+use crate::{
+    book::{End, Process, Tenure, Time},
+    case::Setup,
+};
+
+/// How long a process that is in contact again may take to reach its server, and to act.
+const TO_ACT: Duration = Duration::from_secs(6);
+/// For how long a process keeps away from an old primary, at the least.
+const KEEPS_AWAY: Duration = Duration::from_secs(10);
+
+pub(super) fn is_missing(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let missing = facts.seen.stored[number].missing.first().copied();
+    missing.filter(|at| facts.must_last(number, *at) && !facts.may_be_displaced(number, *at))
+}
+
+pub(super) fn is_of_a_replaced_primary(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let (at, _) = facts.pages.tenures[number].got.filter(|_| facts.site.setup.has_majority())?;
+    (facts.grant(number)?.replaced_for? > CONFIRMED_FOR).then_some(at)
+}
+
+pub(super) fn is_unregistered(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let (at, asked) = (facts.seen.stored[number].unregistered?, facts.pages.tenures[number].asked);
+    let is_undisturbed = facts.losses(number, at).next().is_none()
+        && !facts.seen.migrations.touch(asked.saturating_sub(TO_ACT), at);
+    (is_undisturbed && facts.steps.is_empty()).then_some(at)
+}
+
+pub(super) fn has_an_old_token(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let tenure = &facts.pages.tenures[number];
+    let (at, token) = tenure.got?;
+    // A server that has lost its data has only its clock to go by.
+    if !facts.steps.is_empty()
+        && facts.seen.outages.iter().any(|it| it.has_lost_data() && it.down <= at)
+    {
+        return None;
+    }
+    let mut earlier =
+        facts.pages.tenures.iter().filter(|it| it.key == tenure.key).filter_map(|it| it.got);
+    earlier.any(|(got, theirs)| got < tenure.asked && theirs >= token).then_some(at)
+}
+
+/// A holder learns that another had its key, unless the server that knew has lost that too.
+pub(super) fn hides_a_loss(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { rival, end, terms, .. } = facts.pages.tenures[number];
+    let (rival, end) = (rival?, end.filter(|it| it.loss.is_none() && !terms.may_stay)?);
+    let (_, at) = end.answer.filter(|(was_held, _)| *was_held)?;
+    let is_forgotten = facts.seen.outages.iter().any(|it| {
+        let goes_on = matches!(it.kind, Kind::Failover { demoted, .. } if demoted >= rival);
+        it.has_lost_data() && it.down <= at && (it.back >= rival || goes_on)
+    });
+    (!is_forgotten && facts.site.setup != Setup::Quorum && facts.steps.is_empty()).then_some(at)
+}
+
+pub(super) fn is_lost_without_cause(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let End { at, loss, answer, valid_until, .. } = facts.pages.tenures[number].end?;
+    let is_flushed = |until| facts.losses(number, until).any(|it| it.kind == Kind::Flush);
+    let at = match (loss, answer) {
+        (Some(Loss::Revoked | Loss::Refused), _) => at,
+        // A release that is the first to find a flush can't tell that nobody has had the key.
+        (None, Some((false, answered))) if answered < valid_until && !is_flushed(answered) => {
+            answered
+        }
+        _ => return None,
+    };
+    let is_alive = facts.life(facts.pages.tenures[number].process).1 > at;
+    (is_alive && facts.must_last(number, at) && !facts.may_be_displaced(number, at)).then_some(at)
+}
+
+/// A process that has read of a lease brings it back however late it comes, if the key is free.
+pub(super) fn is_not_brought_back(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let tenure = &facts.pages.tenures[number];
+    facts.seen.stored[number].missing.iter().copied().find(|&at| {
+        let [loss] = facts.losses(number, at).collect::<Vec<_>>()[..] else { return false };
+        let (read_from, back_from) = (loss.down.saturating_sub(TO_READ), at.saturating_sub(TO_ACT));
+        let is_witness = |(process, started, _): &(Process, Time, Time)| {
+            *started <= read_from
+                && facts.is_in_contact(
+                    *process,
+                    read_from,
+                    loss.down.saturating_sub(Duration::from_nanos(1)),
+                )
+                && facts.is_in_contact(*process, back_from, at)
+        };
+        let is_taken = (0..facts.seen.stored.len()).any(|other| {
+            let mut grants = facts.seen.stored[other].grants.iter();
+            facts.pages.tenures[other].key == tenure.key && grants.any(|it| it.at >= loss.down)
+        });
+        facts.site.setup == Setup::One
+            && !facts.site.is_fleet()
+            && !facts.site.full_quarantine
+            && facts.steps.is_empty()
+            && !is_taken
+            && !facts.may_be_revoked(number, at)
+            && facts.are_servers_calm(back_from, at)
+            && facts.is_published(number, read_from + Duration::from_secs(1))
+            && facts.pages.processes.iter().any(is_witness)
+    })
+}
+
+/// A holder whose key was granted to another learns of that when it is in contact again.
+pub(super) fn is_not_told(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { rival, end, process, .. } = facts.pages.tenures[number];
+    let (rival, at) = (rival?, end.filter(|it| it.loss.is_none() && it.valid_until > it.at)?.at);
+    let from = at.saturating_sub(TO_ACT);
+    let is_due = rival <= from
+        && facts.is_in_contact(process, from, at)
+        && !facts.blocked[process.0 as usize].touch(from, at)
+        && facts.are_servers_settled(rival, at);
+    (is_due && facts.site.setup != Setup::Quorum && facts.steps.is_empty()).then_some(at)
+}
+
+pub(super) fn is_over_the_limit(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let at = facts.seen.stored[number].over_the_limit?;
+    (facts.steps.is_empty()
+        && !facts.seen.moves[facts.pages.tenures[number].key].touch(Time::ZERO, at))
+    .then_some(at)
+}
+
+/// Its token is great, so it would end a lease that the next primary has extended.
+pub(super) fn is_reclaimed_unconfirmed(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let at = facts.seen.stored[number].reclaimed_unconfirmed?;
+    // After a second failover, a replica of the old primary can have brought it along.
+    let failovers = facts.losses(number, at).filter(|it| matches!(it.kind, Kind::Failover { .. }));
+    (facts.site.setup.has_majority() && failovers.count() == 1).then_some(at)
+}
+
+/// A process that has met the next primary takes no lock from the old one.
+pub(super) fn goes_back(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let (Tenure { process, asked, got, .. }, grant) =
+        (&facts.pages.tenures[number], facts.grant(number)?);
+    let replaced = grant.at - grant.replaced_for?;
+    let has_met = |it: &Heartbeat| {
+        let answered = it.at + Duration::from_millis(100);
+        it.client == process.0
+            && it.at >= replaced.max(facts.life(*process).0)
+            && (answered..it.at + KEEPS_AWAY).contains(&grant.at)
+            && answered <= *asked
+            && it.server != grant.server
+            && facts.is_in_contact(*process, it.at, answered)
+    };
+    // Behind one address, an old primary that restarts looks like the newest one.
+    let has_restarted = facts.seen.other_starts.iter().any(|at| *at >= replaced);
+    let is_wrong = facts.site.setup == Setup::Address && !has_restarted && facts.steps.is_empty();
+    got.map(|(at, _)| at).filter(|_| is_wrong && facts.seen.heartbeats.iter().any(has_met))
+}

@@ -1,0 +1,54 @@
+//! The faults of clients.
+
+use super::Storm;
+
+impl Storm<'_> {
+    /// Makes a client absent, or nearly so.
+    pub(super) fn trouble(&mut self, who: &str, after: u32, lasts: u32) {
+        match self.dice.number(0..20) {
+            0..6 => self.add_for(&format!("pause {who}"), after, lasts),
+            6..10 => self.add_for(&format!("isolate {who}"), after, lasts),
+            10 => self.add_for(&format!("cut from {who} to servers"), after, lasts),
+            11 | 12 => self.add_for(&format!("cut from servers to {who}"), after, lasts),
+            13 | 14 => self.add_for(&format!("crash {who}"), after, lasts),
+            15 => {
+                self.add_for(&format!("isolate {who}"), after, lasts);
+                self.add_for(&format!("crash {who}"), after, lasts);
+            }
+            16 | 17 => self.add_for(&format!("block {who}"), after, lasts),
+            18 => {
+                let by = self.dice.pick(&[100, 300, 700]);
+                self.add_for(&format!("slow {who} by {by}ms"), after, lasts);
+            }
+            _ => self.add(&format!("disconnect {who}"), after, 0),
+        }
+    }
+
+    /// Only a few processes of a fleet come back at once.
+    pub(super) fn delay_most_of_the_fleet(&mut self, at: u32, back: u32) {
+        let prompt = [self.client(), self.client()];
+        let late = (1..=self.site.clients)
+            .map(|it| format!("client {it}"))
+            .filter(|it| !prompt.contains(it));
+        let (late, lasts) =
+            (late.collect::<Vec<_>>().join(" + "), back - at + self.dice.number(1_500..8_000));
+        self.add_for(&format!("cut between {late} and servers"), at, lasts);
+    }
+
+    /// All that know anything come back late, and a new process comes before them.
+    pub(super) fn delay_everybody(&mut self, at: u32, back: u32) {
+        let new = self.dice.number(1..self.site.clients + 1);
+        for client in (1..=self.site.clients).filter(|it| *it != new) {
+            let (how, late) =
+                (self.dice.pick(&["pause", "isolate"]), self.dice.below(&[2_000, 5_000, 13_000]));
+            self.add_for(&format!("{how} client {client}"), at, back - at + late + 500);
+        }
+        self.add_for(&format!("crash client {new}"), at, back - at + 10);
+    }
+
+    /// A new process knows nothing, and may be the first to reach the server.
+    pub(super) fn start_a_process(&mut self, client: &str, starts: u32) {
+        let dies = self.dice.number(0..starts + 1);
+        self.add_for(&format!("crash {client}"), dies, starts - dies);
+    }
+}
