@@ -2,7 +2,9 @@
 //! ended with the value, also by a panic.
 
 use std::{
-    env, fs,
+    env,
+    ffi::OsString,
+    fs,
     net::TcpListener,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -22,6 +24,7 @@ pub const BINARY: &str = "LEASEHOLD_REDIS_SERVER";
 pub struct RedisServer {
     dir: PathBuf,
     options: Vec<String>,
+    variables: Vec<(OsString, OsString)>,
     child: Child,
 }
 
@@ -33,14 +36,19 @@ impl RedisServer {
 
     /// Starts a server with more options, such as `["--maxmemory", "10mb"]`.
     pub fn start_with(options: &[&str]) -> Self {
+        Self::start_with_env(options, Vec::new())
+    }
+
+    /// Starts a server with more options, and with more variables in its environment.
+    pub fn start_with_env(options: &[&str], variables: Vec<(OsString, OsString)>) -> Self {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         // Short: a socket's path holds some hundred bytes at most.
         let dir = env::temp_dir().join(format!("lh-{}-{number}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let options: Vec<_> = options.iter().map(|&option| option.to_owned()).collect();
-        let child = spawn(&dir, &options);
-        Self { dir, options, child }
+        let child = spawn(&dir, &options, &variables);
+        Self { dir, options, variables, child }
     }
 
     /// Starts a server that replicates `primary`, and waits until it has caught up.
@@ -151,7 +159,7 @@ impl RedisServer {
 
     /// Starts it again after [`kill`](Self::kill), with what was last saved.
     pub fn start_again(&mut self) {
-        self.child = spawn(&self.dir, &self.options);
+        self.child = spawn(&self.dir, &self.options, &self.variables);
     }
 
     /// As [`start_again`](Self::start_again), with more options from now on.
@@ -224,7 +232,7 @@ pub fn free_port() -> u16 {
     ports.find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok()).unwrap()
 }
 
-fn spawn(dir: &Path, options: &[String]) -> Child {
+fn spawn(dir: &Path, options: &[String], variables: &[(OsString, OsString)]) -> Child {
     let socket = dir.join("s");
     let _none = fs::remove_file(&socket);
     let log = fs::File::create(dir.join("log")).unwrap();
@@ -233,6 +241,7 @@ fn spawn(dir: &Path, options: &[String]) -> Child {
         .args(["--unixsocket".as_ref(), socket.as_os_str()])
         .args(["--dir".as_ref(), dir.as_os_str()])
         .args(options)
+        .envs(variables.iter().cloned())
         .stdin(Stdio::null())
         .stdout(log.try_clone().unwrap())
         .stderr(log)
