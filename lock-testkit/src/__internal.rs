@@ -6,7 +6,7 @@ use std::time::Duration;
 use proptest::strategy::Just;
 
 pub use crate::sim::redis::{
-    Bytes, Data, Entry, Event, Observer, Reply, StoredLease, Tuning, Value, View, slot,
+    Bytes, Data, Effects, Entry, Event, Observer, Reply, StoredLease, Tuning, Value, View, slot,
 };
 use crate::sim::{self, Attempt, FaultPlan, Run, Sim, SimRedis, Trace};
 

@@ -18,7 +18,7 @@ mod stored;
 mod tcp;
 mod view;
 
-pub use process::{Bytes, Data, Entry, Reply, Value, slot};
+pub use process::{Bytes, Data, Effects, Entry, Reply, Value, slot};
 pub use setup::{SimRedis, Tuning};
 pub use stored::StoredLease;
 pub use view::{Event, Observer, View};

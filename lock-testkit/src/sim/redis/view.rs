@@ -6,7 +6,7 @@ use leasehold::Timestamp;
 
 use super::{
     network::Host,
-    process::{Bytes, Data, Reply, slot},
+    process::{Bytes, Data, Effects, Reply, slot},
     setup::Topology,
     site::Site,
     stored::{self, StoredLease},
@@ -124,6 +124,18 @@ impl View<'_> {
     pub fn ids(&self, server: usize) -> [&str; 2] {
         let server = &self.0.servers[server];
         [&server.process.run_id, &server.history_id]
+    }
+
+    /// A section of `INFO`, as the last command of a server has found it.
+    #[must_use]
+    pub fn info(&self, server: usize, section: &str) -> String {
+        self.0.servers[server].process.info(section)
+    }
+
+    /// What the last command of a server has done besides its reply and its writes.
+    #[must_use]
+    pub fn effects(&self, server: usize) -> &Effects {
+        &self.0.servers[server].process.effects
     }
 
     /// Whether a server has recorded that its present epoch is open.

@@ -15,6 +15,8 @@ pub(super) use resp::{read_command, text};
 pub use slots::slot;
 pub(super) use slots::{Layout, Membership};
 
+const NOT_LOCAL: &str = "ERR Script attempted to access a non local key in a cluster node";
+
 /// The number of a client's connection.
 pub(super) type ConnectionId = u64;
 
@@ -35,6 +37,16 @@ pub(super) struct Process {
     pub(super) written: BTreeSet<Bytes>,
     /// The channels and messages that were published, until somebody takes them.
     pub(super) published: Vec<(Bytes, Bytes)>,
+    pub(super) effects: Effects,
+}
+
+/// What a command has done besides its reply and its writes.
+#[derive(Clone, Debug, Default)]
+pub struct Effects {
+    /// The channels and messages that it has published.
+    pub published: Vec<(Bytes, Bytes)>,
+    /// Whether its script was refused a name, because this node of a Cluster does not serve that.
+    pub missed_a_slot: bool,
 }
 
 /// What a command finds of the world around its process.
@@ -57,6 +69,7 @@ impl Process {
     /// Runs a command of a client.
     pub(super) fn call(&mut self, connection: ConnectionId, words: &[Bytes]) -> Reply {
         let Some((command, args)) = words.split_first() else { return Reply::Nil };
+        self.effects = Effects::default();
         let outcome = match (text(command), args) {
             ("HELLO" | "CLIENT", _) => Ok(Reply::ok()),
             ("EVAL", [source, rest @ ..]) => lua::load(source).and_then(|digest| {
@@ -74,6 +87,7 @@ impl Process {
             }
             (command, _) => self.run(command, args, false),
         };
+        self.effects.published.clone_from(&self.published);
         outcome.unwrap_or_else(Reply::Error)
     }
 
@@ -132,11 +146,10 @@ impl Process {
                 }
             }
             _ => {
-                self.route(names_in(command, args)).map_err(|refusal| match in_script {
-                    true => "ERR Script attempted to access a non local key in a cluster node"
-                        .to_owned(),
-                    false => refusal,
-                })?;
+                if let Err(refusal) = self.route(names_in(command, args)) {
+                    self.effects.missed_a_slot = in_script;
+                    return Err(if in_script { NOT_LOCAL.to_owned() } else { refusal });
+                }
                 return self
                     .read(command, args, in_script)?
                     .map_or_else(|| self.write(command, args), Ok);
@@ -149,7 +162,7 @@ impl Process {
         self.subscriptions.range(all).map(|(_, connection)| *connection)
     }
 
-    fn info(&self, section: &str) -> String {
+    pub(super) fn info(&self, section: &str) -> String {
         let Self { run_id, flushes, context, .. } = self;
         let mode = if self.cluster.is_some() { "cluster" } else { "standalone" };
         match section {
