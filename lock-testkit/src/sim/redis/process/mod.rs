@@ -72,11 +72,10 @@ impl Process {
         self.effects = Effects::default();
         let outcome = match (text(command), args) {
             ("HELLO" | "CLIENT", _) => Ok(Reply::ok()),
-            ("EVAL", [source, rest @ ..]) => lua::load(source).and_then(|digest| {
-                self.scripts.insert(Bytes::clone(&digest));
-                self.eval(&digest, rest)
-            }),
-            ("EVALSHA", [digest, rest @ ..]) => self.eval(digest, rest),
+            ("EVAL", [source, rest @ ..]) => {
+                lua::load(source).and_then(|digest| self.eval(&digest, rest, true))
+            }
+            ("EVALSHA", [digest, rest @ ..]) => self.eval(digest, rest, false),
             (command @ ("SUBSCRIBE" | "UNSUBSCRIBE"), [channel]) => {
                 let subscription = (Bytes::clone(channel), connection);
                 self.subscriptions.remove(&subscription);
@@ -91,16 +90,18 @@ impl Process {
         outcome.unwrap_or_else(Reply::Error)
     }
 
-    fn eval(&mut self, digest: &[u8], words: &[Bytes]) -> Outcome {
+    /// A script that is refused is not kept, even if its source has come with it.
+    fn eval(&mut self, digest: &Bytes, words: &[Bytes], has_source: bool) -> Outcome {
         let count = words.first().map(|count| int(count)).transpose()?;
         let split = count.and_then(|it| words[1..].split_at_checked(it.try_into().ok()?));
         let (keys, args) =
             split.ok_or("ERR Number of keys can't be greater than number of args")?;
         self.route(keys.iter())?;
-        if !self.scripts.contains(digest) {
+        if !has_source && !self.scripts.contains(digest) {
             return Err("NOSCRIPT No matching script. Please use EVAL.".to_owned());
         }
         self.context.refusal.map_or(Ok(()), Err)?;
+        self.scripts.insert(Bytes::clone(digest));
         lua::run(self, digest, keys, args)
     }
 
