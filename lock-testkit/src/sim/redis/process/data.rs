@@ -48,6 +48,10 @@ impl Data {
             .filter(|it| it.is_live(now))
     }
 
+    pub(crate) fn remove_expired(&mut self, now: i64) {
+        Arc::make_mut(&mut self.0).retain(|_, entry| entry.is_live(now));
+    }
+
     pub(crate) fn put(&mut self, name: &Bytes, entry: Entry) {
         let is_empty = match &entry.value {
             Value::Text(_) => false,

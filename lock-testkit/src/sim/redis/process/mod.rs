@@ -38,6 +38,8 @@ pub(super) struct Process {
     /// The channels and messages that were published, until somebody takes them.
     pub(super) published: Vec<(Bytes, Bytes)>,
     pub(super) effects: Effects,
+    /// The wall clock at the last command, in ms.
+    pub(super) last_millis: i64,
 }
 
 /// What a command has done besides its reply and its writes.
@@ -70,6 +72,11 @@ impl Process {
     pub(super) fn call(&mut self, connection: ConnectionId, words: &[Bytes]) -> Reply {
         let Some((command, args)) = words.split_first() else { return Reply::Nil };
         self.effects = Effects::default();
+        // Redis removes what has expired, so that stays away when its clock is set back.
+        if self.millis() < self.last_millis {
+            self.data.remove_expired(self.last_millis);
+        }
+        self.last_millis = self.millis();
         let outcome = match (text(command), args) {
             ("HELLO" | "CLIENT", _) => Ok(Reply::ok()),
             ("EVAL", [source, rest @ ..]) => {
