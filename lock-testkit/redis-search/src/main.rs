@@ -7,7 +7,9 @@ mod case;
 mod dice;
 mod habits;
 mod judge;
+mod mirror;
 mod plans;
+mod repeat;
 mod storms;
 mod transcript;
 mod work;
@@ -71,6 +73,11 @@ enum Command {
         #[arg(long)]
         commands: bool,
     },
+    /// Sends the commands of some seeds to a real Redis as well, and compares the answers. Ends
+    /// with 3 if this system or this server does not allow that.
+    Mirror(repeat::Seeds),
+    /// Runs some seeds twice, compares the runs, and prints one digest of them all.
+    Repeat(repeat::Seeds),
 }
 
 fn main() -> ExitCode {
@@ -80,6 +87,8 @@ fn main() -> ExitCode {
         }
         Command::Plans => plans::pass(),
         Command::Replay { seed, plan, commands } => replay(seed, plan, commands),
+        Command::Mirror(seeds) => return mirror::run(seeds.range()),
+        Command::Repeat(seeds) => repeat::run(seeds.range()),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

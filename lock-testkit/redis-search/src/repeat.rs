@@ -1,0 +1,59 @@
+//! Checks that one seed gives one trace.
+
+use std::{
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    ops::Range,
+    sync::Arc,
+};
+
+use leasehold_testkit::__internal::steps;
+
+use crate::{case::Case, transcript::Transcript};
+
+/// Which seeds to run.
+#[derive(clap::Args)]
+pub(crate) struct Seeds {
+    /// How many seeds.
+    seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 0)]
+    first: u64,
+}
+
+impl Seeds {
+    pub(crate) const fn range(&self) -> Range<u64> {
+        self.first..self.first.saturating_add(self.seeds)
+    }
+}
+
+/// Returns whether both runs of each seed were the same. All processes of one build print the same
+/// digest for the same seeds.
+pub(crate) fn run(seeds: Range<u64>) -> bool {
+    let (mut digest, mut differing) = (DefaultHasher::new(), 0);
+    for case in seeds.clone().map(Case::draw) {
+        let (first, second) = (lines(&case), lines(&case));
+        first.hash(&mut digest);
+        if first != second {
+            differing += 1;
+            let same = first.iter().zip(&second).take_while(|(one, other)| one == other).count();
+            println!("seed {} ({:?}) has two traces:", case.seed, case.site.setup);
+            for run in [&first, &second] {
+                println!("  {}", run.get(same).map_or("the end of the run", |(_, line)| line));
+            }
+        }
+    }
+    let (count, digest) = (seeds.end - seeds.start, digest.finish());
+    println!("{differing} of {count} seeds have two traces; the digest is {digest:016x}");
+    differing == 0
+}
+
+/// The commands, the trace and the findings of one run, in the order of their times.
+fn lines(case: &Case) -> Vec<(u64, String)> {
+    let transcript = Arc::<Transcript>::default();
+    let run = case.run(&case.attempt(), Some(Arc::<Transcript>::clone(&transcript)));
+    let mut lines = transcript.take();
+    lines.extend(steps(&run.trace));
+    lines.extend(run.findings.iter().map(|finding| (run.ended_ns, finding.to_string())));
+    lines.sort_by_key(|(at, _)| *at);
+    lines
+}
