@@ -21,9 +21,9 @@ pub enum Reply {
     /// A refusal, which begins with its code.
     Error(String),
     /// Several replies.
-    Array(Vec<Reply>),
+    Array(Vec<Self>),
     /// A message that nobody has asked for, or the confirmation of a subscription.
-    Push(Vec<Reply>),
+    Push(Vec<Self>),
 }
 
 impl Reply {
