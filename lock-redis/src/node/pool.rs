@@ -11,6 +11,8 @@ use crate::error::unavailable;
 /// The greatest number of connections, and the time after which an unused one is closed.
 const CONNECTIONS: u32 = 4;
 const IDLE: Duration = Duration::from_secs(60);
+/// The pause after the first attempt to connect has failed. Each later one is twice as long.
+const FIRST_PAUSE: Duration = Duration::from_millis(400);
 
 pub(super) fn pool(connector: &Connector) -> Pool<Connector> {
     Pool::builder()
@@ -18,6 +20,7 @@ pub(super) fn pool(connector: &Connector) -> Pool<Connector> {
         .idle_timeout(Some(IDLE))
         .max_lifetime(None)
         .connection_timeout(connector.connection_timeout())
+        .retry_connection(false)
         .build_unchecked(connector.clone())
 }
 
@@ -40,8 +43,19 @@ impl ManageConnection for Connector {
     type Connection = Link;
     type Error = Error;
 
+    /// Tries again until the connection timeout is over. The pool would measure that time by the
+    /// system's clock, and not by the runtime's.
     async fn connect(&self) -> Result<Link> {
-        Self::connect(self).await
+        let (runtime, timeout) = (self.runtime(), self.connection_timeout());
+        let (start, mut pause) = (runtime.now(), FIRST_PAUSE);
+        loop {
+            let outcome = Self::connect(self).await;
+            if outcome.is_ok() || runtime.now().since(start) >= timeout {
+                return outcome;
+            }
+            runtime.sleep(pause.min(timeout / 2)).await;
+            pause = pause.saturating_mul(2);
+        }
     }
 
     async fn is_valid(&self, link: &mut Link) -> Result<()> {
