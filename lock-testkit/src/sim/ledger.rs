@@ -62,6 +62,8 @@ pub(super) struct Tenure {
     pub(super) mode: Mode,
     /// When it runs out, in true time, if the server's clock is not set.
     pub(super) until: Timestamp,
+    /// From when it may have run out, if `until` comes from an answer that was on its way a while.
+    pub(super) earliest_end: Option<Timestamp>,
     /// Whether the client has sent a release.
     pub(super) given_back: bool,
     /// Whether the server has ended the lease.

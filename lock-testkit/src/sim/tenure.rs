@@ -60,15 +60,21 @@ impl State {
             known.until = until;
             return;
         }
-        self.record_run_out(now);
         let keys = request.keys().to_vec();
         let mode = request.mode();
-        // The server has granted this lease, so every lease that excludes it has ended, even if its
-        // time is not up.
-        self.end_leases(now, Ended::Forgotten, |_, other| {
+        let excludes = |other: &Tenure| {
             (mode.is_exclusive() || other.mode.is_exclusive())
                 && other.keys.iter().any(|key| keys.contains(key))
-        });
+        };
+        for other in self.tenures.open.values_mut() {
+            if other.earliest_end.is_some_and(|end| end <= now) && excludes(other) {
+                other.until = other.until.min(now);
+            }
+        }
+        self.record_run_out(now);
+        // The server has granted this lease, so every lease that excludes it has ended, even if its
+        // time is not up.
+        self.end_leases(now, Ended::Forgotten, |_, other| excludes(other));
         self.coverage.granted += 1;
         self.tenures.count += 1;
         let (number, client) = (self.tenures.count, letter.client);
@@ -77,8 +83,17 @@ impl State {
         let begun = Step::Granted { lease: number, client, keys: shown, token, ttl };
         self.trace.add(now.as_nanos(), begun);
         let life = letter.life;
-        let tenure =
-            Tenure { number, client, life, keys, mode, until, given_back: false, over: false };
+        let tenure = Tenure {
+            number,
+            client,
+            life,
+            keys,
+            mode,
+            until,
+            earliest_end: None,
+            given_back: false,
+            over: false,
+        };
         self.tenures.open.insert(request.id(), tenure);
     }
 

@@ -99,8 +99,17 @@ impl Watched {
     /// Records until when the client believes in the leases of this answer.
     fn believe(&self, ask: &Request, reply: &Reply) {
         let left = |until: leasehold::Timestamp| until.since(self.runtime().now());
-        let believe =
-            |id, until| self.world.believe(self.client, id, self.world.now() + left(until));
+        let believe = |id, until| {
+            let until = self.world.now() + left(until);
+            let mut state = self.world.state();
+            let Some(tenure) = state.tenures.open.get_mut(&id) else { return };
+            // A check of a lease is a renewal for an instant, and shortens nothing.
+            if tenure.earliest_end < Some(until) {
+                tenure.earliest_end = Some(until);
+                drop(state);
+                self.world.believe(self.client, id, until);
+            }
+        };
         if let Some((request, grant)) = ask.acquire_request().zip(reply.grant()) {
             believe(request.id(), grant.since + grant.ttl.get());
         }
