@@ -176,7 +176,32 @@ impl<S: Subject> Harness<S> {
 
     /// Runs the real Redis backend in each client, against these simulated servers:
     /// [`Sim::on_redis`]. Each seed then has an eighth plan, with a restart without data or a
-    /// failover. Call it after [`simulation`](Self::simulation), which replaces it.
+    /// failover. Leases outlive those on Redis, so [`unfenced`](Self::unfenced) keeps that plan.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use leasehold::Config;
+    /// use leasehold_testkit::harness::{Harness, Node, Scenario, SimRedis, SimStore};
+    /// use leasehold_testkit::proptest::strategy::Just;
+    ///
+    /// let start = |node: Node, sold: SimStore<Vec<usize>>| async move {
+    ///     (node.locker_with(Config::default()), sold)
+    /// };
+    /// let tickets = Scenario::new(Vec::new, start, Just(()), |service, ()| async move {
+    ///     let (locker, sold) = &*service;
+    ///     let _guard = locker.acquire("tickets").await.ok()?;
+    ///     let number = sold.access("read", |sold| sold.len()).await;
+    ///     sold.access("write", move |sold| sold.push(number)).await;
+    ///     Some(number)
+    /// })
+    /// .holds(|end| match end.store.is_sorted_by(|one, next| one < next) {
+    ///     true => Ok(()),
+    ///     false => Err(format!("sold twice: {:?}", end.store)),
+    /// });
+    /// let harness = Harness::new(tickets).ttl(Duration::from_secs(30)).unfenced();
+    /// harness.on_redis(SimRedis::one_server()).check(3);
+    /// ```
     #[cfg(feature = "redis")]
     #[must_use]
     pub fn on_redis(mut self, redis: super::SimRedis) -> Self {
@@ -244,10 +269,10 @@ impl<S: Subject> Harness<S> {
     }
 
     /// The settings of the simulation: its ttl, latency, backend and so on. The harness sets its
-    /// seed, plan, choices and number of clients.
+    /// seed, plan, choices and number of clients. An earlier call of `on_redis` stays in effect.
     #[must_use]
     pub fn simulation(mut self, sim: Sim) -> Self {
-        self.sim = sim;
+        self.sim = sim.or_on_redis_of(self.sim);
         self
     }
 
@@ -259,6 +284,9 @@ impl<S: Subject> Harness<S> {
     }
 
     /// Runs a case, and judges it.
+    ///
+    /// # Panics
+    /// As [`Sim::run`], if the plan does not fit the servers.
     pub fn run(&self, case: &Case<S::Op>) -> CaseResult<S::Op, S::Out> {
         let store = Arc::new(Mutex::new(self.subject.store()));
         let ledger = Arc::new(Ledger::new(&case.programs));

@@ -4,12 +4,18 @@ use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
 
 use leasehold::{FencingToken, LockBackend, Runtime, Timestamp};
 
-use super::{plan::RedisFault, world::World};
+use super::{
+    plan::{Line, RedisFault},
+    world::World,
+};
 
 /// Describes such servers.
 pub(super) trait Deploy: Debug + Send + Sync {
     /// Starts them for one run.
     fn deploy(&self, world: &World, seed: u64) -> Box<dyn Deployment>;
+
+    /// Why this line of a plan can never happen to them, if that is so.
+    fn objection_to(&self, line: &Line) -> Option<String>;
 }
 
 /// The servers of one run, and the network between them and the clients. The state of the world

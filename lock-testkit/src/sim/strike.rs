@@ -72,7 +72,7 @@ impl World {
                     self.block(state, client, span.of(self.settings.ttl), &words);
                 }
             }
-            What::Redis(fault, span) if is_deployed => {
+            What::Redis(fault, span) if is_deployed && finds_somebody(state, &fault, subject) => {
                 let lasts = span.of(self.settings.ttl);
                 let number = self.note(state, words, None, lasts);
                 state.orders.push_back(Order::Strike(Strike {
@@ -345,6 +345,15 @@ fn on_redis(what: What) -> What {
         Action::Failover { lost, down } => What::Redis(RedisFault::FailOver { lost }, down),
         _ => what,
     }
+}
+
+/// Whether the run has the clients without which this fault does nothing.
+fn finds_somebody(state: &State, fault: &RedisFault, subject: Option<u32>) -> bool {
+    let is_there = |place: &Place| match place {
+        Place::Clients(who) => !clients(state, *who, subject).is_empty(),
+        _ => true,
+    };
+    fault.groups().iter().all(|group| group.iter().any(is_there))
 }
 
 /// The numbers of the clients that `who` means. `subject` is the client that the trigger is about.

@@ -3,7 +3,7 @@
 //! Programs match on every variant of [`Action`] and [`Trigger`], so neither can get another one.
 //! A line that does not fit them is kept in its [`Fault`] as text.
 
-use super::{Action, Fault, RedisFault, Span, Trigger, Who, read, words::Words};
+use super::{Action, EVENTS, Fault, ON, Place, RedisFault, Span, Trigger, Who, read, words::Words};
 
 /// The action of a [`Fault`] whose trigger has the text of its line for a name.
 const AS_TEXT: Action = Action::Crash { who: Who::Server, down: Some(Span::ZERO) };
@@ -27,7 +27,29 @@ pub(crate) enum What {
     Redis(RedisFault, Span),
 }
 
+impl What {
+    /// Whether it names `holder`.
+    pub(super) fn is_of_holder(&self) -> bool {
+        match self {
+            Self::Action(action) => action.who() == Some(Who::Holder),
+            Self::Block(who, _) => *who == Who::Holder,
+            Self::Redis(fault, _) => fault.groups().concat().contains(&Place::Clients(Who::Holder)),
+        }
+    }
+}
+
 impl Line {
+    /// The event of Redis that it happens `on`.
+    pub(crate) fn event(&self) -> Option<&str> {
+        let Trigger::Point { name, .. } = &self.when else { return None };
+        name.strip_prefix(ON).filter(|event| EVENTS.contains(event))
+    }
+
+    /// Whether it can happen only on a simulated Redis.
+    pub(crate) fn needs_redis(&self) -> bool {
+        !matches!(self.what, What::Action(_)) || self.event().is_some()
+    }
+
     pub(super) fn of(Fault { action, when }: Fault) -> Self {
         Self { what: What::Action(action), when, from: Span::ZERO, plus: Span::ZERO }
     }

@@ -53,9 +53,13 @@ pub(super) fn line(words: &mut Words<'_>) -> Result<Line, ParsePlanError> {
     };
     let mut line = match what {
         Some(what) => {
-            Line { what, when: trigger(words, false)?, from: Span::ZERO, plus: Span::ZERO }
+            let when = trigger(words, what.is_of_holder())?;
+            Line { what, when, from: Span::ZERO, plus: Span::ZERO }
         }
-        None => Line::of(fault(words)?),
+        None => match fault(words)? {
+            only if only.client_limit().is_some() => return Ok(Line::of(only)),
+            fault => Line::of(fault),
+        },
     };
     if !matches!(line.when, Trigger::At(_)) && words.take("from") {
         line.from = words.span()?;

@@ -7,7 +7,6 @@ use super::{
 
 /// What goes wrong with a simulated Redis, or on the way to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "plans are read in any case"))]
 pub(crate) enum RedisFault {
     /// The process ends, and starts again when the fault is over. `silently`: its host loses its
     /// power, so that no connection is closed.
@@ -79,6 +78,23 @@ pub(crate) const EVENTS: [&str; 7] =
     ["connection", "command", "heartbeat", "reclaim", "handoff", "opening", "promotion"];
 
 impl RedisFault {
+    /// The machines that it names. It strikes nobody unless each of these groups has a member.
+    pub(crate) fn groups(&self) -> Vec<Vec<Place>> {
+        match *self {
+            Self::Stop { place, .. }
+            | Self::Freeze(place)
+            | Self::Starve(place, _)
+            | Self::Flush(place)
+            | Self::FlushScripts(place)
+            | Self::Promote(place)
+            | Self::Move { to: place, .. } => vec![vec![place]],
+            Self::Isolate(ref places) => vec![places.clone()],
+            Self::Cut { ref from, ref to, .. } => vec![from.clone(), to.clone()],
+            Self::Slow(who, _) | Self::Reset { who, .. } => vec![vec![Place::Clients(who)]],
+            Self::FailOver { .. } | Self::Message(..) => Vec::new(),
+        }
+    }
+
     /// Reads one with its length, if the next word begins one.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Option<(Self, Span)>, ParsePlanError> {
         let fault = match words.next("a fault")?.text {

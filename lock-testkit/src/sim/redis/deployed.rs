@@ -12,6 +12,7 @@ use super::{
 use crate::sim::{
     armed::{Occasion, Sends},
     deployment::{Deploy, Deployment, Strike},
+    plan::Line,
     trace::Step,
     world::World,
 };
@@ -22,6 +23,10 @@ struct Deployed(Arc<Mutex<Site>>);
 impl Deploy for SimRedis {
     fn deploy(&self, world: &World, seed: u64) -> Box<dyn Deployment> {
         Box::new(Deployed(Arc::new(Mutex::new(Site::new(self, world, seed)))))
+    }
+
+    fn objection_to(&self, line: &Line) -> Option<String> {
+        self.lack(line).filter(|_| self.checks_plans)
     }
 }
 
@@ -45,7 +50,6 @@ impl Deployed {
 }
 
 impl Deployment for Deployed {
-    #[expect(clippy::expect_used, reason = "only settings that the caller chose can be wrong")]
     fn backend(&self, client: u32, life: u32, runtime: &Runtime) -> Arc<dyn LockBackend> {
         let process = Holder::anonymous().with_host(Host::Client(client).name());
         let process = process.unwrap_or_default().with_pid(life);
@@ -54,7 +58,7 @@ impl Deployment for Deployed {
         let made = setup.backend(|config| {
             on_machine(config.runtime(runtime.clone()), Arc::<ClientMachine>::clone(&machine))
         });
-        made.expect("the settings of the simulated Redis backend are valid")
+        made.unwrap_or_else(|error| panic!("invalid settings of the simulated Redis: {error}"))
     }
 
     fn next_event(&self) -> Timestamp {

@@ -6,6 +6,7 @@
 mod cluster;
 mod deployed;
 mod faults;
+mod lacks;
 mod network;
 mod process;
 mod replication;

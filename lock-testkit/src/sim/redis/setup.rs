@@ -19,6 +19,13 @@ pub(super) const ADDRESS: &str = "redis";
 ///
 /// Each client then runs the real Redis backend, and the servers run its real scripts. So a restart
 /// or a failover does to your locks what it does in production. All servers are Redis 7.0.
+/// They are new, so the first lock of a run waits for their first quarantine. `docs/simulator.md`
+/// lists the faults that plans can then have.
+///
+/// Only the lockers and the backend of a [`Node`](crate::harness::Node) reach these servers. A
+/// [`FencedRedis`](leasehold_redis::FencedRedis), or a backend that the service connects itself,
+/// uses real threads and sockets, which can't be simulated. Keep fenced values in a
+/// [`SimStore`](crate::harness::SimStore).
 ///
 /// ```
 /// use std::time::Duration;
@@ -42,6 +49,8 @@ pub struct SimRedis {
     plain_keys: bool,
     settings: Arc<dyn Fn(RedisConfig) -> RedisConfig + Send + Sync>,
     pub(crate) tuning: Tuning,
+    /// Whether a plan is refused if it names what these servers lack.
+    pub(crate) checks_plans: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +125,8 @@ impl SimRedis {
     }
 
     /// Changes the default settings of each client's backend as your program does, for example by
-    /// [`RedisConfig::full_quarantine`]. The simulation has no logins, TLS or `address_map`.
+    /// [`RedisConfig::full_quarantine`]. Keep the url of the settings that `change` gets. The
+    /// simulation has no logins, TLS or `address_map`.
     ///
     /// A run panics if the settings are out of bounds.
     #[must_use]
@@ -137,7 +147,8 @@ impl SimRedis {
             may_evict: false,
             observer: None,
         };
-        Self { topology, plain_keys: false, settings: Arc::new(|config| config), tuning }
+        let settings = Arc::new(|config| config);
+        Self { topology, plain_keys: false, settings, tuning, checks_plans: true }
     }
 
     /// Makes the backend of one process. `on_machine` puts its settings into the simulation.

@@ -195,7 +195,7 @@ impl Sim {
     }
 
     /// How long faults may happen, and how long the clients have afterwards to finish; default: 30
-    /// and 60 ttls.
+    /// and 60 ttls, and on Redis at least 30 s and 60 s.
     #[must_use]
     pub const fn phases(mut self, stormy: Duration, calm: Duration) -> Self {
         self.settings.phases = Some((stormy, calm));
@@ -229,11 +229,18 @@ impl Sim {
     }
 
     /// Runs the real Redis backend in each client, against these simulated servers. They take the
-    /// place of the lock server, and of its [`quarantine`](Self::quarantine).
+    /// place of the lock server, so [`backend`](Self::backend) and
+    /// [`quarantine`](Self::quarantine) have no effect, and [`Run::server`] is empty.
     #[cfg(feature = "redis")]
     #[must_use]
     pub fn on_redis(mut self, redis: super::SimRedis) -> Self {
         self.settings.deploy = Some(Arc::new(redis));
+        self
+    }
+
+    /// Takes over the simulated Redis of `earlier`, unless this simulation has its own.
+    pub(crate) fn or_on_redis_of(mut self, earlier: Self) -> Self {
+        self.settings.deploy = self.settings.deploy.or(earlier.settings.deploy);
         self
     }
 
@@ -253,11 +260,15 @@ impl Sim {
     ///
     /// A run is synchronous, and never waits for real time to pass. Each client has a tokio runtime
     /// of its own, whose tasks and timers follow the client's clock, pauses and crashes.
+    ///
+    /// # Panics
+    /// If the plan has a fault of Redis that the servers of this simulation can't have.
     pub fn run<F, Fut>(&self, body: F) -> Run
     where
         F: Fn(Node) -> Fut + Send + Sync,
         Fut: Future<Output = ()> + Send + 'static,
     {
+        self.check_plan();
         self.run_boxed(&|node| body(node).boxed())
     }
 

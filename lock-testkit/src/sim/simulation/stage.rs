@@ -21,7 +21,7 @@ use crate::{
         ledger::Claims,
         ledger::Tenures,
         ledger::Waits,
-        plan::Action,
+        plan::{Action, What},
         server::Server,
         trace::Trace,
         world::{Event, Events, Host, Link, SERVER, State, Tasks, World},
@@ -41,6 +41,23 @@ pub(super) struct Stage {
 const CLOCKS_START: Timestamp = Timestamp::from_nanos(86_400_000_000_000);
 
 impl Sim {
+    /// Panics if a fault of the plan can never happen on these servers. The run would pass without
+    /// having tried it.
+    pub(super) fn check_plan(&self) {
+        const NO_REDIS: &str = "this fault needs a simulated Redis, so turn on the feature `redis` \
+            of leasehold-testkit and call `on_redis`";
+        for fault in &self.plan.faults {
+            let line = fault.line();
+            let objection = match &self.settings.deploy {
+                Some(deploy) => deploy.objection_to(&line),
+                None => line.needs_redis().then(|| NO_REDIS.to_owned()),
+            };
+            if let Some(objection) = objection {
+                panic!("invalid fault plan: {objection}, fault=`{fault}`");
+            }
+        }
+    }
+
     pub(super) fn stage(&self) -> Stage {
         let truth = VirtualClock::new();
         let executor = Executor::default();
@@ -137,8 +154,8 @@ impl Sim {
 
     /// How many old states of the server must be kept for failovers.
     fn copies(&self) -> usize {
-        let lost = self.plan.faults.iter().map(|fault| match fault.action {
-            Action::Failover { lost, .. } => lost,
+        let lost = self.plan.faults.iter().map(|fault| match fault.line().what {
+            What::Action(Action::Failover { lost, .. }) => lost,
             _ => 0,
         });
         usize::try_from(lost.max().unwrap_or(0)).unwrap_or(0)
