@@ -20,10 +20,13 @@ mod links;
 mod minimum_holds;
 mod mocks;
 mod offers;
+#[cfg(feature = "redis")]
+mod on_redis;
 mod open_calls;
 mod order_in_real_time;
 mod real_redis;
 mod recording;
+mod redis_words;
 mod samples;
 mod scale;
 #[path = "../../src/searches.rs"]

@@ -26,7 +26,7 @@ impl Accounts for FakeAccounts {
     }
 }
 
-fn harness(wrong: bool) -> Harness<impl Subject> {
+pub(crate) fn harness(wrong: bool) -> Harness<impl Subject> {
     let start = move |node: Node, store| async move {
         let locker = node.locker_with(Config::default());
         Bank { locker, accounts: Arc::new(FakeAccounts(store)), wrong }

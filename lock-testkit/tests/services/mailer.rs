@@ -27,7 +27,7 @@ impl Outbox for FakeOutbox {
     }
 }
 
-fn harness(wrong: bool) -> Harness<impl Subject> {
+pub(crate) fn harness(wrong: bool) -> Harness<impl Subject<Op = ()>> {
     let start = move |node: Node, store| async move {
         let locker = node.locker_with(Config::default());
         Mailer { locker, outbox: Arc::new(FakeOutbox(store)), wrong }

@@ -8,6 +8,8 @@ mod databases;
 mod first;
 mod invoices;
 mod mailer;
+#[cfg(feature = "redis")]
+mod on_redis;
 mod payment;
 mod relay;
 #[path = "../../src/searches.rs"]
@@ -71,8 +73,12 @@ fn the_guide_shows_code_that_is_tested() {
     let guide = include_str!("../../../docs/simulator.md");
     let (before, part) = guide.split_once("## Your own service").unwrap();
     assert!(before.contains(include_str!("first.rs")), "the first example is a whole file");
-    let tested =
-        [include_str!("code/shop.rs"), include_str!("shop.rs"), include_str!("invoices.rs")];
+    let tested = [
+        include_str!("code/shop.rs"),
+        include_str!("shop.rs"),
+        include_str!("invoices.rs"),
+        include_str!("on_redis.rs"),
+    ];
     let pieces = part.split("```rust\n").skip(1).map(|piece| piece.split("```").next().unwrap());
     let pieces: Vec<_> = pieces.collect();
     assert!(pieces.len() >= 2);

@@ -29,7 +29,7 @@ impl Billing for FakeBilling {
     }
 }
 
-fn harness(wrong: bool) -> Harness<impl Subject> {
+pub(crate) fn harness(wrong: bool) -> Harness<impl Subject> {
     let start = move |node: Node, store| async move {
         let locker = node.locker_with(Config::default());
         Payments { locker, billing: Arc::new(FakeBilling(store)), wrong }

@@ -28,7 +28,7 @@ impl Feed for FakeFeed {
     }
 }
 
-fn harness(wrong: bool) -> Harness<impl Subject> {
+pub(crate) fn harness(wrong: bool) -> Harness<impl Subject> {
     let start = move |node: Node, store| async move {
         let (locker, stop) = (node.locker_with(Config::default()), CancellationToken::new());
         tokio::spawn(relay::run(locker, Arc::new(FakeFeed(store)), stop.clone(), wrong));

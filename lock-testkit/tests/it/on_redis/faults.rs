@@ -1,0 +1,155 @@
+//! What the words of a plan do on Redis.
+
+use std::{sync::mpsc, time::Duration};
+
+use leasehold::Config;
+use leasehold_testkit::harness::{Node, Sim, SimRedis};
+
+use super::{passes, seconds, sim};
+use crate::{
+    redis_words::{LINES, refusal},
+    simulation::bodies::plan,
+};
+
+/// Whether a holder keeps its lease over a fault at 5 s, and how long after that another key is
+/// granted.
+fn outcome(sim: &Sim) -> (bool, Duration) {
+    let ((kept, was_kept), (granted, was_granted)) = (mpsc::channel(), mpsc::channel());
+    passes(&sim.run(|node| {
+        let (kept, granted) = (kept.clone(), granted.clone());
+        async move {
+            let (locker, runtime) = (node.locker(), node.runtime());
+            if node.number() == 1 {
+                let guard = locker.lock("held").keep_alive().acquire().await.unwrap();
+                runtime.sleep(seconds(45)).await;
+                kept.send(guard.finish().await.is_ok()).unwrap();
+            } else {
+                runtime.sleep(Duration::from_millis(5_100)).await;
+                let guard = locker.acquire("other").await.unwrap();
+                granted.send(Duration::from_nanos(node.true_time().as_nanos())).unwrap();
+                guard.finish().await.unwrap();
+            }
+        }
+    }));
+    (was_kept.try_recv().unwrap(), was_granted.try_recv().unwrap() - seconds(5))
+}
+
+#[test]
+fn a_restart_without_data_keeps_the_lease_and_grants_again_within_two_seconds() {
+    let restart = "restart server without data at 5s";
+    let (kept, wait) = outcome(&sim(SimRedis::one_server(), restart));
+    assert!(kept && (seconds(1)..=seconds(2)).contains(&wait), "{kept}, {wait:?}");
+    let (kept, wait) = outcome(&Sim::new(1).ttl(seconds(30)).plan(plan(restart)));
+    assert!(!kept && wait >= seconds(59), "in memory: {kept}, {wait:?}");
+}
+
+#[test]
+fn a_lease_that_no_other_process_knows_is_lost_with_the_data_if_its_holder_is_paused() {
+    let restart = "restart server without data after grant 1";
+    let pause = format!("pause holder for 20s after grant 1; {restart}");
+    for (faults, is_shared) in [(restart, false), (&pause, true)] {
+        passes(&sim(SimRedis::one_server(), faults).run(move |node| async move {
+            if node.number() == 1 {
+                let guard = node.locker().acquire("job").await.unwrap();
+                node.runtime().sleep(seconds(15)).await;
+                let _released = guard.release().await;
+            } else {
+                node.runtime().sleep(seconds(10)).await;
+                let guard = node.locker().try_acquire("job").await.unwrap();
+                assert_eq!(guard.is_some(), is_shared);
+            }
+        }));
+    }
+}
+
+#[test]
+fn a_blocked_holder_keeps_its_lease_and_a_paused_one_loses_it() {
+    for (verb, keeps) in [("block", true), ("pause", false)] {
+        let fault = format!("{verb} client 1 for 35s at 5s");
+        assert_eq!(outcome(&sim(SimRedis::one_server(), &fault)).0, keeps, "{verb}");
+    }
+}
+
+#[test]
+fn a_server_that_is_out_of_reach_grants_when_the_fault_is_over() {
+    for fault in [
+        "stop server for 4s",
+        "stop server silently for 4s",
+        "freeze server for 4s",
+        "pause server for 4s",
+        "isolate server for 4s",
+        "partition client 2 for 4s",
+        "cut from server to client 2 for 4s",
+        "cut between all clients and servers for 4s",
+    ] {
+        let (kept, wait) = outcome(&sim(SimRedis::one_server(), &format!("{fault} at 5s")));
+        assert!(kept && (seconds(4)..seconds(12)).contains(&wait), "{fault}: {kept}, {wait:?}");
+    }
+}
+
+/// Comes to the moments of a plan for twelve seconds.
+async fn contend(node: Node) {
+    let locker = node.locker_with(Config::default());
+    while node.true_time().as_nanos() < 12_000_000_000 {
+        let Ok(guard) = locker.acquire("job").await else { continue };
+        node.watch(&guard);
+        node.point("write").await;
+        node.runtime().sleep(seconds(1)).await;
+        let _released = guard.release().await;
+    }
+}
+
+#[test]
+fn each_event_of_redis_comes_and_sets_off_its_fault() {
+    let events =
+        ["connection", "command", "heartbeat", "reclaim", "handoff", "opening", "promotion"];
+    let faults = events.map(|event| format!("slow holder by 1ms for 1ms on {event}")).join(";");
+    let failover = "failover server losing 2 operations after grant 3";
+    let redis = SimRedis::replicas_behind_one_address();
+    passes(&sim(redis, &format!("{failover}; {faults}")).run(contend));
+}
+
+#[test]
+fn locks_hold_under_each_line() {
+    for line in LINES {
+        let redis = if line.contains("slot") { SimRedis::cluster() } else { SimRedis::sentinels() };
+        let run = sim(redis, line).run(contend);
+        assert!(run.is_ok() && run.coverage.granted > 0, "{line}: {:?}", run.findings);
+    }
+}
+
+#[test]
+fn a_fault_that_finds_no_client_is_missed() {
+    for line in [
+        "disconnect client 3 at 1s",
+        "isolate holder for 1s at 0s",
+        "cut between server and client 3 for 1s",
+        "partition client 3 for 1s",
+    ] {
+        let run = sim(SimRedis::one_server(), line).run(|node| node.runtime().sleep(seconds(2)));
+        assert_eq!(run.missed, plan(line).faults, "{line}");
+    }
+}
+
+#[test]
+fn a_plan_that_names_what_the_setup_lacks_is_refused() {
+    let (one, sentinels) = (SimRedis::one_server, SimRedis::sentinels);
+    let last = |word, count| format!("the last {word} of this setup of Redis is `{word} {count}`");
+    let no_replica = "this setup of Redis has no replica";
+    for (redis, line, why) in [
+        (one(), "stop server 2", &*last("server", 1)),
+        (one(), "stop replica 1", no_replica),
+        (one(), "freeze old server for 1s", no_replica),
+        (one(), "crash client 1 on promotion 1", no_replica),
+        (one(), "cut from server to sentinel 1 for 1s", "this setup of Redis has no sentinel"),
+        (SimRedis::quorum(), "promote replica of server 2", no_replica),
+        (SimRedis::quorum(), "move slot 1 to server 2 for 1s", "only a Cluster has slots"),
+        (SimRedis::cluster(), "isolate server 3 + replica 4 for 1s", &last("replica", 3)),
+        (sentinels(), "stop sentinel 4", &last("sentinel", 3)),
+        (sentinels(), "flush replica 1", "a replica can't be flushed"),
+        (sentinels(), "flush sentinel 1", "a Sentinel has no data and no replica"),
+    ] {
+        let expected = format!("invalid fault plan: {why}, fault=`{line}`");
+        assert_eq!(refusal(&sim(redis, line)), expected);
+    }
+}

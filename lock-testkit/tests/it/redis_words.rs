@@ -1,0 +1,119 @@
+//! The words of plans that came with the simulated Redis. They are read without its feature too.
+
+use std::time::Duration;
+
+use leasehold_testkit::sim::{FaultPlan, Run, Sim, SimReplay};
+
+use crate::simulation::bodies::{plan, work};
+
+/// A line for each word. All of them fit a setup with Sentinels, except the last.
+pub(crate) const LINES: [&str; 23] = [
+    "stop server at 2s",
+    "stop server 1 silently for 2s keeping nothing at 2s",
+    "stop replica 2 for 1 ttl keeping all but 100ms after grant 2",
+    "freeze sentinel 3 for 1s",
+    "starve server by 20ms for 1s before write",
+    "flush server while sending write 1 of client 1",
+    "flush scripts of server at release 2",
+    "promote replica of server for 1s at 2s",
+    "isolate server + client 1 + sentinel 1 for 1s at 2s",
+    "cut between all clients and servers for 1s at 2s",
+    "cut from old server to holder for 1s after grant 1",
+    "slow client 2 by 50ms for 1s",
+    "disconnect holder at renewal 1",
+    "unsubscribe all clients at 2s",
+    "block holder for 2 ttl before write",
+    "crash holder for 1s on connection 2 of client 1",
+    "disconnect holder on command 9 from 1s",
+    "pause holder for 1s on heartbeat plus 10ms",
+    "stop server on reclaim",
+    "pause holder for 1s on handoff 1 from 1s plus 1ms",
+    "flush server on opening 2",
+    "freeze old server for 1s on promotion",
+    "move slot 16383 to server 3 for 1s at 2s",
+];
+
+/// The message with which this run is refused.
+pub(crate) fn refusal(sim: &Sim) -> String {
+    let run = std::panic::AssertUnwindSafe(|| sim.run(async |_| {}).replay);
+    *std::panic::catch_unwind(run).expect_err("the run is refused").downcast().unwrap()
+}
+
+#[test]
+fn each_line_is_printed_and_read_back_also_in_a_replay_line() {
+    for line in LINES {
+        assert_eq!(plan(&plan(line).to_string()), plan(line), "{line}");
+    }
+    assert_eq!(plan("  flush   server at 2s # why").to_string(), "flush server at 2s");
+    assert_eq!(plan("crash client 1 on opening").to_string(), "crash client 1 on opening 1");
+    let replay = SimReplay { seed: 7, plan: plan(&LINES.join("\n")), ..SimReplay::default() };
+    assert_eq!(replay.plan.faults.len(), LINES.len());
+    assert_eq!(replay.to_string().parse(), Ok(replay));
+}
+
+#[test]
+fn a_wrong_word_is_named_with_its_column_and_what_is_expected() {
+    for (line, column, words) in [
+        ("stop client 1", 6, "`server`, `old server`, `replica` or `sentinel` is expected"),
+        ("stop server keeping some", 21, "`nothing` or `all but` is expected, not `some`"),
+        ("freeze replica 0 for 1s", 16, "a number (1 to 9) is expected, not `0`"),
+        ("freeze server", 14, "`for` is expected, not the end"),
+        ("move slot 16384 to server 2 for 1s", 11, "a slot (0 to 16383) is expected"),
+        ("cut between server to client 1 for 1s", 20, "`and` is expected, not `to`"),
+        ("block server for 1s", 7, "`holder`, `client` or `all clients` is expected"),
+        ("flush server on monday", 17, "`opening`, `promotion` is expected, not `monday`"),
+        ("flush server at 1s from 2s", 20, "the end of the line is expected, not `from`"),
+        ("lose reply of release plus 1s", 23, "the end of the line is expected, not `plus`"),
+        ("only 2 clients plus 1s", 16, "the end of the line is expected, not `plus`"),
+        ("block holder for 1s", 20, "when there is a holder, is expected"),
+        ("isolate server + holder for 1s", 31, "when there is a holder, is expected"),
+    ] {
+        let error = line.parse::<FaultPlan>().expect_err(line);
+        assert!(error.column == column && error.to_string().contains(words), "{line}: {error}");
+    }
+}
+
+#[test]
+fn without_redis_each_line_is_refused_with_the_remedy() {
+    for line in LINES {
+        let expected = format!(
+            "invalid fault plan: this fault needs a simulated Redis, so turn on the feature \
+             `redis` of leasehold-testkit and call `on_redis`, fault=`{}`",
+            plan(line)
+        );
+        assert_eq!(refusal(&Sim::new(1).plan(plan(&format!("crash client 2; {line}")))), expected);
+    }
+}
+
+fn in_memory(line: &str) -> Run {
+    Sim::new(1).plan(plan(line)).run(work)
+}
+
+#[test]
+fn from_skips_earlier_moments_and_plus_delays_the_fault() {
+    let struck = |when| {
+        let run = in_memory(&format!("pause holder for 1ms after grant 1 {when}"));
+        Duration::from_nanos(run.faults[0].from_ns)
+    };
+    assert_eq!(struck("plus 70ms"), struck("") + Duration::from_millis(70));
+    assert!(struck("") < Duration::from_millis(100));
+    assert!((1_000..1_600).contains(&struck("from 1s").as_millis()), "{:?}", struck("from 1s"));
+}
+
+#[test]
+fn a_failover_that_comes_later_loses_as_much_as_any_other() {
+    let is_kept = |when: &str| {
+        let sim = Sim::new(1).clients(1);
+        let sim = sim.plan(plan(&format!("failover server losing 1 operations {when}")));
+        let run = sim.run(async |node| {
+            let locker = node.locker();
+            let (old, new) = (locker.acquire("old").await, locker.acquire("new").await);
+            node.runtime().sleep(Duration::from_millis(200)).await;
+            let kept = (old.unwrap().finish().await.is_ok(), new.unwrap().finish().await.is_ok());
+            node.fail(format!("{kept:?}"));
+        });
+        run.finding().unwrap().to_string()
+    };
+    assert_eq!(is_kept("at 100ms"), "(true, false)");
+    assert_eq!(is_kept("after grant 2 plus 50ms"), "(true, false)");
+}
