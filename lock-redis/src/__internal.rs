@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::RedisConfig;
+use crate::config::RedisConfig;
 pub use crate::config::{Machine, Socket};
 
 /// The same settings for a process on a simulated machine.
