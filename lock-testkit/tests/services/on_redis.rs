@@ -1,6 +1,6 @@
 //! The same services with one more setting: on the real Redis backend.
 
-use leasehold_testkit::harness::{Case, FaultPlan, Harness, Sim, SimRedis, SimReplay, Subject};
+use leasehold_testkit::harness::{Case, Harness, Sim, SimRedis, SimReplay, Subject};
 
 use crate::{TTL, bank, is_caught, mailer, payment, relay, searches, shop};
 
@@ -16,7 +16,9 @@ fn a_right_service_passes() {
 
 #[test]
 fn a_lease_that_runs_out_under_a_waiter_is_not_told_as_forgotten() {
-    let case = Case { seed: 0, plan: FaultPlan::NONE, choices: None, programs: vec![vec![()]; 2] };
+    // The run hears of the grant later than the server has made it.
+    let plan = "delay reply of acquire 1 by 200ms".parse().unwrap();
+    let case = Case { seed: 0, plan, choices: None, programs: vec![vec![()]; 2] };
     let trace = on_one_server(mailer::harness(true)).run(&case).run.trace.to_string();
     assert!(trace.contains("lease 1 ran out") && !trace.contains("forgotten"), "{trace}");
     assert_eq!(trace.matches("believes in lease 1 ").count(), 1, "{trace}");
@@ -48,7 +50,7 @@ mod many_seeds {
     use super::*;
 
     fn seeds() -> u64 {
-        searches::seeds(4).end
+        searches::seeds(2).end
     }
 
     #[test]
@@ -56,7 +58,7 @@ mod many_seeds {
         on_one_server(shop::harness(false)).check(seeds());
         on_one_server(bank::harness(false)).check(seeds());
         on_one_server(mailer::harness(false)).check(seeds());
-        on_one_server(relay::harness(false)).check(seeds() / 4);
+        on_one_server(relay::harness(false)).check(seeds() / 2);
     }
 
     #[test]
