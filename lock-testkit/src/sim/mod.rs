@@ -29,6 +29,7 @@ mod coverage;
 mod deployment;
 mod driver;
 mod exchange;
+mod healing;
 mod hunt;
 mod ledger;
 mod machine;

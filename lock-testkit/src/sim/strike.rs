@@ -4,9 +4,9 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use super::{
     armed::Occasion,
-    deployment::Strike,
+    deployment::{Strike, on_redis},
     outcome::FaultNote,
-    plan::{Action, Change, Keeps, Leg, Place, RedisFault, Span, What, Who},
+    plan::{Action, Change, Leg, Place, RedisFault, Span, What, Who},
     thread::thread_of,
     trace::Ended,
     trace::Step,
@@ -282,68 +282,6 @@ impl World {
         let until = (now + span).as_nanos();
         state.notes.push(FaultNote { from_ns: now.as_nanos(), to_ns: until, client, words });
         state.notes.len() - 1
-    }
-
-    /// Ends a fault.
-    pub(super) fn over(&self, over: Over, number: usize) {
-        let now = self.now();
-        let mut state = self.state();
-        let state = &mut *state;
-        if let Some(note) = state.notes.get_mut(number) {
-            note.to_ns = now.as_nanos();
-            state.trace.add(now.as_nanos(), Step::Over(Arc::clone(&note.words)));
-        }
-        match over {
-            Over::Pause(owner) => {
-                let pauses = match state.link(owner) {
-                    Some(link) => &mut link.pauses,
-                    None => &mut state.host.pauses,
-                };
-                *pauses -= 1;
-                if *pauses == 0 {
-                    state.orders.push_back(Order::Resume(thread_of(owner)));
-                    if state.link(owner).is_none_or(|link| link.blocks == 0) {
-                        state.orders.push_back(Order::Resume(owner));
-                    }
-                }
-            }
-            Over::Block(client) => {
-                let Some(link) = state.link(client) else { return };
-                link.blocks -= 1;
-                if link.blocks == 0 && link.pauses == 0 {
-                    state.orders.push_back(Order::Resume(client));
-                }
-            }
-            Over::Strike => state.orders.push_back(Order::Heal(number)),
-            Over::Partition(cut) => {
-                for client in cut {
-                    if let Some(link) = state.link(client) {
-                        link.cuts -= 1;
-                    }
-                }
-            }
-            Over::Crash(client) => state.orders.push_back(Order::Begin(client)),
-            Over::Restart => state.host.downs -= 1,
-        }
-    }
-}
-
-/// What a fault of the lock server, or of the way to it, is on Redis.
-fn on_redis(what: What) -> What {
-    let What::Action(action) = what else { return what };
-    let place = Place::Server(None);
-    match action {
-        Action::Pause { who: Who::Server, span } => What::Redis(RedisFault::Freeze(place), span),
-        Action::Partition { who, span } => {
-            let from = vec![Place::Clients(if who == Who::Server { Who::Clients } else { who })];
-            What::Redis(RedisFault::Cut { from, to: vec![Place::Servers], both_ways: true }, span)
-        }
-        Action::Restart { data, down } => {
-            let keeps = if data { Keeps::Everything } else { Keeps::Nothing };
-            What::Redis(RedisFault::Stop { place, keeps, silently: false }, down)
-        }
-        Action::Failover { lost, down } => What::Redis(RedisFault::FailOver { lost }, down),
-        _ => what,
     }
 }
 
