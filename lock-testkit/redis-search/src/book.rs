@@ -1,6 +1,7 @@
 //! What the programs of a run have asked for, held and given back, in true time.
 
 use std::{
+    cell::Cell,
     sync::{Arc, MutexGuard},
     time::Duration,
 };
@@ -33,6 +34,8 @@ pub(crate) struct Pages {
     pub(crate) revocations: Vec<Revocation>,
     /// The leases that wait for their next holder, each with its key.
     pub(crate) handovers: Vec<(usize, Handover)>,
+    /// When a server was last lost, or anybody was cut off.
+    pub(crate) last_storm: Cell<Option<Time>>,
     /// The keys whose holders have crashed.
     pub(crate) left_by_the_dead: Vec<usize>,
     /// When each process started, and when it crashed.
@@ -46,7 +49,8 @@ pub(crate) enum Share {
     Permits(u32),
 }
 
-/// One request for one key, and what has come of it. Its lease has the request's number for a label.
+/// One request for one key, and what has come of it. Its lease has the request's number for a
+/// label.
 #[derive(Debug)]
 pub(crate) struct Tenure {
     pub(crate) request: usize,
@@ -71,7 +75,8 @@ pub(crate) struct Terms {
     pub(crate) ttl: Duration,
     pub(crate) wait: Duration,
     pub(crate) renews: bool,
-    /// Whether the lease may stay when the program is done with it: for a minimum hold or a handover.
+    /// Whether the lease may stay when the program is done with it: for a minimum hold or a
+    /// handover.
     pub(crate) may_stay: bool,
     /// Whether only an outage excuses a refusal, if the key is free.
     pub(crate) must_get_a_free_key: bool,

@@ -16,7 +16,7 @@ use crate::{
     storms, work,
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setup {
     One,
     Address,
@@ -44,7 +44,7 @@ pub(crate) struct Site {
     sentinels_in_url: usize,
     needs_replica: bool,
     pub(crate) may_evict: bool,
-    latency: Duration,
+    pub(crate) latency: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ impl Site {
             One, One, One, One, Address, Address, Sentinels, Sentinels, Sentinels, Cluster,
             Cluster, Cluster, Quorum,
         ]);
-        let is_fleet = setup == One && dice.percent(6);
+        let is_fleet = setup == One && dice.percent(3);
         let replicas = match setup {
             One | Quorum => 0,
             Address | Sentinels => dice.pick(&[1, 2]),
@@ -74,10 +74,10 @@ impl Site {
         };
         Self {
             setup,
-            clients: if is_fleet { dice.pick(&[40, 56]) } else { dice.pick(&[2, 3, 3, 4, 4, 5]) },
+            clients: if is_fleet { dice.pick(&[64, 80]) } else { dice.pick(&[2, 3, 3, 4, 4, 5]) },
             replicas,
-            plain_keys: dice.percent(12),
-            full_quarantine: dice.percent(4),
+            plain_keys: dice.percent(12) && !is_fleet,
+            full_quarantine: dice.percent(4) && !is_fleet,
             failover_timeout: dice.pick(&[1_000, 2_000, 4_000]),
             sentinels_in_url: dice.pick(&[1, 2, 3, 3]),
             needs_replica: replicas > 0 && dice.percent(10),
@@ -108,6 +108,17 @@ impl Case {
             Dice::new(seed, 4).pick(&[1, 10])
         });
         Self { seed, site, habits, plan, storms_end, calm }
+    }
+
+    /// The same servers and programs under another plan, which has 45 s for its faults.
+    pub(crate) fn under(self, plan: FaultPlan) -> Self {
+        Self { plan, storms_end: Duration::from_secs(45), ..self }
+    }
+
+    /// Whether these words are in its description, or in a line of its plan.
+    pub(crate) fn has(&self, words: &str) -> bool {
+        self.to_string().contains(words)
+            || self.plan.faults.iter().any(|fault| fault.to_string().contains(words))
     }
 
     pub(crate) fn attempt(&self) -> Attempt {

@@ -8,6 +8,8 @@ use crate::{case::Site, dice::Dice};
 pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
 /// How many keys only probes ask for. In a Cluster they are on all shards.
 pub(crate) const PROBED: usize = 3;
+/// The last key, which only readers ask for.
+pub(crate) const READ: &str = "read";
 
 /// What the programs of a run have in common. Times are in ms.
 #[derive(Clone, Debug)]
@@ -30,13 +32,15 @@ pub(crate) enum Role {
     Sporadic,
     /// It asks for keys that nobody holds.
     Probe,
+    /// It begins to hold a read lock at some time, and keeps it. So it stays in the registry.
+    Reader,
     /// It never takes a lock.
     Idle,
 }
 
 impl Habits {
     pub(crate) fn draw(dice: &mut Dice, site: &Site) -> Self {
-        use Role::{Busy, Idle, Probe, Sporadic};
+        use Role::{Busy, Idle, Probe, Reader, Sporadic};
         let kinds: &[_] = if site.is_simple() { &["k"] } else { &["k", "k", "k", "rw", "sem"] };
         let keys =
             (0..dice.pick(&[2, 4, 6, 10])).map(|it| format!("{}{it}", dice.pick(kinds))).collect();
@@ -44,7 +48,12 @@ impl Habits {
         let holds: &[&[_]] =
             &[&[100, 1_000, 10_000], &[5_000, 25_000], &[30, 300, 2_000, 20_000], &[2, 20_000]];
         let roles = match site.is_fleet() {
-            true => vec![Busy(2), Sporadic, Sporadic, Sporadic, Probe, Sporadic, Idle],
+            true => [Busy(1)].into_iter().chain((1..site.clients).map(|_| Reader)).collect(),
+            // Little happens, so a fault goes unnoticed for a while.
+            false if dice.percent(30) => {
+                let others = (1..site.clients).map(|_| dice.pick(&[Sporadic, Idle]));
+                [Busy(2)].into_iter().chain(others).collect()
+            }
             false => {
                 let others = (1..site.clients).map(|_| {
                     dice.pick(&[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Probe, Idle])
@@ -63,6 +72,10 @@ impl Habits {
     }
 
     pub(crate) fn all_keys(&self) -> impl Iterator<Item = String> {
-        self.keys.iter().cloned().chain((0..PROBED).map(|number| format!("probe{number}")))
+        self.keys
+            .iter()
+            .cloned()
+            .chain((0..PROBED).map(|number| format!("probe{number}")))
+            .chain([READ.to_owned()])
     }
 }

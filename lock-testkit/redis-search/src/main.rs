@@ -5,6 +5,7 @@
 mod book;
 mod case;
 mod dice;
+mod entry;
 mod habits;
 mod judge;
 mod mirror;
@@ -29,10 +30,7 @@ use leasehold_testkit::{
     harness::{FaultPlan, Run},
 };
 
-use crate::{
-    case::{Case, Setup},
-    transcript::Transcript,
-};
+use crate::{case::Case, transcript::Transcript};
 
 /// The system's allocator takes a fifth of the time of a run.
 #[global_allocator]
@@ -54,9 +52,13 @@ enum Command {
         /// The first seed.
         #[arg(long, default_value_t = 0)]
         first: u64,
-        /// Leaves out the seeds of other setups.
+        /// Leaves out the seeds whose setup, programs and plan, as `replay` prints them, lack one
+        /// of these words.
+        #[arg(long, value_delimiter = ',')]
+        with: Vec<String>,
+        /// A plan to run in place of each seed's own.
         #[arg(long)]
-        setup: Option<Setup>,
+        plan: Option<FaultPlan>,
         /// Stops when so many seeds have failed.
         #[arg(long, default_value_t = 10)]
         failures: u64,
@@ -69,6 +71,9 @@ enum Command {
         /// A plan to run in place of the seed's own.
         #[arg(long)]
         plan: Option<FaultPlan>,
+        /// Leaves the plan as it is. To make it small takes minutes in a fleet.
+        #[arg(long)]
+        whole: bool,
         /// Also prints each command that a server has run.
         #[arg(long)]
         commands: bool,
@@ -82,24 +87,30 @@ enum Command {
 
 fn main() -> ExitCode {
     let passed = match Args::parse().command {
-        Command::Hunt { seeds, first, setup, failures } => {
-            hunt(first..first.saturating_add(seeds), setup, failures)
+        Command::Hunt { seeds, first, with, plan, failures } => {
+            hunt(first..first.saturating_add(seeds), &with, plan.as_ref(), failures)
         }
         Command::Plans => plans::pass(),
-        Command::Replay { seed, plan, commands } => replay(seed, plan, commands),
+        Command::Replay { seed, plan, whole, commands } => replay(seed, plan, whole, commands),
         Command::Mirror(seeds) => return mirror::run(seeds.range()),
         Command::Repeat(seeds) => repeat::run(seeds.range()),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn hunt(seeds: std::ops::Range<u64>, setup: Option<Setup>, most_failures: u64) -> bool {
+fn hunt(
+    seeds: std::ops::Range<u64>,
+    with: &[String],
+    plan: Option<&FaultPlan>,
+    most_failures: u64,
+) -> bool {
     let [next, ran, failed, granted, millis] = [seeds.start, 0, 0, 0, 0].map(AtomicU64::new);
     let search = || {
         let seeds = std::iter::repeat_with(|| next.fetch_add(1, Relaxed))
             .take_while(|it| seeds.contains(it));
         let cases = seeds.take_while(|_| failed.load(Relaxed) < most_failures).map(Case::draw);
-        for case in cases.filter(|case| setup.is_none_or(|it| it == case.site.setup)) {
+        for case in cases.filter(|case| with.iter().all(|words| case.has(words))) {
+            let case = plan.cloned().into_iter().fold(case, Case::under);
             let run = case.run(&case.attempt(), None);
             ran.fetch_add(1, Relaxed);
             granted.fetch_add(run.coverage.granted, Relaxed);
@@ -120,12 +131,11 @@ fn hunt(seeds: std::ops::Range<u64>, setup: Option<Setup>, most_failures: u64) -
     failed == 0
 }
 
-fn replay(seed: u64, plan: Option<FaultPlan>, commands: bool) -> bool {
-    let mut case = Case::draw(seed);
-    let is_drawn = plan.is_none();
-    case.plan = plan.unwrap_or(case.plan);
+fn replay(seed: u64, plan: Option<FaultPlan>, whole: bool, commands: bool) -> bool {
+    let shrinks = plan.is_none() && !whole;
+    let case = plan.into_iter().fold(Case::draw(seed), Case::under);
     let mut run = case.run(&case.attempt(), None);
-    if is_drawn && !run.is_ok() {
+    if shrinks && !run.is_ok() {
         run = shrink(run, |attempt| case.run(attempt, None));
     }
     let mut attempt = case.attempt();

@@ -15,8 +15,8 @@ pub(crate) fn pass() -> bool {
 fn run(paragraph: &str) -> Result<(), String> {
     let (title, plan) = paragraph.split_once('\n').unwrap_or((paragraph, ""));
     let seed = title.split_once(", seed ").and_then(|(_, seed)| seed.parse().ok());
-    let mut case = Case::draw(seed.ok_or_else(|| format!("{title}: it has no seed"))?);
-    case.plan = plan.parse().map_err(|error| format!("{title}: {error}"))?;
+    let case = Case::draw(seed.ok_or_else(|| format!("{title}: it has no seed"))?);
+    let case = case.under(plan.parse().map_err(|error| format!("{title}: {error}"))?);
     let run = case.run(&case.attempt(), None);
     run.finding().map_or(Ok(()), |finding| Err(format!("{title}: {finding}")))
 }

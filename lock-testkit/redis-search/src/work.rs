@@ -3,30 +3,28 @@
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
-use leasehold::{Config, Downgrade, Guard, Lease, LockRequest, Locker, Release, timeout_at};
+use leasehold::{Config, Downgrade, Guard, Lease, LockRequest, Locker, timeout_at};
 use leasehold_testkit::harness::Node;
 
 use crate::{
     book::{Book, How, LIMIT, Process, Revocation, Share, Terms, Time},
     dice::Dice,
-    habits::{Habits, PROBED, Role},
+    entry::Entry,
+    habits::{Habits, PROBED, READ, Role},
 };
 
+/// For how long some holders go on after a storm.
+const AFTER_A_STORM: Duration = Duration::from_secs(10);
+
 /// One process, until it crashes.
-struct Program {
-    node: Node,
+pub(crate) struct Program {
+    pub(crate) node: Node,
     locker: Locker,
     process: Process,
     habits: Habits,
-    book: Book,
+    pub(crate) book: Book,
     /// When it stops to take locks.
     until: Time,
-}
-
-/// A request in the book. It ends when this is dropped, which a crash does too.
-struct Entry<'a> {
-    program: &'a Program,
-    request: usize,
 }
 
 pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, until: Time) {
@@ -43,6 +41,7 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
         }
         Role::Sporadic => tasks.push(program.work(dice.split(), &[4_000, 9_000]).boxed()),
         Role::Probe => tasks.push(program.probe(dice.split()).boxed()),
+        Role::Reader => tasks.push(program.read(dice.span(&[9_000])).boxed()),
         Role::Idle => {}
     }
     if program.habits.revokes && dice.percent(50) {
@@ -50,11 +49,13 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
     }
     while tasks.next().await.is_some() {}
     program.sleep(until).await;
-    program.get_in(&mut dice).await;
+    if role != Role::Reader {
+        program.get_in(&mut dice).await;
+    }
 }
 
 impl Program {
-    fn now(&self) -> Time {
+    pub(crate) fn now(&self) -> Time {
         Time::from_nanos(self.node.true_time().as_nanos())
     }
 
@@ -131,6 +132,9 @@ impl Program {
             self.change(&entry, &mut guard, dice).await;
         }
         self.hold(guard.lease(), hold, stops).await;
+        if dice.percent(50) {
+            self.hold_through_the_storm(guard.lease()).await;
+        }
         entry.end(How::Done);
         match dice.number(0..10) {
             _ if hands_over => {
@@ -185,6 +189,15 @@ impl Program {
         if stops { drop(futures::future::select(work, lost).await) } else { work.await }
     }
 
+    /// Most faults can only harm a lease that is still held when the recovery is over.
+    async fn hold_through_the_storm(&self, lease: &Lease) {
+        let is_stormy =
+            || self.book.open().last_storm.get().is_some_and(|at| self.now() < at + AFTER_A_STORM);
+        while is_stormy() && lease.is_valid() && self.now() < self.until {
+            self.sleep(Duration::from_secs(1)).await;
+        }
+    }
+
     /// Narrows or extends a lease.
     async fn change(&self, entry: &Entry<'_>, guard: &mut Guard, dice: &mut Dice) {
         let Terms { share, renews, .. } = self.book.open().tenures[entry.request].terms;
@@ -212,6 +225,23 @@ impl Program {
         };
         if matches!(narrowed, Ok(Downgrade::Downgraded)) {
             self.book.open().tenures[entry.request].narrowed = Some(self.now());
+        }
+    }
+
+    async fn read(&self, after: Duration) {
+        self.sleep(after).await;
+        let (key, ttl) = (self.habits.keys.len() + PROBED, Duration::from_secs(30));
+        let terms = Terms {
+            share: Share::Read,
+            ttl,
+            wait: ttl / 3,
+            renews: true,
+            may_stay: false,
+            must_get_a_free_key: false,
+        };
+        if let Some((entry, _guard)) = self.acquire(self.locker.read(READ), key, terms, ttl).await {
+            self.sleep(self.until).await;
+            entry.end(How::Done);
         }
     }
 
@@ -284,46 +314,5 @@ impl Drop for Program {
         let mut pages = self.book.open();
         let mine = pages.processes.iter_mut().filter(|(process, ..)| *process == self.process);
         mine.for_each(|(.., ended)| *ended = self.now());
-    }
-}
-
-impl Entry<'_> {
-    /// Records the guard for the request's key at this place.
-    fn get(&self, place: usize, lease: &Lease) {
-        let Program { node, book, .. } = self.program;
-        node.say(format!(
-            "request {} holds {} by token {}",
-            self.request,
-            lease.key(),
-            lease.token()
-        ));
-        book.open().get(self.request + place, lease, self.program.now());
-    }
-
-    fn end(&self, how: How) {
-        let Program { node, book, .. } = self.program;
-        let leases = book.open().end(self.request, how, self.program.now());
-        if let Some(lease) = leases.first() {
-            node.say(format!("request {} ends, loss: {:?}", self.request, lease.loss()));
-        }
-    }
-
-    fn answered(&self, released: leasehold::Result<Release>) {
-        if let Some((end, released)) =
-            self.program.book.open().tenures[self.request].end.as_mut().zip(released.ok())
-        {
-            end.answer = Some((released == Release::Released, self.program.now()));
-        }
-    }
-}
-
-impl Drop for Entry<'_> {
-    fn drop(&mut self) {
-        let mut pages = self.program.book.open();
-        let held = pages.held.iter().find(|(number, _)| *number == self.request);
-        let key = held.map(|(number, _)| pages.tenures[*number].key);
-        pages.left_by_the_dead.extend(key);
-        drop(pages);
-        self.end(How::Cancelled);
     }
 }

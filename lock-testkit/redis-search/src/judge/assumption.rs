@@ -85,7 +85,8 @@ impl<'a> Facts<'a> {
             && self.seen.outages.iter().all(|it| it.down > to || it.back < from)
     }
 
-    /// The same, and no process can still have been with an old primary, or have refused the new one.
+    /// The same, and no process can still have been with an old primary, or have refused the new
+    /// one.
     pub(super) fn are_servers_settled(&self, from: Time, to: Time) -> bool {
         let lingers = |it: &Outage| match it.kind {
             Kind::Failover { demoted, .. } if self.site.setup == Setup::Address => {
@@ -122,6 +123,17 @@ impl<'a> Facts<'a> {
         (request..tenures.len()).take_while(move |it| tenures[*it].request == request)
     }
 
+    /// Whether an old primary behind one address has restarted, and goes on at any of this time. No
+    /// process can tell it from the next one.
+    pub(super) fn has_two_newest_primaries(&self, from: Time, to: Time) -> bool {
+        let has_restarted = |it: &Outage| {
+            let Kind::Failover { demoted, .. } = it.kind else { return false };
+            let mut starts = self.seen.other_starts.iter();
+            demoted >= from && starts.any(|at| (it.back..demoted.min(to)).contains(at))
+        };
+        self.site.setup == Setup::Address && self.seen.outages.iter().any(has_restarted)
+    }
+
     pub(super) fn may_be_revoked(&self, number: usize, until: Time) -> bool {
         let asked = self.pages.tenures[number].asked;
         self.pages.revocations.iter().any(|it| {
@@ -138,6 +150,7 @@ impl<'a> Facts<'a> {
             self.steps.iter().any(|(at, forward)| *forward && (tenure.asked..=until).contains(at));
         !self.may_be_revoked(number, until)
             && !is_cut_short
+            && !self.has_two_newest_primaries(tenure.asked, until)
             && self.losses(number, until).all(|it| self.survives(number, it, until))
     }
 
@@ -184,7 +197,7 @@ impl<'a> Facts<'a> {
                     self.is_in_contact(tenure.process, begins.saturating_sub(AROUND), ends);
                 let is_kept = loss.down <= loss.kept_until + LOST_IN_A_RESTART
                     && self.is_published(number, loss.kept_until);
-                let is_known = is_kept || is_told && self.has_witness(number, begins, ends);
+                let is_known = is_kept || is_told && self.has_witness(number, loss, begins, ends);
                 (is_told && reclaims && !key_has_moved) || (is_known && !has_moved)
             }
         }
@@ -213,28 +226,39 @@ impl<'a> Facts<'a> {
         })
     }
 
-    fn has_witness(&self, number: usize, begins: Time, ends: Time) -> bool {
+    /// Whether a process had a lock before this time.
+    fn has_locked(&self, process: Process, before: Time) -> bool {
+        let mut its = self.pages.tenures.iter().filter(|it| it.process == process);
+        its.any(|it| it.got.is_some_and(|(at, _)| at <= before))
+    }
+
+    fn has_witness(&self, number: usize, loss: &Outage, begins: Time, ends: Time) -> bool {
         let to_read = if self.site.is_fleet() { TO_READ_IN_A_FLEET } else { TO_READ };
         let from = begins.saturating_sub(to_read);
         let is_witness = |(process, started, _): &(Process, Time, Time)| {
-            *started <= from && self.is_in_contact(*process, from, ends)
+            // Only a process that has had a lock listens for the news of a flush.
+            let is_told = loss.kind != Kind::Flush || self.has_locked(*process, from);
+            *started <= from && is_told && self.is_in_contact(*process, from, ends)
         };
         self.is_published(number, from + SECOND) && self.pages.processes.iter().any(is_witness)
     }
 
-    /// Whether the holder gives its lease up in time by itself, and the next primary waits for that.
+    /// Whether the holder gives its lease up in time by itself, and the next primary waits for
+    /// that.
     fn gives_up(&self, number: usize, loss: &Outage, until: Time) -> bool {
         let process = self.pages.tenures[number].process;
         let from = loss.kept_until.saturating_sub(TO_READ);
-        let has_locked = self
-            .pages
-            .tenures
-            .iter()
-            .any(|it| it.process == process && it.got.is_some_and(|got| got.0 <= from));
-        let is_registered = has_locked
+        let is_registered = self.has_locked(process, from)
             && self.is_in_contact(process, from, loss.kept_until)
             && self.are_servers_calm(from, loss.kept_until.saturating_sub(Duration::from_nanos(1)));
-        is_registered && !self.frozen[process.0 as usize].touch(loss.kept_until, until)
+        // Behind one address, a holder believes the old primary for as long as that answers.
+        let is_served_on = matches!(loss.kind, Kind::Failover { demoted, .. }
+            if self.site.setup == Setup::Address
+                && loss.down == loss.back
+                && demoted.min(until) > loss.kept_until + LOST_IN_A_FAILOVER);
+        is_registered
+            && !is_served_on
+            && !self.frozen[process.0 as usize].touch(loss.kept_until, until)
     }
 
     /// When the old primary last gave the lease more time that its holder can have relied on.

@@ -93,8 +93,11 @@ pub(super) struct Stored {
     pub(super) grants: Vec<Grant>,
     /// Each time at which a server gave it a later end: the server, the time, and that end.
     pub(super) prolonged: Vec<(usize, Time, u64)>,
+    /// Each time at which a rightful primary gave it its whole ttl again, with the shard.
+    pub(super) renewed: Vec<(usize, Time)>,
     pub(super) revoked: Option<Time>,
     /// When it was first seen in each of the states that break a rule.
+    pub(super) passed_over: Option<Time>,
     pub(super) over_the_limit: Option<Time>,
     pub(super) reclaimed_unconfirmed: Option<Time>,
     pub(super) unregistered: Option<Time>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     assumption::{Facts, TO_READ},
-    events::{Grace, Kind, Outage},
+    events::{Grace, Heartbeat, Kind, Outage},
 };
 use crate::{
     book::{Process, Time},
@@ -12,7 +12,7 @@ use crate::{
 };
 
 const SECOND: Duration = Duration::from_secs(1);
-/// What the calls that end a grace period may take.
+/// What the calls that end a grace period may take, beside a round trip for each absent process.
 const TO_OPEN: Duration = Duration::from_secs(2);
 /// How long a process may take to copy the pieces of the manifests that a heartbeat has named.
 const TO_COPY: Duration = Duration::from_millis(200);
@@ -53,7 +53,8 @@ pub(super) fn is_without_cause(facts: &Facts<'_>, number: usize) -> bool {
     is_again && facts.site.setup != Setup::Address && is_measurable(facts, grace.begins)
 }
 
-/// One process in contact reclaims for all that are absent, as soon as those have given up the rest.
+/// One process in contact reclaims for all that are absent, as soon as those have given up the
+/// rest.
 pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
     let Facts { site, seen, pages, .. } = facts;
     let grace = &seen.graces[number];
@@ -68,7 +69,7 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
         })
     };
     let outlasts = |seconds: u32| {
-        let until = grace.begins + SECOND * seconds + TO_OPEN;
+        let until = grace.begins + SECOND * seconds + TO_OPEN + site.latency * 2 * site.clients;
         (grace.ends > until
             && !seen.refusals.touch(grace.begins, until)
             && is_measurable(facts, until))
@@ -76,6 +77,8 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
     };
     let [with_all, with_one] = match (site.setup, outage.kind) {
         (Setup::Address, _) => [4, 16],
+        // A promoted primary adds the 3 s of a confirmation to the 4 s of a flush.
+        (Setup::Sentinels, Kind::Flush) => [7, 8],
         (Setup::Sentinels, _) => [4, 8],
         (_, Kind::Flush) => [4, 5],
         _ => [1, 5],
@@ -86,6 +89,16 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
     });
     // In a fleet, the one process may not have read the registry.
     let knows_all = !outage.has_lost_data() || !(was_copying || site.is_fleet());
+    // A process that leaves half way through has a manifest whose last pieces nobody gets.
+    let has_left = |it: &Heartbeat| {
+        let is_there = |(process, started, _): &(Process, Time, Time)| {
+            process.0 == it.client
+                && *started <= it.at
+                && facts.is_in_contact(*process, it.at, it.at + SECOND)
+        };
+        (grace.begins..grace.ends).contains(&it.at) && !pages.processes.iter().any(is_there)
+    };
+    let knows_all = knows_all && !seen.heartbeats.iter().any(has_left);
     let is_overdue = outlasts(with_all).is_some_and(|until| in_contact(until).all(|it| it))
         || outlasts(with_one).is_some_and(|until| knows_all && in_contact(until).any(|it| it));
     is_overdue && !site.full_quarantine && before.has_opened && before.ends <= read_from

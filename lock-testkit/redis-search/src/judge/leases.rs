@@ -38,6 +38,10 @@ impl Look<'_> {
         let (now, shard) = (self.now, self.view.shard(server));
         let leases: Vec<_> =
             self.leases(server, key).map(|(number, it)| (number, it.token, it.expires)).collect();
+        let new = leases.iter().find(|it| self.state.seen.stored[it.0].grants.is_empty());
+        if new.is_some_and(|(_, token, _)| self.floor(server) >= Some(*token)) {
+            self.note_passed_over(server);
+        }
         let State { seen, holders, .. } = &mut *self.state;
         let is_replacement =
             |it: &&Outage| it.kind == Kind::Failover { old: server, demoted: Time::MAX };
@@ -60,6 +64,11 @@ impl Look<'_> {
                 }
                 Some(_) => {}
             }
+            let is_longer = stored.prolonged.last().is_some_and(|(.., end)| *end < expires);
+            if is_longer && replaced_for.is_none() && lasts == self.pages.tenures[number].terms.ttl
+            {
+                stored.renewed.push((shard, now));
+            }
             if stored.prolonged.last().is_none_or(|(on, _, end)| *on != server || *end < expires) {
                 stored.prolonged.push((server, now, expires));
             }
@@ -74,6 +83,27 @@ impl Look<'_> {
             }
         }
         self.check_limit(server, key);
+    }
+
+    /// The token floor of a server outside a Cluster.
+    fn floor(&self, server: usize) -> Option<u64> {
+        let Value::Text(floor) = &self.view.data(server).get(b"lh:floor", 0)?.value else {
+            return None;
+        };
+        str::from_utf8(floor).ok()?.parse().ok()
+    }
+
+    /// Records the valid guards whose leases a server lacks when a grant has raised its floor. It
+    /// can't tell any more that their keys were not granted too.
+    fn note_passed_over(&mut self, server: usize) {
+        for (number, guard) in &self.pages.held {
+            let key = self.pages.tenures[*number].key;
+            let is_lacking = self.granting(key).any(|it| it == server)
+                && self.leases(server, key).all(|(of, _)| of != *number);
+            if is_lacking && guard.is_valid() {
+                self.state.seen.stored[*number].passed_over.get_or_insert(self.now);
+            }
+        }
     }
 
     /// Lost releases can leave more permits than the limit, but not beside one of this epoch.

@@ -20,8 +20,10 @@ use crate::{
 /// A rule that a tenure can break: its name, and when the tenure with a number broke it.
 type Rule = (&'static str, fn(&Facts<'_>, usize) -> Option<Time>);
 
-const RULES: [Rule; 16] = [
+const RULES: [Rule; 18] = [
     ("a valid lease is missing on an open server", safety::is_missing),
+    ("a closed server has granted a lease", safety::is_granted_while_closed),
+    ("a lease was renewed in the first second after a failover", safety::is_renewed_too_soon),
     ("a lost lease was not brought back", safety::is_not_brought_back),
     ("a lease was lost without a cause", safety::is_lost_without_cause),
     ("a holder was not told of its loss", safety::is_not_told),

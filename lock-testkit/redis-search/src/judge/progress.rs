@@ -1,5 +1,5 @@
-//! The rules without which a lease would end, or a key stay taken, for no good reason. Each says when
-//! the tenure with a number broke it.
+//! The rules without which a lease would end, or a key stay taken, for no good reason. Each says
+//! when the tenure with a number broke it.
 
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ use crate::{
 
 /// How long a process in contact may take to free what it no longer holds.
 const TO_FREE: Duration = Duration::from_secs(6);
+/// The same after an outage, for the part of a lease that it has given back.
+const TO_NARROW: Duration = Duration::from_secs(2);
 /// How long after the last fault a free key may be refused, if no process has died.
 const TO_RECOVER: Duration = Duration::from_secs(8);
 /// How long a waiter may wait for a key that is free.
@@ -49,15 +51,20 @@ pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
         let from = at.saturating_sub(TO_FREE);
         let is_due =
             end.map_or(given_up, |end| if end.at <= *at { end.at } else { given_up }) <= from;
-        is_due
+        // A narrower mode is reclaimed with its lease, and a release only with the next heartbeat.
+        let is_held = end.is_none_or(|end| end.at > *at);
+        let calm_from = if is_held { at.saturating_sub(TO_NARROW) } else { from };
+        (is_due || is_held && given_up <= calm_from)
             && *at < lasts_until
             && facts.is_in_contact(process, from, *at)
             && !facts.blocked[process.0 as usize].touch(from, *at)
-            && facts.are_servers_settled(from, *at)
+            && facts.are_servers_settled(calm_from, *at)
+            && !facts.seen.migrations.touch(given_up, *at)
     })
 }
 
-/// Nobody brings back a lease that was revoked after its holder's death, while the revoker is there.
+/// Nobody brings back a lease that was revoked after its holder's death, while the revoker is
+/// there.
 pub(super) fn is_back_after_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let (stored, tenure) = (&facts.seen.stored[number], &facts.pages.tenures[number]);
     let (revoked, at) = (stored.revoked?, stored.back_after_revocation?);

@@ -1,4 +1,5 @@
-//! The rules without which two could hold one lock. Each says when the tenure with a number broke it.
+//! The rules without which two could hold one lock. Each says when the tenure with a number broke
+//! it.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use leasehold::Loss;
 
 use super::{
     assumption::{CONFIRMED_FOR, Facts, TO_READ},
-    events::{Heartbeat, Kind},
+    events::{Grace, Heartbeat, Kind, Outage},
 };
 use crate::{
     book::{End, Process, Tenure, Time},
@@ -29,8 +30,16 @@ pub(super) fn is_of_a_replaced_primary(facts: &Facts<'_>, number: usize) -> Opti
 }
 
 pub(super) fn is_unregistered(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let (at, asked) = (facts.seen.stored[number].unregistered?, facts.pages.tenures[number].asked);
+    let Tenure { process, asked, .. } = facts.pages.tenures[number];
+    let at = facts.seen.stored[number].unregistered?;
+    // A flush ends no connection, so a process learns of it only by its next heartbeat.
+    let is_unnoticed = |loss: &Outage| {
+        let notices =
+            |it: &Heartbeat| it.client == process.0 && (loss.back..asked).contains(&it.at);
+        loss.kind == Kind::Flush && loss.back <= at && !facts.seen.heartbeats.iter().any(notices)
+    };
     let is_undisturbed = facts.losses(number, at).next().is_none()
+        && !facts.seen.outages.iter().any(is_unnoticed)
         && !facts.seen.migrations.touch(asked.saturating_sub(TO_ACT), at);
     (is_undisturbed && facts.steps.is_empty()).then_some(at)
 }
@@ -49,9 +58,11 @@ pub(super) fn has_an_old_token(facts: &Facts<'_>, number: usize) -> Option<Time>
     earlier.any(|(got, theirs)| got < tenure.asked && theirs >= token).then_some(at)
 }
 
-/// A holder learns that another had its key, unless the server that knew has lost that too.
+/// A holder learns that another may have had its key, unless the server that knew has lost that
+/// too.
 pub(super) fn hides_a_loss(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { rival, end, terms, .. } = facts.pages.tenures[number];
+    let rival = rival.or(facts.seen.stored[number].passed_over);
     let (rival, end) = (rival?, end.filter(|it| it.loss.is_none() && !terms.may_stay)?);
     let (_, at) = end.answer.filter(|(was_held, _)| *was_held)?;
     let is_forgotten = facts.seen.outages.iter().any(|it| {
@@ -63,11 +74,15 @@ pub(super) fn hides_a_loss(facts: &Facts<'_>, number: usize) -> Option<Time> {
 
 pub(super) fn is_lost_without_cause(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let End { at, loss, answer, valid_until, .. } = facts.pages.tenures[number].end?;
-    let is_flushed = |until| facts.losses(number, until).any(|it| it.kind == Kind::Flush);
+    // A release that comes before the reclaim can't tell that nobody has had the key.
+    let may_come_first = |until| {
+        let is_unnoticed =
+            |it: &Outage| it.kind == Kind::Flush || facts.seen.refusals.touch(it.back, until);
+        facts.losses(number, until).any(is_unnoticed)
+    };
     let at = match (loss, answer) {
         (Some(Loss::Revoked | Loss::Refused), _) => at,
-        // A release that is the first to find a flush can't tell that nobody has had the key.
-        (None, Some((false, answered))) if answered < valid_until && !is_flushed(answered) => {
+        (None, Some((false, answered))) if answered < valid_until && !may_come_first(answered) => {
             answered
         }
         _ => return None,
@@ -81,19 +96,24 @@ pub(super) fn is_not_brought_back(facts: &Facts<'_>, number: usize) -> Option<Ti
     let tenure = &facts.pages.tenures[number];
     facts.seen.stored[number].missing.iter().copied().find(|&at| {
         let [loss] = facts.losses(number, at).collect::<Vec<_>>()[..] else { return false };
-        let (read_from, back_from) = (loss.down.saturating_sub(TO_READ), at.saturating_sub(TO_ACT));
+        let read_from = loss.down.saturating_sub(TO_READ);
+        // An idle process sends no heartbeat until it notices a flush.
+        let is_back = |process: Process| {
+            let mut its = facts.seen.heartbeats.iter().filter(|it| it.client == process.0);
+            let first = its.find(|it| it.at >= loss.back && it.at + Duration::from_secs(1) <= at);
+            let from = first.map_or(at.saturating_sub(TO_ACT), |it| it.at);
+            from >= loss.back && facts.is_in_contact(process, from, at)
+        };
         let is_witness = |(process, started, _): &(Process, Time, Time)| {
+            let before_the_loss = loss.down.saturating_sub(Duration::from_nanos(1));
             *started <= read_from
-                && facts.is_in_contact(
-                    *process,
-                    read_from,
-                    loss.down.saturating_sub(Duration::from_nanos(1)),
-                )
-                && facts.is_in_contact(*process, back_from, at)
+                && facts.is_in_contact(*process, read_from, before_the_loss)
+                && is_back(*process)
         };
         let is_taken = (0..facts.seen.stored.len()).any(|other| {
             let mut grants = facts.seen.stored[other].grants.iter();
-            facts.pages.tenures[other].key == tenure.key && grants.any(|it| it.at >= loss.down)
+            facts.pages.tenures[other].key == tenure.key
+                && grants.any(|it| (loss.down..=at).contains(&it.at))
         });
         facts.site.setup == Setup::One
             && !facts.site.is_fleet()
@@ -101,15 +121,16 @@ pub(super) fn is_not_brought_back(facts: &Facts<'_>, number: usize) -> Option<Ti
             && facts.steps.is_empty()
             && !is_taken
             && !facts.may_be_revoked(number, at)
-            && facts.are_servers_calm(back_from, at)
+            && facts.are_servers_calm(loss.back + Duration::from_nanos(1), at)
             && facts.is_published(number, read_from + Duration::from_secs(1))
             && facts.pages.processes.iter().any(is_witness)
     })
 }
 
-/// A holder whose key was granted to another learns of that when it is in contact again.
+/// A holder whose key may have been granted to another learns of that when it is in contact again.
 pub(super) fn is_not_told(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { rival, end, process, .. } = facts.pages.tenures[number];
+    let rival = rival.or(facts.seen.stored[number].passed_over);
     let (rival, at) = (rival?, end.filter(|it| it.loss.is_none() && it.valid_until > it.at)?.at);
     let from = at.saturating_sub(TO_ACT);
     let is_due = rival <= from
@@ -148,8 +169,30 @@ pub(super) fn goes_back(facts: &Facts<'_>, number: usize) -> Option<Time> {
             && it.server != grant.server
             && facts.is_in_contact(*process, it.at, answered)
     };
-    // Behind one address, an old primary that restarts looks like the newest one.
-    let has_restarted = facts.seen.other_starts.iter().any(|at| *at >= replaced);
+    let has_restarted = facts.has_two_newest_primaries(replaced, grant.at);
     let is_wrong = facts.site.setup == Setup::Address && !has_restarted && facts.steps.is_empty();
     got.map(|(at, _)| at).filter(|_| is_wrong && facts.seen.heartbeats.iter().any(has_met))
+}
+
+/// A server that may have lost leases grants nothing before an epoch has opened there.
+pub(super) fn is_granted_while_closed(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let grant = facts.seen.stored[number].grants.first().filter(|it| it.replaced_for.is_none())?;
+    let outage =
+        facts.seen.outages.iter().rfind(|it| it.shard == grant.shard && it.back < grant.at)?;
+    let has_opened = |it: &Grace| {
+        it.shard == grant.shard && it.has_opened && (outage.back..=grant.at).contains(&it.ends)
+    };
+    (!facts.seen.graces.iter().any(has_opened)).then_some(grant.at)
+}
+
+/// An old primary that goes on would not see the renewal, and would grant the key at its old end.
+pub(super) fn is_renewed_too_soon(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let is_too_soon = |(shard, at): &&(usize, Time)| {
+        let outage = facts.seen.outages.iter().rfind(|it| it.shard == *shard && it.back <= *at);
+        outage.is_some_and(|it| {
+            matches!(it.kind, Kind::Failover { .. }) && *at < it.back + Duration::from_secs(1)
+        })
+    };
+    let renewed = facts.seen.stored[number].renewed.iter().find(is_too_soon);
+    renewed.map(|(_, at)| *at).filter(|_| facts.steps.is_empty())
 }

@@ -114,6 +114,7 @@ impl Look<'_> {
     fn note_outage(&mut self, server: usize, down: Time, kept_until: Time, kind: Kind) {
         if self.view.primaries().any(|primary| primary == server) {
             let shard = self.view.shard(server);
+            self.pages.last_storm.set(Some(self.now));
             self.state.seen.outages.push(Outage { shard, down, back: self.now, kept_until, kind });
             self.grace_of(shard).into_iter().for_each(|grace| grace.ends = down.max(grace.begins));
         } else {
@@ -174,6 +175,9 @@ impl Look<'_> {
         let (view, now) = (self.view, self.now);
         for (client, troubles) in (0..).zip(&mut self.state.seen.troubles).skip(1) {
             troubles.note(!view.is_in_contact(client), now);
+            if troubles.touch(now, now) {
+                self.pages.last_storm.set(Some(now));
+            }
         }
         let refuses = |server| view.is_up(server) && !view.serves(server);
         self.state.seen.refusals.note(view.primaries().any(refuses), now);

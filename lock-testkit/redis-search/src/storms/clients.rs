@@ -24,14 +24,13 @@ impl Storm<'_> {
         }
     }
 
-    /// Only a few processes of a fleet come back at once.
+    /// Only one process of a fleet comes back at once.
     pub(super) fn delay_most_of_the_fleet(&mut self, at: u32, back: u32) {
-        let prompt = [self.client(), self.client()];
-        let late = (1..=self.site.clients)
-            .map(|it| format!("client {it}"))
-            .filter(|it| !prompt.contains(it));
+        let prompt = self.client();
+        let late =
+            (1..=self.site.clients).map(|it| format!("client {it}")).filter(|it| *it != prompt);
         let (late, lasts) =
-            (late.collect::<Vec<_>>().join(" + "), back - at + self.dice.number(1_500..8_000));
+            (late.collect::<Vec<_>>().join(" + "), back - at + self.dice.number(1_500..12_000));
         self.add_for(&format!("cut between {late} and servers"), at, lasts);
     }
 
@@ -41,6 +40,8 @@ impl Storm<'_> {
         for client in (1..=self.site.clients).filter(|it| *it != new) {
             let (how, late) =
                 (self.dice.pick(&["pause", "isolate"]), self.dice.below(&[2_000, 5_000, 13_000]));
+            // The first client is always busy, so the others have something to reclaim for it.
+            let late = late + if client == 1 { self.dice.pick(&[0, 9_000]) } else { 0 };
             self.add_for(&format!("{how} client {client}"), at, back - at + late + 500);
         }
         self.add_for(&format!("crash client {new}"), at, back - at + 10);

@@ -1,7 +1,8 @@
 //! Draws the faults of a run. They come in storms: one fault of a server, and others close to it.
 //!
-//! Most faults at random times hit nothing. So a storm waits for a grant, a handoff or the like, and
-//! counts its times from there. Further faults wait for the steps of the recovery. Times are in ms.
+//! Most faults at random times hit nothing. So a storm waits for a grant, a handoff or the like,
+//! and counts its times from there. Further faults wait for the steps of the recovery. Times are in
+//! ms.
 
 mod clients;
 mod servers;
@@ -36,6 +37,8 @@ struct Storm<'a> {
 /// Returns a plan, and when its last fault is over.
 pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan, Duration) {
     let (mut lines, mut from, mut end) = (Vec::new(), 6_000 + dice.below(&[6_000]), 0);
+    // The readers of a fleet have all begun by then.
+    from = if site.is_fleet() { 12_000 } else { from };
     let storms = if site.is_fleet() { 1 } else { dice.pick(&[1, 2, 2, 3]) };
     for _ in 0..storms {
         let moment = dice.pick(&[
@@ -47,6 +50,7 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
             "at acquire",
             "on heartbeat",
         ]);
+        let moment = if site.is_fleet() { "on heartbeat" } else { moment };
         let moment =
             if site.is_simple() && moment == "on handoff" { "after grant" } else { moment };
         let shard = if matches!(site.setup, Setup::Cluster | Setup::Quorum) {
@@ -82,8 +86,14 @@ impl Storm<'_> {
                 self.trouble(&victim, begins, lasts);
             }
         }
+        // An operator revokes its locks before the server is struck.
+        if self.habits.revokes && at > 1_000 {
+            self.add_for("crash client 1", 0, back);
+        }
         if self.site.is_fleet() {
-            self.delay_most_of_the_fleet(at, back);
+            if self.dice.percent(70) {
+                self.delay_most_of_the_fleet(at, back);
+            }
         } else if !fails_over && self.dice.percent(20) {
             self.delay_everybody(at, back);
         }

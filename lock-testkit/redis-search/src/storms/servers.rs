@@ -26,6 +26,7 @@ impl Storm<'_> {
         );
         let keeps = match self.dice.number(0..10) {
             0 => String::new(),
+            1 | 2 if self.site.is_fleet() => String::new(),
             1..5 => format!(" keeping all but {}ms", self.dice.below(&[500, 2_000, 2_000, 10_000])),
             _ => " keeping nothing".to_owned(),
         };
@@ -40,6 +41,10 @@ impl Storm<'_> {
                 let (loss, down) = self.loss(&format!("server {shard}"));
                 self.add(&loss, at, down);
                 back = back.max(at + down);
+                // No connection ends in a flush, so a new process can be the first to find it.
+                if down == 0 && self.dice.percent(50) {
+                    self.add_for(&format!("crash client {}", self.site.clients), at, 1);
+                }
             }
         }
         back
@@ -54,7 +59,8 @@ impl Storm<'_> {
             } else {
                 self.site.failover_timeout + 1_500
             };
-        let mut goes_on = self.dice.below(&[2_000, 7_000, 16_000]);
+        let mut goes_on =
+            self.dice.below(&[2_000, 7_000, if is_address { 30_000 } else { 16_000 }]);
         if self.dice.percent(60) {
             let begins = self.dice.pick(&[0, 0, at / 2]);
             let lagging =
@@ -97,24 +103,37 @@ impl Storm<'_> {
                 .filter(|_| self.dice.percent(35))
                 .map(|it| format!("client {it}")),
         );
-        side.extend(self.replicas().into_iter().skip(1).filter(|_| self.dice.percent(40)));
+        side.extend(self.replicas().into_iter().skip(1).filter(|_| self.dice.percent(60)));
         let has_sentinel = self.site.setup == Setup::Sentinels && self.dice.percent(75);
         side.extend(has_sentinel.then(|| "sentinel 1".to_owned()));
         // What stands still reads old messages as new ones.
         let mut frozen = vec![self.server()];
         frozen.extend(has_sentinel.then(|| "sentinel 1".to_owned()));
-        let freezes = self.dice.percent(25);
-        let thaws = back + self.dice.below(&[2_000, 6_000]);
+        let freezes = self.dice.percent(35);
+        let begins = if freezes { at + self.dice.number(500..2_000) } else { at };
+        let thaws = match self.dice.percent(30) {
+            true => begins + lasts - 1_000,
+            false => back + self.dice.number(1_000..6_000),
+        };
         for place in frozen.iter().filter(|_| freezes) {
             self.add_for(&format!("freeze {place}"), at, thaws - at);
         }
-        let begins = if freezes { at + self.dice.number(500..2_000) } else { at };
         self.add_for(&format!("isolate {}", side.join(" + ")), begins, lasts);
         let restarted =
-            if has_sentinel && self.dice.percent(60) { "sentinel 1" } else { "old server" };
-        if self.dice.percent(40) {
+            if has_sentinel && self.dice.percent(40) { "sentinel 1" } else { "old server" };
+        if self.dice.percent(55) {
             let after = back + self.dice.below(&[1_000, 5_000]);
             self.add_for(&format!("stop {restarted}"), after, 50);
+        }
+        // A caller that does not come for its grant before the partition is over.
+        if let Some(client) =
+            side.iter().find(|it| it.starts_with("client")).filter(|_| self.dice.percent(50))
+        {
+            let from = self.from + back + self.dice.number(3_000..6_000);
+            self.lines.push(format!(
+                "block {client} for {lasts}ms at acquire of {client} from {from}ms plus 50us"
+            ));
+            self.end = self.end.max(begins + lasts + 3_000);
         }
         // A new process on the side of the old primary.
         if let Some(client) =
