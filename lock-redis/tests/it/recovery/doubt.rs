@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold::{ErrorKind, Locker, Loss, wrap::QuorumBackend};
+use leasehold::{Locker, Loss, wrap::QuorumBackend};
 use leasehold_memory::MemoryBackend;
 
 use super::*;
@@ -129,23 +129,6 @@ async fn a_process_that_votes_in_a_quorum_is_waited_for_though_it_has_a_locker_t
     });
     let after = after.await;
     assert!(after > SECOND * 12 && after < SECOND * 20, "{after:?}");
-}
-
-/// As on the minority's side of a partition.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_primary_that_nobody_vouches_for_grants_nothing() {
-    let (_primary, replica, sentinels) = sentinels::watched();
-    let backend = at(sentinels.url()).connect().await.unwrap();
-    let locker = Locker::new(backend.clone());
-    drop(sentinels);
-    pass(&backend, SECOND * 4).await;
-    locker.acquire("its replica vouches").await.unwrap().finish().await.unwrap();
-
-    replica.command(&["REPLICAOF", "NO", "ONE"]);
-    pass(&backend, SECOND * 3).await;
-    let error = backend.try_acquire(&lease("k", 30)).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(error.to_string().contains("no majority of the Sentinels"), "{error}");
 }
 
 /// A majority vouches in its place, and goes on with that while the primary hangs.

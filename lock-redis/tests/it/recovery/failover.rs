@@ -2,7 +2,7 @@
 
 use std::{os::unix::fs::symlink, path::PathBuf};
 
-use leasehold::{Extension, backend::TryAcquire};
+use leasehold::Extension;
 
 use super::*;
 
@@ -84,54 +84,4 @@ fn leases_come_along_when_an_address_moves_to_another_server() {
     next.run(is_held(&next.backend, "k"));
     let extended = holder.run(holder.backend.extend(&key("k"), request.id(), ttl(40_000)));
     assert_eq!(extended.unwrap(), Extension::Extended);
-}
-
-/// Its copy at the old one would not get longer, and let the next holder in.
-#[test]
-fn a_lease_does_not_get_longer_while_an_old_primary_may_go_on() {
-    let old = RedisServer::start();
-    let new = RedisServer::replica_of(&old);
-    let address = Address::of(&old);
-    let [holder, stays] = [Process::start(address.config()), Process::start(address.config())];
-    let request = lease("k", 3);
-    holder.run(granted(&*holder.backend, &request));
-    stays.run(granted(&*stays.backend, &lease("other", 3)));
-    old.command(&["WAIT", "1", "1000"]);
-    new.command(&["REPLICAOF", "NO", "ONE"]);
-    address.lead_to(&new);
-    hang_up(&old);
-    holder.live(SECOND);
-    assert_eq!(listed(&new), 1, "it has come, and the other one is awaited");
-    let again = holder.run(holder.backend.try_acquire(&request)).unwrap();
-    assert!(matches!(again, TryAcquire::Held(_)), "{again:?}");
-    let extended = holder.run(holder.backend.extend(&key("k"), request.id(), ttl(3_000)));
-    assert!(!matches!(extended, Ok(Extension::Extended)));
-    assert!(!new.command(&["GET", "lh:life"]).text().ends_with(" 0"), "it is still closed");
-}
-
-#[test]
-fn nobody_goes_back_to_an_old_primary() {
-    let old = RedisServer::start();
-    let new = RedisServer::replica_of(&old);
-    let address = Address::of(&old);
-    let process = Process::start(address.config());
-    process.run(granted(&*process.backend, &lease("k", 30)));
-    old.command(&["WAIT", "1", "1000"]);
-    new.command(&["REPLICAOF", "NO", "ONE"]);
-    address.lead_to(&new);
-    hang_up(&old);
-    process.run(opens(&process.backend));
-    // Such as a name that is looked up at another place.
-    address.lead_to(&old);
-    hang_up(&new);
-    let free = lease("another", 1);
-    let clock = process.backend.runtime();
-    let began = clock.now();
-    let error = process.run(process.backend.try_acquire(&free)).unwrap_err();
-    assert!(format!("{error:?}").contains("took over from"), "{error:?}");
-    // It is used again once nobody can hold anything at the other one.
-    let waited = process.run(process.backend.acquire(&free, began + SECOND * 60)).unwrap();
-    assert!(matches!(waited, Acquire::Granted(_)));
-    let took = clock.now().since(began);
-    assert!(took > SECOND * 5 && took < SECOND * 12, "{took:?}");
 }

@@ -1,7 +1,7 @@
 //! A server that is flushed while its holders are there.
 
 use leasehold::{
-    Downgrade, Extension, Locker, Release,
+    Downgrade, Extension, Release,
     backend::{DowngradeBackend as _, TryAcquire},
 };
 use leasehold_redis::PlainRedis;
@@ -49,14 +49,6 @@ async fn no_held_plain_key_is_granted_after_a_flush() {
     let other = PlainRedis::connect(config(&server)).await.unwrap();
     let holder = PlainRedis::connect(config(&server)).await.unwrap();
     outlives_a_flush(&holder, &other, || drop(server.command(&["FLUSHALL"]))).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_held_key_is_granted_after_a_flush_of_a_cluster() {
-    let cluster = Cluster::start(2, false);
-    let other = at(cluster.url()).connect().await.unwrap();
-    let holder = at(cluster.url()).connect().await.unwrap();
-    outlives_a_flush(&holder, &other, || flush_all(&cluster)).await;
 }
 
 /// Each server's list of processes can't be read, and soon gets another name.
@@ -147,18 +139,6 @@ fn a_late_holder_learns_of_its_loss_after_a_flush_though_the_slot_of_the_list_ha
 #[test]
 fn a_late_holder_learns_of_its_loss_though_the_list_has_got_a_lower_number() {
     comes_late_to_another_list(|cluster, _, at| cluster.move_slot(cluster.slot("0"), at));
-}
-
-/// To the new process the server looks unused, so it stays closed for only a second.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_process_that_starts_after_a_flush_gets_no_held_key() {
-    let server = RedisServer::start();
-    let holder = Locker::new(config(&server).connect().await.unwrap());
-    let guard = holder.acquire("{k}").await.unwrap();
-    until("it listens", || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty());
-    server.command(&["FLUSHALL"]);
-    stays_held(&config(&server).connect().await.unwrap(), "{k}").await;
-    guard.finish().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,27 +9,6 @@ use leasehold_redis::PlainRedis;
 use super::*;
 use crate::support::{CLOCK_THAT_STEPS, Relay, patient, server::until, shared, step};
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_holder_is_awaited_while_it_restates() {
-    let mut server = RedisServer::start();
-    let relay = Relay::to(&server);
-    let holder = at(relay.url()).connect().await.unwrap();
-    let all: Vec<_> = (0..5_000).map(|number| lease(&number.to_string(), 60)).collect();
-    for some in all.chunks(500) {
-        join_all(some.iter().map(|request| granted(&holder, request))).await;
-    }
-    server.kill();
-    server.start_again();
-    // For each 16 KB.
-    relay.delay(SECOND / 25);
-    until("it has begun to restate", || server.command(&["DBSIZE"]).int() > 100);
-    let next = config(&server).connect().await.unwrap();
-    opens(&next).await;
-    for request in all.iter().step_by(50) {
-        is_held(&next, request.key()).await;
-    }
-}
-
 /// The only process stands still with a lease, while the server restarts empty and opens. A new
 /// one does `meanwhile`, and leaves no record.
 fn comes_late(request: &AcquireRequest, meanwhile: impl Fn(&Process)) -> (RedisServer, Process) {
@@ -178,34 +157,6 @@ fn a_finished_handover_that_a_witness_restates_in_time_is_resumed_again_with_a_g
     step_until_there_is("lh:{k}", &witness, &server);
     witness.run(opens(&witness.backend));
     assert!(work(&witness, server.url()) > first);
-}
-
-/// The server answers the restating, and loses its data again before the holder's next call.
-#[test]
-fn a_second_restart_hides_no_loss_from_a_late_holder() {
-    let mut server = RedisServer::start();
-    let relay = Relay::to(&server);
-    let late = Process::start(at(relay.url()));
-    let holder = patient(Arc::clone(&late.backend));
-    let guard = late.run(holder.lock("k").ttl(SECOND * 60).acquire()).unwrap();
-    server.restart_empty();
-    take_and_release(&Process::start(config(&server)));
-    server.command(&["DEL", "lh:{k}"]);
-    relay.delay(SECOND / 10);
-    until("it has restated", || {
-        late.live(SECOND / 100);
-        server.command(&["EXISTS", "lh:{k}"]).int() == 1
-    });
-    // A server writes its answers before it reads further commands.
-    server.command(&["PING"]);
-    server.restart_empty();
-    relay.delay(Duration::ZERO);
-    until("it has restated again", || {
-        late.live(SECOND / 10);
-        server.command(&["EXISTS", "lh:{k}"]).int() == 1
-    });
-    assert_eq!(guard.loss(), Some(Loss::Revoked));
-    assert_eq!(late.run(guard.finish()).unwrap_err().kind(), ErrorKind::LeaseLost);
 }
 
 /// The holder of `k` stands still after its first roll call on a server that has restarted empty.

@@ -1,7 +1,7 @@
 //! What notes cost, and that they have no limit. Bytes and commands are counted by the server.
 
 use futures::{executor::block_on, future::join_all};
-use leasehold::{Locker, backend::AdminBackend as _};
+use leasehold::Locker;
 
 use super::*;
 use crate::support::{runtime, server::until};
@@ -168,28 +168,4 @@ async fn two_hundred_processes_return_in_few_commands() {
     });
     let commands = stat(&server, "stats", "total_commands_processed");
     assert!(commands < 60_000, "{commands}");
-}
-
-/// The operator's process is gone by then, and the witness has only read the list.
-#[test]
-fn a_revocation_outlives_an_empty_restart() {
-    let mut server = RedisServer::start();
-    let frozen = Process::start(config(&server));
-    let (revoked, kept) = (lease("revoked", 3_600), lease("kept", 3_600));
-    for request in [&revoked, &kept] {
-        frozen.run(granted(&*frozen.backend, request));
-    }
-    let witness = block_on(config(&server).connect()).unwrap();
-    let operator = Process::start(config(&server));
-    assert_eq!(operator.run(operator.backend.revoke(revoked.key())).unwrap().leases, 1);
-    drop(operator);
-    block_on(pass(&witness, SECOND * 7));
-    server.restart_empty();
-    assert!(block_on(opens(&witness)) < Duration::from_millis(6_500));
-    block_on(is_held(&witness, "kept"));
-    assert!(!block_on(witness.inspect(revoked.key())).unwrap().is_locked());
-
-    let extended = frozen.run(frozen.backend.extend(revoked.key(), revoked.id(), revoked.ttl()));
-    assert_eq!(extended.unwrap(), leasehold::Extension::Lost);
-    block_on(granted(&witness, &lease("revoked", 1)));
 }

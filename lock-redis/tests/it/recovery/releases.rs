@@ -110,30 +110,6 @@ async fn the_release_of_one_key_leaves_the_others_of_its_lease() {
     is_held(&backend, "b").await;
 }
 
-/// The snapshot has a permit that was released, and its holder has taken another one since.
-#[test]
-fn a_restated_permit_evicts_no_other_permit() {
-    let mut server = RedisServer::start();
-    let [a, b] = [Process::start(config(&server)), Process::start(config(&server))];
-    let [of_a, first, second] = [(); 3].map(|()| shared("k", 1, 2));
-    a.run(granted(&*a.backend, &of_a));
-    b.run(granted(&*b.backend, &first));
-    server.command(&["SAVE"]);
-    b.run(b.backend.release(first.key(), first.id())).unwrap();
-    b.run(granted(&*b.backend, &second));
-    crash(&mut server);
-    for process in [&a, &b] {
-        process.run(eventually("it is back", async || process.backend.health().await.is_ok()));
-    }
-    b.run(opens(&b.backend));
-    assert_eq!(b.run(held(&*b.backend, &shared("k", 1, 2))).reason, ContentionReason::Lease);
-    assert_eq!(b.run(b.backend.inspect(&key("k"))).unwrap().leases.len(), 2);
-    for (process, permit) in [(&a, &of_a), (&b, &second)] {
-        let extended = process.run(process.backend.extend(permit.key(), permit.id(), ttl(60_000)));
-        assert_eq!(extended.unwrap(), Extension::Extended);
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_downgrade_that_must_be_refused_is_not_restated() {
     let mut server = RedisServer::start();

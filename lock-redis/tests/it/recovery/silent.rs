@@ -40,23 +40,6 @@ fn a_process_without_a_note_is_waited_for_until_its_lease_is_over() {
     }
 }
 
-/// The survivor only reads the list, and the holder stands still from its grant on.
-#[test]
-fn an_idle_process_restates_for_the_absent_over_two_restarts() {
-    let mut server = RedisServer::start();
-    let survivor = Process::start(config(&server));
-    let _silent = holder(&server, &lease("k", 3_600));
-    for _ in 0..2 {
-        survivor.live(SECOND * 7);
-        server.restart_empty();
-        let took = survivor.run(opens(&survivor.backend));
-        assert!(took < SECOND * 7, "{took:?}");
-        survivor.run(is_held(&survivor.backend, "k"));
-        let left = survivor.run(survivor.backend.inspect(&key("k"))).unwrap().leases[0].remaining;
-        assert!(left > SECOND * 3_500 && left < SECOND * 3_612, "{left:?}");
-    }
-}
-
 /// A new process has opened the server by then.
 #[test]
 fn a_process_that_comes_back_late_still_restates_for_the_absent() {

@@ -11,15 +11,26 @@ use crate::{
 /// A process releases `first` after a snapshot, and then takes and releases the key once more. The
 /// server goes back to the snapshot, and opens while that process is cut off.
 async fn brought_back(first: AcquireRequest) -> (RedisServer, Relay, [RedisBackend; 2]) {
+    brought_back_after(first, &exclusive("k"), None).await
+}
+
+/// The same with this second lease, and perhaps a third one that the process keeps.
+async fn brought_back_after(
+    first: AcquireRequest,
+    second: &AcquireRequest,
+    kept: Option<&AcquireRequest>,
+) -> (RedisServer, Relay, [RedisBackend; 2]) {
     let mut server = RedisServer::start();
     let relay = Relay::to(&server);
     let absent = RedisBackend::connect(relay.url()).await.unwrap();
     granted(&absent, &first).await;
     server.command(&["SAVE"]);
     absent.release(first.key(), first.id()).await.unwrap();
-    let second = exclusive("k");
-    granted(&absent, &second).await;
+    granted(&absent, second).await;
     absent.release(second.key(), second.id()).await.unwrap();
+    if let Some(kept) = kept {
+        granted(&absent, kept).await;
+    }
     relay.partition();
     server.kill();
     server.start_again();
@@ -43,6 +54,32 @@ async fn a_key_that_was_released_twice_comes_free_although_somebody_has_asked_fo
     assert!(matches!(waiting, Acquire::TimedOut(_)), "{waiting:?}");
     relay.heal();
     gets_the_key_soon(&new).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_whose_id_has_a_tombstone_ends_an_older_lease() {
+    let second = exclusive("k");
+    let (_server, relay, [_absent, new]) = brought_back_after(exclusive("k"), &second, None).await;
+    new.release(second.key(), second.id()).await.unwrap();
+    is_held(&new, "k").await;
+    relay.heal();
+    gets_the_key_soon(&new).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_read_lock_ends_although_a_later_one_is_reclaimed_beside_it() {
+    let (first, kept) = (shared("k", 1, 0), shared("k", 1, 0));
+    let (_server, relay, [absent, new]) =
+        brought_back_after(first, &exclusive("k"), Some(&kept)).await;
+    let tokens = async || -> Vec<_> {
+        new.inspect(kept.key()).await.unwrap().leases.iter().map(|lease| lease.token).collect()
+    };
+    let (old, began) = (tokens().await[0], absent.runtime().now());
+    relay.heal();
+    let is_replaced = async || matches!(tokens().await[..], [token] if token > old);
+    crate::support::eventually("only the later reader is left", is_replaced).await;
+    let took = absent.runtime().now().since(began);
+    assert!(took < SECOND * 5 + ALLOWANCE, "{took:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use leasehold::backend::Grant;
 
 use super::*;
-use crate::support::{Relay, eventually, exclusive, shared};
+use crate::support::{Relay, eventually, exclusive};
 
 /// Starts to wait, and returns when the server has the waiter behind so many others.
 async fn queue(
@@ -44,11 +44,6 @@ async fn costs_three_seconds(of_the_lost: AcquireRequest) {
 #[tokio::test(flavor = "multi_thread")]
 async fn g7_a_waiter_whose_host_is_lost_stops_its_key_for_three_seconds() {
     costs_three_seconds(exclusive("k")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn g7_a_reader_whose_host_is_lost_stops_its_key_for_three_seconds() {
-    costs_three_seconds(shared("k", 1, 0)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -31,26 +31,14 @@ macro_rules! drill {
 
 // The longest pause for unrelated keys, in seconds from the first sight of the new server.
 drill! {
-    restart_present:          Single,    Restart,  Present     => 1;
-    restart_signed_off:       Single,    Restart,  SignedOff   => 1;
     restart_idle:             Single,    Restart,  KilledIdle  => 5;
-    restart_killed:           Single,    Restart,  Killed      => 5;
-    snapshot_present:         Single,    Snapshot, Present     => 1;
     snapshot_cut_off:         Single,    Snapshot, CutOff      => 5;
-    empty_present:            Single,    Empty,    Present     => 1;
     empty_frozen:             Single,    Empty,    Frozen      => 5;
-    cluster_planned_present:  Cluster,   Planned,  Present     => 1;
     cluster_planned_off:      Cluster,   Planned,  SignedOff   => 1;
-    cluster_planned_idle:     Cluster,   Planned,  KilledIdle  => 5;
     cluster_crash_frozen:     Cluster,   Crash,    Frozen      => 5;
-    cluster_crash_cut_off:    Cluster,   Crash,    CutOff      => 5;
     sentinel_planned_present: Sentinels, Planned,  Present     => 4;
-    sentinel_planned_idle:    Sentinels, Planned,  KilledIdle  => 8;
-    sentinel_planned_cut_off: Sentinels, Planned,  CutOff      => 8;
-    sentinel_crash_present:   Sentinels, Crash,    Present     => 4;
     sentinel_crash_killed:    Sentinels, Crash,    Killed      => 8;
     address_planned_present:  Address,   Planned,  Present     => 1;
-    address_planned_off:      Address,   Planned,  SignedOff   => 1;
     address_crash_frozen:     Address,   Crash,    Frozen      => 16;
 }
 

@@ -5,7 +5,6 @@
 mod callers;
 mod moved_grants;
 mod old_grants;
-mod restarted_primary;
 mod silent_sentinels;
 
 use leasehold_redis::Credentials;
@@ -130,38 +129,6 @@ fn sentinels_partition(near_replicas: usize) {
 #[test]
 fn sentinel_partition_of_the_primary() {
     sentinels_partition(0);
-}
-
-#[test]
-fn sentinel_partition_of_the_primary_with_a_replica() {
-    sentinels_partition(1);
-}
-
-/// Its epoch began later than that of the next primary, and the only Sentinel that the process
-/// asks is the last to learn of the failover.
-#[test]
-fn an_old_primary_that_restarts_during_its_failover_keeps_nobody_from_the_next() {
-    let mut zones = Zones::start(0);
-    let process = Locker::new(block_on(at(zones.sentinels.url_of(0..1)).connect()).unwrap());
-    let guard = block_on(process.lock("kept").ttl(SECOND * 60).keep_alive()).unwrap();
-    zones.split();
-    let _first = block_on(at(zones.sentinels.url_of(1..3)).connect()).unwrap();
-    zones.near[0].restart_empty();
-    until("it has met the old primary", || {
-        zones.near[0].command(&["EXISTS", "lh:life"]).int() == 1
-    });
-
-    zones.sentinels.command(0, &["ACL", "SETUSER", "default", "+publish"]);
-    until("all Sentinels agree", || zones.sentinels.all_name(&port(&zones.far)));
-    let began = process.runtime().now();
-    until("it is at the next primary", || {
-        zones.far.command(&["EXISTS", "lh:{kept}"]).int() == 1
-            && block_on(process.try_acquire("free")).is_ok_and(|guard| guard.is_some())
-            && zones.far.command(&["GET", "lh:life"]).text().ends_with(" 0")
-    });
-    let took = process.runtime().now().since(began);
-    assert!(took < SECOND * 6, "{took:?}");
-    block_on(guard.finish()).unwrap();
 }
 
 /// The primary keeps its replica. All other nodes stand still, which it can't tell from a

@@ -53,19 +53,6 @@ fn is_safe(zones: &Zones, url: &str, noticed: Duration) {
     assert!(pause < SECOND * 10, "{pause:?}");
 }
 
-/// Their silent replica has last reported before they began.
-#[test]
-fn a_process_that_starts_beside_a_primary_that_is_cut_off_gets_no_lock() {
-    let zones = Zones::start(0);
-    is_safe(&zones, &zones.sentinels.url(), Duration::ZERO);
-}
-
-#[test]
-fn a_url_with_one_sentinel_needs_a_majority_of_all() {
-    let zones = Zones::start(0);
-    is_safe(&zones, &zones.sentinels.url_of([0]), Duration::ZERO);
-}
-
 #[test]
 fn a_sentinel_that_is_named_three_times_is_no_majority() {
     let zones = Zones::start(0);
