@@ -7,9 +7,10 @@
 local mark = ARGV[#ARGV]
 
 -- Whether a lease that this epoch has granted is live. An old primary may have gone on, and given
--- out a greater token. A stored mark does not tell such a lease from one in a snapshot.
+-- out a greater token. A stored mark does not tell such a lease from one in a snapshot. Only the first half of a mark
+-- counts, since the second changes within an epoch when a first replica comes.
 local function has_new_lease(r)
-  return not {{stored_mark}} and r.mark == mark and r.last >= since and (alone(r) or r.used > 0)
+  return not {{stored_mark}} and string.sub(r.mark, 1, 12) == string.sub(mark, 1, 12) and r.last >= since and (alone(r) or r.used > 0)
 end
 
 -- Whether a shared lease stands beside the others. The server may still have some that were
@@ -87,6 +88,7 @@ end
 -- One without an answer is recorded in any case, so that it finds its lease released.
 local function release(r, want, token, answered)
   local ends_older = not want.permits and (r.mark ~= mark or r.last < since) and (alone(r) or r.used > 0)
+    and not has_new_lease(r)
   -- Later ones may stand beside them, and stay.
   if not want.permits and r.used > 0 then
     drop_shared_if(r, function(d) return d.token < math.min(token, since) end)

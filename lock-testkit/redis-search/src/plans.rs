@@ -16,7 +16,10 @@ fn run(paragraph: &str) -> Result<(), String> {
     let (title, plan) = paragraph.split_once('\n').unwrap_or((paragraph, ""));
     let seed = title.split_once(", seed ").and_then(|(_, seed)| seed.parse().ok());
     let case = Case::draw(seed.ok_or_else(|| format!("{title}: it has no seed"))?);
-    let case = case.under(plan.parse().map_err(|error| format!("{title}: {error}"))?);
+    let case = match plan.trim() {
+        "" => case,
+        lines => case.under(lines.parse().map_err(|error| format!("{title}: {error}"))?),
+    };
     let run = case.run(&case.attempt(), None);
     run.finding().map_or(Ok(()), |finding| Err(format!("{title}: {finding}")))
 }
