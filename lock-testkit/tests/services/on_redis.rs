@@ -16,7 +16,7 @@ fn a_right_service_passes() {
 
 #[test]
 fn a_lease_that_runs_out_under_a_waiter_is_not_told_as_forgotten() {
-    // The run hears of the grant later than the server has made it.
+    // The grant reaches the run later than the server has made it.
     let plan = "delay reply of acquire 1 by 200ms".parse().unwrap();
     let case = Case { seed: 0, plan, choices: None, programs: vec![vec![()]; 2] };
     let trace = on_one_server(mailer::harness(true)).run(&case).run.trace.to_string();

@@ -1,7 +1,7 @@
 //! Repeats the life of an imitated process on a real one, and compares the two.
 //!
 //! The real server has no replicas and no Cluster. If the imitated one is not alone, its twin is
-//! given the data that it receives from others, and the scripts are told its `INFO`.
+//! given the data that it receives from others, and the scripts read its `INFO`.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map},
