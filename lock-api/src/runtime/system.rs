@@ -5,7 +5,7 @@
 )]
 
 use std::{
-    future::{Future as _, poll_fn},
+    future::poll_fn,
     pin::pin,
     sync::{
         Arc,
@@ -15,14 +15,15 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::future::select;
 use rand::{Rng, rand_core::UnwrapErr, rngs::SysRng};
-use tokio::task::unconstrained;
+use tokio::{runtime::Handle, task::unconstrained};
 
-use super::{Background, Entropy};
+use super::{
+    Background, Entropy,
+    lookout::{LOOK_EVERY, Lookouts},
+};
 use crate::{Clock, Sleep, Timestamp};
-
-/// The longest single sleep. After the machine was suspended, no wait ends later than this.
-const SLICE: Duration = Duration::from_secs(1);
 
 /// Tokio's monotonic time, plus the time for which the machine was suspended.
 ///
@@ -66,18 +67,36 @@ impl Clock for SystemClock {
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
         let (origin, suspension) = (self.origin, Arc::clone(&self.suspension));
         Box::pin(async move {
-            loop {
-                let left = deadline.since(suspension.now(|| origin.elapsed()));
-                if left.is_zero() {
-                    return;
-                }
-                sleep_here(left.min(SLICE)).await;
-            }
+            let left = || deadline.since(suspension.now(|| origin.elapsed()));
+            sleep(left, &suspension.lookouts, super::spawn::here, sleep_here).await;
         })
     }
 
     fn can_sleep(&self) -> bool {
-        tokio::runtime::Handle::try_current().is_ok()
+        Handle::try_current().is_ok()
+    }
+}
+
+/// Sleeps until no time is `left`, with the `timer` of an `executor`.
+async fn sleep<T: Future<Output = ()> + Send>(
+    left: impl Fn() -> Duration + Send + Sync,
+    lookouts: &Lookouts,
+    executor: impl Fn() -> Handle + Send + Sync,
+    timer: impl Fn(Duration) -> T + Send + Sync,
+) {
+    // Most sleeps are timeouts, which are dropped before this is over, and so need no lookout.
+    let first = left().min(LOOK_EVERY);
+    if first.is_zero() {
+        return;
+    }
+    timer(first).await;
+    while !left().is_zero() {
+        Box::pin(async {
+            let lookout = lookouts.on(&executor());
+            let resumed = pin!(lookout.notified());
+            select(resumed, pin!(timer(left()))).await;
+        })
+        .await;
     }
 }
 
@@ -85,7 +104,7 @@ impl Clock for SystemClock {
 /// once, because its timer may have ended with the old executor.
 async fn sleep_here(duration: Duration) {
     let _needed = super::spawn::here();
-    let executor = || tokio::runtime::Handle::try_current().map(|handle| handle.id()).ok();
+    let executor = || Handle::try_current().map(|handle| handle.id()).ok();
     let (mut sleep, made_on) = (pin!(tokio::time::sleep(duration)), executor());
     poll_fn(|context| match executor() {
         Some(here) if Some(here) != made_on => Poll::Ready(()),
@@ -105,11 +124,27 @@ struct Readings {
     boot_origin: Option<Timestamp>,
     origin: Instant,
     thread: Arc<Background>,
+    lookouts: Lookouts,
 }
 
 impl BackgroundClock {
     pub(super) fn new(thread: Arc<Background>) -> Self {
-        Self(Arc::new(Readings { boot_origin: boot_time(), origin: Instant::now(), thread }))
+        let (boot_origin, lookouts) = (boot_time(), Lookouts::new(boot_ahead_of_monotonic));
+        Self(Arc::new(Readings { boot_origin, origin: Instant::now(), thread, lookouts }))
+    }
+
+    async fn timer(&self, duration: Duration) {
+        let thread = self.0.thread.expect_thread();
+        let mut sleep = pin!({
+            let _entered = thread.executor.enter();
+            // Under a `block_on` within a task, tokio's budget is never refilled.
+            unconstrained(tokio::time::sleep(duration))
+        });
+        poll_fn(|context| match thread.is_parents() {
+            true => Poll::Ready(()),
+            false => sleep.as_mut().poll(context),
+        })
+        .await;
     }
 }
 
@@ -131,23 +166,10 @@ impl Clock for BackgroundClock {
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
         let clock = self.clone();
         Box::pin(async move {
-            loop {
-                let left = deadline.since(clock.now());
-                if left.is_zero() {
-                    return;
-                }
-                let thread = clock.0.thread.expect_thread();
-                let mut sleep = pin!({
-                    let _entered = thread.executor.enter();
-                    // Under a `block_on` within a task, tokio's budget is never refilled.
-                    unconstrained(tokio::time::sleep(left.min(SLICE)))
-                });
-                poll_fn(|context| match thread.is_parents() {
-                    true => Poll::Ready(()),
-                    false => sleep.as_mut().poll(context),
-                })
-                .await;
-            }
+            let (left, Readings { thread, lookouts, .. }) =
+                (|| deadline.since(clock.now()), &*clock.0);
+            let executor = || Handle::clone(&thread.expect_thread().executor);
+            sleep(left, lookouts, executor, |duration| clock.timer(duration)).await;
         })
     }
 }
@@ -166,6 +188,7 @@ struct Suspension {
     boot_at_first: Option<Timestamp>,
     ahead_at_first: Duration,
     total_ns: AtomicU64,
+    lookouts: Lookouts,
 }
 
 impl Suspension {
@@ -177,6 +200,7 @@ impl Suspension {
             boot_at_first: boot_time(),
             ahead_at_first: boot_ahead_of_monotonic(),
             total_ns: AtomicU64::new(0),
+            lookouts: Lookouts::new(boot_ahead_of_monotonic),
         }
     }
 
@@ -269,6 +293,7 @@ mod tests {
             boot_at_first: Some(Timestamp::ORIGIN + SECOND * 100),
             ahead_at_first: SECOND * 5,
             total_ns: AtomicU64::new(0),
+            lookouts: Lookouts::new(boot_ahead_of_monotonic),
         }
     }
 
@@ -288,6 +313,32 @@ mod tests {
         let total = suspension
             .total(Some(Timestamp::ORIGIN + SECOND * 114), SECOND * 4, || unreachable!("measured"));
         assert_eq!(total, SECOND * 10);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_sleep_is_woken_once_before_its_end() {
+        let (clock, mut polls) = (SystemClock::new(), 0);
+        let mut sleep = clock.sleep_until(Timestamp::ORIGIN + SECOND * 600);
+        poll_fn(|context| {
+            polls += 1;
+            sleep.as_mut().poll(context)
+        })
+        .await;
+        assert_eq!(polls, 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_sleep_ends_soon_after_a_suspension_that_has_used_it_up() {
+        static SECONDS: AtomicU64 = AtomicU64::new(0);
+        let suspended = || Duration::from_secs(SECONDS.load(Ordering::SeqCst));
+        let (began, lookouts) = (tokio::time::Instant::now(), Lookouts::new(suspended));
+        let left = || (SECOND * 600).saturating_sub(began.elapsed() + suspended());
+        let suspending = async {
+            tokio::time::sleep(SECOND * 10).await;
+            SECONDS.store(590, Ordering::SeqCst);
+        };
+        tokio::join!(sleep(left, &lookouts, Handle::current, sleep_here), suspending);
+        assert!(began.elapsed() < SECOND * 12, "{:?}", began.elapsed());
     }
 
     #[test]

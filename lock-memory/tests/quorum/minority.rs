@@ -238,7 +238,8 @@ async fn releases_that_a_node_missed_share_one_task_and_reach_it_later() {
     let (nodes, runtime) = nodes([0; 3]);
     let locker = Locker::new(quorum(&nodes));
     let guards = futures::future::join_all((0..300).map(|n| locker.acquire(format!("k{n}")))).await;
-    runtime.sleep(ms(10)).await;
+    // By then the clock has its task that looks for a suspension.
+    runtime.sleep(secs(2)).await;
     let tasks = Handle::current().metrics().num_alive_tasks();
     nodes[0].go(Away::Refusing);
     for guard in guards {

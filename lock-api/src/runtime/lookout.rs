@@ -1,0 +1,85 @@
+//! Wakes long sleeps when the machine has been suspended.
+//!
+//! Tokio's timers stop during a suspension, and leases don't. So one task looks for a suspension
+//! every second, and the sleepers need not.
+#![expect(clippy::disallowed_methods, reason = "the real clocks are built on this")]
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use tokio::{
+    runtime::{Handle, Id},
+    sync::Notify,
+};
+
+use crate::mutex::Mutex;
+
+/// After the machine was suspended, no wait ends later than this.
+pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Below this, a difference is the time between two readings, not a suspension.
+const NOISE: Duration = Duration::from_millis(1);
+
+/// The tasks that look, one on each executor that has sleepers.
+#[derive(Debug)]
+pub(super) struct Lookouts {
+    all: Mutex<Vec<(Id, Weak<Notify>)>>,
+    /// Reads for how long the machine has been suspended.
+    suspended: fn() -> Duration,
+}
+
+impl Lookouts {
+    pub(super) fn new(suspended: fn() -> Duration) -> Self {
+        Self { all: Mutex::default(), suspended }
+    }
+
+    /// Is notified after each suspension from now on. Its task ends when nobody has this any more.
+    pub(super) fn on(&self, executor: &Handle) -> Arc<Notify> {
+        let mut all = self.all.lock();
+        all.retain(|(_, resumed)| resumed.strong_count() > 0);
+        let known = all.iter().find(|(id, _)| *id == executor.id());
+        known.and_then(|(_, resumed)| resumed.upgrade()).unwrap_or_else(|| {
+            let resumed = Arc::<Notify>::default();
+            all.push((executor.id(), Arc::downgrade(&resumed)));
+            executor.spawn(look(Arc::downgrade(&resumed), self.suspended, (self.suspended)()));
+            resumed
+        })
+    }
+}
+
+async fn look(resumed: Weak<Notify>, suspended: fn() -> Duration, mut known: Duration) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let (Some(resumed), now) = (resumed.upgrade(), suspended()) else { return };
+        if now > known + NOISE {
+            known = now;
+            resumed.notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn sleepers_share_one_task_and_are_woken_only_by_a_suspension() {
+        static SECONDS: AtomicU64 = AtomicU64::new(7);
+        let lookouts = Lookouts::new(|| Duration::from_secs(SECONDS.load(SeqCst)));
+        let (here, soon) = (Handle::current(), LOOK_EVERY * 3 / 2);
+        let all = [(); 3].map(|()| lookouts.on(&here));
+        assert_eq!(here.metrics().num_alive_tasks(), 1);
+        assert!(timeout(soon * 100, all[2].notified()).await.is_err());
+        SECONDS.fetch_add(1, SeqCst);
+        assert!(timeout(soon, all[2].notified()).await.is_ok());
+        drop(all);
+        sleep(soon).await;
+        assert_eq!(here.metrics().num_alive_tasks(), 0);
+    }
+}
