@@ -80,6 +80,7 @@ pub struct Capabilities {
     expiry_resolution: Duration,
     has: BTreeSet<Capability>,
     longest_ttl: Option<Ttl>,
+    detects_silence: bool,
 }
 
 impl Capabilities {
@@ -87,7 +88,7 @@ impl Capabilities {
     /// `expiry_resolution` after it ran out.
     #[must_use]
     pub const fn new(expiry_resolution: Duration) -> Self {
-        Self { expiry_resolution, has: BTreeSet::new(), longest_ttl: None }
+        Self { expiry_resolution, has: BTreeSet::new(), longest_ttl: None, detects_silence: false }
     }
 
     /// The same capabilities, and this one.
@@ -116,6 +117,23 @@ impl Capabilities {
     pub const fn with_longest_ttl(mut self, ttl: Ttl) -> Self {
         self.longest_ttl = Some(ttl);
         self
+    }
+
+    /// The same capabilities, for a backend that notices by itself when its server falls silent,
+    /// so that none of its calls hangs.
+    ///
+    /// A [`Locker`](crate::Locker) then does not give up and repeat the calls that no caller waits
+    /// for, such as renewals. So a slow server costs no lease, and gets no more work.
+    #[must_use]
+    pub const fn with_silence_detection(mut self) -> Self {
+        self.detects_silence = true;
+        self
+    }
+
+    /// Whether the backend [notices a silent server](Self::with_silence_detection) by itself.
+    #[must_use]
+    pub const fn detects_silence(&self) -> bool {
+        self.detects_silence
     }
 
     /// Whether the backend has this capability.

@@ -11,6 +11,7 @@ mod handover;
 mod health;
 mod line;
 mod listing;
+pub(crate) mod patience;
 mod poll;
 mod revocations;
 mod server_clock;
@@ -134,6 +135,9 @@ pub trait LockBackend: Any + Debug + Send + Sync {
     /// leaves the queue, and the answer is [`TimedOut`](Acquire::TimedOut). The request then holds
     /// nothing, and its id is never granted again. The same is true of an id that is released while
     /// it waits: its wait ends with [`IdReused`](crate::ErrorKind::IdReused).
+    ///
+    /// A wait outlasts every error that [may pass](crate::Error::is_retryable), such as a server
+    /// that is away or refuses for a time. Such an error is returned only at the deadline.
     ///
     /// A backend without a queue returns [`poll_acquire(self, request, deadline)`](poll_acquire).
     ///

@@ -84,8 +84,8 @@ impl ConfigBuilder {
         self
     }
 
-    /// How long one operation of the backend may take; from 1 ms to 1 minute. The backend may have
-    /// its own, shorter limit (`response_timeout` in leasehold-redis).
+    /// How long a caller waits for one operation of the backend; from 1 ms to 1 minute. The backend
+    /// may have its own, shorter limit (`response_timeout` in leasehold-redis).
     pub const fn op_timeout(mut self, op_timeout: Duration) -> Self {
         self.op_timeout = Some(op_timeout);
         self
@@ -114,7 +114,8 @@ impl ConfigBuilder {
     }
 
     /// How long one renewal may take; at least 1 ms. Never longer than `op_timeout` and a sixth of
-    /// the ttl, so that there is time to repeat it.
+    /// the ttl, so that there is time to repeat it. Leave it unset on Redis and PostgreSQL: a
+    /// renewal there waits for a slow server, and is repeated if the server is silent.
     pub const fn renew_timeout(mut self, timeout: Duration) -> Self {
         self.renew_timeout = Some(timeout);
         self

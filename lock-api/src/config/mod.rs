@@ -20,11 +20,11 @@ use crate::{Backoff, Capabilities, DriftAllowance, Holder, Result, Ttl};
 /// | `ttl` | 30 s | how long a lease lasts unless the call says otherwise |
 /// | `max_ttl` | 30 days | the longest ttl a call may ask for |
 /// | `wait` | 10 s | how long `acquire` waits unless the call says otherwise |
-/// | `op_timeout` | 1 s | how long one operation of the backend may take |
+/// | `op_timeout` | 1 s | how long a caller waits for one operation of the backend |
 /// | `drift` | 1 % + 2 ms | what is subtracted from a ttl, because clocks run at different rates |
 /// | `keep_alive` | off | whether leases are renewed until their guard is gone |
 /// | `renew_interval` | a third of the ttl | how long after a grant or renewal the next renewal is sent |
-/// | `renew_timeout` | a sixth of the ttl, at most `op_timeout` | how long one renewal may take |
+/// | `renew_timeout` | none on Redis and PostgreSQL; else a sixth of the ttl, at most `op_timeout` | how long one renewal may take |
 /// | `expiring_before` | a quarter of the ttl | how long before its end a lease counts as expiring |
 /// | `max_lifetime` | none | after this long a lease is not renewed any more |
 /// | `backoff` | none | poll with this policy instead of waiting in the backend's queue |
@@ -89,7 +89,7 @@ impl Config {
         self.wait
     }
 
-    /// How long one operation of the backend may take.
+    /// How long a caller waits for one operation of the backend.
     #[must_use]
     pub const fn op_timeout(&self) -> Duration {
         self.op_timeout
@@ -115,7 +115,8 @@ impl Config {
         set.unwrap_or_else(|| half.min(ttl.get() / 3))
     }
 
-    /// How long one renewal of a lease of `ttl` may take.
+    /// How long one renewal of a lease of `ttl` may take. Unless it was set, this does not apply to
+    /// a backend that [detects silence](Capabilities::with_silence_detection).
     #[must_use]
     pub fn renew_timeout(&self, ttl: Ttl) -> Duration {
         let sixth = ttl.get() / 6;
@@ -147,6 +148,10 @@ impl Config {
     #[must_use]
     pub const fn holder(&self) -> &Holder {
         &self.holder
+    }
+
+    pub(crate) const fn has_renew_timeout(&self) -> bool {
+        self.renew_timeout.is_some()
     }
 
     /// Checks the ttl of one call against the bounds set here.

@@ -64,15 +64,20 @@ struct Entry {
 }
 
 impl Keeper {
-    /// Makes sure that the task runs on this executor.
-    pub(crate) fn start<B>(&self, backend: &Arc<B>, runtime: &Runtime, executor: u64)
-    where
+    /// Makes sure that the task runs on this executor. `detects_silence` is true of the backend.
+    pub(crate) fn start<B>(
+        &self,
+        backend: &Arc<B>,
+        runtime: &Runtime,
+        executor: u64,
+        detects_silence: bool,
+    ) where
         B: LockBackend + ?Sized,
     {
         self.worker.ensure(runtime, executor, || {
             self.shared.runtime.get_or_init(|| runtime.clone());
             self.listen(&**backend);
-            run(Arc::clone(&self.shared), Arc::downgrade(backend), runtime.clone())
+            run(Arc::clone(&self.shared), Arc::downgrade(backend), runtime.clone(), detects_silence)
         });
     }
 
@@ -284,7 +289,12 @@ impl Schedule {
 
 /// The keeper's task. It does not keep the backend alive: the backend is dropped with the last
 /// clone of the locker.
-async fn run<B: LockBackend + ?Sized>(shared: Arc<Shared>, backend: Weak<B>, runtime: Runtime) {
+async fn run<B: LockBackend + ?Sized>(
+    shared: Arc<Shared>,
+    backend: Weak<B>,
+    runtime: Runtime,
+    detects_silence: bool,
+) {
     shared.schedule.lock().resume();
     let (mut renewals, mut confirmations) = (FuturesUnordered::new(), FuturesUnordered::new());
     loop {
@@ -296,7 +306,7 @@ async fn run<B: LockBackend + ?Sized>(shared: Arc<Shared>, backend: Weak<B>, run
                 renewals.push(renew_batch(&shared, Arc::clone(&backend), &runtime, batch));
             }
             if !to_confirm.is_empty() {
-                confirmations.push(confirm(backend, &runtime, to_confirm));
+                confirmations.push(confirm(backend, &runtime, to_confirm, detects_silence));
             }
         }
         let next_event = {

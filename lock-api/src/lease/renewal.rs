@@ -16,9 +16,10 @@ use crate::{
 /// while that runs.
 pub(super) const BATCH: usize = 512;
 
-/// How long the backend may take to say whether leases are still held, and the pause before it is
-/// asked again.
+/// How long the backend may take to say whether leases are still held, the same for one that
+/// detects silence, and the pause before it is asked again.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+const IF_IT_DETECTS_SILENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Renews these leases, whose tries all have the same timeout, and writes the answers into their
@@ -36,6 +37,8 @@ pub(super) async fn renew<B: LockBackend + ?Sized>(
     for (lease, answer) in leases.iter().zip(answers) {
         let renewal = match answer {
             Answer::Held => {
+                // Its holder may have seen it end, so an answer after that revives nothing.
+                lease.tick_loss(now);
                 lease.renewed(since);
                 Renewal::Renewed
             }
@@ -59,12 +62,14 @@ pub(super) async fn confirm<B: LockBackend + ?Sized>(
     backend: Arc<B>,
     runtime: &Runtime,
     mut leases: Vec<Arc<Record>>,
+    detects_silence: bool,
 ) {
+    let timeout = if detects_silence { IF_IT_DETECTS_SILENCE } else { ANSWERED_WITHIN };
     loop {
         leases.retain(|lease| lease.ended().is_none());
         let mut open = Vec::new();
         for some in leases.chunks(BATCH) {
-            let asking = ask(&*backend, runtime, some, |_| Ttl::MIN, ANSWERED_WITHIN);
+            let asking = ask(&*backend, runtime, some, |_| Ttl::MIN, timeout);
             // A panic of the backend must not end the task that renews every lease of the locker.
             let answers = AssertUnwindSafe(asking).catch_unwind().await;
             let answers = answers.unwrap_or_else(|_| vec![Answer::Unknown; some.len()]);
@@ -236,7 +241,7 @@ mod tests {
         let terms = Terms { ttl, drift, expiring_before: Duration::ZERO, keep_alive: None };
         let lease = Arc::new(Record::new(request, terms, None, 1));
         let backend = Arc::new(Panicking(runtime.clone(), AtomicBool::new(false)));
-        confirm(backend, &runtime, vec![Arc::clone(&lease)]).await;
+        confirm(backend, &runtime, vec![Arc::clone(&lease)], false).await;
         assert_eq!(lease.loss(), Some(Loss::Refused));
     }
 }

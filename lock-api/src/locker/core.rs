@@ -4,7 +4,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 use super::{closing::Closing, seen_tokens::SeenTokens};
 use crate::{
-    Config, Error, LockBackend, Result, Runtime, Timestamp,
+    Config, Error, LockBackend, Result, Runtime, Timestamp, Ttl,
     lease::{
         Background,
         keeper::Keeper,
@@ -27,6 +27,8 @@ pub(super) struct Core<B: LockBackend + ?Sized> {
     pub(super) seen_tokens: SeenTokens,
     pub(super) closing: Closing,
     config: Config,
+    /// See [`Capabilities::with_silence_detection`](crate::Capabilities::with_silence_detection).
+    pub(super) detects_silence: bool,
     runtime: Runtime,
     backend: Arc<B>,
 }
@@ -34,13 +36,15 @@ pub(super) struct Core<B: LockBackend + ?Sized> {
 impl<B: LockBackend + ?Sized> Core<B> {
     pub(super) fn new(backend: Arc<B>, config: Config) -> Self {
         observe::describe();
-        config.compare_with(&backend.capabilities());
+        let capabilities = backend.capabilities();
+        config.compare_with(&capabilities);
         Self {
             keeper: Keeper::default(),
             reaper: Reaper::default(),
             seen_tokens: SeenTokens::default(),
             closing: Closing::default(),
             config,
+            detects_silence: capabilities.detects_silence(),
             runtime: backend.runtime().clone(),
             backend,
         }
@@ -50,7 +54,7 @@ impl<B: LockBackend + ?Sized> Core<B> {
     /// outlive. Call this within an executor.
     pub(super) fn start(&self) {
         let executor = self.runtime.executor();
-        self.keeper.start(&self.backend, &self.runtime, executor);
+        self.keeper.start(&self.backend, &self.runtime, executor, self.detects_silence);
         self.reaper.start(&self.runtime, executor);
     }
 
@@ -76,15 +80,22 @@ impl<B: LockBackend + ?Sized> Core<B> {
     /// Releases a lease in the background. `valid_until` is what the lease had, or the clock's
     /// origin if nobody held it. `tried`: a release may have been sent before.
     pub(super) fn release_later(&self, lease: &Record, valid_until: Timestamp, tried: bool) {
-        let timeout = self.config.op_timeout();
+        let (op_timeout, ttl) = (self.config.op_timeout(), lease.longest_ttl());
+        let timeout = if self.detects_silence { ttl + op_timeout } else { op_timeout };
         // A request that was sent may take effect late.
-        let until = self.runtime.now() + lease.longest_ttl() + timeout;
+        let until = self.runtime.now() + ttl + op_timeout;
         let (backend, keys, id) = (Arc::clone(&self.backend), lease.keys().into(), lease.id());
         let errand = self.runtime.errand();
         let job =
             Job { backend, keys, id, timeout, until, valid_until, tried, errand, started: None };
         self.reaper.hand_over(job, &self.runtime);
         self.resume();
+    }
+
+    /// How long one try may take for a lease of `ttl`, if its caller waits until `deadline`.
+    pub(super) fn try_timeout(&self, ttl: Ttl, deadline: Option<Timestamp>) -> Duration {
+        let left = deadline.filter(|_| self.detects_silence).map(|it| it.since(self.runtime.now()));
+        left.unwrap_or_default().saturating_add(self.config.op_timeout_for(ttl))
     }
 
     pub(super) async fn within_op_timeout<T>(

@@ -112,8 +112,8 @@ pub(super) async fn resume<B: LockBackend + ?Sized>(
     policy: Backoff,
 ) -> Result<Grant> {
     let (backend, runtime) = (handover_of(core.backend())?, core.runtime());
-    let timeout = core.config().op_timeout_for(request.to().ttl());
     let try_once = || async {
+        let timeout = core.try_timeout(request.to().ttl(), Some(deadline));
         match core.within(timeout, "resume", backend.resume(request)).await? {
             Resume::Granted(grant) => Ok(TryAcquire::Granted(grant)),
             Resume::Lost => Err(stale()),

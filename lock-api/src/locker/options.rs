@@ -61,14 +61,23 @@ impl Options {
         self.resumes.as_ref().map_or(self.min_hold, |handover| handover.hold().max(self.min_hold))
     }
 
-    /// How a lease of this ttl will be renewed, if it will.
-    pub(super) fn renewals(&self, config: &Config, ttl: Ttl) -> Option<KeepAlive> {
+    /// How a lease of this ttl will be renewed, if it will. If the backend `detects_silence`, the
+    /// answer to a renewal is awaited for as long as it can save the lease.
+    pub(super) fn renewals(
+        &self,
+        config: &Config,
+        ttl: Ttl,
+        detects_silence: bool,
+    ) -> Option<KeepAlive> {
         self.keep_alive.unwrap_or_else(|| config.keep_alive()).then(|| {
             let interval = config.renew_interval(ttl);
             KeepAlive {
                 interval,
                 retry: interval / 4,
-                timeout: config.renew_timeout(ttl),
+                timeout: match detects_silence && !config.has_renew_timeout() {
+                    true => ttl.get(),
+                    false => config.renew_timeout(ttl),
+                },
                 max_lifetime: self.max_lifetime.or_else(|| config.max_lifetime()),
             }
         })

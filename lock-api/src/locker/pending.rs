@@ -121,7 +121,8 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
     }
 
     pub(super) async fn try_once(&mut self) -> Result<Decision<TimedGuard<B>>> {
-        let answer = self.send_try().await?;
+        let no_deadline = None;
+        let answer = self.send_try(no_deadline).await?;
         self.decide(answer)
     }
 
@@ -134,7 +135,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         // Whether a try that had no answer may still take effect.
         let (mut failed, mut unsure) = (0, false);
         loop {
-            let answer = self.send_try().await;
+            let answer = self.send_try(Some(deadline)).await;
             let kind = answer.as_ref().err().map(Error::kind);
             // A backend may give up the id of a try that had no answer.
             let id_is_spent = unsure && kind == Some(ErrorKind::IdReused);
@@ -160,9 +161,9 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         }
     }
 
-    async fn send_try(&mut self) -> Result<TryAcquire> {
+    async fn send_try(&mut self, deadline: Option<Timestamp>) -> Result<TryAcquire> {
         let (core, request) = (self.core, self.record.request());
-        let timeout = core.config().op_timeout_for(request.ttl());
+        let timeout = core.try_timeout(request.ttl(), deadline);
         let trying = core.backend().try_acquire(request);
         // The reaper sends releases in the background. Those that it has not sent yet go first: one
         // of them may free the key.

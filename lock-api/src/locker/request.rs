@@ -206,7 +206,7 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
 
     /// How a lease of this ttl will be renewed, if it will.
     pub(crate) fn renewals(&self, ttl: Ttl) -> Option<KeepAlive> {
-        self.options.renewals(self.core.config(), ttl)
+        self.options.renewals(self.core.config(), ttl, self.core.detects_silence)
     }
 
     /// When the wait is over.
@@ -230,7 +230,7 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         let (config, target) = (core.config(), target?);
         let deadline = started + options.effective_wait(config);
         let ttl = options.ttl.map_or(Ok(config.ttl()), |ttl| config.checked_ttl(ttl))?;
-        let keep_alive = options.renewals(config, ttl);
+        let keep_alive = options.renewals(config, ttl, core.detects_silence);
         let holder = match &options.label {
             Some(label) => config.holder().clone().with_label(label)?,
             None => config.holder().clone(),

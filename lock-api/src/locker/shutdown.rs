@@ -118,7 +118,10 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 
     async fn drain(&self, deadline: Timestamp) {
         let runtime = self.core.runtime();
-        timeout_at(runtime.clock(), deadline, self.core.reaper.drained(runtime)).await;
+        // On other backends, each try ends by then anyway.
+        let first_tries = runtime.now() + self.core.config().op_timeout();
+        let first_tries = self.core.detects_silence.then_some(first_tries);
+        timeout_at(runtime.clock(), deadline, self.core.reaper.drained(runtime, first_tries)).await;
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) use self::{
 use self::releases::{Releases, Releasing, Sending};
 use super::worker::{Worker, alarm};
 use crate::{
-    Error, LeaseId, LockBackend, LockKey, Release, Result, Runtime, observe,
+    Error, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, observe,
     runtime::{Exclusive, unawaited::unawaited},
     time,
 };
@@ -129,14 +129,14 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
     }
 
     /// Waits until every release has been answered or given up. If nobody held the lease, or it has
-    /// run out, one try is enough: it fails only if the server can't be reached.
-    pub(crate) async fn drained(&self, runtime: &Runtime) {
+    /// run out, one try is enough, and that is awaited only until `first_tries`.
+    pub(crate) async fn drained(&self, runtime: &Runtime, first_tries: Option<Timestamp>) {
         loop {
-            let one_ended = self.releases.count.next_end();
-            if !self.releases.matter(runtime) {
+            let (one_ended, now) = (self.releases.count.next_end(), runtime.now());
+            if !self.releases.matter(now, first_tries.unwrap_or(Timestamp::MAX)) {
                 return;
             }
-            one_ended.await;
+            select(pin!(one_ended), pin!(alarm(runtime, first_tries.filter(|it| now < *it)))).await;
         }
     }
 

@@ -39,6 +39,8 @@ struct Queue<B: ?Sized> {
     retries: Retries<Job<B>>,
     /// How many jobs were taken from the queue and have no answer yet.
     running: usize,
+    /// The latest `valid_until` of a job since none was running.
+    running_until: Timestamp,
     /// The jobs that were taken from the queue, but not sent to the backend yet, with their keys.
     starting: VecDeque<(LeaseId, KeyList)>,
 }
@@ -128,7 +130,8 @@ impl<B: ?Sized> Releases<B> {
             queue.starting.push_back((job.id, job.keys.clone()));
             Starting { releases: self, id: job.id }
         });
-        queue.running += 1;
+        let others = if queue.running > 0 { queue.running_until } else { Timestamp::ORIGIN };
+        (queue.running, queue.running_until) = (queue.running + 1, others.max(job.valid_until));
         Sending { releases: self, starting, job: Some(job) }
     }
 
@@ -167,14 +170,16 @@ impl<B: ?Sized> Releases<B> {
         elsewhere + self.queue.lock().len()
     }
 
-    /// Whether a release is under way, or a failed one could still free its key before the lease
-    /// runs out.
-    pub(super) fn matter(&self, runtime: &Runtime) -> bool {
+    /// Whether a release could still free its key before the lease runs out. Until `first_tries`,
+    /// any release that is under way counts.
+    pub(super) fn matter(&self, now: Timestamp, first_tries: Timestamp) -> bool {
         let elsewhere = self.count.elsewhere();
         let queue = self.queue.lock();
-        let mut retries = queue.retries.iter();
-        elsewhere + queue.jobs.len() + queue.running > 0
-            || retries.any(|job| runtime.now() < job.valid_until)
+        let under_way = queue.jobs.len() + queue.running > 0;
+        elsewhere > 0
+            || (under_way && now < first_tries)
+            || (queue.running > 0 && now < queue.running_until)
+            || queue.jobs.iter().chain(queue.retries.iter()).any(|job| now < job.valid_until)
     }
 
     /// How many releases the reaper has, without those that guards send themselves.
@@ -196,7 +201,13 @@ impl<B: ?Sized> Default for Releases<B> {
     fn default() -> Self {
         let (jobs, retries, starting) = (VecDeque::new(), Retries::default(), VecDeque::new());
         Self {
-            queue: Mutex::new(Queue { jobs, retries, running: 0, starting }),
+            queue: Mutex::new(Queue {
+                jobs,
+                retries,
+                running: 0,
+                running_until: Timestamp::ORIGIN,
+                starting,
+            }),
             bell: Arc::default(),
             closed: AtomicBool::new(false),
             count: Count::default(),

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use leasehold::{
-    __internal::{Mutex, Opaque},
+    __internal::{Mutex, Opaque, Patience},
     Backoff, BackoffDelays, Capabilities, Capability, Config, ConfigBuilder, Contention,
     ContentionReason, Cursor, Downgrade, DriftAllowance, Effect, Election, Error, ErrorKind,
     Expiring, Extension, FencingToken, FirstLost, Guard, GuardSet, Handover, HealthReport, Holder,
@@ -98,6 +98,7 @@ fn every_public_type_is_send_and_sync() {
         Mutex<u8>,
         Opaque<u8>,
         OsEntropy,
+        Patience,
         Prefix<MemoryBackend>,
         QuorumBackend,
         Raise,
