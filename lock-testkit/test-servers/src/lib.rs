@@ -14,6 +14,8 @@ pub mod resp;
 #[cfg(feature = "tls")]
 pub mod secured;
 pub mod server;
+#[doc(hidden)]
+pub mod starved;
 
 #[cfg(feature = "log")]
 pub use log::Log;

@@ -2,27 +2,38 @@
 
 use std::{
     io::{Read as _, Write as _},
-    net::Shutdown,
-    os::unix::net::{UnixListener, UnixStream},
-    path::PathBuf,
+    net::{Ipv4Addr, Shutdown, SocketAddr},
+    path::Path,
     sync::{
-        Arc, Mutex,
+        Arc, LazyLock, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+        mpsc,
     },
     thread,
     time::Duration,
 };
 
-use crate::{PostgresServer, RedisServer};
+use leasehold::{Clock as _, Timestamp, runtime::SystemClock};
+use redis::io::tcp::socket2::{SockAddr, Socket, Type};
+
+use crate::{PostgresServer, RedisServer, free_port};
 
 /// Makes the name of each socket unique.
 static NUMBER: AtomicUsize = AtomicUsize::new(1);
+
+static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
+
+/// Bytes that were read, and when they are to arrive.
+type Packet = (Timestamp, Vec<u8>);
+
+/// How many packets can be under way in one direction.
+const UNDER_WAY: usize = 64;
 
 /// Connect a client to [`url`](Self::url) to put faults between it and the server. Other clients
 /// are not affected. Dropping the relay closes its connections.
 #[derive(Debug)]
 pub struct Relay {
-    socket: PathBuf,
+    address: SockAddr,
     url: String,
     shared: Arc<Shared>,
 }
@@ -45,8 +56,8 @@ struct Shared {
 
 #[derive(Debug)]
 struct Connection {
-    client: UnixStream,
-    server: UnixStream,
+    client: Socket,
+    server: Socket,
     silent: AtomicBool,
     subscribed: AtomicBool,
     /// Whether the client has sent something since the last answer.
@@ -59,7 +70,7 @@ impl Relay {
         let target = server.socket();
         let socket = target.with_file_name(format!("r{}", NUMBER.fetch_add(1, SeqCst)));
         let url = format!("redis+unix://{}", socket.display());
-        Self::start(socket, url, target)
+        Self::start(unix(&socket), url, unix(&target))
     }
 
     /// As [`to`](Self::to), for the superuser and this database of a PostgreSQL.
@@ -68,20 +79,35 @@ impl Relay {
         let socket = server.socket(port);
         let folder = socket.parent().unwrap().display();
         let url = format!("postgres://postgres@/{database}?host={folder}&port={port}");
-        Self::start(socket, url, server.socket(server.port().into()))
+        Self::start(unix(&socket), url, unix(&server.socket(server.port().into())))
     }
 
-    fn start(socket: PathBuf, url: String, target: PathBuf) -> Self {
-        let listener = UnixListener::bind(&socket).unwrap();
+    /// As [`to`](Self::to), for a Redis or a Sentinel on this port of the loopback.
+    #[doc(hidden)]
+    pub fn to_port(port: u16) -> Self {
+        let (own, at) = (free_port(), |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into());
+        Self::start(at(own), format!("redis://127.0.0.1:{own}"), at(port))
+    }
+
+    /// The port of a relay [to a port](Self::to_port).
+    #[doc(hidden)]
+    pub fn port(&self) -> u16 {
+        self.address.as_socket().unwrap().port()
+    }
+
+    fn start(address: SockAddr, url: String, target: SockAddr) -> Self {
+        let listener = Socket::new(address.domain(), Type::STREAM, None).unwrap();
+        listener.set_reuse_address(true).unwrap();
+        listener.bind(&address).and_then(|()| listener.listen(1_024)).unwrap();
         let shared = Arc::<Shared>::default();
-        let relay = Self { socket, url, shared: Arc::clone(&shared) };
+        let relay = Self { address, url, shared: Arc::clone(&shared) };
         thread::spawn(move || {
-            for client in listener.incoming().map_while(Result::ok) {
+            while let Ok((client, _)) = listener.accept() {
                 if shared.dropped.load(SeqCst) {
                     break;
                 }
                 // While the server is down, the client's connection is closed.
-                if let Ok(server) = UnixStream::connect(&target) {
+                if let Ok(server) = connect(&target) {
                     shared.serve(client, server);
                 }
             }
@@ -166,9 +192,18 @@ impl Drop for Relay {
     fn drop(&mut self) {
         self.shared.dropped.store(true, SeqCst);
         // Wakes the thread that accepts.
-        let _woken = UnixStream::connect(&self.socket);
+        let _woken = connect(&self.address);
         self.disconnect();
     }
+}
+
+fn unix(path: &Path) -> SockAddr {
+    SockAddr::unix(path).unwrap()
+}
+
+fn connect(address: &SockAddr) -> std::io::Result<Socket> {
+    let socket = Socket::new(address.domain(), Type::STREAM, None)?;
+    socket.connect(address).map(|()| socket)
 }
 
 impl Connection {
@@ -178,25 +213,28 @@ impl Connection {
 }
 
 impl Shared {
-    fn serve(self: &Arc<Self>, client: UnixStream, server: UnixStream) {
+    fn serve(self: &Arc<Self>, client: Socket, server: Socket) {
         self.accepted.fetch_add(1, SeqCst);
         let (silent, subscribed, asked) = Default::default();
         let connection = Arc::new(Connection { client, server, silent, subscribed, asked });
         self.connections.lock().unwrap().push(Arc::clone(&connection));
         for answers in [false, true] {
+            let (under_way, arriving) = mpsc::sync_channel(UNDER_WAY);
+            let (shared, reading) = (Arc::clone(self), Arc::clone(&connection));
+            thread::spawn(move || shared.read(&reading, answers, &under_way));
             let (shared, connection) = (Arc::clone(self), Arc::clone(&connection));
             thread::spawn(move || {
-                shared.forward(&connection, answers);
+                shared.write(&connection, answers, arriving);
                 connection.close();
                 shared.connections.lock().unwrap().retain(|it| !Arc::ptr_eq(it, &connection));
             });
         }
     }
 
-    /// Forwards the answers or the requests of a connection, until it ends or an answer is cut.
-    fn forward(&self, connection: &Connection, answers: bool) {
-        let Connection { client, server, silent, subscribed, asked } = connection;
-        let (mut from, mut to) = if answers { (server, client) } else { (client, server) };
+    /// Reads the answers or the requests of a connection, until it ends.
+    fn read(&self, connection: &Connection, answers: bool, under_way: &mpsc::SyncSender<Packet>) {
+        let Connection { client, server, subscribed, asked, .. } = connection;
+        let mut from = if answers { server } else { client };
         let mut buffer = [0; 16_384];
         while let Ok(length @ 1..) = from.read(&mut buffer) {
             let bytes = &buffer[..length];
@@ -214,13 +252,23 @@ impl Shared {
                     self.subscriptions.fetch_add(1, SeqCst);
                 }
             }
-            let delay = *self.delay.lock().unwrap();
+            let due = CLOCK.now() + *self.delay.lock().unwrap();
+            if under_way.send((due, bytes.to_vec())).is_err() {
+                break;
+            }
+        }
+    }
+
+    /// Passes them on when they are due, until they end or an answer is cut.
+    fn write(&self, connection: &Connection, answers: bool, arriving: mpsc::Receiver<Packet>) {
+        let mut to = if answers { &connection.client } else { &connection.server };
+        for (due, bytes) in arriving {
             #[expect(clippy::disallowed_methods, reason = "a real connection takes real time")]
-            thread::sleep(delay);
+            thread::sleep(due.since(CLOCK.now()));
             let cut =
                 answers && self.cuts.fetch_update(SeqCst, SeqCst, |n| n.checked_sub(1)).is_ok();
-            let bytes = if cut { &bytes[..length / 2] } else { bytes };
-            let lost = silent.load(SeqCst) || self.partitioned.load(SeqCst);
+            let bytes = if cut { &bytes[..bytes.len() / 2] } else { &bytes };
+            let lost = connection.silent.load(SeqCst) || self.partitioned.load(SeqCst);
             if (!lost && to.write_all(bytes).is_err()) || cut {
                 break;
             }
