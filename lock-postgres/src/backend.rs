@@ -8,6 +8,7 @@ use std::{
 
 use futures::future::join_all;
 use leasehold::{
+    __internal::is_unawaited,
     Capabilities, Capability, Cursor, Downgrade, Effect, Error, ErrorKind, Extension, HealthReport,
     KeyPage, KeyState, KeySummary, LeaseId, ListRequest, ListedKey, LockBackend, LockKey, Release,
     Result, Revoked, Runtime, Timestamp, Ttl, async_trait,
@@ -92,6 +93,17 @@ impl PostgresBackend {
         }
     }
 
+    async fn prolong(
+        &self,
+        key: &LockKey,
+        id: LeaseId,
+        ttl: Ttl,
+        is_patient: bool,
+    ) -> Result<Extension> {
+        let op = Op { ttl: Some(ttl.as_micros()), is_patient, ..Op::on_lease("extend", key, id) };
+        self.on_lease(op, Extension::Extended, Extension::Lost).await
+    }
+
     async fn reduce(&self, key: &LockKey, id: LeaseId, permits: Option<u32>) -> Result<Downgrade> {
         let op = Op { permits, ..Op::on_lease("downgrade", key, id) };
         self.on_lease(op, Downgrade::Downgraded, Downgrade::Lost).await
@@ -123,12 +135,13 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        let op = Op { ttl: Some(ttl.as_micros()), ..Op::on_lease("extend", key, id) };
-        self.on_lease(op, Extension::Extended, Extension::Lost).await
+        let is_patient = false;
+        self.prolong(key, id, ttl, is_patient).await
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        self.on_lease(Op::on_lease("release", key, id), Release::Released, Release::NotHeld).await
+        let op = Op { is_patient: is_unawaited(), ..Op::on_lease("release", key, id) };
+        self.on_lease(op, Release::Released, Release::NotHeld).await
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
@@ -158,7 +171,7 @@ impl LockBackend for PostgresBackend {
     }
 
     fn capabilities(&self) -> Capabilities {
-        Capabilities::new(Duration::from_micros(1)).with_all([
+        Capabilities::new(Duration::from_micros(1)).with_silence_detection().with_all([
             Capability::Queue,
             Capability::Shared,
             Capability::SeveralKeys,
@@ -201,7 +214,8 @@ impl BatchBackend for PostgresBackend {
         let late = Error::no_answer("extend", deadline.since(runtime.now()));
         // A batch at a time, so that other calls don't wait for all of them.
         for batch in leases.chunks(BATCH) {
-            let each = batch.iter().map(|lease| self.extend(&lease.key, lease.id, lease.ttl));
+            let is_patient = true;
+            let each = batch.iter().map(|it| self.prolong(&it.key, it.id, it.ttl, is_patient));
             match timeout_at(runtime.clock(), deadline, join_all(each)).await {
                 Some(more) => answers.extend(more),
                 None => break,

@@ -71,9 +71,10 @@ fn refused(error: &DbError) -> Error {
         ("42883" | "42P01" | "42703" | "42704" | "P0002", _) | (_, "3F") => ErrorKind::Unsupported,
         // PgBouncer has one code for all that it refuses.
         ("08P01", _) if LASTING.iter().any(|it| error.message().contains(it)) => ErrorKind::Denied,
-        // The connection, a read-only server, a conflict, resources, a lock, an operator, a disk.
-        (_, "08" | "25" | "40" | "53" | "54" | "55" | "57" | "58") => ErrorKind::Unavailable,
-        _ => ErrorKind::Internal,
+        // A statement of ours is wrong, or has failed on its data.
+        (_, "0A" | "21" | "22" | "23" | "24" | "2D" | "2F" | "42" | "P0") => ErrorKind::Internal,
+        // The connection, a read-only server, a conflict, resources, an operator, a provider's quota.
+        _ => ErrorKind::Unavailable,
     };
     // An error rolls the batch back. But some can also come after its commit, while other clients
     // are notified, and so can the end of the connection.

@@ -7,7 +7,7 @@ use leasehold::{
     Limit, LockKey, Mode, Timestamp, Ttl, WaiterInfo,
     backend::{AcquireRequest, Grant},
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// The statement for all operations. Keys and labels are data in its parameter.
 pub(crate) const RUN: &str = "CALL leasehold.run($1, $2)";
@@ -17,8 +17,8 @@ pub(crate) const RUN: &str = "CALL leasehold.run($1, $2)";
 pub(crate) struct Op<'a> {
     pub(crate) op: &'static str,
     pub(crate) keys: Vec<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "in_hex")]
+    pub(crate) id: Option<LeaseId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ttl: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -27,6 +27,9 @@ pub(crate) struct Op<'a> {
     pub(crate) terms: Option<Terms<'a>>,
     #[serde(flatten)]
     pub(crate) page: Option<Page<'a>>,
+    /// Whether its caller also waits for an answer that is overdue.
+    #[serde(skip)]
+    pub(crate) is_patient: bool,
 }
 
 /// What only a request for a lease has.
@@ -73,7 +76,7 @@ impl<'a> Op<'a> {
     }
 
     pub(crate) fn on_lease(op: &'static str, key: &'a LockKey, id: LeaseId) -> Self {
-        Self { id: Some(id.expose_hex()), ..Self::on_key(op, key) }
+        Self { id: Some(id), ..Self::on_key(op, key) }
     }
 
     pub(crate) fn request(request: &'a AcquireRequest, client: &'a str, by: By) -> Self {
@@ -91,13 +94,18 @@ impl<'a> Op<'a> {
         Self {
             op,
             keys: request.keys().iter().map(LockKey::as_str).collect(),
-            id: Some(request.id().expose_hex()),
+            id: Some(request.id()),
             ttl: Some(request.ttl().as_micros()),
             permits: Some(request.permits()),
             terms: Some(Terms { lim, hold, holder, client, wait, old }),
             page: None,
+            is_patient: wait.is_some_and(|wait| wait > 0),
         }
     }
+}
+
+fn in_hex<S: Serializer>(id: &Option<LeaseId>, serializer: S) -> Result<S::Ok, S::Error> {
+    id.map(|id| id.expose_hex()).serialize(serializer)
 }
 
 /// Rounded up. A [`Timestamp`] ends within 600 years, so a wait fits into a `bigint`.

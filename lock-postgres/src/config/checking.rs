@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Error, Result};
+use leasehold::{__internal::Timeout, Error, Result};
 
 use super::{PostgresConfig, address::Address};
 use crate::{
@@ -60,9 +60,9 @@ impl PostgresConfig {
     }
 }
 
-fn timeout(field: &'static str, timeout: Duration) -> Result<Duration> {
-    if (Duration::from_millis(1)..=Duration::from_secs(60)).contains(&timeout) {
+fn timeout(field: &'static str, timeout: Timeout) -> Result<Timeout> {
+    if (Duration::from_millis(1)..=Duration::from_secs(60)).contains(&timeout.get()) {
         return Ok(timeout);
     }
-    Err(Error::invalid(field, format_args!("{timeout:?}"), "1ms to 60s"))
+    Err(Error::invalid(field, format_args!("{:?}", timeout.get()), "1ms to 60s"))
 }

@@ -1,6 +1,7 @@
 //! Reads settings from environment variables. They are validated later, like all others.
 
 use leasehold::{
+    __internal::Timeout,
     Result,
     setting::{self, read},
 };
@@ -44,9 +45,10 @@ impl PostgresConfig {
             root_certificate: pem("root_certificate")?.or(old.root_certificate),
             client_certificate: pem("client_certificate")?.or(old.client_certificate),
             client_key: pem("client_key")?.or(old.client_key),
-            response_timeout: read("response_timeout", lookup)?.unwrap_or(old.response_timeout),
+            response_timeout: read("response_timeout", lookup)?
+                .map_or(old.response_timeout, Timeout::Set),
             connection_timeout: read("connection_timeout", lookup)?
-                .unwrap_or(old.connection_timeout),
+                .map_or(old.connection_timeout, Timeout::Set),
             install: read("install", lookup)?.unwrap_or(old.install),
             allow_fsync_off: read("allow_fsync_off", lookup)?.unwrap_or(old.allow_fsync_off),
             ..old

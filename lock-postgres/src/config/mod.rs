@@ -10,7 +10,7 @@ mod url;
 
 use std::{error::Error as StdError, fmt, time::Duration};
 
-use leasehold::{Result, Runtime};
+use leasehold::{__internal::Timeout, Result, Runtime};
 
 use crate::{
     Credentials, Finding, PostgresBackend,
@@ -45,8 +45,8 @@ pub struct PostgresConfig {
     client_key: Option<Pem>,
     credentials: Option<Provider>,
     libpq: Libpq,
-    response_timeout: Duration,
-    connection_timeout: Duration,
+    response_timeout: Timeout,
+    connection_timeout: Timeout,
     install: bool,
     allow_fsync_off: bool,
     runtime: Runtime,
@@ -82,8 +82,8 @@ impl PostgresConfig {
             client_key: None,
             credentials: None,
             libpq: Libpq::default(),
-            response_timeout: Duration::from_secs(2),
-            connection_timeout: Duration::from_secs(5),
+            response_timeout: Timeout::Default(Duration::from_secs(2)),
+            connection_timeout: Timeout::Default(Duration::from_secs(5)),
             install: true,
             allow_fsync_off: false,
             runtime: Runtime::background(),
@@ -157,16 +157,21 @@ impl PostgresConfig {
         self
     }
 
-    /// How long a call may go without an answer before its effect is unknown and the connection is
-    /// replaced: 1 ms to 60 s, default 2 s.
+    /// How long a single call, such as a try, waits for an answer before it fails with an unknown
+    /// effect: 1 ms to 60 s. By default that is 2 s, and longer on a server that has lately been
+    /// slow.
+    ///
+    /// Renewals and requests that wait are not bound by it. The connection is replaced only when it
+    /// has been silent for 4 s, or for twice this time if that is longer.
     pub const fn response_timeout(mut self, timeout: Duration) -> Self {
-        self.response_timeout = timeout;
+        self.response_timeout = Timeout::Set(timeout);
         self
     }
 
-    /// How long connecting may take, with login and installation: 1 ms to 60 s, default 5 s.
+    /// How long connecting may take, with login and installation: 1 ms to 60 s. By default the
+    /// server has 5 s for each of its answers, and a minute for all.
     pub const fn connection_timeout(mut self, timeout: Duration) -> Self {
-        self.connection_timeout = timeout;
+        self.connection_timeout = Timeout::Set(timeout);
         self
     }
 
@@ -245,8 +250,8 @@ impl fmt::Debug for PostgresConfig {
         f.debug_struct("PostgresConfig")
             .field("listens", &self.listen_url.is_some())
             .field("lock_schema", &self.lock_schema)
-            .field("response_timeout", &self.response_timeout)
-            .field("connection_timeout", &self.connection_timeout)
+            .field("response_timeout", &self.response_timeout.get())
+            .field("connection_timeout", &self.connection_timeout.get())
             .field("install", &self.install)
             .field("allow_fsync_off", &self.allow_fsync_off)
             .finish_non_exhaustive()

@@ -5,7 +5,7 @@ use std::{
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
 };
 
-use leasehold::{Error, Result, Timestamp};
+use leasehold::{Error, LeaseId, Result, Timestamp};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -30,6 +30,9 @@ pub(super) struct Job {
     pub(super) json: String,
     pub(super) ttl: Option<u64>,
     pub(super) came: Timestamp,
+    pub(super) op: &'static str,
+    pub(super) id: Option<LeaseId>,
+    is_patient: bool,
     priority: Priority,
     keys: usize,
     /// The hash of its keys, if it is a release or has the priority `Waiting`.
@@ -49,11 +52,19 @@ impl Job {
         let is_ordered = op.op == "release" || matches!(priority, Priority::Waiting);
         let ordered_by =
             is_ordered.then(|| BuildHasherDefault::<DefaultHasher>::default().hash_one(&op.keys));
-        Ok(Self { json, ttl: op.ttl, came: now, priority, keys, ordered_by, caller })
+        let &Op { op, id, ttl, is_patient, .. } = op;
+        Ok(Self { json, ttl, came: now, op, id, is_patient, priority, keys, ordered_by, caller })
     }
 
     fn is_wanted(&self) -> bool {
         self.caller.as_ref().is_none_or(|caller| !caller.is_closed())
+    }
+
+    /// Lets its caller go on without the answer, unless that is patient.
+    pub(super) fn overdue(&mut self, error: &Error) {
+        if let Some(caller) = self.caller.take_if(|_| !self.is_patient) {
+            let _caller_may_be_gone = caller.send(Err(error.clone()));
+        }
     }
 
     pub(super) fn answer(self, answer: Result<Answer>) {

@@ -1,9 +1,11 @@
 //! Finds the primary among the hosts of a url, and logs in.
 
-use std::{net::IpAddr, time::Duration};
+use std::net::IpAddr;
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use leasehold::{Effect, Error, ErrorKind, Result, Runtime, observe, timeout_at};
+use leasehold::{
+    __internal::Timeout, Effect, Error, ErrorKind, Result, Runtime, observe, timeout_at,
+};
 use tokio_postgres::{Config, config::SslMode};
 
 use super::{Encryption, Inherited, Link, Login, Mode, Tls};
@@ -48,7 +50,7 @@ pub(crate) struct Dialer {
     pub(crate) inherited: Inherited,
     /// The server for messages and logs: no user, no password.
     pub(crate) server: String,
-    pub(crate) timeout: Duration,
+    pub(crate) timeout: Timeout,
     pub(crate) runtime: Runtime,
 }
 
@@ -59,12 +61,13 @@ impl Dialer {
         F: Future<Output = Result<T>> + Send,
     {
         let dialing = Box::pin(async { then(self.connect().await?).await });
-        let deadline = self.runtime.now() + self.timeout;
-        let dialed = timeout_at(self.runtime.clock(), deadline, dialing).await;
-        dialed.unwrap_or_else(|| Err(Error::no_answer("connect", self.timeout))).map_err(|error| {
-            let error = self.inherited.explain(error.with_effect(Effect::None));
-            error.with_context(format_args!("can't use {}", self.server))
-        })
+        let dialed = self.timeout.connect(self.runtime.clock(), dialing).await;
+        dialed.unwrap_or_else(|| Err(Error::no_answer("connect", self.timeout.get()))).map_err(
+            |error| {
+                let error = self.inherited.explain(error.with_effect(Effect::None));
+                error.with_context(format_args!("can't use {}", self.server))
+            },
+        )
     }
 
     async fn connect(&self) -> Result<Link> {
@@ -144,8 +147,13 @@ impl Dialer {
         let mut failure = Error::new(ErrorKind::Unavailable, Effect::None, "no address was found");
         loop {
             running.extend(waiting.next());
-            let patience = self.runtime.now() + self.timeout / 20;
-            match timeout_at(self.runtime.clock(), patience, running.next()).await {
+            let patience = self.runtime.now() + self.timeout.get() / 20;
+            // Without a further attempt no timer runs, since each wake counts as an answer.
+            let ended = match waiting.len() {
+                0 => Some(running.next().await),
+                _ => timeout_at(self.runtime.clock(), patience, running.next()).await,
+            };
+            match ended {
                 Some(Some(Ok(link))) => return Ok(link),
                 Some(Some(Err(error))) if failure.is_retryable() => failure = error,
                 Some(None) => return Err(failure),

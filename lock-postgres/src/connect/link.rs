@@ -63,7 +63,7 @@ impl Link {
 
     /// Does a batch of operations, each in JSON, by the statement `run`. The reply has an answer
     /// for each.
-    pub(crate) async fn run(&mut self, run: &str, client: &str, ops: &[&str]) -> Result<Reply> {
+    pub(crate) async fn run(&mut self, run: &str, client: &str, ops: &[String]) -> Result<Reply> {
         let reply: Reply = self.ask(run, &[client, &format!("[{}]", ops.join(","))]).await?;
         if reply.answers.len() == ops.len() { Ok(reply) } else { Err(unexpected(&reply.answers)) }
     }

@@ -1,5 +1,6 @@
 //! The connections of a backend: one for all calls, and one for messages if it listens.
 
+mod activity;
 mod backlog;
 mod cancel;
 mod dialer;

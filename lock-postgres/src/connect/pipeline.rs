@@ -57,7 +57,7 @@ impl Pipeline {
 
     /// Connects now, and waits until both connections work.
     pub(crate) async fn connect(&self) -> Result<()> {
-        self.ask(Priority::Usual, &Op::named("sweep")).await?;
+        self.ask(Priority::Usual, &Op { is_patient: true, ..Op::named("sweep") }).await?;
         if self.shared.settings.listener.is_none() {
             return Ok(());
         }
@@ -72,7 +72,8 @@ impl Pipeline {
         if self.shared.was_connected.load(Ordering::SeqCst) {
             return None;
         }
-        let attempt = || async { drop(self.ask(Priority::Usual, &Op::named("health")).await) };
+        let health = || Op { is_patient: true, ..Op::named("health") };
+        let attempt = move || async move { drop(self.ask(Priority::Usual, &health()).await) };
         Some(Box::pin(async move { *unconstrained(self.first_attempt.get_or_init(attempt)).await }))
     }
 

@@ -1,6 +1,6 @@
 //! The settings of the connections.
 
-use std::time::Duration;
+use leasehold::__internal::Timeout;
 
 use super::Dialer;
 use crate::schema::LockSchema;
@@ -13,7 +13,7 @@ pub(crate) struct Checked {
     pub(crate) schema: LockSchema,
     /// The statement for all operations, in that schema.
     pub(crate) run: String,
-    pub(crate) response_timeout: Duration,
+    pub(crate) response_timeout: Timeout,
     pub(crate) install: bool,
     pub(crate) allow_fsync_off: bool,
 }

@@ -12,20 +12,22 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt as _, future::OptionFuture};
+use futures::{
+    FutureExt as _,
+    future::{OptionFuture, select},
+};
 use leasehold::{
-    Clock, Error, Result, Timestamp,
+    __internal::Patience,
+    Error, Result, Timestamp,
     backend::ServerClock,
     observe::{self, backend::Link as Purpose},
     timeout_at,
 };
-use tokio::{
-    sync::{Notify, mpsc},
-    task::yield_now,
-};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::{
     Link,
+    activity::Activity,
     backlog::{Backlog, Job, Priority},
     gathering::Gathering,
     listener::{listen, send_test},
@@ -38,7 +40,8 @@ use crate::{
     protocol::{Answer, Op, Reply},
 };
 
-/// How often claims that are over are deleted. This also finds a connection that has gone silent.
+/// How often claims that are over are deleted, unless this process is idle. This also finds a
+/// connection that has gone silent.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
 pub(super) struct Shared {
@@ -51,7 +54,7 @@ pub(super) struct Shared {
 /// Runs until all jobs are done and no more can come.
 pub(super) async fn run(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>) {
     let Shared { settings, inbox, was_connected } = &*shared;
-    let test_wanted = &Notify::new();
+    let (test_wanted, (is_active, while_active)) = (&Notify::new(), watch::channel(true));
     let worker = Worker {
         settings,
         inbox,
@@ -59,7 +62,10 @@ pub(super) async fn run(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>)
         jobs,
         backlog: Backlog::default(),
         gathering: Gathering::default(),
+        activity: Activity::new(settings.dialer.runtime.now()),
+        is_active,
         test_wanted,
+        patience: Patience::new(settings.response_timeout),
         link: None,
         redial: Redial::new(&settings.dialer, Purpose::Commands),
         clock: ServerClock::default(),
@@ -68,7 +74,7 @@ pub(super) async fn run(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>)
     };
     let listening = async {
         match &settings.listener {
-            Some(dialer) => listen(dialer, inbox, test_wanted).await,
+            Some(dialer) => listen(dialer, inbox, test_wanted, while_active).await,
             None => pending().await,
         }
     };
@@ -85,8 +91,11 @@ struct Worker<'a> {
     jobs: mpsc::UnboundedReceiver<Job>,
     backlog: Backlog,
     gathering: Gathering,
+    activity: Activity,
+    is_active: watch::Sender<bool>,
     /// The listener's request for a test message.
     test_wanted: &'a Notify,
+    patience: Patience,
     link: Option<Link>,
     redial: Redial<'a>,
     clock: ServerClock,
@@ -100,10 +109,14 @@ impl Worker<'_> {
         let mut sweep_at = runtime.now() + SWEEP_EVERY;
         loop {
             if self.backlog.is_empty() {
-                let idle = timeout_at(runtime.clock(), sweep_at, self.wait_for_work()).await;
+                let until = if *self.is_active.borrow() { sweep_at } else { Timestamp::MAX };
+                let idle = timeout_at(runtime.clock(), until, self.wait_for_work()).await;
                 if idle == Some(ControlFlow::Break(())) {
                     break;
                 }
+            }
+            if !*self.is_active.borrow() {
+                sweep_at = runtime.now() + SWEEP_EVERY;
             }
             if !self.backlog.is_empty() {
                 self.send_batch().await;
@@ -112,8 +125,11 @@ impl Worker<'_> {
                 self.send_test().await;
             }
             // A sweep that leaves something takes turns with the batches.
-            if runtime.now() >= sweep_at && self.sweep().await {
+            let now = runtime.now();
+            if now >= sweep_at && *self.is_active.borrow() && self.sweep().await {
                 sweep_at = runtime.now() + SWEEP_EVERY;
+                let is_over = self.activity.is_over(now);
+                self.set_active(!is_over);
             }
         }
         self.link.into_iter().for_each(Link::close);
@@ -139,6 +155,10 @@ impl Worker<'_> {
             }
             return ControlFlow::Continue(());
         }
+    }
+
+    fn set_active(&self, is_active: bool) {
+        self.is_active.send_if_modified(|was| std::mem::replace(was, is_active) != is_active);
     }
 
     fn add(&mut self, job: Job) {
@@ -168,16 +188,21 @@ impl Worker<'_> {
             // All of them, so that nothing piles up while the server is away.
             Err(error) => return self.backlog.fail(&error),
         };
-        let batch = self.backlog.take_batch();
+        let mut batch = self.backlog.take_batch();
         if batch.is_empty() {
             self.link = Some(link);
             return;
         }
         let runtime = &self.settings.dialer.runtime;
         let sent = runtime.now();
-        match self.call(link, &batch).await {
+        let (answers, now) = (self.call(link, &mut batch).await, runtime.now());
+        for (place, job) in batch.iter().enumerate() {
+            if self.activity.sent(job, answers.as_ref().ok().and_then(|it| it.get(place)), now) {
+                self.set_active(true);
+            }
+        }
+        match answers {
             Ok(answers) => {
-                let now = runtime.now();
                 self.gathering.answered(batch.len(), now.since(sent), now);
                 batch.into_iter().zip(answers).for_each(|(job, it)| job.answer(Ok(it)));
             }
@@ -189,7 +214,7 @@ impl Worker<'_> {
     async fn send_test(&mut self) {
         let Checked { dialer, response_timeout, .. } = self.settings;
         let Ok(mut link) = self.connection().await else { return };
-        let deadline = dialer.runtime.now() + *response_timeout;
+        let deadline = dialer.runtime.now() + response_timeout.silence();
         let sending = send_test(&mut link, &self.inbox.client);
         if let Some(Ok(())) = timeout_at(dialer.runtime.clock(), deadline, sending).await {
             self.link = Some(link);
@@ -200,7 +225,7 @@ impl Worker<'_> {
     async fn sweep(&mut self) -> bool {
         let job = Job::new(Priority::Usual, &Op::named("sweep"), None, Timestamp::ORIGIN);
         let (Ok(job), Ok(link)) = (job, self.connection().await) else { return true };
-        !matches!(self.call(link, &[job]).await.as_deref(), Ok([Answer::Done(false)]))
+        !matches!(self.call(link, &mut [job]).await.as_deref(), Ok([Answer::Done(false)]))
     }
 
     /// Takes the connection, or makes one.
@@ -223,17 +248,27 @@ impl Worker<'_> {
 
     /// One round trip. The connection is kept only if it succeeds: after a failure, the address may
     /// lead to a better server.
-    async fn call(&mut self, mut link: Link, batch: &[Job]) -> Result<Vec<Answer>> {
+    async fn call(&mut self, mut link: Link, batch: &mut [Job]) -> Result<Vec<Answer>> {
         let Checked { dialer, response_timeout, .. } = self.settings;
-        let ops: Vec<_> = batch.iter().map(|job| job.json.as_str()).collect();
+        let ops: Vec<_> = batch.iter_mut().map(|job| std::mem::take(&mut job.json)).collect();
         let sent = dialer.runtime.now();
-        let asking = link.run(&self.settings.run, &self.inbox.client, &ops);
-        let reply = match answer_by(dialer.runtime.clock(), sent + *response_timeout, asking).await
-        {
+        let reply = {
+            let asking = pin!(link.run(&self.settings.run, &self.inbox.client, &ops));
+            let waiting = pin!(self.patience.wait(dialer.runtime.clock(), asking, || false));
+            let overdue = pin!(async {
+                self.patience.overdue().await;
+                let error = Error::no_answer("batch", response_timeout.get());
+                batch.iter_mut().for_each(|job| job.overdue(&error));
+                pending().await
+            });
+            select(waiting, overdue).await.factor_first().0
+        };
+        let reply = match reply {
             Some(reply) => reply.map(|reply| (reply, link)),
             None => {
-                dialer.runtime.spawn(link.abandon(dialer.runtime.clone(), dialer.timeout).boxed());
-                Err(Error::no_answer("batch", *response_timeout))
+                let abandoning = link.abandon(dialer.runtime.clone(), dialer.timeout.get());
+                dialer.runtime.spawn(abandoning.boxed());
+                Err(Error::no_answer("batch", response_timeout.silence()))
             }
         };
         let (mut reply, link) = reply.inspect_err(|error| self.redial.failed(error))?;
@@ -282,19 +317,4 @@ impl Worker<'_> {
             );
         }
     }
-}
-
-/// As [`timeout_at`], with a last look at the sockets. When a process that was stopped goes on,
-/// tokio's wait for them is interrupted, and it fires its timers first.
-async fn answer_by<F: Future>(
-    clock: &dyn Clock,
-    deadline: Timestamp,
-    asking: F,
-) -> Option<F::Output> {
-    let mut asking = pin!(asking);
-    if let Some(answer) = timeout_at(clock, deadline, &mut asking).await {
-        return Some(answer);
-    }
-    yield_now().await;
-    asking.now_or_never()
 }

@@ -29,13 +29,13 @@ pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Fi
     ];
     let ops = ops.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>();
     let ops = ops.map_err(|error| unexpected(&error))?;
-    let ops: Vec<_> = ops.iter().map(String::as_str).collect();
 
-    let deadline = runtime.now() + *response_timeout;
+    let response_timeout = response_timeout.get();
+    let deadline = runtime.now() + response_timeout;
     let reply = timeout_at(runtime.clock(), deadline, link.run(&settings.run, &client, &ops)).await;
     let slow = "see whether a synchronous standby is away, or the disk is slow";
     let Some(reply) = reply else {
-        link.abandon(runtime.clone(), dialer.timeout).await;
+        link.abandon(runtime.clone(), dialer.timeout.get()).await;
         let reason = format!("a trial lock got no answer within {response_timeout:?}");
         return Ok(Some(Finding::new("lock", Refuse, &reason, slow)));
     };
@@ -64,7 +64,7 @@ pub(super) async fn listen(link: &mut Link, settings: &Checked) -> Result<Option
     let test = Box::pin(async {
         send_test(link, &client).await.is_ok() && listener.notification().await.is_some()
     });
-    let deadline = runtime.now() + settings.response_timeout;
+    let deadline = runtime.now() + settings.response_timeout.get();
     let missed = timeout_at(runtime.clock(), deadline, test).await != Some(true);
     listener.close();
     let reason = "a test message has not arrived at listen_url, so waiters poll";

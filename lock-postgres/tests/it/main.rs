@@ -16,6 +16,7 @@ mod login;
 mod lost_updates;
 mod preflight;
 mod schemas;
+mod slow;
 mod support;
 mod tls;
 mod upgrade;
