@@ -78,7 +78,7 @@ impl Startup {
                 dropped: Dropped::default(),
                 max_ttl: config.longest_ttl(),
                 ticket_ttl: config.ticket_ttl,
-                response_timeout: config.response_timeout,
+                response_timeout: config.response_timeout.get(),
                 max_transit,
                 runtime: config.runtime.clone(),
             });
@@ -122,7 +122,7 @@ impl Startup {
     /// for one `response_timeout` if that is `None`. A refusal is returned at once.
     pub(crate) async fn wait(self: &Arc<Self>, until: Option<Timestamp>) -> Result<&Arc<Queue>> {
         let (runtime, mut failure) = (&self.config.runtime, self.keep_trying());
-        let until = until.unwrap_or_else(|| runtime.now() + self.config.response_timeout);
+        let until = until.unwrap_or_else(|| runtime.now() + self.config.response_timeout.get());
         // Both waits also end with the task.
         failure.wait_for(Option::is_some).await.ok();
         let refused =

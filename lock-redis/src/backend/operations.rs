@@ -88,14 +88,15 @@ impl LockBackend for RedisBackend {
     fn capabilities(&self) -> Capabilities {
         // The scripts compare times in whole microseconds.
         let expiry_resolution = Duration::from_micros(1);
-        let mut capabilities = Capabilities::new(expiry_resolution).with_all([
-            Capability::Queue,
-            Capability::Shared,
-            Capability::MinHold,
-            Capability::Admin,
-            Capability::Batch,
-            Capability::Downgrade,
-        ]);
+        let mut capabilities =
+            Capabilities::new(expiry_resolution).with_silence_detection().with_all([
+                Capability::Queue,
+                Capability::Shared,
+                Capability::MinHold,
+                Capability::Admin,
+                Capability::Batch,
+                Capability::Downgrade,
+            ]);
         // The keys of a Cluster are on different servers. If that turns out only later, such a
         // request is refused, and the locker takes the keys in turn.
         if !self.startup.connected().is_some_and(|queue| queue.core.nodes.is_cluster()) {

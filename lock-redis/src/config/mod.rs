@@ -16,7 +16,10 @@ mod verifier;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use leasehold::Runtime;
+use leasehold::{
+    __internal::{SILENCE, Timeout},
+    Runtime,
+};
 
 pub(crate) use address_map::AddressMap;
 #[cfg(feature = "tls")]
@@ -61,8 +64,8 @@ pub struct RedisConfig {
     client_name: Option<String>,
     pub(crate) prefix: String,
     pub(crate) lanes: usize,
-    pub(crate) response_timeout: Duration,
-    pub(crate) connection_timeout: Duration,
+    pub(crate) response_timeout: Timeout,
+    pub(crate) connection_timeout: Timeout,
     pub(crate) user_timeout: Duration,
     tombstone_ttl: Option<Duration>,
     pub(crate) retention: Option<Duration>,
@@ -110,8 +113,8 @@ impl RedisConfig {
             client_name: None,
             prefix: "lh".to_owned(),
             lanes: 1,
-            response_timeout: Duration::from_millis(500),
-            connection_timeout: Duration::from_secs(1),
+            response_timeout: Timeout::Default(Duration::from_millis(500)),
+            connection_timeout: Timeout::Default(SILENCE),
             user_timeout: Duration::from_secs(5),
             tombstone_ttl: None,
             retention: None,
@@ -180,16 +183,21 @@ impl RedisConfig {
         self
     }
 
-    /// How long a command may go without an answer before its effect is unknown: 1 ms to 60 s,
-    /// default 500 ms.
+    /// How long a single call, such as a try, waits for an answer before it fails with an unknown
+    /// effect: 1 ms to 60 s. By default that is 500 ms, and longer on a server that has lately been
+    /// slow.
+    ///
+    /// Renewals and requests that wait are not bound by it. A connection is replaced only when it
+    /// has been silent for 4 s, or for twice this time if that is longer.
     pub const fn response_timeout(mut self, timeout: Duration) -> Self {
-        self.response_timeout = timeout;
+        self.response_timeout = Timeout::Set(timeout);
         self
     }
 
-    /// How long connecting may take: 1 ms to 60 s, default 1 s.
+    /// How long connecting and logging in may take: 1 ms to 60 s. By default the server has 4 s for
+    /// each of its answers.
     pub const fn connection_timeout(mut self, timeout: Duration) -> Self {
-        self.connection_timeout = timeout;
+        self.connection_timeout = Timeout::Set(timeout);
         self
     }
 
@@ -328,8 +336,8 @@ impl fmt::Debug for RedisConfig {
         f.debug_struct("RedisConfig")
             .field("prefix", &self.prefix)
             .field("lanes", &self.lanes)
-            .field("response_timeout", &self.response_timeout)
-            .field("connection_timeout", &self.connection_timeout)
+            .field("response_timeout", &self.response_timeout.get())
+            .field("connection_timeout", &self.connection_timeout.get())
             .field("user_timeout", &self.user_timeout)
             .field("tombstone_ttl", &self.max_transit())
             .field("retention", &self.retention)

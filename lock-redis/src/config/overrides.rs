@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use leasehold::{
+    __internal::Timeout,
     Result,
     setting::{self, read},
 };
@@ -60,8 +61,8 @@ impl Given {
         set(&mut config.client_name, self.client_name.map(Some));
         set(&mut config.prefix, self.prefix);
         set(&mut config.lanes, self.lanes);
-        set(&mut config.response_timeout, self.response_timeout);
-        set(&mut config.connection_timeout, self.connection_timeout);
+        set(&mut config.response_timeout, self.response_timeout.map(Timeout::Set));
+        set(&mut config.connection_timeout, self.connection_timeout.map(Timeout::Set));
         set(&mut config.user_timeout, self.user_timeout);
         set(&mut config.tombstone_ttl, self.tombstone_ttl.map(Some));
         set(&mut config.retention, self.retention.map(Some));

@@ -129,6 +129,10 @@ async fn open_tcp(host: &str, port: u16, settings: &TcpSettings) -> io::Result<T
     settings.keepalive().map_or(Ok(()), |probes| socket.set_tcp_keepalive(probes))?;
     #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
     socket.set_tcp_user_timeout(settings.user_timeout())?;
+    // A host that is back says so in its answer to a repeated packet. So the first repeats follow
+    // each other closely. Sandboxes may lack this setting.
+    #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
+    let _if_possible = socket.set_tcp_thin_linear_timeouts(true);
     #[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
     socket.set_linger(Some(Duration::ZERO))?;
     Ok(stream)

@@ -1,17 +1,12 @@
-//! Sends commands on a socket, and waits for each answer until the `response_timeout`.
+//! Sends commands on a socket, and waits for their answers until it falls silent.
 
-use std::{
-    fmt, io,
-    pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{fmt, io, pin::pin, sync::Arc, time::Duration};
 
 use futures::future::{join_all, try_join_all};
-use leasehold::{__internal::timeout, Result, Runtime, Timestamp};
+use leasehold::{
+    __internal::{Patience, Timeout},
+    Result, Runtime,
+};
 use redis::{
     Cmd, Msg, PushInfo, RedisResult, Value,
     aio::{AsyncPushSender, MultiplexedConnection, SendError},
@@ -20,19 +15,15 @@ use tokio::{sync::mpsc, task::unconstrained};
 
 use crate::{info::ServerInfo, watch};
 
-/// Long enough for the executor to look at its sockets.
-const LAST_LOOK: Duration = Duration::from_millis(1);
-
 /// Clones share the socket.
 #[derive(Clone)]
 pub(crate) struct Commands(Arc<Inner>);
 
 struct Inner {
     connection: MultiplexedConnection,
-    response_timeout: Duration,
+    patience: Patience,
+    /// Its clock is the real one.
     runtime: Runtime,
-    /// When the latest last look that is over began, in ns of the local clock.
-    looked: AtomicU64,
 }
 
 /// Notices that the server has closed a connection, or that its task has ended.
@@ -69,33 +60,51 @@ impl Commands {
     /// `connection` must have no timeout of its own.
     pub(super) fn new(
         connection: MultiplexedConnection,
-        response_timeout: Duration,
+        response_timeout: Timeout,
         runtime: &Runtime,
     ) -> Self {
-        let (runtime, looked) = (runtime.clone(), AtomicU64::new(0));
-        Self(Arc::new(Inner { connection, response_timeout, runtime, looked }))
+        let (patience, runtime) = (Patience::new(response_timeout), runtime.clone());
+        Self(Arc::new(Inner { connection, patience, runtime }))
     }
 
-    /// The first poll adds the command to the socket's queue. A refusal is an error.
-    ///
-    /// When a process that was stopped goes on, tokio fires its timers before it looks at its
-    /// sockets. So an answer is given up only after a last look. One serves all that are overdue.
+    /// The first poll adds the command to the socket's queue. A refusal is an error, and so is a
+    /// socket that has fallen silent.
     pub(crate) async fn ask(&self, command: &Cmd) -> RedisResult<Value> {
-        let Inner { response_timeout, runtime, looked, .. } = &*self.0;
-        let mut asking = pin!(self.ask_patiently(command));
-        let due = runtime.now() + *response_timeout;
-        let mut answer = timeout(runtime.clock(), *response_timeout, &mut asking).await;
-        if answer.is_none() && Timestamp::from_nanos(looked.load(Ordering::Relaxed)) < due {
-            let began = runtime.now();
-            answer = timeout(runtime.clock(), LAST_LOOK, &mut asking).await;
-            if answer.is_none() {
-                looked.fetch_max(began.as_nanos(), Ordering::Relaxed);
-            }
-        }
+        self.ask_unless(command, || false).await
+    }
+
+    /// As [`ask`](Self::ask), but a late answer is not awaited on a socket that `is_given_up`.
+    pub(super) async fn ask_unless(
+        &self,
+        command: &Cmd,
+        is_given_up: impl Fn() -> bool + Send + Sync,
+    ) -> RedisResult<Value> {
+        let Inner { patience, runtime, .. } = &*self.0;
+        let answer = pin!(self.ask_patiently(command));
+        let answer = patience.wait(runtime.clock(), answer, is_given_up).await;
         answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
     }
 
-    /// As [`ask`](Self::ask), without a timeout.
+    /// Waits until some answer is overdue, and for at least the time that is `left` once the first
+    /// one is.
+    pub(crate) async fn overdue(&self, left: impl FnOnce() -> Duration + Send) {
+        let Inner { patience, runtime, .. } = &*self.0;
+        patience.overdue().await;
+        runtime.sleep(left()).await;
+        patience.overdue().await;
+    }
+
+    /// Whether an answer has lately come after its time.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.0.patience.is_slow(self.0.runtime.now())
+    }
+
+    /// See [`Patience::signs_of_life`].
+    pub(crate) fn signs_of_life(&self) -> u64 {
+        self.0.patience.signs_of_life()
+    }
+
+    /// As [`ask`](Self::ask), for however long it takes.
     pub(super) async fn ask_patiently(&self, command: &Cmd) -> RedisResult<Value> {
         let mut connection = self.0.connection.clone();
         // If tokio's budget held it back, a later command could overtake it.
@@ -150,7 +159,7 @@ mod tests {
         let info = url.as_str().into_connection_info().unwrap();
         let config = RedisConfig::new(url).response_timeout(Duration::from_secs(20));
         let dialer = Dialer::new(&config.runtime(Runtime::tokio())).unwrap();
-        (dialer.open(info.addr(), Some(sender)).await.unwrap().0, messages)
+        (dialer.open(info.addr(), Some(sender)).await.unwrap(), messages)
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -1,15 +1,15 @@
 //! Opens sockets to the servers of a backend, with its login, certificates and timeouts.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
-use futures::future::BoxFuture;
-use leasehold::{Effect, Error, ErrorKind, Result, Runtime, runtime::SystemClock, timeout_at};
+use futures::future::{BoxFuture, try_join_all};
+use leasehold::{
+    __internal::Timeout, Effect, Error, ErrorKind, Result, Runtime, runtime::SystemClock,
+    timeout_at,
+};
 use redis::{
     AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, Msg, ProtocolVersion,
     RedisConnectionInfo, Value,
@@ -44,8 +44,8 @@ pub(crate) struct Dialer {
     /// Whether a Sentinel last accepted the server's login, after it had asked for one.
     sentinels_share_login: AtomicBool,
     name: String,
-    pub(crate) response_timeout: Duration,
-    pub(crate) connection_timeout: Duration,
+    pub(crate) response_timeout: Timeout,
+    pub(crate) connection_timeout: Timeout,
     pub(crate) runtime: Runtime,
     /// The same, for the wait for an answer: a server does not follow a virtual clock.
     pub(crate) real_time: Runtime,
@@ -79,34 +79,31 @@ impl Dialer {
         self.info.redis_settings().username().unwrap_or("default")
     }
 
-    /// Makes a connection, and reads what the server says of itself.
+    /// Connects to a server, and logs in.
     pub(crate) async fn open(
         &self,
         address: &ConnectionAddr,
         messages: Option<mpsc::UnboundedSender<Msg>>,
-    ) -> Result<(Socket, ServerInfo)> {
-        let socket = self.connect(address, self.server_login().await?, messages).await?;
-        let info = socket.commands.server_info(Some(&self.name)).await?;
-        Ok((socket, info))
+    ) -> Result<Socket> {
+        self.connect(address, self.server_login().await?, messages).await
+    }
+
+    /// Gives a new connection its name, and reads what the server says of itself.
+    pub(crate) async fn introduce(&self, socket: &Socket) -> Result<ServerInfo> {
+        socket.commands.server_info(Some(&self.name)).await
     }
 
     /// Asks a server, on a new connection.
     pub(crate) async fn ask(&self, at: &ConnectionAddr, commands: &[Cmd]) -> Result<Vec<Value>> {
-        let socket = self.connect(at, self.server_login().await?, None).await?;
-        let mut answers = Vec::new();
-        for command in commands {
-            answers.push(socket.commands.ask(command).await.map_err(error::command)?);
-        }
-        Ok(answers)
+        let socket = self.open(at, None).await?;
+        try_join_all(commands.iter().map(|it| socket.commands.ask(it)))
+            .await
+            .map_err(error::command)
     }
 
-    /// Asks a Sentinel, and returns the connection for further questions. Unless the Sentinel has a
-    /// login of its own, it gets that of the server, but only if it refuses to answer without one.
-    pub(crate) async fn ask_sentinel(
-        &self,
-        at: &ConnectionAddr,
-        command: &Cmd,
-    ) -> Result<(Socket, Value)> {
+    /// Connects to a Sentinel. Unless it has a login of its own, it gets that of the server, but
+    /// only if it refuses to answer `command` without one.
+    pub(crate) async fn open_sentinel(&self, at: &ConnectionAddr, command: &Cmd) -> Result<Socket> {
         let ask = |shares| async move {
             let login = self.sentinel_login(shares).await?;
             let socket = match self.connect(at, login.clone(), None).await {
@@ -116,8 +113,8 @@ impl Dialer {
                 }
                 connected => connected?,
             };
-            let answer = socket.commands.ask(command).await.map_err(error::command)?;
-            Ok((socket, answer))
+            socket.commands.ask(command).await.map_err(error::command)?;
+            Ok(socket)
         };
         let shares = self.sentinels_share_login.load(Ordering::Relaxed);
         let mut answer = ask(shares).await;
@@ -168,10 +165,9 @@ impl Dialer {
                 }
                 Ok(socket)
             };
-            let timeout = self.connection_timeout;
-            let connected =
-                timeout_at(self.runtime.clock(), self.runtime.now() + timeout, connecting);
+            let connected = self.connection_timeout.connect(self.runtime.clock(), connecting);
             let Some(connected) = connected.await else {
+                let timeout = self.connection_timeout.get();
                 let hint = if self.is_tls() { "; a port without TLS needs `redis://`" } else { "" };
                 let message =
                     format!("no connection within the connection_timeout of {timeout:?}{hint}");
@@ -185,7 +181,7 @@ impl Dialer {
     async fn server_login(&self) -> Result<RedisConnectionInfo> {
         let given = self.info.redis_settings().clone();
         let Some(provider) = &self.credentials else { return Ok(given) };
-        let until = self.runtime.now() + self.connection_timeout;
+        let until = self.runtime.now() + self.connection_timeout.get();
         let credentials = timeout_at(self.runtime.clock(), until, provider.ask()).await;
         let credentials = credentials.unwrap_or_else(|| {
             Err(unavailable("the provider of credentials took longer than the connection_timeout"))

@@ -11,6 +11,7 @@ mod socket;
 mod stream;
 #[cfg(feature = "tls")]
 mod tls;
+mod uploads;
 
 pub(crate) use address::{Address, Ended, Moved};
 pub(crate) use commands::Commands;

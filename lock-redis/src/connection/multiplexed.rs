@@ -4,7 +4,7 @@ use std::{
     io,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -13,17 +13,13 @@ use futures::future::BoxFuture;
 use leasehold::{__internal::Mutex, Error, Result, Runtime, Timestamp};
 use redis::{Arg, Cmd, ConnectionAddr, RedisError, RedisWrite as _, ServerErrorKind, Value};
 
-use super::{address::Ended, epoch::Epoch, socket::Socket};
+use super::{address::Ended, commands::Commands, epoch::Epoch, socket::Socket, uploads::Uploads};
 use crate::{
     error,
     info::ServerInfo,
     key::Keyspace,
     scripts::{Dialect, Op, Scripts},
 };
-
-/// After how many unanswered commands in a row a connection is replaced, since the network may drop
-/// everything on it.
-const TIMEOUTS_BEFORE_REPLACED: u32 = 2;
 
 /// How old a connection must be before it is replaced because its server lacks replicas.
 const WITHOUT_REPLICAS: Duration = Duration::from_secs(5);
@@ -43,13 +39,10 @@ struct Inner {
     address: ConnectionAddr,
     ended: Ended,
     abandoned: AtomicBool,
-    /// The refusal of a server that is a replica, once it has come.
-    read_only: OnceLock<Error>,
-    timeouts: TimeoutStreak,
+    /// The refusal of a server that is a replica or has lost our login, once it has come.
+    refusal: OnceLock<Error>,
     scripts: Arc<Scripts>,
-    /// Which scripts were sent on this connection as text. The server knows their digests.
-    known: [AtomicBool; Op::COUNT],
-    flushes: AtomicU64,
+    uploads: [Uploads; Op::COUNT],
     /// In a Cluster, the names that calls of scripts must declare.
     declared: Option<Keyspace>,
     /// The epoch of the server, as far as this process knows.
@@ -76,11 +69,9 @@ impl Connection {
             address,
             ended,
             abandoned: AtomicBool::new(false),
-            read_only: OnceLock::new(),
-            timeouts: TimeoutStreak::default(),
+            refusal: OnceLock::new(),
             scripts,
-            known: Default::default(),
-            flushes: AtomicU64::new(0),
+            uploads: Default::default(),
             declared,
             epoch: Mutex::new(Arc::new(Epoch::untracked())),
             next_look: AtomicU64::new((runtime.now() + LOOK_AGAIN).as_nanos()),
@@ -104,6 +95,11 @@ impl Connection {
 
     pub(crate) fn runtime(&self) -> &Runtime {
         &self.0.runtime
+    }
+
+    /// For how promptly the server answers.
+    pub(crate) fn commands(&self) -> &Commands {
+        &self.0.socket.commands
     }
 
     /// See [`Socket::host`].
@@ -164,11 +160,11 @@ impl Connection {
         keys: &[K],
         args: &[&[u8]],
     ) -> Result<Value> {
-        self.start(op, keys, args).await
+        until_known(|| self.start(op, keys, args)).await
     }
 
-    /// As [`run`](Self::run), but it borrows no argument. Its first poll adds the call to the
-    /// socket's queue.
+    /// Sends a script once. Its first poll adds the call to the socket's queue. If the server
+    /// [lacks the script](error::lacks_script), it has run nothing, and the next call brings it.
     pub(crate) fn start(
         &self,
         op: Op,
@@ -195,77 +191,73 @@ impl Connection {
         };
         let floors: Vec<_> = records.iter().map(|record| keyspace.floor_of(record)).collect();
         let names: Vec<_> = records.iter().chain(&floors).map(String::as_bytes).collect();
-        self.call(op, &[""; 0], &names).await
+        until_known(|| self.call(op, &[""; 0], &names)).await
     }
 
-    /// The first call on a connection sends the whole text, later ones only the digest. If the
-    /// server does not know the digest, it has run nothing, and the call is sent again.
     fn call(
         &self,
         op: Op,
         keys: &[impl AsRef<str>],
         args: &[&[u8]],
     ) -> BoxFuture<'_, Result<Value>> {
-        let (script, known) = (self.0.scripts.get(op), &self.0.known[op as usize]);
+        let (script, uploads) = (self.0.scripts.get(op), &self.0.uploads[op as usize]);
         let sizes = keys.iter().map(|key| key.as_ref().len()).chain(args.iter().map(|it| it.len()));
         let mut call = Cmd::with_capacity(3 + keys.len() + args.len(), 64 + sizes.sum::<usize>());
         call.arg("EVALSHA").arg(script.sha()).arg(keys.len());
         keys.iter().for_each(|key| call.write_arg(key.as_ref().as_bytes()));
         args.iter().for_each(|arg| call.write_arg(arg));
         Box::pin(async move {
-            // After the first refusal, another call may have sent the text.
-            let mut tries = 0;
-            loop {
-                tries += 1;
-                let by_digest = tries <= 2
-                    && (known.load(Ordering::Relaxed) || known.swap(true, Ordering::Relaxed));
-                let flushes = by_digest.then(|| self.flushes());
-                let text = (!by_digest).then(|| with_text(&call, script.source()));
-                let answer = self.send(text.as_ref().unwrap_or(&call)).await;
-                let Some(before) = flushes.filter(|_| answer.as_ref().is_err_and(is_forgotten))
-                else {
-                    return answer.map_err(error::command);
-                };
-                // The others are gone too, and a call that is refused is overtaken by later ones.
-                if self.0.flushes.fetch_max(before + 1, Ordering::Relaxed) == before {
-                    self.0.known.iter().for_each(|known| known.store(false, Ordering::Relaxed));
-                }
+            let upload = uploads.next_call();
+            if upload.brings_text {
+                call = with_text(&call, script.source());
             }
+            let error = match self.send(&call).await {
+                Ok(answer) => {
+                    uploads.has_run.store(true, Ordering::Relaxed);
+                    return Ok(answer);
+                }
+                Err(error) => error,
+            };
+            if error.kind() != redis::ErrorKind::Server(ServerErrorKind::NoScript) {
+                return Err(self.failed(error));
+            }
+            uploads.was_refused(upload);
+            self.0.uploads.iter().for_each(|any| any.has_run.store(false, Ordering::Relaxed));
+            Err(error::no_script())
         })
     }
 
-    /// How often the server has turned out to have forgotten its scripts.
-    pub(crate) fn flushes(&self) -> u64 {
-        self.0.flushes.load(Ordering::Relaxed)
+    /// Whether the server is known to have this script.
+    pub(crate) fn has_script(&self, op: Op) -> bool {
+        self.0.uploads[op as usize].has_run.load(Ordering::Relaxed)
     }
 
-    /// The error of an operation that is not sent, because the connection is broken. The next
-    /// connection to a replica would do no better, so its refusal is the answer.
+    /// The error of an operation that is not sent, because the connection is broken. If a refusal
+    /// has ended it, that is the answer: the next connection may do no better.
     pub(crate) fn why_unsent(&self) -> Error {
-        self.0.read_only.get().cloned().unwrap_or_else(error::unsent)
+        self.0.refusal.get().cloned().unwrap_or_else(error::unsent)
     }
 
     /// Runs a command that is no script.
     pub(crate) async fn command(&self, command: &Cmd) -> Result<Value, Error> {
-        self.send(command).await.map_err(error::command)
+        self.send(command).await.map_err(|error| self.failed(error))
     }
 
-    async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
-        let before = self.0.timeouts.so_far();
-        let answer = self.0.socket.commands.ask(command).await;
-        answer.inspect(|_| self.0.timeouts.reset()).map_err(|error| self.failed(error, before))
+    fn send(&self, command: &Cmd) -> impl Future<Output = Result<Value, RedisError>> {
+        self.commands().ask_unless(command, || self.is_broken())
     }
 
-    /// Takes note of a command's error. When it was sent, `before` others in a row had no answer.
-    fn failed(&self, error: RedisError, before: u32) -> RedisError {
+    /// Takes note of a command's error.
+    fn failed(&self, error: RedisError) -> Error {
         // An answer that can't be parsed ends the connection, like one that is cut off.
         let cut = error.kind() == redis::ErrorKind::Parse;
         let error =
             if cut { io::Error::new(io::ErrorKind::UnexpectedEof, error).into() } else { error };
-        if error::code_of(&error) == Some("READONLY") {
-            self.0.read_only.get_or_init(|| error::command(error.clone()));
+        let (is_dead, error) = (error.is_io_error(), error::command(error));
+        if matches!(error.code(), Some("READONLY" | "NOAUTH")) {
+            self.0.refusal.get_or_init(|| error.clone());
         }
-        if self.ends_with(&error, before) {
+        if is_dead || self.ends_with(error.code()) {
             self.abandon();
         }
         // The server may have changed, so the next script checks its epoch.
@@ -273,44 +265,28 @@ impl Connection {
         error
     }
 
-    /// Whether the connection must be replaced after this error.
-    fn ends_with(&self, error: &RedisError, before: u32) -> bool {
-        if error.is_timeout() {
-            return self.0.timeouts.goes_on(before);
-        }
-        match error::code_of(error) {
+    /// Whether the connection must be replaced after a refusal with this code.
+    fn ends_with(&self, code: Option<&str>) -> bool {
+        match code {
             // The server is now a replica. Connecting again may find the primary.
             Some("READONLY") => true,
+            // A proxy has connected to its server again, without our login.
+            Some("NOAUTH") => true,
             // Connecting again may help if this server was cut off while another took over. But its
             // replicas may only be away for a moment.
             Some("NOREPLICAS") => self.0.runtime.now().since(self.0.made) >= WITHOUT_REPLICAS,
-            _ => error.is_io_error(),
+            _ => false,
         }
     }
 }
 
-/// Counts commands in a row without an answer. Commands that waited at the same time count once.
-/// Otherwise a server that hangs for a moment would lose every busy connection.
-#[derive(Debug, Default)]
-struct TimeoutStreak(AtomicU32);
-
-impl TimeoutStreak {
-    fn so_far(&self) -> u32 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    fn reset(&self) {
-        if self.so_far() > 0 {
-            self.0.store(0, Ordering::Relaxed);
+/// Calls a script again while the server lacks it. A caller that is gone sends nothing more.
+async fn until_known<'a>(call: impl Fn() -> BoxFuture<'a, Result<Value>> + Send) -> Result<Value> {
+    loop {
+        match call().await {
+            Err(error) if error::lacks_script(&error) => {}
+            answer => return answer,
         }
-    }
-
-    /// Counts a command without an answer, which was sent when the count was `before`. Returns
-    /// whether that is too many.
-    fn goes_on(&self, before: u32) -> bool {
-        let counted =
-            self.0.compare_exchange(before, before + 1, Ordering::Relaxed, Ordering::Relaxed);
-        counted.is_ok() && before + 1 >= TIMEOUTS_BEFORE_REPLACED
     }
 }
 
@@ -326,28 +302,8 @@ fn with_text(by_digest: &Cmd, text: &str) -> Cmd {
     call
 }
 
-fn is_forgotten(error: &RedisError) -> bool {
-    error.kind() == redis::ErrorKind::Server(ServerErrorKind::NoScript)
-}
-
 impl std::fmt::Debug for Connection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Connection").field("broken", &self.is_broken()).finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_that_waited_at_the_same_time_count_once() {
-        let streak = TimeoutStreak::default();
-        let together = [(); 3].map(|()| streak.so_far());
-        assert_eq!(together.map(|before| streak.goes_on(before)), [false; 3]);
-        let next = streak.so_far();
-        assert!(streak.goes_on(next), "sent after the others had waited in vain");
-        streak.reset();
-        assert!(!streak.goes_on(streak.so_far()));
     }
 }

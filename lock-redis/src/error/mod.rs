@@ -39,6 +39,22 @@ impl fmt::Display for Unsent {
 
 impl std::error::Error for Unsent {}
 
+/// The error for a call of a script whose text the server does not have.
+pub(crate) fn no_script() -> Error {
+    unavailable("the server does not have the script yet").with_code("NOSCRIPT")
+}
+
+/// Whether that is the error.
+pub(crate) fn lacks_script(error: &Error) -> bool {
+    error.code() == Some("NOSCRIPT")
+}
+
+/// The error for a caller whose answer is overdue.
+pub(crate) fn overdue() -> Error {
+    let message = "no answer within the response_timeout of RedisConfig";
+    Error::new(ErrorKind::Unavailable, Effect::Unknown, message)
+}
+
 /// The error for a failure to connect: nothing of the operation was sent.
 pub(crate) fn connecting(error: RedisError) -> Error {
     if let Some(lasting) = tls::read(&text_of(&error)) {
@@ -81,12 +97,6 @@ pub(crate) fn connecting_to(address: &str, error: Error) -> Error {
     error.with_context(format_args!("can't connect to the server at {address}"))
 }
 
-/// The code with which a server refused a command. Before Redis 7, the code of a script's error is
-/// within its text.
-pub(crate) fn code_of(error: &RedisError) -> Option<&'static str> {
-    refusal::read(&text_of(error)).map(|(code, _)| code)
-}
-
 /// The code of [`node_of_a_cluster`].
 pub(crate) const CLUSTER: &str = "CLUSTER";
 
@@ -115,7 +125,17 @@ pub(crate) fn is_migrating(error: &Error) -> bool {
 
 /// Whether the server did not answer. Any other error is an answer.
 pub(crate) fn is_no_answer(error: &Error) -> bool {
-    error.kind() == ErrorKind::Unavailable && error.effect() == Effect::Unknown
+    error.kind() == ErrorKind::Unavailable
+        && error.effect() == Effect::Unknown
+        && error.code().is_none()
+}
+
+/// Whether the server has refused in words that we don't know.
+pub(crate) fn is_unknown_refusal(error: &Error) -> bool {
+    error.kind() == ErrorKind::Unavailable
+        && error.effect() == Effect::Unknown
+        && error.code().is_some()
+        && !is_migrating(error)
 }
 
 /// The permission that this user lacks, if that is why a command was refused.
@@ -128,15 +148,28 @@ pub(crate) fn command(error: RedisError) -> Error {
     if let Some(refused) = refused(&text_of(&error)) {
         return refused.with_source(redact(error));
     }
-    let (kind, message) = if error.is_timeout() {
-        (ErrorKind::Unavailable, "no answer within the response_timeout of RedisConfig".to_owned())
-    } else if error.is_io_error() {
-        (ErrorKind::Unavailable, "the connection broke before the answer".to_owned())
-    } else {
-        let said = sanitize(&text_of(&error));
-        (ErrorKind::Internal, format!("unexpected reply from the server: {said}"))
+    let (said, failed) =
+        (sanitize(&text_of(&error)), |kind, it| Error::new(kind, Effect::Unknown, it));
+    let failure = match error.code() {
+        _ if error.is_timeout() => {
+            failed(ErrorKind::Unavailable, "the server does not answer".into())
+        }
+        _ if error.is_io_error() => {
+            failed(ErrorKind::Unavailable, "the connection broke before the answer".into())
+        }
+        // It may pass, as when a provider's quota is used up.
+        Some(code) if !is_about_a_script(&said) => {
+            failed(ErrorKind::Unavailable, format!("the server refuses: {said}")).with_code(code)
+        }
+        _ => failed(ErrorKind::Internal, format!("unexpected reply from the server: {said}")),
     };
-    Error::new(kind, Effect::Unknown, message).with_source(redact(error))
+    failure.with_source(redact(error))
+}
+
+/// Servers differ in their words for a script that has failed, but all name it.
+fn is_about_a_script(text: &str) -> bool {
+    let text = text.to_lowercase();
+    text.contains("script") || text.split(|it: char| !it.is_alphabetic()).any(|word| word == "lua")
 }
 
 /// The error for a text that a script caught while it worked on one of several keys.
@@ -238,14 +271,29 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_refusal_may_pass_unless_a_script_has_failed() {
+        for (answer, kind) in [
+            ("ERR max requests limit exceeded", ErrorKind::Unavailable),
+            ("THROTTLED evaluation is paused", ErrorKind::Unavailable),
+            ("ERR user_script:7: attempt to index a nil value script: 1f", ErrorKind::Internal),
+            ("ERR Lua redis() command arguments must be strings", ErrorKind::Internal),
+        ] {
+            let read = redis::parse_redis_value(format!("-{answer}\r\n").as_bytes()).unwrap();
+            let error = command(read.extract_error().unwrap_err());
+            assert_eq!((error.kind(), error.effect()), (kind, Effect::Unknown), "{answer}");
+            assert!(error.to_string().contains(answer) && !is_no_answer(&error), "{error}");
+        }
+    }
+
+    #[test]
     fn a_replica_is_known_by_what_a_script_fails_with_on_any_version() {
         let failed = |text: &'static str| {
             RedisError::from((redis::ErrorKind::Client, "An error was signalled", text.to_owned()))
         };
         let old =
             "ERR Error running script (call to f_1): @user_script:1: -READONLY You can't write";
-        assert_eq!(code_of(&failed(old)), Some("READONLY"));
+        assert_eq!(command(failed(old)).code(), Some("READONLY"));
         let new = "READONLY You can't write against a read only replica.";
-        assert_eq!(code_of(&failed(new)), Some("READONLY"));
+        assert_eq!(command(failed(new)).code(), Some("READONLY"));
     }
 }

@@ -101,7 +101,8 @@ impl Admission {
             let mark = info.mark().filter(|_| self.scripts.has_quarantine && !dialect.stored_mark);
             match trial(&connection, keyspace, &mark.unwrap_or_default()).await? {
                 Trial::Passed { bulk } => (known.tried.passed, known.tried.bulk) = (true, bulk),
-                Trial::NotNow => {}
+                // Then it is not known that the flags were why it has refused.
+                Trial::NotNow => known.tried.no_flags = false,
                 Trial::NoFlags => {
                     known.tried.no_flags = true;
                     continue;

@@ -10,7 +10,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_AFTER_FAILURE: Duration = Duration::from_millis(100);
 /// The longest pause after connections that did not last. With jitter it is below the default
 /// `response_timeout`.
-pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 const AFTER_FAILURE: Backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_AFTER_FAILURE);
 const AFTER_CONNECTION: Backoff = Backoff::doubling(FIRST_PAUSE, LONGEST_PAUSE);
 /// After this time without an attempt, the pauses begin again with the shortest.
@@ -40,12 +40,10 @@ impl ReconnectBackoff {
         runtime.sleep_until(next).await;
     }
 
-    /// For how long every attempt has failed. Zero if the last one succeeded, or was longer ago
-    /// than `recent`.
-    pub(super) fn failing_for(&self, runtime: &Runtime, recent: Duration) -> Duration {
-        let (now, last) = (runtime.now(), self.0.lock());
-        let failing = last.failing.filter(|_| now.since(last.next) <= recent);
-        failing.map_or(Duration::ZERO, |since| now.since(since))
+    /// Since when every attempt has failed. `None` if the last one succeeded, or was long ago.
+    pub(super) fn failing_since(&self, now: Timestamp) -> Option<Timestamp> {
+        let last = self.0.lock();
+        last.failing.filter(|_| now.since(last.next) <= CALM)
     }
 
     /// Takes note of an attempt. The next one has to wait, longer each time, with jitter.

@@ -1,16 +1,17 @@
 //! Sends an operation until it is answered. If its connection ends first, it is sent again on the
 //! next one.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 
 use leasehold::{Effect, Error, ErrorKind, Result, Runtime, Timestamp, timeout_at};
 use tokio::task::unconstrained;
 
 use super::{link::Link, server::Node};
-use crate::error::is_unsent;
+use crate::error::{is_no_answer, is_unsent};
 
-/// For how long an operation without an answer is sent again. Every copy that was written, also the
-/// last one, has one `response_timeout` for its answer.
+/// For how long an operation without an answer is sent again, and its caller waits. It is sent
+/// again only if its connection has ended. The first copy has at least one `response_timeout` for
+/// its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resend {
     /// One `response_timeout` to write the operation, and one for its answer, including repeats.
@@ -18,6 +19,8 @@ pub(crate) enum Resend {
     /// As `UntilTimeout`, but the operation is not sent again once it may have been written: a late
     /// copy could affect another holder.
     Never,
+    /// As `UntilTimeout`, but no caller waits, so the first copy has any time for its answer.
+    InBackground,
     /// Until this instant.
     Until(Timestamp),
     /// Until this instant, for a waiter, which also waits for a server that has long been away.
@@ -53,11 +56,12 @@ impl Node {
                 Resend::Until(until) => (false, until),
                 Resend::AsWaiterUntil(until) if until > now => (true, until),
                 // A waiter tries once even after its deadline.
-                Resend::UntilTimeout | Resend::Never | Resend::AsWaiterUntil(_) => {
-                    (false, now + connector.response_timeout())
-                }
+                Resend::UntilTimeout
+                | Resend::InBackground
+                | Resend::Never
+                | Resend::AsWaiterUntil(_) => (false, now + connector.response_timeout()),
             };
-            let (mut repeated, mut written) = (false, now);
+            let (mut repeated, mut written, mut lost_login) = (false, now, false);
             loop {
                 let link = match lane.try_link() {
                     Some(link) => link,
@@ -72,18 +76,28 @@ impl Node {
                     let answer = within(runtime, until, send(link)).await;
                     answer.unwrap_or_else(|| Err(silent()))
                 } else {
-                    send(link).await
+                    let gives_up = match resend {
+                        Resend::InBackground => Timestamp::MAX,
+                        _ => until.max(written + connector.response_timeout()),
+                    };
+                    link.clone().unless_overdue(gives_up, pin!(send(link))).await
                 };
                 match answer {
                     Ok(answer) => return Ok(Called { answer, repeated }),
                     Err(error) if is_unsent(&error) && runtime.now() < until => {
                         written = runtime.now();
                     }
-                    Err(error) if error.effect() == Effect::None || !error.is_retryable() => {
+                    // The next connection logs in again, or says why it can't.
+                    Err(error) if error.code() == Some("NOAUTH") && !lost_login => {
+                        lost_login = true;
+                    }
+                    Err(error) if !is_no_answer(&error) => {
                         return Err(unsure(error, repeated));
                     }
                     Err(error) => {
-                        if resend == Resend::UntilTimeout && !repeated {
+                        if matches!(resend, Resend::UntilTimeout | Resend::InBackground)
+                            && !repeated
+                        {
                             until = written + connector.response_timeout();
                         }
                         let now = runtime.now();

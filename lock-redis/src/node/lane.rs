@@ -1,16 +1,16 @@
 //! A connection that is made again when it has ended.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, Either, select};
 use leasehold::{
     __internal::{Mutex, yield_now},
-    Error, Result, Timestamp, observe, timeout_at,
+    Error, Result, Runtime, Timestamp, observe, timeout_at,
 };
 
 use super::{
-    backoff::{LONGEST_PAUSE, ReconnectBackoff},
-    connector::Connector,
+    backoff::ReconnectBackoff,
+    connector::{Connector, Dialing},
     link::Link,
     outage::OutageLog,
 };
@@ -21,6 +21,11 @@ use crate::{
 
 /// How long an operation waits for a connection if all attempts to connect have failed for a while.
 const WAIT_WHILE_FAILING: Duration = Duration::from_millis(200);
+
+/// How often an attempt to connect shows that it runs. It may take any time on a slow server.
+const PULSE: Duration = Duration::from_secs(1);
+/// After this long without that, its executor hangs.
+const HANGS: Duration = Duration::from_secs(3);
 
 /// One of the connections to a server.
 #[derive(Debug)]
@@ -37,12 +42,17 @@ pub(super) struct Lane {
 /// that wait for it.
 #[derive(Clone, Debug)]
 struct Attempt {
-    begun: Timestamp,
-    /// `None` while the attempt runs. The sender is gone if the attempt was cut off by a panic, or
-    /// with its executor.
-    result: watch::Receiver<Option<Result<Link>>>,
+    /// The sender is gone if the attempt was cut off by a panic, or with its executor.
+    progress: watch::Receiver<Progress>,
     /// Why the previous attempt failed.
     last_error: Option<Error>,
+}
+
+#[derive(Clone, Debug)]
+enum Progress {
+    /// With the instant of its last pulse.
+    Running(Timestamp),
+    Ended(Result<Link>),
 }
 
 impl Lane {
@@ -51,8 +61,8 @@ impl Lane {
         outage_log: Arc<OutageLog>,
         number: usize,
     ) -> Result<Self> {
-        let first = connector.connect().await?;
-        Ok(Self::with(Some(Ok(first)), connector, outage_log, number))
+        let first = connector.connect(Dialing::Once).await?;
+        Ok(Self::with(Progress::Ended(Ok(first)), connector, outage_log, number))
     }
 
     /// Starts to connect in the background. After a failed attempt, the next operation starts
@@ -62,21 +72,19 @@ impl Lane {
         outage_log: Arc<OutageLog>,
         number: usize,
     ) -> Self {
-        let no_link = None;
-        let lane = Self::with(no_link, connector, outage_log, number);
+        let lane = Self::with(Progress::Running(Timestamp::ORIGIN), connector, outage_log, number);
         let (no_error, reconnects) = (None, false);
-        *lane.attempt.lock() = lane.begin(no_error, reconnects);
+        *lane.attempt.lock() = lane.begin(no_error, reconnects, Dialing::Once);
         lane
     }
 
     fn with(
-        first: Option<Result<Link>>,
+        first: Progress,
         connector: Connector,
         outage_log: Arc<OutageLog>,
         number: usize,
     ) -> Self {
-        let result = watch::channel(first).1;
-        let attempt = Attempt { begun: connector.runtime().now(), result, last_error: None };
+        let attempt = Attempt { progress: watch::channel(first).1, last_error: None };
         Self {
             attempt: Mutex::new(attempt),
             backoff: Arc::default(),
@@ -91,33 +99,26 @@ impl Lane {
         self.current().ok()
     }
 
-    /// Returns the connection, or waits for the next one, at most until `until`. If all attempts
-    /// have failed for longer than an answer may take, only waiters go on waiting. Other operations
-    /// then fail after a moment.
+    /// Returns the connection, or waits for the next one, at most until `until`. Only waiters go on
+    /// waiting when all attempts have failed for longer than an answer may take.
     pub(super) fn link(&self, is_waiter: bool, until: Timestamp) -> BoxFuture<'_, Result<Link>> {
         Box::pin(async move {
-            let mut attempt = match self.current() {
-                Ok(link) => return Ok(link),
-                Err(attempt) => attempt,
-            };
             let runtime = self.connector.runtime();
-            let futile = !is_waiter
-                && self.backoff.failing_for(runtime, self.longest_attempt())
-                    > self.connector.response_timeout();
-            let until = if futile { until.min(runtime.now() + WAIT_WHILE_FAILING) } else { until };
+            let began = runtime.now();
             loop {
-                let result = async {
-                    attempt.result.wait_for(Option::is_some).await.ok()?;
-                    attempt.result.borrow().clone()
+                let mut attempt = match self.current() {
+                    Ok(link) => return Ok(link),
+                    Err(attempt) => attempt,
                 };
-                let latest_end = attempt.begun + self.longest_attempt();
-                match timeout_at(runtime.clock(), until.min(latest_end), result).await.flatten() {
+                let until = if is_waiter { until } else { until.min(self.futile_from(began)) };
+                let hangs = attempt.hangs_from();
+                match timeout_at(runtime.clock(), until.min(hangs), attempt.end()).await.flatten() {
                     Some(Ok(link)) => return Ok(link),
                     Some(Err(cause)) if !cause.is_retryable() => return Err(cause),
                     // Another server has the keys now.
                     Some(Err(cause)) if has_moved(&cause) => return Err(cause),
-                    // The attempt failed, was cut off, or its executor hangs. Another one follows.
-                    // An executor that shuts down cuts each off at once: this must not spin then.
+                    // The attempt failed, was cut off, or may hang. An executor that shuts down cuts
+                    // each off at once: this must not spin then.
                     Some(Err(_)) | None if runtime.now() < until => yield_now().await,
                     Some(Err(cause)) => return Err(cause),
                     None => {
@@ -126,82 +127,104 @@ impl Lane {
                         );
                     }
                 }
-                attempt = match self.current() {
-                    Ok(link) => return Ok(link),
-                    Err(attempt) => attempt,
-                };
             }
         })
     }
 
+    /// When an operation that `began` to wait gives up, because the attempts to connect fail.
+    fn futile_from(&self, began: Timestamp) -> Timestamp {
+        let timeout = self.connector.response_timeout();
+        match self.backoff.failing_since(self.connector.runtime().now()) {
+            Some(since) if began.since(since) > timeout => began + WAIT_WHILE_FAILING,
+            Some(since) => began.max(since) + timeout,
+            None => Timestamp::MAX,
+        }
+    }
+
     /// Returns the connection, or the attempt to make one. If the last attempt has failed, was cut
-    /// off or is overdue, this starts another.
+    /// off or hangs, this starts another.
     fn current(&self) -> Result<Link, Attempt> {
         let mut attempt = self.attempt.lock();
-        let last_error = match &*attempt.result.borrow() {
-            Some(Ok(link)) if !link.is_broken() => return Ok(link.clone()),
-            Some(Ok(_broken)) => None,
-            Some(Err(cause)) => Some(cause.clone()),
-            None => {
-                let late = self.connector.runtime().now() >= attempt.begun + self.longest_attempt();
-                if !late && attempt.result.has_changed().is_ok() {
+        let (last_error, dialing) = match &*attempt.progress.borrow() {
+            Progress::Ended(Ok(link)) if !link.is_broken() => return Ok(link.clone()),
+            // More dials would only make it slower.
+            Progress::Ended(Ok(broken)) if broken.commands().is_slow() => (None, Dialing::Once),
+            Progress::Ended(Ok(_broken)) => (None, Dialing::EachSecond),
+            Progress::Ended(Err(cause)) => (Some(cause.clone()), Dialing::EachSecond),
+            Progress::Running(pulse) => {
+                let hangs = self.connector.runtime().now() >= *pulse + HANGS;
+                if !hangs && attempt.progress.has_changed().is_ok() {
                     return Err(attempt.clone());
                 }
                 let failed = true;
                 self.backoff.note_attempt(self.connector.runtime(), failed);
-                attempt.last_error.clone()
+                (attempt.last_error.clone(), Dialing::EachSecond)
             }
         };
         let reconnects = true;
-        *attempt = self.begin(last_error, reconnects);
+        *attempt = self.begin(last_error, reconnects, dialing);
         Err(attempt.clone())
     }
 
     /// Starts an attempt to connect. `last_error`: why the previous one failed. `reconnects`: this
     /// is not the first one.
-    fn begin(&self, last_error: Option<Error>, reconnects: bool) -> Attempt {
-        let (sender, result) = watch::channel(None);
+    fn begin(&self, last_error: Option<Error>, reconnects: bool, dialing: Dialing) -> Attempt {
+        let (sender, progress) = watch::channel(Progress::Running(self.connector.runtime().now()));
         let (connector, backoff) = (self.connector.clone(), Arc::clone(&self.backoff));
         let (outage_log, number) = (Arc::clone(&self.outage_log), self.number);
         self.connector.runtime().spawn(Box::pin(async move {
-            let connecting = std::pin::pin!(async {
-                let connected = connect(&connector, &backoff, reconnects).await;
+            let runtime = connector.runtime();
+            let connecting = pin!(async {
+                backoff.wait(runtime).await;
+                let connected = connector.connect(dialing).await;
+                backoff.note_attempt(runtime, connected.is_err());
+                if reconnects {
+                    observe::backend::reconnected(
+                        observe::backend::Link::Commands,
+                        connected.is_ok(),
+                    );
+                }
                 outage_log.report_attempt(number, &connector, connected.as_ref().err());
                 connected
             });
-            let nobody_waits = std::pin::pin!(sender.closed());
-            if let Either::Left((connected, _)) = select(connecting, nobody_waits).await {
-                sender.send_replace(Some(connected));
+            if let Either::Left((connected, _)) =
+                select(connecting, pin!(pulse(runtime, &sender))).await
+            {
+                sender.send_replace(Progress::Ended(connected));
             }
         }));
-        Attempt { begun: self.connector.runtime().now(), result, last_error }
-    }
-
-    /// How long an attempt to connect takes at most: the pause before it, connecting, and the first
-    /// questions to the server.
-    fn longest_attempt(&self) -> Duration {
-        LONGEST_PAUSE
-            + self.connector.connection_timeout()
-            + self.connector.response_timeout() * 3
-            + Duration::from_secs(1)
+        Attempt { progress, last_error }
     }
 }
 
-async fn connect(
-    connector: &Connector,
-    backoff: &ReconnectBackoff,
-    reconnects: bool,
-) -> Result<Link> {
-    backoff.wait(connector.runtime()).await;
-    let connected = connector.connect().await;
-    backoff.note_attempt(connector.runtime(), connected.is_err());
-    if reconnects {
-        observe::backend::reconnected(observe::backend::Link::Commands, connected.is_ok());
+/// Shows that an attempt runs, until nobody waits for it.
+async fn pulse(runtime: &Runtime, sender: &watch::Sender<Progress>) {
+    while timeout_at(runtime.clock(), runtime.now() + PULSE, sender.closed()).await.is_none() {
+        sender.send_if_modified(|progress| {
+            *progress = Progress::Running(runtime.now());
+            false
+        });
     }
-    connected
 }
 
 impl Attempt {
+    /// Waits for its result. `None` if it was cut off.
+    async fn end(&mut self) -> Option<Result<Link>> {
+        self.progress.wait_for(|it| matches!(it, Progress::Ended(_))).await.ok()?;
+        match &*self.progress.borrow() {
+            Progress::Ended(result) => Some(result.clone()),
+            Progress::Running(_) => None,
+        }
+    }
+
+    /// When it counts as hanging, unless another pulse comes before.
+    fn hangs_from(&self) -> Timestamp {
+        match *self.progress.borrow() {
+            Progress::Running(pulse) => pulse + HANGS,
+            Progress::Ended(_) => Timestamp::MAX,
+        }
+    }
+
     /// The error of the previous attempt, or one with this message if there is none.
     fn error_or(&self, message: &'static str) -> Error {
         self.last_error.clone().unwrap_or_else(|| unavailable(message))

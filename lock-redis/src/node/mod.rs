@@ -20,7 +20,7 @@ mod trial;
 mod watch;
 
 pub(crate) use call::{Called, Resend, unsure};
-pub(crate) use connector::Connector;
+pub(crate) use connector::{Connector, Dialing};
 pub(crate) use link::Link;
 pub(crate) use resolver::{Fixed, Resolver};
 pub(crate) use send_queue::{Acquiring, Class, Decided};

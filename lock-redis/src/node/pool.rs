@@ -5,7 +5,10 @@ use std::time::Duration;
 use bb8::{ManageConnection, Pool, PooledConnection, RunError};
 use leasehold::{Error, Result};
 
-use super::{connector::Connector, link::Link};
+use super::{
+    connector::{Connector, Dialing},
+    link::Link,
+};
 use crate::error::unavailable;
 
 /// The greatest number of connections, and the time after which an unused one is closed.
@@ -33,9 +36,11 @@ pub(super) async fn get<'a>(
         Ok(connection) => Ok(connection),
         Err(RunError::User(error)) => Err(error),
         // The pool does not say why. Another attempt does.
-        Err(RunError::TimedOut) => Err(connector.connect().await.err().unwrap_or_else(|| {
-            unavailable("all connections for work beside the locks are in use")
-        })),
+        Err(RunError::TimedOut) => {
+            Err(connector.connect(Dialing::Once).await.err().unwrap_or_else(|| {
+                unavailable("all connections for work beside the locks are in use")
+            }))
+        }
     }
 }
 
@@ -49,7 +54,7 @@ impl ManageConnection for Connector {
         let (runtime, timeout) = (self.runtime(), self.connection_timeout());
         let (start, mut pause) = (runtime.now(), FIRST_PAUSE);
         loop {
-            let outcome = Self::connect(self).await;
+            let outcome = Self::connect(self, Dialing::Once).await;
             if outcome.is_ok() || runtime.now().since(start) >= timeout {
                 return outcome;
             }

@@ -26,7 +26,9 @@ impl Node {
         let (link, runtime) = (self.nth(lane).await?, self.connector.runtime());
         let sent = runtime.now();
         let name = [link.keyspace().probe()];
-        match link.run_if_fit(sent, pin!(link.run(Op::Probe, &name, &[]))).await {
+        let probing = pin!(link.run(Op::Probe, &name, &[]));
+        let probing = pin!(link.run_if_fit(sent, probing));
+        match link.unless_overdue(sent + self.connector.response_timeout(), probing).await {
             Ok(answer) if reply::number(&answer).is_none() => Err(unexpected_reply(&answer)),
             // If only the slot of the probe's own name is being migrated, the server is healthy.
             Err(error) if !is_migrating(&error) => Err(error),

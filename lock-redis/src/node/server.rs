@@ -8,7 +8,7 @@ use std::{
 
 use bb8::{Pool, PooledConnection};
 use futures::future::try_join_all;
-use leasehold::{Error, LockKey, Result};
+use leasehold::{Error, LockKey, Result, Timestamp};
 
 use super::{
     connector::Connector,
@@ -81,11 +81,10 @@ impl Node {
         self.nth(0).await
     }
 
-    /// Waits for the first connection, for as long as making one may take.
+    /// Waits for the first connection, until the attempts to make one have failed for a while.
     pub(crate) async fn connected(&self) -> Result<()> {
-        let timeout = self.connector.connection_timeout() + self.connector.response_timeout();
         let is_waiter = false;
-        self.lanes[0].link(is_waiter, self.connector.runtime().now() + timeout).await.map(drop)
+        self.lanes[0].link(is_waiter, Timestamp::MAX).await.map(drop)
     }
 
     /// A connection from the pool, for work that may take long.

@@ -5,8 +5,12 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Error, Result, Timestamp, observe, timeout_at};
-use tokio::sync::Mutex;
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, WeakShared},
+};
+use leasehold::{__internal::Mutex, Error, Result, Timestamp, observe};
+use redis::Value;
 
 use crate::{
     config::UnsafeSettings,
@@ -18,8 +22,6 @@ use crate::{
 
 /// For how long settings count after they were read.
 const FRESH: Duration = Duration::from_secs(1);
-/// How long a caller waits for the check of another one, whose executor may hang.
-const LONGEST_CHECK: Duration = Duration::from_secs(10);
 
 /// The settings with which a connection was admitted.
 #[derive(Debug)]
@@ -32,9 +34,11 @@ pub(super) struct Settings {
     pub(super) refusal: Option<Error>,
     /// Until when they count, in ns of the local clock.
     fresh_until: AtomicU64,
-    /// Locked while they are read.
-    reading: Mutex<()>,
+    /// The latest command that reads them, and when it was sent.
+    reading: Mutex<Option<(Reading, Timestamp)>>,
 }
+
+type Reading = WeakShared<BoxFuture<'static, Result<Value>>>;
 
 /// What reading the settings again has shown.
 pub(super) enum Checked {
@@ -68,20 +72,30 @@ impl Settings {
         now.as_nanos() < self.fresh_until.load(Relaxed)
     }
 
-    /// Reads the settings, unless they were fresh at `now`. Callers at the same time share one
-    /// command.
+    /// Reads the settings, unless they were fresh at `now`. Callers share a command that is under
+    /// way, if its answer will be fresh enough.
     pub(super) async fn check(&self, connection: &Connection, now: Timestamp) -> Result<Checked> {
-        let runtime = connection.runtime();
-        let turn = timeout_at(runtime.clock(), now + LONGEST_CHECK, self.reading.lock()).await;
-        let _one = turn.ok_or_else(|| unavailable("timed out reading the server's settings"))?;
         if self.are_fresh(now) {
             return Ok(Checked::Same);
         }
         if connection.is_broken() {
             return Err(unavailable("the connection ended before the server's settings were read"));
         }
-        let sent = runtime.now();
-        match connection.command(redis::cmd("INFO").arg("memory")).await {
+        let (reading, sent) = {
+            let mut latest = self.reading.lock();
+            let fresh = latest.as_ref().filter(|(_, sent)| now < *sent + FRESH);
+            fresh.and_then(|(reading, sent)| Some((reading.upgrade()?, *sent))).unwrap_or_else(
+                || {
+                    let (sent, connection) = (connection.runtime().now(), connection.clone());
+                    let read =
+                        async move { connection.command(redis::cmd("INFO").arg("memory")).await };
+                    let reading = read.boxed().shared();
+                    *latest = reading.downgrade().map(|reading| (reading, sent));
+                    (reading, sent)
+                },
+            )
+        };
+        match reading.await {
             Ok(answer) => {
                 let read = Facts::read(reply::text(&answer).unwrap_or_default());
                 let read = Facts { stores: self.facts.stores, ..read };
@@ -92,7 +106,7 @@ impl Settings {
             Err(error) if error.is_retryable() => return Err(error),
             Err(error) => observe::debug!(%error, "the server no longer shows its settings"),
         }
-        self.fresh_until.store((sent + FRESH).as_nanos(), Relaxed);
+        self.fresh_until.fetch_max((sent + FRESH).as_nanos(), Relaxed);
         Ok(Checked::Same)
     }
 }

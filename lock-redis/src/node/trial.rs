@@ -33,10 +33,12 @@ pub(super) async fn trial(
         match connection.run(Op::TryCommands, &[keyspace.probe()], &[mark.as_bytes()]).await {
             Ok(answer) => answer,
             Err(error) => {
+                let may_be_the_flags =
+                    error.kind() == ErrorKind::Internal || error::is_unknown_refusal(&error);
                 return match error.kind() {
+                    _ if may_be_the_flags && connection.dialect().flags => Ok(Trial::NoFlags),
                     ErrorKind::Unavailable => Ok(Trial::NotNow),
                     ErrorKind::Denied => Ok(Trial::Passed { bulk: false }),
-                    ErrorKind::Internal if connection.dialect().flags => Ok(Trial::NoFlags),
                     _ => Err(error.with_context("it does not run the scripts that locks need")),
                 };
             }

@@ -2,6 +2,7 @@
 //! once after a restart, and keeps this process in the server's list.
 
 use std::{
+    ops::RangeInclusive,
     pin::pin,
     sync::{
         Arc, Weak,
@@ -12,9 +13,9 @@ use std::{
 
 use futures::{
     FutureExt as _,
-    future::{select, select_all},
+    future::{pending, select, select_all},
 };
-use leasehold::{Result, observe};
+use leasehold::{Error, Result, Timestamp, observe};
 
 use super::{
     notes::{give_up_unconfirmed, keep_note},
@@ -29,6 +30,14 @@ use crate::{
 /// How long to wait after a failure. Many processes may fail at the same time, and all must be back
 /// within the shortest quarantine.
 const AWAY: Duration = Duration::from_millis(200);
+
+/// How often the majority is asked while a check goes on. The server may be silent because it was
+/// replaced.
+const WHILE_CHECKING: Duration = Duration::from_secs(1);
+
+/// For how long the heartbeat may fail on a connection before that is replaced. If this does not
+/// help, the next connection gets twice as long.
+const FAILING: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
 
 impl Node {
     /// Starts the task, unless it runs. It ends with its executor, and the next operation starts it
@@ -73,11 +82,50 @@ impl Node {
             }
             Ok(())
         };
-        let checked = checked.await;
+        let asking = async {
+            let Some(roll_call) = self.roll_call() else { return pending().await };
+            loop {
+                self.connector.runtime().sleep(WHILE_CHECKING).await;
+                roll_call.ask_majority().await;
+            }
+        };
+        let checked = select(pin!(checked), pin!(asking)).await.factor_first().0;
         if matches!(&checked, Err(error) if may_have_another_server(error)) {
             resolver.resolve(address).await?;
         }
         checked
+    }
+}
+
+/// The heartbeats that have failed in a row.
+#[derive(Default)]
+struct Failures {
+    /// When the first one failed on the current connection.
+    since: Option<Timestamp>,
+    /// How many connections were replaced because of them.
+    replaced: u32,
+}
+
+impl Failures {
+    /// Replaces the connections if the heartbeat keeps failing, whatever the server says. A proxy
+    /// may refuse everything on an old connection, and serve a new one.
+    fn note(&mut self, node: &Node, error: &Error, ended: Option<&Ended>) {
+        observe::debug!(%error, "heartbeat failed");
+        if ended.is_none_or(Ended::has_ended) {
+            self.since = None;
+            return;
+        }
+        let (now, address) = (node.connector.runtime().now(), node.connector.address());
+        let allowed = FAILING.start().saturating_mul(2_u32.saturating_pow(self.replaced));
+        if now.since(*self.since.get_or_insert(now)) < allowed.min(*FAILING.end()) {
+            return;
+        }
+        if self.replaced == 0 {
+            let (server, error) = (address.to_string(), error as &dyn std::error::Error);
+            observe::warn!(server, error, "the heartbeat keeps failing: connecting again");
+        }
+        (self.since, self.replaced) = (None, self.replaced.saturating_add(1));
+        address.reconnect();
     }
 }
 
@@ -95,7 +143,7 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
     let runtime = node.connector.runtime().clone();
     let is_due = node.roll_call().map(|it| it.beat_is_due()).unwrap_or_default();
     let mut ended = node.first_link().await.ok().map(|link| link.ended());
-    let mut failed = false;
+    let (mut failed, mut failures) = (false, Failures::default());
     loop {
         let usual = node.roll_call().and_then(|it| it.recheck_after()).unwrap_or(BEAT);
         let pause = if failed { AWAY } else { usual };
@@ -114,6 +162,10 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
             node.connector.resolver().move_list();
         }
         let checked = node.check(&mut ended).await;
-        failed = checked.inspect_err(|error| observe::debug!(%error, "heartbeat failed")).is_err();
+        failed = checked.is_err();
+        match checked {
+            Ok(()) => failures = Failures::default(),
+            Err(error) => failures.note(&node, &error, ended.as_ref()),
+        }
     }
 }

@@ -149,7 +149,8 @@ impl Core {
                 }
                 (Some(roll_call), AcquireReply::Waiting { .. }) => {
                     let ttl = args.request.ttl();
-                    if !roll_call.lists_waiter(sent, ttl) {
+                    // On a slow server it would miss its offer meanwhile, or lose its place.
+                    if !roll_call.lists_waiter(sent, ttl) && !link.commands().is_slow() {
                         let it = Arc::clone(roll_call);
                         link.in_background(
                             |link| async move { it.list_waiter(&link, sent, ttl).await },

@@ -37,16 +37,22 @@ pub(crate) async fn extend_many(
     let chunks = together.values().flat_map(|some| some.chunks(LEASES_PER_SCRIPT));
     let mut running: FuturesUnordered<_> =
         chunks.map(|chunk| extend_chunk(core, leases, chunk, deadline)).collect();
-    while let Some((chunk, extended)) = running.next().await {
+    let mut until = deadline;
+    while let Some(Some((chunk, extended))) =
+        timeout_at(core.runtime.clock(), until, running.next()).await
+    {
         for (index, answer) in chunk.iter().zip(extended) {
+            // Its holder must learn of that in time, however long another server takes.
+            if matches!(answer, Ok(Extension::Extended)) {
+                let held_back = (leases[*index].ttl.get() / 6).max(core.response_timeout);
+                until = until.min(core.runtime.now() + held_back);
+            }
             answers[*index] = Some(answer.map_err(|error| about(error, &leases[*index].key)));
         }
     }
-    answers.into_iter().map(|answer| answer.unwrap_or_else(|| Err(left_out()))).collect()
-}
-
-fn left_out() -> Error {
-    Error::new(ErrorKind::Internal, Effect::None, "a lease was left out of its batch")
+    let late = || Error::new(ErrorKind::Unavailable, Effect::Unknown, "no answer in time");
+    let each = answers.into_iter().zip(leases);
+    each.map(|(answer, lease)| answer.unwrap_or_else(|| Err(about(late(), &lease.key)))).collect()
 }
 
 /// Extends leases that use the same connection, in one script.
@@ -56,15 +62,8 @@ async fn extend_chunk<'a>(
     chunk: &'a [usize],
     deadline: Timestamp,
 ) -> (&'a [usize], Vec<Result<Extension>>) {
-    let run = async {
-        let chosen = chunk.iter().filter_map(|index| leases.get(*index)).cloned();
-        core.extend_all(&chosen.collect::<Vec<_>>(), Resend::Until(deadline)).await
-    };
-    let silent = || {
-        let message = "no answer in time";
-        Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message))
-    };
-    let ran = timeout_at(core.runtime.clock(), deadline, run).await.unwrap_or_else(silent);
+    let chosen: Vec<_> = chunk.iter().filter_map(|index| leases.get(*index)).cloned().collect();
+    let ran = core.extend_all(&chosen, Resend::Until(deadline)).await;
     let failed = |error: Error| chunk.iter().map(|_| Err(error.clone())).collect();
     let answers = ran.unwrap_or_else(failed);
     (chunk, answers)

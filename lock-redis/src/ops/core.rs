@@ -4,9 +4,9 @@
 //! may then have lost leases, so it grants nothing new for a while: the quarantine. Meanwhile the
 //! processes on its list of possible holders store their leases there again: the roll call.
 
-use std::{fmt, slice, sync::Arc, time::Duration};
+use std::{fmt, pin::pin, slice, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, pending, select};
 use leasehold::{
     __internal::Opaque, Downgrade, Effect, Error, ErrorKind, Extension, KeyState, LeaseId, LockKey,
     Result, Revoked, Runtime, Ttl, backend::ExtendRequest, observe, timeout_at,
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     key::Keyspace,
-    node::Resend,
+    node::{Link, Resend},
     recovery::{Process, RollCall, SHORT_QUARANTINE},
     reply,
     scripts::Op,
@@ -43,7 +43,7 @@ pub(crate) struct Core {
     pub(crate) max_ttl: Option<Duration>,
     /// How long a waiter keeps its place in the queue without asking again.
     pub(crate) ticket_ttl: Duration,
-    /// How long a command may go without an answer.
+    /// How long a single call waits for an answer.
     pub(crate) response_timeout: Duration,
     /// An acquire may still reach the server this long after it was sent.
     pub(crate) max_transit: Duration,
@@ -95,7 +95,9 @@ impl Core {
                     return Ok(ExtendAnswer::NotYet(Arc::clone(roll_call)));
                 }
                 let sent = self.runtime.now();
-                let answer = link.queue().script(Op::Extend, records, args).await?;
+                let extending = pin!(link.queue().script(Op::Extend, records, args));
+                let hurrying = pin!(self.hurry(&link, resend));
+                let answer = select(extending, hurrying).await.factor_first().0?;
                 let (now, mut extended) = reply::extended(&answer, records.len())?;
                 link.compare_clocks(sent, now);
                 let Some(roll_call) = link.roll_call() else {
@@ -120,6 +122,20 @@ impl Core {
                 return Err(Error::new(ErrorKind::Unavailable, Effect::None, message));
             }
         }
+    }
+
+    /// A short lease can't wait until a silent connection counts as dead. So this gives the
+    /// connection up after a third of a renewal's time, unless the server is known to be slow.
+    async fn hurry<T>(&self, link: &Link, resend: Resend) -> T {
+        if let Resend::Until(until) = resend {
+            let sent = self.runtime.now();
+            let gives_up = sent + (until.since(sent) / 3).max(self.response_timeout * 2);
+            link.commands().overdue(|| gives_up.since(self.runtime.now())).await;
+            if !link.commands().is_slow() {
+                link.abandon();
+            }
+        }
+        pending().await
     }
 
     /// Reduces a shared lease to this number of permits. Without a number, turns an exclusive lease

@@ -21,7 +21,10 @@ impl Core {
         kind: ReleaseKind,
         resend: Resend,
     ) -> Result<Release> {
-        let _unanswered = is_unawaited().then(|| self.dropped.add(key));
+        let (resend, _unanswered) = match is_unawaited() {
+            true => (Resend::InBackground, Some(self.dropped.add(key))),
+            false => (resend, None),
+        };
         if kind == ReleaseKind::Abandon {
             self.process.abandoned(id);
         }

@@ -180,7 +180,7 @@ impl LockBackend for PlainRedis {
     }
 
     fn capabilities(&self) -> Capabilities {
-        let plain = Capabilities::new(RESOLUTION).with_all([
+        let plain = Capabilities::new(RESOLUTION).with_silence_detection().with_all([
             Capability::MinHold,
             Capability::Admin,
             Capability::Batch,

@@ -11,7 +11,7 @@ use leasehold::{Result, Runtime};
 use crate::{
     backend::RedisBackend,
     fitness::{self, Preflight},
-    node::Connector,
+    node::{Connector, Dialing},
     recovery::Setup,
 };
 pub(crate) use quorum::of_quorum;
@@ -61,7 +61,7 @@ pub(crate) fn look(backend: &RedisBackend) -> BoxFuture<'_, Result<Vec<Seen>>> {
 
 async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     // The check needs a connection of its own, since it begins a transaction there.
-    let link = connector.connect().await?;
+    let link = connector.connect(Dialing::Once).await?;
     let mut facts = gather::facts(&link, runtime).await?;
     facts.quarantine = link.roll_call().map(|it| it.grace());
     (facts.stores, facts.stored_mark) = (connector.stores(), link.dialect().stored_mark);

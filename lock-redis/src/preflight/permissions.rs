@@ -6,7 +6,7 @@ use redis::Cmd;
 
 use crate::{
     connection::Connection,
-    error::{Lack, is_no_answer, lack_of},
+    error::{Lack, is_no_answer, is_unknown_refusal, lack_of},
     fitness::{Check, Finding, Severity},
     key::Keyspace,
 };
@@ -126,7 +126,7 @@ async fn ask(
             None if is_no_answer(&error) => return Err(error),
             // The server can't run the command now, for example because it is a replica or has no
             // memory. It checks permissions first, so this user has them.
-            None if error.kind() == ErrorKind::Unavailable => {}
+            None if error.kind() == ErrorKind::Unavailable && !is_unknown_refusal(&error) => {}
             None => {
                 let reason = format!("could not check whether this user may run `{name}`: {error}");
                 answers.others.push(unclear(reason, "try it as this user, with `redis-cli`"));

@@ -140,12 +140,8 @@ impl Listener {
     async fn fails(&self, connection: Socket) {
         loop {
             self.core.runtime.sleep(self.core.ticket_ttl).await;
-            let mut silent = 0;
-            while connection.commands.ask(&redis::cmd("PING")).await.is_err() {
-                silent += 1;
-                if silent == 2 {
-                    return;
-                }
+            if connection.commands.ask(&redis::cmd("PING")).await.is_err() {
+                return;
             }
             match self.node.upgrade() {
                 Some(node) if node.is_idle() || !self.is_elsewhere(&node).await => {}

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use leasehold::{Result, Timestamp};
 
 use super::{
+    absent::Absent,
     cover::Covered,
     log,
     memory::Memory,
@@ -28,6 +29,10 @@ const INTERRUPTED: Duration = Duration::from_secs(2);
 
 /// About how many bytes of pieces one call brings at most.
 const ROOM: usize = 512 * 1024;
+
+/// For how many round trips, and a second more, a process that restates for the absent keeps its
+/// turn without a report of progress.
+const TURN: u32 = 4;
 
 /// For how long an older version counts as present after it was last listed.
 const OLDER_VERSIONS_STAY: Duration = Duration::from_secs(3600);
@@ -127,12 +132,17 @@ impl RollCall {
         self.listed.store(listed.as_nanos(), Ordering::SeqCst);
         self.unlisted.store(rolled.until == 0 && rolled.alone, Ordering::SeqCst);
         if !epoch.has_answer() {
-            memory.absent.clear();
+            memory.absent = Absent::default();
             if rolled.was_open && rolled.since != memory.settled_since {
                 self.forget_late_releases(&rolled, sent);
             }
         }
         memory.answered(epoch.mark(), &rolled, sent);
+        memory.round_trip = now.since(sent);
+        if !rolled.absent.is_empty() && rolled.closed == 0 {
+            // Their keys are free until the heartbeat has restated their leases.
+            self.call_soon();
+        }
         (memory.list, memory.failover) = (keyspace.life(), failover.unwrap_or_default());
         if let Some(ListSummary { ends, needs }) = rolled.summary {
             // Some other process has read the list within the last heartbeat.
@@ -181,6 +191,7 @@ impl RollCall {
             false => epoch.knows(),
         };
         let (listed, [setup, setup_with_replicas]) = (memory.take_listed(), self.setups());
+        let (restated_for, has_progressed) = memory.absent.take_args();
         let mut args = vec![
             epoch.mark().to_owned(),
             knows,
@@ -195,11 +206,13 @@ impl RollCall {
             head.clone(),
             setup,
             setup_with_replicas,
-            mem::take(&mut memory.restated_for),
+            restated_for,
             if *call == Call::Restating { "restating" } else { "" }.to_owned(),
             memory.revoked.arg(brings_all, now),
             memory.copies.origin.clone(),
             if brings_all { memory.copies.fleet_arg(now) } else { String::new() },
+            micros(GRACE + memory.round_trip * TURN).to_string(),
+            if has_progressed { "1" } else { "" }.to_owned(),
         ];
         let (mut pieces, mut bytes) = (Vec::new(), 0);
         for (name, last) in brings {

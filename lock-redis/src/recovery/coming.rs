@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use leasehold::{Effect, LeaseId, Result, Timestamp};
 
 use super::{
@@ -49,7 +50,14 @@ impl RollCall {
         if epoch.is_settled() && !self.process.leases.is_releasing(self.number) {
             return Ok(());
         }
-        match self.call_or_restate(connection, &mut memory, Call::Heartbeat).await {
+        let reported = self.call_or_restate(connection, &mut memory, Call::Heartbeat).await;
+        drop(memory);
+        // This process may not live until its next heartbeat.
+        let reported = match reported {
+            Ok(()) => self.restate_for_absent(connection).boxed().await,
+            failed => failed,
+        };
+        match reported {
             Err(error) if error.effect() == Effect::None && error.code().is_some() => Ok(()),
             reported => reported,
         }

@@ -1,10 +1,10 @@
 //! What a process remembers between two roll calls.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use leasehold::Timestamp;
 
-use super::{copies::Copies, notebook::Notebook, revoked::Revoked};
+use super::{absent::Absent, copies::Copies, notebook::Notebook, revoked::Revoked};
 use crate::{args::micros, info::field, reply::Listed};
 
 #[derive(Debug, Default)]
@@ -14,10 +14,9 @@ pub(super) struct Memory {
     pub(super) notebook: Notebook,
     pub(super) copies: Copies,
     pub(super) revoked: Revoked,
-    /// The absent processes whose leases must be restated, with their notes.
-    pub(super) absent: BTreeMap<String, String>,
-    /// Those for which that is done, as an argument of the next call.
-    pub(super) restated_for: String,
+    pub(super) absent: Absent,
+    /// How long the last roll call took.
+    pub(super) round_trip: Duration,
     /// The mark of the last epoch in which this process was listed, and when that epoch was first
     /// recorded.
     epoch: (String, u64),
@@ -80,7 +79,7 @@ impl Memory {
         self.epoch_checked = sent;
         let flushes = field(&listed.replication, "flushes");
         self.flushes = flushes.and_then(|it| it.parse().ok()).unwrap_or_default();
-        self.absent.extend(listed.absent.iter().cloned());
+        self.absent.answered(listed);
         self.revoked.answered(listed.last_revocation.clone());
     }
 

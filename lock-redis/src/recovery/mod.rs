@@ -8,6 +8,7 @@
 //! [`Process`] has the leases of this process on all servers. [`RollCall`] is its roll call at one
 //! server.
 
+mod absent;
 mod answered;
 mod call;
 mod coming;

@@ -18,6 +18,9 @@ const NEWS: Duration = Duration::from_millis(50);
 /// How often a process asks the server again while the server waits for other processes.
 const WHILE_CLOSED: Duration = Duration::from_millis(250);
 
+/// How many round trips it may take to learn that the server has opened.
+const ROUND_TRIPS_TO_OPEN: u32 = 3;
+
 impl RollCall {
     /// Whether the server now grants new locks, after it has refused one. Asks the server, unless
     /// its last answer is new.
@@ -88,6 +91,9 @@ impl RollCall {
         if self.takes_notes && left <= GRACE + VOUCHED_FOR {
             until = until.max(self.runtime.now() + left + GRACE);
         }
+        // The last answer has just come. A slow server takes as long for each further one.
+        let round_trip = self.runtime.now().since(self.epoch().last_answer().sent);
+        let until = until + round_trip * ROUND_TRIPS_TO_OPEN;
         let mut grants = self.grants.subscribe();
         let decided = grants.wait_for(|grants| *grants != Grants::Soon);
         let _late = timeout_at(self.runtime.clock(), until, decided).await;

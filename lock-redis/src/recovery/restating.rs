@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use leasehold::{Result, observe};
+use leasehold::{Error, Result, observe};
 
 use super::{
     memory::Memory,
     news::Restated,
-    note::{Claim, Note, State},
+    note::{Claim, State},
     roll::{Call, RollCall},
 };
 use crate::{
@@ -23,6 +23,11 @@ use crate::{
 const RESTATED_AT_ONCE: usize = 128;
 /// How many of these scripts are in flight at a time.
 const RESTATING: usize = 32;
+/// How many leases of absent processes are restated between two roll calls. The operations of this
+/// process wait behind them.
+const SLICE: usize = 4 * RESTATED_AT_ONCE;
+/// After so many failed attempts in a row to restate for them, that is a warning.
+const FAILS_REPEATEDLY: u32 = 3;
 /// After this time, a release that was in flight has usually been answered.
 const AFTER_ITS_RELEASE: Duration = Duration::from_secs(1);
 
@@ -126,60 +131,66 @@ impl RollCall {
         if !epoch.has_releases() {
             let releases = self.process.leases.releases(self.number, self.runtime.now());
             let in_flight = RESTATED_AT_ONCE / at_once(connection);
+            // A release that fails on its key leaves only that key taken.
             restate_all(connection, &epoch, &releases, State::Released, in_flight).await?;
             epoch.got_releases();
         }
         Ok(())
     }
 
-    /// Restates the leases of the absent processes that the last answer has named, so that the
-    /// server need not wait for them. One whose leases can't be restated is awaited further.
-    pub(super) async fn restate_for_absent(
-        &self,
-        connection: &Connection,
-        memory: &mut Memory,
-    ) -> Result<()> {
+    /// Restates the leases of the absent processes that the server has named, so that it need not
+    /// wait for them. One whose leases can't be restated is awaited further.
+    pub(super) async fn restate_for_absent(&self, connection: &Connection) -> Result<()> {
+        let Ok(_only_here) = self.restating_for_absent.try_lock() else { return Ok(()) };
         let epoch = connection.epoch();
-        loop {
-            let absent = std::mem::take(&mut memory.absent);
-            let names: Vec<_> = absent.keys().cloned().collect();
-            while !names.is_empty() && self.copy(connection, memory, &names).await? {}
-            // The time of the answer is the earliest possible, so no lease ends too soon.
-            let now = epoch.last_answer().at;
-            for (name, text) in absent {
-                let Some((number, claims)) = claims_of(memory, &name, &text, now) else { continue };
-                let (server, process) = (connection.address().to_string(), who(&name));
-                match restate_all(connection, &epoch, &claims, State::Held, RESTATING).await {
-                    Ok(()) => {
-                        let leases = claims.len();
-                        observe::info!(server, %process, leases, "restated for an absent process");
-                        memory.restated_for += &format!("{number} {name}\n");
-                    }
-                    Err(error) => observe::debug!(server, %process, %error, "can't restate for it"),
+        let mut memory = self.lock_memory().await?;
+        let mut failure = None;
+        memory.absent.begin();
+        while !epoch.is_over() {
+            let unread = memory.absent.unread();
+            while !unread.is_empty() && self.copy(connection, &mut memory, &unread).await? {}
+            let Memory { absent, copies, revoked, .. } = &mut *memory;
+            let slice = absent.next_slice(SLICE, copies, revoked, epoch.last_answer().at);
+            let mut refused = Ok(Vec::new());
+            if !slice.is_empty() {
+                // Other roll calls need not wait for this.
+                drop(memory);
+                refused = restate_all(connection, &epoch, &slice, State::Held, RESTATING).await;
+                memory = self.lock_memory().await?;
+            }
+            let (refused, errors): (Vec<_>, Vec<_>) = match refused {
+                _ if epoch.is_over() => break,
+                Ok(refused) => refused.into_iter().unzip(),
+                Err(error) => {
+                    failure = Some(error);
+                    break;
                 }
+            };
+            failure = failure.or(errors.into_iter().next());
+            for (name, leases) in memory.absent.restated(&refused) {
+                let (server, process) = (connection.address().to_string(), who(&name));
+                observe::info!(server, %process, leases, "restated for an absent process");
             }
-            if memory.restated_for.is_empty() {
-                return Ok(());
+            if memory.absent.has_news() {
+                self.call(connection, &epoch, &mut memory, Call::Update).await?;
+            } else if slice.is_empty() {
+                break;
             }
-            self.call(connection, &epoch, memory, Call::Update).await?;
         }
+        memory.absent.failures = failure.as_ref().map_or(0, |_| memory.absent.failures + 1);
+        let Some(error) = failure else { return Ok(()) };
+        let (server, error) = (connection.address().to_string(), &error as &dyn std::error::Error);
+        if memory.absent.failures == FAILS_REPEATEDLY {
+            observe::warn!(
+                server,
+                error,
+                "new locks wait: the leases of an absent process can't be restated"
+            );
+        } else {
+            observe::debug!(server, error, "can't restate for an absent process");
+        }
+        Ok(())
     }
-}
-
-/// The number of a note, and the leases to restate for it at `now` on the server's clock. `None` if
-/// they are not known: pieces are missing, and the leases may still last.
-fn claims_of(memory: &Memory, name: &str, text: &str, now: u64) -> Option<(u64, Vec<Claim>)> {
-    let (note, copy) = (Note::read(text)?, memory.copies.pieces(name)?);
-    let mut claims = match note.pieces.clone() {
-        Some(numbers) if copy.has_all(&numbers) => {
-            let pieces = copy.from(*numbers.start()).take_while(|it| numbers.contains(&it.0));
-            note.claims(pieces.map(|(_, text)| text), now)?
-        }
-        Some(_) => note.is_over(now).then(Vec::new)?,
-        None => note.claims(std::iter::empty(), now)?,
-    };
-    claims.retain(|claim| !memory.revoked.contains(claim.id()));
-    Some((note.number, claims))
 }
 
 fn at_once(connection: &Connection) -> usize {
@@ -196,27 +207,22 @@ fn whole_leases(mut rest: &[Restated], size: usize) -> impl Iterator<Item = &[Re
     })
 }
 
-/// Restates all in one state. A lease that is over is no error.
-async fn restate_all(
+/// Restates all in one state. Returns those that the server could not store, and why. A lease that
+/// is over is not among them.
+async fn restate_all<'a>(
     connection: &Connection,
     epoch: &Epoch,
-    claims: &[Claim],
+    claims: &'a [Claim],
     state: State,
     in_flight: usize,
-) -> Result<()> {
+) -> Result<Vec<(&'a Claim, Error)>> {
     let claims: Vec<_> = claims.iter().map(|claim| (claim, state)).collect();
     let chunks = claims.chunks(at_once(connection));
-    let each: Vec<_> = chunks.map(|some| restate(connection, epoch, some)).collect();
-    let mut answers = futures::stream::iter(each).buffered(in_flight.min(RESTATING));
-    while let Some(answers) = answers.try_next().await? {
-        // A release that fails on its key leaves only that key taken.
-        if let Some(error) =
-            answers.into_iter().find_map(Result::err).filter(|_| state != State::Released)
-        {
-            return Err(error);
-        }
-    }
-    Ok(())
+    let each: Vec<_> = chunks.clone().map(|some| restate(connection, epoch, some)).collect();
+    let answers: Vec<_> =
+        futures::stream::iter(each).buffered(in_flight.min(RESTATING)).try_collect().await?;
+    let answered = chunks.zip(answers).flat_map(|(some, answers)| some.iter().zip(answers));
+    Ok(answered.filter_map(|((claim, _), answer)| Some((*claim, answer.err()?))).collect())
 }
 
 /// One call of `restate.lua`. No answers if another server has the key now.

@@ -2,6 +2,7 @@
 //! others are missing.
 
 use std::{
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -9,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Either, select},
+};
 use leasehold::{
     __internal::Mutex, Effect, Error, Holder, LeaseId, Result, Runtime, Timestamp, timeout_at,
 };
@@ -81,6 +85,7 @@ pub(crate) struct RollCall {
     pub(super) asking: sync::Mutex<Timestamp>,
     /// What is known of the primary that has stored the last note.
     pub(super) trust: SharedTrust,
+    /// How long to wait for the calls of others, whose executor may hang.
     timeout: Duration,
     pub(super) runtime: Runtime,
     /// Until when this process is certainly listed, in ns of the local clock.
@@ -93,6 +98,10 @@ pub(crate) struct RollCall {
     pub(super) older_versions_until: AtomicU64,
     /// What is remembered between calls. Its lock allows one call at a time.
     memory: sync::Mutex<Memory>,
+    /// Notified by whoever has to wait for that lock.
+    memory_is_wanted: Notify,
+    /// Locked while leases of absent processes are restated.
+    pub(super) restating_for_absent: sync::Mutex<()>,
     pub(super) grants: watch::Sender<Grants>,
     /// Notified when the next heartbeat can't wait.
     beat_is_due: Arc<Notify>,
@@ -133,13 +142,15 @@ impl RollCall {
             unvouched: AtomicBool::new(false),
             asking: sync::Mutex::default(),
             trust: process.trusts.add(number),
-            timeout: config.response_timeout * 3 + Duration::from_secs(1),
+            timeout: config.response_timeout.silence() * 4,
             runtime,
             listed: AtomicU64::new(0),
             unlisted: AtomicBool::new(false),
             to_note: Mutex::default(),
             older_versions_until: AtomicU64::new(0),
             memory: sync::Mutex::default(),
+            memory_is_wanted: Notify::new(),
+            restating_for_absent: sync::Mutex::default(),
             grants: watch::Sender::new(Grants::Soon),
             beat_is_due: Arc::default(),
             list_is_stuck: AtomicBool::new(false),
@@ -188,6 +199,10 @@ impl RollCall {
 
     /// Waits until no other call is made, and returns what is remembered between calls.
     pub(super) async fn lock_memory(&self) -> Result<sync::MutexGuard<'_, Memory>> {
+        if let Ok(memory) = self.memory.try_lock() {
+            return Ok(memory);
+        }
+        self.memory_is_wanted.notify_one();
         let until = self.runtime.now() + self.timeout;
         let turn = timeout_at(self.runtime.clock(), until, self.memory.lock()).await;
         turn.ok_or_else(|| unavailable("timed out waiting for lease recovery"))
@@ -195,12 +210,25 @@ impl RollCall {
 
     /// Renews the entry of this process in the list.
     pub(crate) async fn beat(&self, connection: &Connection) -> Result<()> {
-        let mut memory = self.lock_memory().await?;
-        // If the list can't be read, the roll call says why.
-        if !self.read_list(connection, &mut memory).await.unwrap_or(false) {
-            self.call_or_restate(connection, &mut memory, Call::Heartbeat).await?;
+        loop {
+            let mut memory = self.lock_memory().await?;
+            // Reading takes several round trips, which a first lock must not wait for.
+            let was_read = match select(
+                pin!(self.read_list(connection, &mut memory)),
+                pin!(self.memory_is_wanted.notified()),
+            )
+            .await
+            {
+                // If the list can't be read, the roll call says why.
+                Either::Left((was_read, _)) => was_read.unwrap_or(false),
+                Either::Right(_) => continue,
+            };
+            if !was_read {
+                self.call_or_restate(connection, &mut memory, Call::Heartbeat).await?;
+            }
+            break;
         }
-        drop(memory);
+        self.restate_for_absent(connection).await?;
         self.restate_releases(connection).await?;
         self.complete_copies(connection).await
     }
@@ -217,9 +245,7 @@ impl RollCall {
         !self.unlisted.load(Ordering::SeqCst)
     }
 
-    /// Makes a call. If the server must still learn of leases, these are restated first. Those of
-    /// absent processes follow as soon as it asks for them: this process may not live until its
-    /// next heartbeat.
+    /// Makes a call. If the server must still learn of leases, these are restated first.
     pub(super) fn call_or_restate<'a>(
         &'a self,
         connection: &'a Connection,
@@ -237,7 +263,6 @@ impl RollCall {
             } else {
                 self.report(connection, &epoch, memory, call).await?;
             }
-            self.restate_for_absent(connection, memory).await?;
             log::report_awaited(connection.address(), &self.keyspace(), &epoch, self.margin);
             Ok(())
         })

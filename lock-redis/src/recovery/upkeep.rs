@@ -97,7 +97,7 @@ impl RollCall {
     }
 
     /// Lets the majority vouch for the primary. Callers at the same time share one question.
-    pub(super) async fn ask_majority(&self) {
+    pub(crate) async fn ask_majority(&self) {
         let began = self.runtime.now();
         if self.majority.setup() == Setup::Address {
             return;

@@ -23,7 +23,8 @@
 -- 16 a line `<µs> <lease id>` for each revocation that it brings
 -- 17 `<epoch> <µs>`: where and when it has read the whole list that it remembers, if it has
 -- 18 what it remembers of a large fleet; see `fleet.lua`
--- 19 how many pieces of notes it brings, and three for each: process, number, text
+-- 19 for how long a turn to restate for the absent lasts, if it gets one; 20 `1` if that work has gone on since its last call
+-- 21 how many pieces of notes it brings, and three for each: process, number, text
 -- and three for each process that it remembers: name, for how long that may hold something, note.
 -- Answers {0} if this is another epoch, {1} if it began again since the client came, else {2, now,
 -- since, closed, listed until, awaited, others, 1 if it grants and has no replica, from when leases
@@ -99,8 +100,8 @@ end
 local replicas = not string.find(replication, 'connected_slaves:0', 1, true)
 local own = read_note('n1 ' .. now .. ' ' .. ARGV[replicas and 13 or 12] .. ' ' .. ARGV[11])
 local absent, wanted, brought = {}, {}, {}
-local remembered = 20 + 3 * ARGV[19]
-for i = 20, remembered - 1, 3 do
+local remembered = 22 + 3 * ARGV[21]
+for i = 22, remembered - 1, 3 do
   brought[ARGV[i]] = brought[ARGV[i]] or {}
   brought[ARGV[i]][tonumber(ARGV[i + 1])] = ARGV[i + 2]
 end
@@ -203,6 +204,13 @@ tidy_notes()
 -- An answer has about this many bytes of notes at most.
 local room = 512 * 1024
 
+-- One process at a time restates for the absent, and keeps its turn while it makes progress. The field `turn` of `notes`:
+-- `<since> <until when> <when the work last went on> <process>`.
+local turn = closed ~= '0' and not few and redis.call('HGET', notes, 'turn') or ''
+local turn_ends, progressed, turn_of = string.match(turn, '^' .. since .. ' (%d+) (%d+) (.*)$')
+progressed = ARGV[20] == '1' and at or tonumber(progressed or 0)
+local may_restate = turn_of == name or at >= tonumber(turn_ends or 0)
+
 -- Who has a note is awaited only until it can no longer rely on a lease that its note lacks.
 extends = own and (extends or not (early and #missing == 10) and since + {{grace}})
 for i = 1, own and closed ~= '0' and #missing or 0, 2 do
@@ -214,12 +222,15 @@ for i = 1, own and closed ~= '0' and #missing or 0, 2 do
     -- With pieces, `rest` is for those who don't have them all.
     local due = math.max(served + {{doubt}}, note.has_pieces and 0 or note.written + note.rest)
     if not early then complete(missing[i], note) end
-    if at >= due and room > 0 and (note.empty or note.kind == own.kind) then
+    if may_restate and at >= due and room > 0 and (note.empty or note.kind == own.kind) then
       absent[#absent + 1], absent[#absent + 2], room = missing[i], note.text, room - #note.text
     end
-    -- If its leases are still not restated a while later, nobody is able to.
-    if at < due + {{doubt}} then missing[i + 1] = string.format('%d', math.min(due, missing[i + 1])) end
+    -- If none of these leases has been restated for a while, nobody is able to.
+    if at < math.max(due, progressed) + {{doubt}} then missing[i + 1] = string.format('%d', math.min(due, missing[i + 1])) end
   end
+end
+if #absent > 0 and closed ~= '0' and (turn_of ~= name or progressed == at) then
+  redis.call('HSET', notes, 'turn', string.format('%s %d %d %s', since, at + ARGV[19], progressed, name))
 end
 if extends and not few and #missing > 10 then redis.call('HSET', notes, 'extends', string.format('%s %d', since, extends)) end
 for process in pairs(brought) do complete(process, stored_note(process)) end

@@ -49,6 +49,8 @@ pub(super) struct State {
     /// How often the map was read, and when it was last updated.
     pub(super) reads: u64,
     pub(super) updated: Timestamp,
+    /// When a primary was last asked because the map was old.
+    pub(super) refreshed: Timestamp,
     /// The Cluster's epoch at that time. It grows with each failover and each slot that moves.
     pub(super) epoch: u64,
     /// The last epochs of the Clusters that this one has replaced, added up.
@@ -142,8 +144,7 @@ impl Cluster {
         resend: Resend,
         send: impl Fn(Link) -> F + Send + Sync,
     ) -> Result<Called<T>> {
-        let until = self.runtime().now() + self.config.response_timeout;
-        let (mut repeated, mut tries) = (false, 0_u32);
+        let (mut repeated, mut tries, mut until) = (false, 0_u32, None);
         loop {
             let reads = self.state.lock().reads;
             let node = self.owner_of(slot).ok_or_else(|| unsure(self.unserved(slot), repeated))?;
@@ -154,7 +155,9 @@ impl Cluster {
                 Err(error) => error,
             };
             let maybe_done = error.effect() != Effect::None;
-            let late = self.runtime().now() >= until || (maybe_done && resend == Resend::Never);
+            let now = self.runtime().now();
+            let until = *until.get_or_insert(now + self.config.response_timeout.get());
+            let late = now >= until || (maybe_done && resend == Resend::Never);
             if late || !may_have_another_server(&error) {
                 return Err(unsure(error, repeated));
             }

@@ -15,6 +15,7 @@ use redis::ConnectionAddr;
 use super::{
     cluster::{Cluster, State, foreign_node},
     report::Report,
+    round::Round,
     shard::Shard,
 };
 use crate::{
@@ -64,10 +65,16 @@ impl Cluster {
 
     /// Reads the map again if it is old, on an existing connection.
     pub(super) async fn refresh(&self, connection: &Connection) {
-        let Ok(_one) = self.searched.try_lock() else { return };
-        if self.runtime().now().since(self.state.lock().updated) < OLD {
-            return;
-        }
+        let reads = {
+            let (now, mut state) = (self.runtime().now(), self.state.lock());
+            // The primary that was asked last may be silent.
+            let is_asked = now.since(state.refreshed) < self.config.response_timeout.get();
+            if is_asked || now.since(state.updated) < OLD {
+                return;
+            }
+            state.refreshed = now;
+            state.reads
+        };
         let asking =
             async { Report::ask_on(connection).await?.translated(&self.config.address_map).await };
         let learned = asking.await.and_then(|report| {
@@ -75,12 +82,15 @@ impl Cluster {
                 // The node was reset. Connecting again begins a search.
                 connection.abandon();
             }
-            self.learn(&report)
+            // Otherwise a later answer has overtaken it.
+            if self.state.lock().reads == reads { self.learn(&report) } else { Ok(()) }
         });
         if let Err(error) = learned {
             observe::debug!(%error, "a server of the Cluster does not say who has which keys");
         }
-        if self.unserved_slot().is_some() {
+        if self.unserved_slot().is_some()
+            && let Ok(_one) = self.searched.try_lock()
+        {
             let mut reports = self.ask_all(&self.seeds);
             while let Some(report) = reports.next().await {
                 let _outdated = self.learn(&report);
@@ -107,6 +117,7 @@ impl Cluster {
                     continue;
                 }
                 known_answers = true;
+                reports.has_one();
                 // It may be an old primary that does not know yet that it was replaced.
                 if report.from == *suspect {
                     of_suspect = Some(report);
@@ -158,13 +169,16 @@ impl Cluster {
     fn ask_all<'a>(
         &'a self,
         addresses: &'a [ConnectionAddr],
-    ) -> impl futures::Stream<Item = Report> + Unpin + Send + 'a {
+    ) -> Round<'a, impl futures::Stream<Item = Report> + Unpin + Send + 'a> {
         let asking: FuturesUnordered<_> =
             addresses.iter().map(|address| self.ask(address)).collect();
-        asking.filter_map(|report| {
+        let reports = asking.filter_map(|report| {
             let failed = |error: &Error| observe::debug!(%error, "a Cluster node does not answer");
             std::future::ready(report.inspect_err(failed).ok())
-        })
+        });
+        // A new connection takes two round trips, or three.
+        let timeout = self.config.response_timeout.get();
+        Round::new(reports, self.runtime(), timeout, timeout * 7)
     }
 
     fn is_foreign(&self, report: &Report) -> bool {

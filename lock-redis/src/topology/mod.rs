@@ -4,6 +4,7 @@ mod cluster;
 mod discovery;
 mod nodes;
 mod report;
+mod round;
 mod sentinel;
 mod shard;
 mod slots;

@@ -1,5 +1,6 @@
 //! What one server says of its Cluster.
 
+use futures::future::try_join_all;
 use leasehold::Result;
 use redis::{Cmd, ConnectionAddr, Value};
 
@@ -35,8 +36,8 @@ impl Report {
 
     /// Its addresses are as the server has announced them.
     pub(super) async fn ask_on(connection: &Connection) -> Result<Self> {
-        let info = connection.command(&command("INFO")).await?;
-        let answers = [info, connection.command(&command("SLOTS")).await?];
+        let questions = [command("INFO"), command("SLOTS")];
+        let answers = try_join_all(questions.iter().map(|it| connection.command(it))).await?;
         Self::read(&answers, connection.address())
     }
 

@@ -167,20 +167,21 @@ async fn a_silent_server_makes_the_effect_unknown_and_giving_the_id_up_leaves_no
     let server = RedisServer::start();
     let backend = builder(&server).runtime(support::runtime()).lanes(1).connect().await.unwrap();
     granted(&backend, &exclusive("warm")).await;
-    for timeouts in [1, 2, 1, 2] {
+    for is_long in [false, true, false, true] {
         let request = exclusive("k");
         let before = connection(&server);
         unanswered(&server, async {
             let error = backend.try_acquire(&request).await.unwrap_err();
             assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
-            if timeouts == 2 {
-                backend.release(&key("k"), request.id()).await.unwrap_err();
+            if is_long {
+                // Longer than a connection may be silent.
+                backend.runtime().sleep(Duration::from_secs(6)).await;
             }
         })
         .await;
         backend.release(&key("k"), request.id()).await.unwrap();
-        // After the second the clean-up travels on another connection than the acquire.
-        assert_eq!(connection(&server) != before, timeouts == 2, "{timeouts} timeouts");
+        // After a long silence the clean-up travels on another connection than the acquire.
+        assert_eq!(connection(&server) != before, is_long);
         assert!(!backend.inspect(&key("k")).await.unwrap().is_locked());
         let error = backend.try_acquire(&request).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::IdReused, "{error}");

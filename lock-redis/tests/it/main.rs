@@ -36,6 +36,7 @@ mod recovery;
 mod sentinel;
 mod sentinel_login;
 mod server_side;
+mod slow;
 mod stopped;
 mod summary_cost;
 mod support;

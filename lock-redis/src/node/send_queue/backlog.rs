@@ -38,6 +38,13 @@ pub(super) struct Entry {
     number: u64,
 }
 
+impl Entry {
+    /// For an operation that was sent before, and goes before all later ones.
+    pub(super) const fn again(operation: Operation, grouped: bool) -> Self {
+        Self { operation, grouped, number: 0 }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Backlog {
     state: Mutex<State>,
@@ -56,8 +63,9 @@ struct State {
     in_flight: usize,
     window: usize,
     fastest: Duration,
-    /// How many scripts were answered, or have failed.
-    answered: u64,
+    /// How long the last answer took that had few operations, and no others beside it. A smaller
+    /// window would not shorten that.
+    unloaded: Duration,
     /// Wakes the sender, if it has found nothing to send.
     sender: Option<Waker>,
     /// The executor of a caller that has lately been one of several.
@@ -104,7 +112,7 @@ impl Backlog {
             in_flight: 0,
             window: 2 * GROUP,
             fastest: Duration::MAX,
-            answered: 0,
+            unloaded: Duration::ZERO,
             sender: None,
             executor: None,
             is_closed: false,
@@ -136,8 +144,8 @@ impl Backlog {
     pub(super) fn add_alone(&self, operations: Vec<Operation>) {
         let mut state = self.state.lock();
         for operation in operations.into_iter().rev() {
-            let entry = Entry { operation, grouped: false, number: 0 };
-            state.classes[Class::Holder as usize].push_front(entry);
+            let grouped = false;
+            state.classes[Class::Holder as usize].push_front(Entry::again(operation, grouped));
             state.is_urgent = true;
         }
     }
@@ -181,10 +189,12 @@ impl Backlog {
     pub(super) fn ended(&self, count: usize, took: Option<Duration>) {
         let mut state = self.state.lock();
         state.in_flight -= count;
-        state.answered += 1;
         if let Some(took) = took {
             state.fastest = state.fastest.min(took);
-            let window = match took < self.timeout / 3 {
+            if state.in_flight == 0 && count <= *WINDOW.start() {
+                state.unloaded = took;
+            }
+            let window = match took < state.unloaded + self.timeout / 3 {
                 true => state.window + count,
                 false => state.window.saturating_sub(count),
             };
@@ -195,10 +205,6 @@ impl Backlog {
     /// Takes an executor on which callers of the next answers probably run.
     pub(super) fn take_executor(&self) -> Option<Handle> {
         self.state.lock().executor.take()
-    }
-
-    pub(super) fn answered(&self) -> u64 {
-        self.state.lock().answered
     }
 
     /// Called when no caller can add anything any more.
@@ -270,15 +276,16 @@ mod tests {
     fn as_many_are_in_flight_as_are_answered_in_good_time() {
         let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
         add(&backlog, Class::Holder, Op::Release, 10_000);
-        let after = |took| {
+        let after = |takes: fn(u32) -> Duration| {
             let round = || {
                 let count = take(&backlog).len();
-                backlog.ended(count, Some(took));
+                backlog.ended(count, Some(takes(u32::try_from(count).unwrap())));
                 count
             };
             std::iter::repeat_with(round).nth(8).unwrap()
         };
-        assert_eq!(after(TIMEOUT), *WINDOW.start());
-        assert_eq!(after(TIMEOUT / 4), *WINDOW.end());
+        assert!(after(|count| TIMEOUT / 16 * count) <= *WINDOW.start() * 2, "a busy server");
+        assert_eq!(after(|_| TIMEOUT / 4), *WINDOW.end());
+        assert_eq!(after(|_| TIMEOUT * 6), *WINDOW.end(), "a server that is far away");
     }
 }

@@ -51,7 +51,7 @@ impl SendQueue {
         script_path: ScriptPath,
         dialer: &Dialer,
     ) -> Self {
-        let backlog = Arc::new(Backlog::new(dialer.response_timeout, script_path));
+        let backlog = Arc::new(Backlog::new(dialer.response_timeout.get(), script_path));
         let sender = Sender {
             backlog: Arc::clone(&backlog),
             connection: connection.clone(),
@@ -112,11 +112,11 @@ impl SendQueue {
     }
 
     /// Awaits an answer where the sender is on an executor of the program, which may stand still.
-    /// It reports a silent server after one `response_timeout`, so this gives it two.
+    /// It shows a sign of life in each `response_timeout`, so this gives it two.
     async fn watch_sender<T>(&self, answer: &mut oneshot::Receiver<Result<T>>) -> Result<T> {
         let mut seen = [None; 2];
         loop {
-            let answered = Some(self.backlog.answered());
+            let answered = Some(self.connection.commands().signs_of_life());
             if seen == [answered; 2] {
                 self.connection.abandon();
                 return Err(silent());

@@ -119,6 +119,10 @@ fn send_release<'a>(
 }
 
 impl Operation {
+    pub(super) const fn is_release(&self) -> bool {
+        matches!(self, Self::Release(..))
+    }
+
     /// Whether there is no point in sending it.
     pub(super) fn is_unwanted(&self) -> bool {
         match self {

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     args::Record,
     connection::Connection,
-    error::{is_no_answer, unsent},
+    error::{is_no_answer, lacks_script, unsent},
     scripts::Op,
 };
 
@@ -47,6 +47,9 @@ struct InFlight<'a> {
     grouped: bool,
     sent: Timestamp,
     answer: MaybeDone<Answer<'a>>,
+    /// Whether it has a release, and the server may lack its script. Nothing is sent behind it,
+    /// since a script that the server has would overtake the release.
+    goes_alone: bool,
 }
 
 /// What the task keeps between two polls.
@@ -56,8 +59,9 @@ struct Progress<'a> {
     in_flight: VecDeque<InFlight<'a>>,
     /// What was taken, and is sent after the socket has had its turn.
     rest: Option<Vec<Entry>>,
-    /// [`Connection::flushes`] when nothing was last in flight.
-    flushes: u64,
+    /// What was refused because the server lacked its script. It is sent again if its caller still
+    /// waits. So no acquire can follow the release with which its caller has given it up.
+    refused: Vec<Entry>,
 }
 
 impl Sender {
@@ -68,27 +72,34 @@ impl Sender {
     }
 
     fn poll<'a>(&'a self, progress: &mut Progress<'a>, context: &mut Context<'_>) -> Poll<()> {
-        let Progress { in_flight, rest, flushes } = progress;
+        let Progress { in_flight, rest, refused } = progress;
         while in_flight.front_mut().is_some_and(|it| it.answer.poll_unpin(context).is_ready()) {
-            if let Some(InFlight { operations, grouped, sent, answer: MaybeDone::Done(answer) }) =
-                in_flight.pop_front()
+            if let Some(InFlight {
+                operations,
+                grouped,
+                sent,
+                answer: MaybeDone::Done(answer),
+                ..
+            }) = in_flight.pop_front()
             {
-                self.record(operations, grouped, sent, answer);
+                if answer.as_ref().is_err_and(lacks_script) {
+                    refused.extend(operations.into_iter().map(|it| Entry::again(it, grouped)));
+                } else {
+                    self.record(operations, grouped, sent, answer);
+                }
             }
         }
-        let latest = self.connection.flushes();
-        if in_flight.is_empty() {
-            *flushes = latest;
-        }
-        // If the server has lost its scripts, each one in flight is sent again as soon as it is
-        // refused, and a new one must not get ahead of them.
-        if *flushes != latest {
-            for script in in_flight.iter_mut().skip(1) {
-                let _recorded_in_its_turn = script.answer.poll_unpin(context);
-            }
+        if in_flight.back().is_some_and(|it| it.goes_alone) {
             return Poll::Pending;
         }
-        let taken = rest.take().or_else(|| self.backlog.take(context.waker()));
+        // Those in flight may be refused too, and a new one must not get ahead of any of them.
+        let taken = match (refused.is_empty(), in_flight.is_empty()) {
+            (true, _) => rest.take().or_else(|| self.backlog.take(context.waker())),
+            (false, true) => Some(
+                mem::take(refused).into_iter().chain(rest.take().unwrap_or_default()).collect(),
+            ),
+            (false, false) => return Poll::Pending,
+        };
         let Some(mut entries) = taken else { return Poll::Ready(()) };
         if entries.is_empty() {
             return Poll::Pending;
@@ -98,10 +109,13 @@ impl Sender {
         if entries.len() >= WORTH_HALVING && in_flight.is_empty() && self.has_own_thread() {
             *rest = Some(entries.split_off(entries.len() / 2));
         }
-        self.send_all(entries, |mut script| {
+        let unsent = self.send_all(entries, |mut script| {
             let _sent_by_its_first_poll = script.answer.poll_unpin(context);
             in_flight.push_back(script);
         });
+        if !unsent.is_empty() {
+            rest.get_or_insert_default().splice(..0, unsent);
+        }
         // The socket has its turn before anything else is done.
         context.waker().wake_by_ref();
         Poll::Pending
@@ -113,13 +127,19 @@ impl Sender {
     }
 
     /// Makes scripts of these entries: a group of those that follow each other and fit one.
-    fn send_all<'a>(&'a self, mut entries: Vec<Entry>, mut start: impl FnMut(InFlight<'a>)) {
+    /// Returns those that have to wait for an answer.
+    fn send_all<'a>(
+        &'a self,
+        mut entries: Vec<Entry>,
+        mut start: impl FnMut(InFlight<'a>),
+    ) -> Vec<Entry> {
         let (now, epoch) = (self.connection.runtime().now(), self.connection.epoch());
         let (is_open, head) = (epoch.is_open(), epoch.record_head());
         if self.connection.is_broken() {
             self.backlog.ended(entries.len(), None);
             let error = self.connection.why_unsent();
-            return entries.into_iter().for_each(|entry| entry.operation.fail(error.clone()));
+            entries.into_iter().for_each(|entry| entry.operation.fail(error.clone()));
+            return Vec::new();
         }
         // What only has to come after the earlier operations splits no group.
         move_to_end(
@@ -127,25 +147,38 @@ impl Sender {
             |it| matches!(&it.operation, Operation::Script(script, _) if script.op != Op::Extend),
         );
         let size = entries.len().div_ceil(entries.len().div_ceil(self.backlog.group));
-        let mut group = Vec::new();
-        for Entry { operation, grouped, .. } in entries {
-            let grouped = grouped && is_open;
-            if !group.is_empty() && (!grouped || group.len() == size) {
-                start(self.send_group(mem::take(&mut group), head, now));
-            }
-            if operation.is_unwanted() {
-                self.backlog.ended(1, None);
-            } else if grouped {
-                group.reserve_exact(size - group.len());
-                group.push(operation);
+        let (mut group, mut entries) = (Vec::new(), entries.into_iter());
+        loop {
+            let grouped = entries.as_slice().first().is_some_and(|next| next.grouped && is_open);
+            let script = if !group.is_empty() && (!grouped || group.len() == size) {
+                self.send_group(mem::take(&mut group), head, now)
             } else {
-                let answer = maybe_done(operation.send(&self.connection, &self.server, now));
-                start(InFlight { operations: vec![operation], grouped, sent: now, answer });
+                match entries.next() {
+                    None => return Vec::new(),
+                    Some(entry) if entry.operation.is_unwanted() => {
+                        self.backlog.ended(1, None);
+                        continue;
+                    }
+                    Some(entry) if grouped => {
+                        group.reserve_exact(size - group.len());
+                        group.push(entry.operation);
+                        continue;
+                    }
+                    Some(entry) => self.send_one(entry.operation, now),
+                }
+            };
+            let goes_alone = script.goes_alone;
+            start(script);
+            if goes_alone {
+                return entries.collect();
             }
         }
-        if !group.is_empty() {
-            start(self.send_group(group, head, now));
-        }
+    }
+
+    fn send_one(&self, operation: Operation, sent: Timestamp) -> InFlight<'_> {
+        let goes_alone = operation.is_release() && !self.connection.has_script(Op::Release);
+        let answer = maybe_done(operation.send(&self.connection, &self.server, sent));
+        InFlight { operations: vec![operation], grouped: false, sent, answer, goes_alone }
     }
 
     fn send_group(
@@ -155,7 +188,7 @@ impl Sender {
         sent: Timestamp,
     ) -> InFlight<'_> {
         // An acquire in the same group then finds a released key free.
-        move_to_end(&mut operations, |it| !matches!(it, Operation::Release(..)));
+        move_to_end(&mut operations, |it| !it.is_release());
         // Records that stay after their release would make a script in bulk cost more, not less.
         let leaves_nothing = |operation: &Operation| match operation {
             Operation::Acquire(it, _) => {
@@ -172,7 +205,9 @@ impl Sender {
         let op = if in_bulk { Op::GroupInBulk } else { Op::Group };
         let first = [head, &self.server.process.channel];
         let answer = maybe_done(group::send(&operations, op, &self.connection, first, sent));
-        InFlight { operations, grouped: true, sent, answer }
+        let goes_alone =
+            !self.connection.has_script(op) && operations.iter().any(Operation::is_release);
+        InFlight { operations, grouped: true, sent, answer, goes_alone }
     }
 
     fn record(

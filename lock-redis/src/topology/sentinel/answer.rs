@@ -2,13 +2,13 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use futures::future::try_join;
+use futures::future::{join, join5};
 use leasehold::Result;
-use redis::{Cmd, ConnectionAddr, Value, from_redis_value_ref};
+use redis::{Cmd, ConnectionAddr, RedisResult, Value, from_redis_value_ref};
 
 use crate::{
     config::AddressMap,
-    connection::{Commands, Dialer},
+    connection::Commands,
     error::{self, unexpected_reply},
     info::field,
     reply,
@@ -52,24 +52,36 @@ pub(super) enum Peers {
 }
 
 impl Answer {
-    /// Asks the Sentinel at `at` about the primary with this name.
+    /// Asks the Sentinel at `at` about the primary with this name, in one round trip if it answers
+    /// all questions.
     pub(super) async fn ask(
-        dialer: &Dialer,
+        sentinel: &Commands,
         at: &ConnectionAddr,
         name: &str,
         map: &AddressMap,
     ) -> Result<Self> {
-        let (socket, master) = dialer.ask_sentinel(at, &question(&["MASTER", name])).await?;
-        let fields: Fields = from_redis_value_ref(&master).unwrap_or_default();
-        let watched_for = millis(&fields, "role-reported-time").unwrap_or_default();
-        let (id, peers) = try_join(
-            unless_refused(&socket.commands, &question(&["MYID"])),
-            Peers::ask(&socket.commands, name, watched_for),
-        )
-        .await?;
+        let ask = async |question: Cmd| sentinel.ask(&question).await;
         // The address comes last, so it is no older than any hello. Besides, during a failover the
         // first answer already has the new number, but still the old address.
-        let address = socket.commands.ask(&question(&["GET-MASTER-ADDR-BY-NAME", name])).await;
+        let ask_address = || ask(question(&["GET-MASTER-ADDR-BY-NAME", name]));
+        let (master, id, list, info, mut address) = join5(
+            ask(about_the_primary(name)),
+            ask(question(&["MYID"])),
+            ask(question(&["SENTINELS", name])),
+            ask(redis::cmd("INFO").arg("sentinel").clone()),
+            ask_address(),
+        )
+        .await;
+        let (master, id) = (master.map_err(error::command)?, unless_refused(id)?);
+        let fields: Fields = from_redis_value_ref(&master).unwrap_or_default();
+        let watched_for = millis(&fields, "role-reported-time").unwrap_or_default();
+        let peers = if let Some(list) = unless_refused(list)? {
+            Peers::heard(&list, watched_for.min(awake_for(unless_refused(info)?.as_ref())))
+        } else {
+            let reached;
+            (reached, address) = join(ask(question(&["CKQUORUM", name])), ask_address()).await;
+            Peers::reached(reached)?
+        };
         let address = from_redis_value_ref::<(String, u16)>(&address.map_err(error::command)?).ok();
         let (failover, (host, port)) = number(&fields, "config-epoch")
             .zip(address)
@@ -95,17 +107,19 @@ impl Answer {
 }
 
 impl Peers {
-    /// `watched_for`: since when the Sentinel knows this primary. Earlier hellos don't count.
-    async fn ask(sentinel: &Commands, name: &str, watched_for: Duration) -> Result<Self> {
-        if let Some(list) = unless_refused(sentinel, &question(&["SENTINELS", name])).await? {
-            let peers: Vec<Fields> = from_redis_value_ref(&list).unwrap_or_default();
-            let watched_for = watched_for.min(awake_for(sentinel).await?);
-            let ages = peers.iter().filter_map(last_heard);
-            let mut ages: Vec<_> = ages.filter(|age| *age + STARTING < watched_for).collect();
-            ages.sort_unstable();
-            return Ok(Self::Heard(ages));
-        }
-        match sentinel.ask(&question(&["CKQUORUM", name])).await {
+    /// Reads the answer to `SENTINEL SENTINELS`. `watched_for`: since when the Sentinel knows this
+    /// primary. Earlier hellos don't count.
+    fn heard(list: &Value, watched_for: Duration) -> Self {
+        let peers: Vec<Fields> = from_redis_value_ref(list).unwrap_or_default();
+        let ages = peers.iter().filter_map(last_heard);
+        let mut ages: Vec<_> = ages.filter(|age| *age + STARTING < watched_for).collect();
+        ages.sort_unstable();
+        Self::Heard(ages)
+    }
+
+    /// Reads the answer to `SENTINEL CKQUORUM`.
+    fn reached(answer: RedisResult<Value>) -> Result<Self> {
+        match answer {
             Ok(_) => Ok(Self::Reached(true)),
             Err(error) => match error.code() {
                 Some("NOQUORUM") => Ok(Self::Reached(false)),
@@ -128,22 +142,26 @@ fn last_heard(peer: &Fields) -> Option<Duration> {
 /// For how long a Sentinel has run since it last stood still. It has read old hellos then, and a
 /// pong that came later does not make them newer. Before Redis 7, it only says that this was within
 /// the last 30 s.
-async fn awake_for(sentinel: &Commands) -> Result<Duration> {
-    let answer = unless_refused(sentinel, redis::cmd("INFO").arg("sentinel")).await?;
-    let info = answer.as_ref().and_then(reply::text).unwrap_or_default();
+fn awake_for(info: Option<&Value>) -> Duration {
+    let info = info.and_then(reply::text).unwrap_or_default();
     let seconds = field(info, "sentinel_tilt_since_seconds").and_then(|it| it.parse().ok());
-    Ok(match field(info, "sentinel_tilt") {
+    match field(info, "sentinel_tilt") {
         Some("1") => Duration::from_secs(seconds.unwrap_or_default()),
         _ => Duration::MAX,
-    })
+    }
 }
 
 /// `None` if this user may not ask that, or the Sentinel is too old for it.
-async fn unless_refused(sentinel: &Commands, question: &Cmd) -> Result<Option<Value>> {
-    match sentinel.ask(question).await {
+fn unless_refused(answer: RedisResult<Value>) -> Result<Option<Value>> {
+    match answer {
         Err(error) if error.code().is_some() => Ok(None),
         answer => answer.map(Some).map_err(error::command),
     }
+}
+
+/// The question that every Sentinel must answer.
+pub(super) fn about_the_primary(name: &str) -> Cmd {
+    question(&["MASTER", name])
 }
 
 fn question(words: &[&str]) -> Cmd {

@@ -1,18 +1,20 @@
 //! Asks Sentinels where the primary is.
 
 mod answer;
+mod contact;
 mod tally;
 
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::stream::FuturesUnordered;
 use leasehold::{__internal::Mutex, Effect, Error, Result, Timestamp, observe, timeout_at};
 use redis::ConnectionAddr;
 
-use self::{answer::Answer, tally::Tally};
+use self::{answer::Answer, contact::Contact, tally::Tally};
+use super::round::Round;
 use crate::{
-    config::{AddressMap, RedisConfig},
+    config::RedisConfig,
     connection::{Address, Commands, Connection, Dialer},
     error::unavailable,
     fitness::Finding,
@@ -25,14 +27,10 @@ use crate::{
 /// them tries to connect many times a second.
 const SHARED_FOR: Duration = Duration::from_millis(400);
 
-/// How long a search waits for further Sentinels if a majority has answered, but does not agree.
-const FOR_THE_REST: Duration = Duration::from_millis(200);
-
 /// The Sentinels that watch a primary and its replicas, and choose the next primary.
 pub(super) struct Sentinels {
     dialer: Arc<Dialer>,
-    address_map: AddressMap,
-    at: Vec<ConnectionAddr>,
+    contacts: Vec<Arc<Contact>>,
     /// Their name for the primary.
     name: String,
     /// How long an old primary may go on after a failover.
@@ -66,9 +64,9 @@ struct Known {
 impl Resolver for Sentinels {
     /// If no Sentinel answers, the last address may still be right. `verify` checks that.
     async fn resolve(&self, address: &Address) -> Result<()> {
-        let Dialer { runtime, connection_timeout, response_timeout, .. } = &*self.dialer;
+        let runtime = &self.dialer.runtime;
         // The executor of another search may hang.
-        let until = runtime.now() + *connection_timeout + *response_timeout * 2;
+        let until = runtime.now() + self.longest_search() + SHARED_FOR;
         let _turn = timeout_at(runtime.clock(), until, self.searching.lock()).await;
         let ended = self.known.lock().search.as_ref().map(|(ended, _)| *ended);
         if ended.is_none_or(|ended| runtime.now().since(ended) >= SHARED_FOR) {
@@ -145,9 +143,19 @@ impl Sentinels {
         at: Vec<ConnectionAddr>,
         name: String,
     ) -> Self {
-        let (dialer, address_map) = (Arc::clone(dialer), config.address_map.clone());
+        let contact = |at| Contact::new(dialer, at, &name, &config.address_map);
+        let (contacts, dialer) = (at.into_iter().map(contact).collect(), Arc::clone(dialer));
         let (known, searching) = Default::default();
-        Self { dialer, address_map, at, name, margin: config.quarantine_margin, known, searching }
+        Self { dialer, contacts, name, margin: config.quarantine_margin, known, searching }
+    }
+
+    /// The first search must make the connections. Later ones can fall back on the last address.
+    fn longest_search(&self) -> Duration {
+        let Dialer { connection_timeout, response_timeout, .. } = &*self.dialer;
+        match self.known.lock().latest {
+            Some(_) => response_timeout.get() * 3,
+            None => (connection_timeout.get() + response_timeout.silence()) * 2,
+        }
     }
 
     /// Asks the Sentinels where the primary is.
@@ -155,10 +163,16 @@ impl Sentinels {
         let asked = self.dialer.runtime.now();
         let (tally, failed) = self.ask_all().await;
         self.report(&tally);
+        if tally.others_may_know_better() {
+            self.contacts.iter().for_each(|contact| contact.disconnect());
+        }
         if let Some(primary) = self.learn(&tally, asked) {
             return Ok(primary);
         }
-        let error = failed.unwrap_or_else(|| unavailable("none knows of the latest failover"));
+        let error = failed.unwrap_or_else(|| match tally.answers.is_empty() {
+            true => unavailable("none answers in time"),
+            false => unavailable("none knows of the latest failover"),
+        });
         let context = format!("can't ask the Sentinels for the primary `{}`", self.name);
         let error = error.with_effect(Effect::None).with_context(context);
         observe::debug!(%error, "no Sentinel says where the primary is");
@@ -167,14 +181,17 @@ impl Sentinels {
 
     /// Asks all Sentinels at once, until a majority names the primary of the latest failover.
     async fn ask_all(&self) -> (Tally, Option<Error>) {
-        let runtime = &self.dialer.runtime;
-        let ask = |at| Answer::ask(&self.dialer, at, &self.name, &self.address_map);
-        let mut asking: FuturesUnordered<_> = self.at.iter().map(ask).collect();
-        let mut tally = Tally { answers: Vec::new(), asked: self.at.len() };
-        let (mut failed, mut until) = (None, Timestamp::MAX);
-        while let Some(Some(answer)) = timeout_at(runtime.clock(), until, asking.next()).await {
+        let Dialer { runtime, response_timeout, .. } = &*self.dialer;
+        let asking: FuturesUnordered<_> = self.contacts.iter().map(Contact::ask).collect();
+        let mut round = Round::new(asking, runtime, response_timeout.get(), self.longest_search());
+        let (mut tally, mut failed) =
+            (Tally { answers: Vec::new(), asked: self.contacts.len() }, None);
+        while let Some(answer) = round.next().await {
             match answer {
-                Ok(answer) => tally.answers.push(answer),
+                Ok(answer) => {
+                    tally.answers.push(answer);
+                    round.has_one();
+                }
                 // An error that lasts says what to change, whichever Sentinel is down.
                 Err(error) if failed.as_ref().is_none_or(Error::is_retryable) => {
                     failed = Some(error);
@@ -186,7 +203,7 @@ impl Sentinels {
                 if age == Some(Duration::ZERO) {
                     break;
                 }
-                until = until.min(runtime.now() + FOR_THE_REST);
+                round.has_enough();
             }
         }
         (tally, failed)

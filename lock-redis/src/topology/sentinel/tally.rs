@@ -50,6 +50,13 @@ impl Tally {
         ages.min().filter(|age| *age < VOUCHED_FOR)
     }
 
+    /// Whether these answers are no majority, and an address of the url may also lead to Sentinels
+    /// that have not answered, as that of a Kubernetes Service does.
+    pub(super) fn others_may_know_better(&self) -> bool {
+        self.asked < self.existing()
+            && self.newest().is_some_and(|newest| self.age_of_majority(&newest.primary).is_none())
+    }
+
     /// How many Sentinels must name a primary. A Sentinel never forgets a dead one, but a later one
     /// has never met it. So the answer that needs the fewest counts. It always takes most of the
     /// url.

@@ -1,7 +1,11 @@
 //! What many waiters cost, and what waiters cost that have stopped. On the default settings.
 
 use std::{
-    sync::{Arc, Mutex},
+    future::poll_fn,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
@@ -34,7 +38,7 @@ async fn crowd(count: usize, shared: bool) -> Vec<usize> {
     let first = locker.lock("k").ttl(SECOND * 600).await.unwrap();
     until("it listens", || !server.command(&["PUBSUB", "CHANNELS"]).list().is_empty());
     let served = Arc::new(Mutex::new(Vec::new()));
-    let mut waiters = Vec::new();
+    let (mut waiters, polls) = (Vec::new(), Arc::new(AtomicUsize::new(0)));
     for number in 0..count {
         let (locker, served) = (locker.clone(), Arc::clone(&served));
         let mut waiter = Box::pin(async move {
@@ -45,19 +49,27 @@ async fn crowd(count: usize, shared: bool) -> Vec<usize> {
         });
         // The first poll puts it into the connection's queue.
         assert!(futures::poll!(&mut waiter).is_pending());
-        waiters.push(tokio::spawn(waiter));
+        let polls = Arc::clone(&polls);
+        waiters.push(tokio::spawn(poll_fn(move |context| {
+            polls.fetch_add(1, SeqCst);
+            waiter.as_mut().poll(context)
+        })));
     }
     eventually("all are in the queue", async || queued(&server) == count).await;
     // Longer than a ticket.
     locker.runtime().sleep(SECOND * 4).await;
     let (began, before) = (locker.runtime().now(), commands(&server));
+    polls.store(0, SeqCst);
     locker.runtime().sleep(SECOND * 6).await;
+    assert_eq!(polls.load(SeqCst), 0, "a task is woken while it waits");
     let rate =
         (commands(&server) - before) as f64 / locker.runtime().now().since(began).as_secs_f64();
     assert!(rate < 50.0, "{count} waiters send {rate} commands a second");
 
     first.finish().await.unwrap();
     join_all(waiters).await.into_iter().for_each(Result::unwrap);
+    // For its grant, and for the answer to its release.
+    assert!(polls.load(SeqCst) <= count * 4, "{polls:?} polls for {count} waiters");
     kept.finish().await.expect("the crowd has cost a lease");
     let mut served = served.lock().unwrap().clone();
     served.sort_unstable();

@@ -15,7 +15,15 @@ async fn start() -> (RedisServer, Relay, RedisBackend) {
     let config = RedisBackend::builder(relay.url()).without_quarantine().lanes(1);
     let patient = std::time::Duration::from_secs(5);
     let backend = config.response_timeout(patient).connection_timeout(patient).connect().await;
-    (server, relay, backend.unwrap())
+    // Otherwise the answer that is cut would only say that the server lacks the script.
+    let (backend, warm) = (backend.unwrap(), exclusive("warm"));
+    granted(&backend, &warm).await;
+    backend.extend(warm.key(), warm.id(), long()).await.unwrap().or_lost().unwrap();
+    backend.inspect(warm.key()).await.unwrap();
+    assert_eq!(backend.downgrade(warm.key(), warm.id()).await.unwrap(), Downgrade::Downgraded);
+    backend.revoke(warm.key()).await.unwrap();
+    backend.release(warm.key(), warm.id()).await.unwrap();
+    (server, relay, backend)
 }
 
 #[tokio::test]
@@ -77,6 +85,7 @@ async fn a_repeated_release_of_a_revoked_lease_on_a_plain_key_finds_it_not_held(
     let request = exclusive("k");
     granted(&backend, &request).await;
     backend.revoke(request.key()).await.unwrap();
+    backend.release(&key("warm"), request.id()).await.unwrap();
     relay.cut_an_answer();
     assert_eq!(backend.release(request.key(), request.id()).await.unwrap(), Release::NotHeld);
 }

@@ -1,0 +1,48 @@
+//! Asks several servers at once, of which some may be slow or silent.
+
+use std::time::Duration;
+
+use futures::{Stream, StreamExt as _};
+use leasehold::{Runtime, Timestamp, timeout_at};
+
+/// How long the others have after enough have answered.
+const FOR_THE_REST: Duration = Duration::from_millis(200);
+
+/// The wait for their answers. New connections wait for a round, so it must not last until a silent
+/// server counts as dead.
+pub(super) struct Round<'a, S> {
+    answers: S,
+    runtime: &'a Runtime,
+    until: Timestamp,
+    /// By then a server has answered, unless all are slow.
+    usual_end: Timestamp,
+}
+
+impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
+    /// It lasts `at_most` so long, and usually two `response_timeout`s.
+    pub(super) fn new(
+        answers: S,
+        runtime: &'a Runtime,
+        response_timeout: Duration,
+        at_most: Duration,
+    ) -> Self {
+        let now = runtime.now();
+        let (until, usual_end) = (now + at_most, now + response_timeout * 2);
+        Self { answers, runtime, until, usual_end }
+    }
+
+    /// `None` if all have answered, or the round is over.
+    pub(super) async fn next(&mut self) -> Option<S::Item> {
+        timeout_at(self.runtime.clock(), self.until, self.answers.next()).await.flatten()
+    }
+
+    /// Called when a server has answered, so that not all are slow.
+    pub(super) fn has_one(&mut self) {
+        self.until = self.until.min(self.usual_end.max(self.runtime.now() + FOR_THE_REST));
+    }
+
+    /// Called when the caller can do without further answers.
+    pub(super) fn has_enough(&mut self) {
+        self.until = self.until.min(self.runtime.now() + FOR_THE_REST);
+    }
+}

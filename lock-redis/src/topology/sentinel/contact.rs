@@ -1,0 +1,84 @@
+//! The connection to one Sentinel, which is kept until it fails.
+
+use std::sync::Arc;
+
+use futures::{
+    FutureExt as _,
+    channel::oneshot,
+    future::{BoxFuture, Shared},
+};
+use leasehold::{__internal::Mutex, Result};
+use redis::ConnectionAddr;
+
+use super::answer::{Answer, about_the_primary};
+use crate::{
+    config::AddressMap,
+    connection::{Dialer, Socket},
+    error::unavailable,
+};
+
+/// A connection, or the attempt to make it.
+type Connecting = Shared<BoxFuture<'static, Result<Socket>>>;
+
+pub(super) struct Contact {
+    dialer: Arc<Dialer>,
+    at: ConnectionAddr,
+    /// The Sentinels' name for the primary.
+    name: String,
+    address_map: AddressMap,
+    connection: Mutex<Option<Connecting>>,
+}
+
+impl Contact {
+    pub(super) fn new(
+        dialer: &Arc<Dialer>,
+        at: ConnectionAddr,
+        name: &str,
+        address_map: &AddressMap,
+    ) -> Arc<Self> {
+        let (dialer, name, address_map) =
+            (Arc::clone(dialer), name.to_owned(), address_map.clone());
+        Arc::new(Self { dialer, at, name, address_map, connection: Mutex::default() })
+    }
+
+    /// Asks in a task of its own. So the slowest Sentinel is not cut off when the others have
+    /// answered, and a silent one is noticed.
+    pub(super) fn ask(self: &Arc<Self>) -> impl Future<Output = Result<Answer>> + use<> {
+        let ((sender, answer), contact) = (oneshot::channel(), Arc::clone(self));
+        self.dialer.runtime.spawn(Box::pin(async move {
+            let is_kept = contact.connection.lock().as_ref().is_some_and(|it| it.peek().is_some());
+            let mut answer = contact.ask_once().await;
+            // The connection may have ended long ago.
+            if is_kept && answer.is_err() && !sender.is_canceled() {
+                answer = contact.ask_once().await;
+            }
+            drop(sender.send(answer));
+        }));
+        answer.map(|answer| answer.unwrap_or_else(|_| Err(unavailable("its executor has ended"))))
+    }
+
+    /// Has the next question asked on a new connection.
+    pub(super) fn disconnect(&self) {
+        self.connection.lock().take_if(|it| it.peek().is_some());
+    }
+
+    async fn ask_once(&self) -> Result<Answer> {
+        let connecting = self.connection.lock().get_or_insert_with(|| self.connect()).clone();
+        let answer = match connecting.clone().await {
+            Ok(socket) => {
+                Answer::ask(&socket.commands, &self.at, &self.name, &self.address_map).await
+            }
+            Err(error) => Err(error),
+        };
+        if answer.is_err() {
+            self.connection.lock().take_if(|current| current.ptr_eq(&connecting));
+        }
+        answer
+    }
+
+    fn connect(&self) -> Connecting {
+        let (dialer, at) = (Arc::clone(&self.dialer), self.at.clone());
+        let question = about_the_primary(&self.name);
+        async move { dialer.open_sentinel(&at, &question).await }.boxed().shared()
+    }
+}

@@ -1,0 +1,126 @@
+//! What processes cost a server that has little processor time, or has just come back.
+
+use std::sync::Arc;
+
+use futures::{executor::block_on, future::join_all};
+use leasehold::{Config, Guard};
+
+use super::*;
+use crate::support::{process::Process, sentinels::watched};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_brings_no_script_that_the_server_has() {
+    let server = RedisServer::start();
+    let mut sent = Vec::new();
+    for _ in 0..3 {
+        let before = stat(&server, "total_net_input_bytes");
+        process(server.url()).await.lock("k").await.unwrap().finish().await.unwrap();
+        sent.push(stat(&server, "total_net_input_bytes") - before);
+    }
+    assert!(sent[0] > 20_000 && sent[2] < 5_000, "{sent:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_keeps_its_connection_to_each_sentinel() {
+    let (_primary, _replica, sentinels) = watched();
+    let locker = process(sentinels.url()).await;
+    let _guard = locker.lock("k").keep_alive().await.unwrap();
+    let before = sentinels.connections();
+    runtime().sleep(SECOND * 10).await;
+    assert_eq!(sentinels.connections() - before, 1, "the one that counts them");
+}
+
+/// How long it takes to get a free key.
+async fn until_granted(locker: &Locker) -> Duration {
+    let clock = locker.runtime();
+    let began = clock.now();
+    locker.lock("free").wait(SECOND * 60).await.unwrap().finish().await.unwrap();
+    clock.now().since(began)
+}
+
+#[test]
+fn a_dead_holder_of_5000_leases_is_restated_once_on_a_starved_server() {
+    let mut server = RedisServer::start();
+    let present: Vec<_> = (0..4).map(|_| block_on(process(server.url()))).collect();
+    let own = present.iter().zip(0..).map(|(it, own)| it.lock(format!("own:{own}")).keep_alive());
+    let own: Vec<_> = own.map(|request| block_on(request.acquire()).unwrap()).collect();
+    let dead = Process::start(RedisBackend::builder(server.url()));
+    let locker = Locker::from_arc(Arc::clone(&dead.backend), Config::default());
+    for first in (0..5_000).step_by(250) {
+        let some = (first..first + 250).map(|it| locker.lock(format!("k{it}")).ttl(SECOND * 3_600));
+        let guards = dead.run(join_all(some.map(IntoFuture::into_future)));
+        guards.into_iter().for_each(|guard| std::mem::forget(guard.unwrap()));
+    }
+    // The others copy its note.
+    dead.live(SECOND * 7);
+    drop(dead);
+
+    server.restart_empty();
+    let _starved = server.starve(15);
+    let pause = block_on(until_granted(&present[0]));
+    println!("pause: {pause:?}");
+    assert!(pause < SECOND * 15, "{pause:?}");
+    assert!(own.iter().all(|guard| guard.is_valid()));
+    // Each lease is stored by one command.
+    let stored = server.calls("set");
+    assert!((5_000..7_500).contains(&stored), "{stored}");
+    for key in ["k0", "k2500", "k4999"] {
+        assert!(block_on(present[1].is_locked(key)).unwrap(), "{key}");
+    }
+}
+
+/// The commands, the bytes and the µs of processor time that the server has spent.
+fn costs(server: &RedisServer) -> [u64; 3] {
+    let cpu = |name| server.info("cpu", name).unwrap().replace('.', "").parse::<u64>().unwrap();
+    let bytes = stat(server, "total_net_input_bytes") + stat(server, "total_net_output_bytes");
+    [stat(server, "total_commands_processed"), bytes, cpu("used_cpu_sys") + cpu("used_cpu_user")]
+}
+
+/// So many processes with a lease each, on a server with half a core, which stalls and restarts.
+/// `LEASEHOLD_FLEET` sets another number.
+#[test]
+fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
+    let size = std::env::var("LEASEHOLD_FLEET").map_or(300, |it| it.parse().unwrap());
+    let mut server = RedisServer::start();
+    let hold = async |number: u64| {
+        let locker = process(server.url()).await;
+        (locker.lock(format!("k{number}")).keep_alive().await.unwrap(), locker)
+    };
+    let (guards, fleet): (Vec<Guard>, Vec<Locker>) = (0..size).map(hold).map(block_on).unzip();
+    let pass = |time| block_on(fleet[0].runtime().sleep(time));
+    pass(SECOND * 7);
+    let before = costs(&server);
+    pass(SECOND * 6);
+    let after = costs(&server);
+    let [commands, bytes, micros] = [0, 1, 2].map(|it| (after[it] - before[it]) / 6 / size);
+    println!("a process costs each second: {commands} commands, {bytes} bytes, {micros} µs");
+
+    let (mut starved, mut measured) = (None, Vec::new());
+    for restarts in [false, true] {
+        drop(starved.take());
+        let mut connections = 0;
+        if restarts {
+            server.restart_empty();
+        } else {
+            connections = stat(&server, "total_connections_received");
+            server.pause();
+            pass(SECOND * 2);
+            server.resume();
+        }
+        starved = Some(server.starve(50));
+        let pause = block_on(until_granted(&fleet[0]));
+        // Each lease is renewed in this time.
+        pass(SECOND * 12);
+        let connections = stat(&server, "total_connections_received") - connections;
+        println!("restart: {restarts}, pause: {pause:?}, connections: {connections}");
+        // A process has two connections.
+        measured.push((pause, connections.saturating_sub(u64::from(restarts) * size * 2)));
+        assert!(guards.iter().all(|guard| guard.is_valid()));
+        let held = (0..size).map(|number| fleet[0].is_locked(format!("k{number}")));
+        assert!(block_on(join_all(held)).into_iter().all(Result::unwrap));
+    }
+    assert!(
+        measured.iter().all(|(pause, more)| *pause < SECOND * 10 && *more <= 20),
+        "{measured:?}"
+    );
+}
