@@ -37,9 +37,29 @@ pub(super) struct SimBackend {
 const DRIFT_PPM: u32 = 10_000;
 
 impl SimBackend {
+    /// A wait outlasts every error that may pass.
     async fn call(&self, ask: Request) -> Result<Response> {
+        loop {
+            let answer = self.call_once(&ask).await;
+            let (Request::Acquire { deadline, .. }, Err(error)) = (&ask, &answer) else {
+                return answer;
+            };
+            let now = self.clock.now();
+            if !error.is_retryable()
+                || now >= *deadline
+                || !self.world.state().chooser.wait_goes_on()
+            {
+                return answer;
+            }
+            self.clock
+                .sleep_until((now + self.world.settings.op_timeout() / 4).min(*deadline))
+                .await;
+        }
+    }
+
+    async fn call_once(&self, ask: &Request) -> Result<Response> {
         let sent = self.clock.now();
-        let within = match &ask {
+        let within = match ask {
             Request::Acquire { deadline, .. } => deadline.since(sent),
             _ => Duration::ZERO,
         };
@@ -67,7 +87,7 @@ impl SimBackend {
             *grant = dated(*grant, sent, came);
             self.believe(request.id(), grant.since + grant.ttl.get());
         }
-        if let (Request::Extend(lease), Response::Extend(Extension::Extended)) = (&ask, &answer) {
+        if let (Request::Extend(lease), Response::Extend(Extension::Extended)) = (ask, &answer) {
             self.believe(lease.id, sent + lease.ttl.get());
         }
         Ok(answer)

@@ -10,6 +10,9 @@ use crate::generate::mix;
 /// A run records its choices, and [`Sim::choices`](super::Sim::choices) repeats them. Their text is
 /// short: numbers with commas, where `0x5` means five zeros.
 ///
+/// The text begins with `w` if a request has gone on waiting after an error. Without that, an error
+/// ends a wait, as it did in the runs whose choices were recorded before version 0.1.2.
+///
 /// ```
 /// use leasehold_testkit::sim::Choices;
 ///
@@ -19,25 +22,34 @@ use crate::generate::mix;
 /// # Ok::<(), leasehold_testkit::sim::ParseChoicesError>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Choices(Vec<u32>);
+pub struct Choices {
+    numbers: Vec<u32>,
+    waits_go_on: bool,
+}
+
+/// The word for `waits_go_on`.
+const WAITS_GO_ON: &str = "w";
 
 impl Choices {
     /// The numbers, without the zeros at the end.
     #[must_use]
     pub fn numbers(&self) -> &[u32] {
-        &self.0
+        &self.numbers
     }
 
     /// How many choices are not 0.
     #[must_use]
     pub fn unusual(&self) -> usize {
-        self.0.iter().filter(|choice| **choice != 0).count()
+        self.numbers.iter().filter(|choice| **choice != 0).count()
     }
 
     /// The first `count` choices; all later ones are 0.
     #[must_use]
     pub fn first(&self, count: usize) -> Self {
-        Self::from(&self.0[..count.min(self.0.len())])
+        Self {
+            waits_go_on: self.waits_go_on,
+            ..Self::from(&self.numbers[..count.min(self.numbers.len())])
+        }
     }
 
     /// The same choices, but with 0 in the places `from..to`.
@@ -46,7 +58,15 @@ impl Choices {
         let plain = |(place, choice): (usize, &u32)| {
             if (from..to).contains(&place) { 0 } else { *choice }
         };
-        self.0.iter().enumerate().map(plain).collect()
+        Self {
+            waits_go_on: self.waits_go_on,
+            ..self.numbers.iter().enumerate().map(plain).collect()
+        }
+    }
+
+    /// The same choices, for a run in which waits outlast errors.
+    pub(super) fn with_waits_that_go_on(self) -> Self {
+        Self { waits_go_on: true, ..self }
     }
 }
 
@@ -61,14 +81,15 @@ impl FromIterator<u32> for Choices {
         let mut numbers: Vec<_> = numbers.into_iter().collect();
         let zeros = numbers.iter().rev().take_while(|choice| **choice == 0).count();
         numbers.truncate(numbers.len() - zeros);
-        Self(numbers)
+        Self { numbers, waits_go_on: false }
     }
 }
 
 impl fmt::Display for Choices {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut between = "";
-        for run in self.0.chunk_by(|one, other| *one == 0 && *other == 0) {
+        let (first, mut between) = if self.waits_go_on { (WAITS_GO_ON, ",") } else { ("", "") };
+        f.write_str(first)?;
+        for run in self.numbers.chunk_by(|one, other| *one == 0 && *other == 0) {
             match run {
                 [one] => write!(f, "{between}{one}")?,
                 zeros => write!(f, "{between}0x{}", zeros.len())?,
@@ -92,7 +113,9 @@ impl FromStr for Choices {
 
     fn from_str(text: &str) -> Result<Self, ParseChoicesError> {
         let mut numbers = Vec::new();
-        for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+        let mut parts = text.split(',').map(str::trim).filter(|part| !part.is_empty()).peekable();
+        let waits_go_on = parts.next_if_eq(&WAITS_GO_ON).is_some();
+        for part in parts {
             let bad = || ParseChoicesError(part.to_owned());
             match part.strip_prefix("0x") {
                 Some(count) => {
@@ -105,7 +128,7 @@ impl FromStr for Choices {
                 None => numbers.push(part.parse().map_err(|_| bad())?),
             }
         }
-        Ok(numbers.into_iter().collect())
+        Ok(Self { waits_go_on, ..Self::from(numbers) })
     }
 }
 
@@ -114,6 +137,7 @@ impl FromStr for Choices {
 pub(super) struct Chooser {
     source: Source,
     made: Vec<u32>,
+    has_gone_on: bool,
 }
 
 #[derive(Debug)]
@@ -125,11 +149,11 @@ enum Source {
 
 impl Chooser {
     pub(super) const fn seeded(seed: u64) -> Self {
-        Self { source: Source::Seed(seed), made: Vec::new() }
+        Self { source: Source::Seed(seed), made: Vec::new(), has_gone_on: false }
     }
 
     pub(super) const fn given(choices: Choices) -> Self {
-        Self { source: Source::Given(choices), made: Vec::new() }
+        Self { source: Source::Given(choices), made: Vec::new(), has_gone_on: false }
     }
 
     /// Chooses a number below `count`. If 0 is the only one, nothing is drawn or recorded.
@@ -139,7 +163,7 @@ impl Chooser {
         }
         let choice = match &mut self.source {
             Source::Seed(state) => draw(state, count),
-            Source::Given(given) => given.0.get(self.made.len()).map_or(0, |it| it % count),
+            Source::Given(given) => given.numbers.get(self.made.len()).map_or(0, |it| it % count),
         };
         self.made.push(choice);
         choice
@@ -152,15 +176,21 @@ impl Chooser {
         }
         let choice = match &mut self.source {
             Source::Seed(state) => u32::from(draw(state, 1_000) < per_mille),
-            Source::Given(given) => given.0.get(self.made.len()).map_or(0, |it| it % 2),
+            Source::Given(given) => given.numbers.get(self.made.len()).map_or(0, |it| it % 2),
         };
         self.made.push(choice);
         choice == 1
     }
 
+    /// Whether a wait goes on after an error.
+    pub(super) const fn wait_goes_on(&mut self) -> bool {
+        self.has_gone_on = !matches!(&self.source, Source::Given(given) if !given.waits_go_on);
+        self.has_gone_on
+    }
+
     /// What was chosen.
     pub(super) fn made(self) -> Choices {
-        self.made.into_iter().collect()
+        Choices { waits_go_on: self.has_gone_on, ..Choices::from(self.made) }
     }
 }
 

@@ -77,7 +77,13 @@ impl<T: Parts, X> Smallest<'_, T, X> {
             return false;
         }
         self.tried += 1;
-        let (run, extra) = (self.attempt)(&parts, choices);
+        let (run, extra) = (self.attempt)(&parts, choices.map(Choices::with_waits_that_go_on));
+        // No deadlock is looked for under a plan with heavy faults, even if none of them happens.
+        if let Some(deadlock @ Finding::Deadlock { .. }) = run.finding()
+            && self.run.missed.len() == self.run.replay.plan.faults.len()
+        {
+            self.check = deadlock.check();
+        }
         let fails = run.finding().is_some_and(|finding| finding.check() == self.check);
         if fails {
             (self.parts, self.run, self.extra) = (parts, run, extra);

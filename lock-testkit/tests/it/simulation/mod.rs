@@ -11,3 +11,4 @@ mod plans;
 mod shrinking;
 mod survives;
 mod tokio_code;
+mod waits;
