@@ -67,6 +67,8 @@ pub(crate) struct Tenure {
     /// When another program first got a guard that excludes this one.
     pub(crate) rival: Option<Time>,
     pub(crate) end: Option<End>,
+    /// Whether the request has failed because its server was closed.
+    pub(crate) met_grace: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -160,6 +162,7 @@ impl Pages {
             narrowed: None,
             rival: None,
             end: None,
+            met_grace: false,
         }));
         request
     }

@@ -16,6 +16,9 @@ use crate::{
     storms, work,
 };
 
+/// From this seed on, the servers of a run are only slow, or refuse for a time.
+const FIRST_SLOW_SEED: u64 = 1_000_000;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setup {
     One,
@@ -45,6 +48,8 @@ pub(crate) struct Site {
     needs_replica: bool,
     pub(crate) may_evict: bool,
     pub(crate) latency: Duration,
+    /// Whether it has only faults that must cost nothing but time.
+    pub(crate) is_only_slow: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -60,7 +65,7 @@ pub(crate) struct Case {
 }
 
 impl Site {
-    fn draw(dice: &mut Dice) -> Self {
+    fn draw(dice: &mut Dice, is_only_slow: bool) -> Self {
         use Setup::{Address, Cluster, One, Quorum, Sentinels};
         let setup = dice.pick(&[
             One, One, One, One, Address, Address, Sentinels, Sentinels, Sentinels, Cluster,
@@ -83,6 +88,7 @@ impl Site {
             needs_replica: replicas > 0 && dice.percent(10),
             may_evict: dice.percent(10),
             latency: Duration::from_micros(dice.pick(&[200, 1_000, 5_000, 20_000])),
+            is_only_slow,
         }
     }
 
@@ -99,7 +105,7 @@ impl Site {
 
 impl Case {
     pub(crate) fn draw(seed: u64) -> Self {
-        let site = Site::draw(&mut Dice::new(seed, 1));
+        let site = Site::draw(&mut Dice::new(seed, 1), seed >= FIRST_SLOW_SEED);
         let habits = Habits::draw(&mut Dice::new(seed, 2), &site);
         let (plan, storms_end) = storms::draw(&mut Dice::new(seed, 3), &site, &habits);
         let calm = Duration::from_secs(if site.is_fleet() {

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
-use leasehold::{Config, Downgrade, Guard, Lease, LockRequest, Locker, timeout_at};
+use leasehold::{
+    Config, ContentionReason, Downgrade, Guard, Lease, LockRequest, Locker, timeout_at,
+};
 use leasehold_testkit::harness::Node;
 
 use crate::{
@@ -165,6 +167,8 @@ impl Program {
             }
             Err(error) => {
                 self.node.say(format!("request {} fails: {error}", entry.request));
+                self.book.open().tenures[entry.request].met_grace =
+                    error.held().is_some_and(|it| it.reason == ContentionReason::Quarantine);
                 entry.end(How::Refused);
                 None
             }

@@ -41,6 +41,8 @@ pub(super) struct Facts<'a> {
     pub(super) blocked: Vec<Spans>,
     /// When any fault was going on.
     pub(super) faults: Spans,
+    /// When a server refused everything.
+    pub(super) throttled: Spans,
     /// When the servers' clock was set, and whether forward.
     pub(super) steps: Vec<(Time, bool)>,
 }
@@ -49,7 +51,8 @@ impl<'a> Facts<'a> {
     pub(super) fn new(run: &Run, site: &'a Site, pages: &'a Pages, seen: &'a Seen) -> Self {
         let frozen = vec![Spans::default(); site.clients as usize + 1];
         let (blocked, faults, steps) = (frozen.clone(), Spans::default(), Vec::new());
-        let mut facts = Self { site, pages, seen, frozen, blocked, faults, steps };
+        let throttled = Spans::default();
+        let mut facts = Self { site, pages, seen, frozen, blocked, faults, throttled, steps };
         for note in &run.faults {
             let [from, to] = [note.from_ns, note.to_ns].map(Time::from_nanos);
             facts.faults.add(from, to);
@@ -57,6 +60,8 @@ impl<'a> Facts<'a> {
                 facts.frozen[client as usize].add(from, to);
             } else if let Some(client) = note.client.filter(|_| note.words.starts_with("block")) {
                 facts.blocked[client as usize].add(from, to);
+            } else if note.words.starts_with("throttle") {
+                facts.throttled.add(from, to);
             } else if note.words.starts_with("step clock of server") {
                 facts.steps.push((from, note.words.contains("by +")));
             }

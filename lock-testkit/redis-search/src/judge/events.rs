@@ -128,5 +128,7 @@ pub(super) struct Seen {
     pub(super) taken: Vec<Spans>,
     /// For each tenure.
     pub(super) stored: Vec<Stored>,
+    /// When a connection that had run a script was closed, with its client.
+    pub(super) closed: Vec<(Time, u32)>,
     pub(super) failed_scripts: Vec<String>,
 }

@@ -6,6 +6,7 @@ mod graces;
 mod leases;
 mod progress;
 mod safety;
+mod slowness;
 mod watcher;
 
 use leasehold_testkit::harness::{Finding, Run};
@@ -20,7 +21,7 @@ use crate::{
 /// A rule that a tenure can break: its name, and when the tenure with a number broke it.
 type Rule = (&'static str, fn(&Facts<'_>, usize) -> Option<Time>);
 
-const RULES: [Rule; 18] = [
+const RULES: [Rule; 22] = [
     ("a valid lease is missing on an open server", safety::is_missing),
     ("a closed server has granted a lease", safety::is_granted_while_closed),
     ("a lease was renewed in the first second after a failover", safety::is_renewed_too_soon),
@@ -39,6 +40,10 @@ const RULES: [Rule; 18] = [
     ("a key stays taken", progress::is_left_over),
     ("a revoked lease has come back", progress::is_back_after_revocation),
     ("a free key was refused", progress::is_refused_without_cause),
+    ("a slow server has cost a lease", slowness::costs_a_lease),
+    ("a slow server has cost a wait", slowness::costs_a_wait),
+    ("a slow server has cost a connection", slowness::costs_a_connection),
+    ("a wait has ended before its deadline", slowness::ends_a_wait_early),
 ];
 
 /// A rule that a grace period can break: its name, and whether the one with a number broke it.

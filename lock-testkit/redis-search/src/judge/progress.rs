@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold::Loss;
 
-use super::assumption::Facts;
+use super::{assumption::Facts, events::Kind};
 use crate::{
     book::{How, Tenure, Time},
     case::Setup,
@@ -47,6 +47,12 @@ pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
         (Some(_), Some(end)) => end.valid_until,
         _ => facts.grant(number)?.at + terms.ttl / 2,
     };
+    // A grant that no majority has confirmed is forgotten, and so its release is not reclaimed.
+    let is_forgotten = |at| {
+        facts.site.setup.has_majority()
+            && end.is_some_and(|end| end.how == How::Refused)
+            && facts.losses(number, at).any(|it| matches!(it.kind, Kind::Failover { .. }))
+    };
     facts.seen.stored[number].left_over.iter().copied().find(|at| {
         let from = at.saturating_sub(TO_FREE);
         let is_due =
@@ -60,6 +66,7 @@ pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
             && !facts.blocked[process.0 as usize].touch(from, *at)
             && facts.are_servers_settled(calm_from, *at)
             && !facts.seen.migrations.touch(given_up, *at)
+            && !is_forgotten(*at)
     })
 }
 

@@ -32,6 +32,8 @@ pub(super) struct State {
     pub(super) open: BTreeSet<usize>,
     /// The primaries that are down: since when, and until when they have kept their data.
     stopped: BTreeMap<usize, (Time, Time)>,
+    /// The client of each connection that has run a script.
+    clients: BTreeMap<u64, u32>,
     /// The tenures that had a lease on each key of each server, when that was last written.
     pub(super) holders: BTreeMap<(usize, usize), Vec<usize>>,
 }
@@ -75,10 +77,17 @@ impl Look<'_> {
     fn at(&mut self, event: &Event<'_>) {
         let now = self.now;
         match *event {
-            Event::Ran { server, client, words, reply, written, .. } => {
+            Event::Ran { server, connection, client, words, reply, written } => {
+                if words[0].starts_with(b"EVAL") {
+                    self.state.clients.insert(connection, client);
+                }
                 return self.after_command(server, client, words, reply, written);
             }
-            Event::Closed { .. } | Event::ScriptsFlushed { .. } => return,
+            Event::Closed { connection, .. } => {
+                let client = self.state.clients.remove(&connection);
+                return self.state.seen.closed.extend(client.map(|client| (now, client)));
+            }
+            Event::ScriptsFlushed { .. } => return,
             Event::Reset { client } => {
                 return self.state.seen.troubles[client as usize].add(now, now);
             }

@@ -39,7 +39,7 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
     let (mut lines, mut from, mut end) = (Vec::new(), 6_000 + dice.below(&[6_000]), 0);
     // The readers of a fleet have all begun by then.
     from = if site.is_fleet() { 12_000 } else { from };
-    let storms = if site.is_fleet() { 1 } else { dice.pick(&[1, 2, 2, 3]) };
+    let storms = if site.is_fleet() || site.is_only_slow { 1 } else { dice.pick(&[1, 2, 2, 3]) };
     for _ in 0..storms {
         let moment = dice.pick(&[
             "after grant",
@@ -71,6 +71,9 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
 
 impl Storm<'_> {
     fn draw(&mut self) {
+        if self.site.is_only_slow {
+            return self.slow_down();
+        }
         // When the server is struck, and when it or its successor serves again.
         let at = self.dice.pick(&[0, 1, 30, 300, 1_200, 4_500]);
         let fails_over = self.site.replicas > 0 && self.dice.percent(75);

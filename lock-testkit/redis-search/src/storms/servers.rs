@@ -160,6 +160,24 @@ impl Storm<'_> {
         }
     }
 
+    /// Makes answers take up to the limit of this setup, or has the server refuse for a time.
+    pub(super) fn slow_down(&mut self) {
+        let limit = match self.site.setup {
+            Setup::One => 3_000,
+            Setup::Address | Setup::Sentinels | Setup::Cluster => 1_000,
+            Setup::Quorum => 100,
+        };
+        if self.dice.percent(70) {
+            // The latency of the run comes on top.
+            let by = limit / self.dice.pick(&[2, 2, 4]) - 20;
+            let lasts = self.dice.pick(&[8_000, 35_000]);
+            self.add_for(&format!("slow all clients by {by}ms"), 0, lasts);
+        } else {
+            let lasts = self.dice.below(&[1_000, 8_000]);
+            self.add_for(&format!("throttle {}", self.server()), 0, lasts);
+        }
+    }
+
     /// A fault that takes no data. Returns when it is over.
     pub(super) fn harm_without_loss(&mut self, at: u32) -> u32 {
         let (server, lasts, client) =

@@ -18,6 +18,8 @@ pub(crate) enum RedisFault {
     Freeze(Place),
     /// Each command takes this long.
     Starve(Place, Span),
+    /// Each command is refused, in the words of a provider.
+    Throttle(Place),
     Flush(Place),
     FlushScripts(Place),
     /// A replica takes over from a primary that still runs.
@@ -84,6 +86,7 @@ impl RedisFault {
             Self::Stop { place, .. }
             | Self::Freeze(place)
             | Self::Starve(place, _)
+            | Self::Throttle(place)
             | Self::Flush(place)
             | Self::FlushScripts(place)
             | Self::Promote(place)
@@ -105,6 +108,7 @@ impl RedisFault {
             }
             "freeze" => Self::Freeze(server(words)?),
             "starve" => Self::Starve(server(words)?, words.after("by")?),
+            "throttle" => Self::Throttle(server(words)?),
             "flush" if words.take("scripts") => {
                 words.word("of")?;
                 return Ok(Some((Self::FlushScripts(server(words)?), Span::ZERO)));

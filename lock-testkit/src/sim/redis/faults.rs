@@ -16,6 +16,7 @@ pub(super) enum Undo {
     Start(Host),
     Thaw(Host),
     Feed(Host, Duration),
+    Unthrottle(Host),
     /// An old primary behind one address stops serving.
     Demote(usize),
     /// A replica takes over from this server, which then starts again.
@@ -103,6 +104,11 @@ impl Site {
                 self.unit_mut(host).cost += by.of(ttl);
                 return Some(Undo::Feed(host, by.of(ttl)));
             }
+            RedisFault::Throttle(place) => {
+                let host = up(place)?;
+                self.unit_mut(host).throttles += 1;
+                return Some(Undo::Unthrottle(host));
+            }
             RedisFault::Flush(place) => {
                 let index = server(place).filter(|it| self.servers[*it].follows.is_none())?;
                 let server = &mut self.servers[index];
@@ -140,6 +146,7 @@ impl Site {
             Some(Undo::Start(host)) => self.restart(host),
             Some(Undo::Thaw(host)) => self.thaw(host),
             Some(Undo::Feed(host, cost)) => self.unit_mut(host).cost -= cost,
+            Some(Undo::Unthrottle(host)) => self.unit_mut(host).throttles -= 1,
             Some(Undo::Demote(old)) => self.demote(old),
             Some(Undo::Replace(old)) => {
                 let shard = self.servers[old].shard;

@@ -42,6 +42,7 @@ impl Site {
             let unit = self.unit_mut(host);
             unit.busy_until = now + unit.cost;
             let reply = match host {
+                _ if unit.throttles > 0 => Reply::Error("ERR max requests limit exceeded".into()),
                 Host::Server(server) => self.run(server, id, client, &words),
                 Host::Sentinel(sentinel) => self.ask_sentinel(sentinel, &words),
                 Host::Client(_) => Reply::Nil,

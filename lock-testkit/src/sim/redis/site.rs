@@ -78,8 +78,9 @@ pub(super) enum Due {
 pub(super) struct Unit {
     pub(super) is_up: bool,
     pub(super) started: Timestamp,
-    /// How many faults freeze it.
+    /// How many faults freeze it, and how many make it refuse everything.
     pub(super) freezes: u32,
+    pub(super) throttles: u32,
     /// How long each command takes, and when the last one is done.
     pub(super) cost: Duration,
     pub(super) busy_until: Timestamp,

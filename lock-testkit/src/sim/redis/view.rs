@@ -161,7 +161,7 @@ impl View<'_> {
         let answers = |host| {
             let unit = site.unit(host);
             site.network.connects(Host::Client(client), host)
-                && unit.freezes == 0
+                && unit.freezes + unit.throttles == 0
                 && unit.cost == Duration::ZERO
         };
         self.primaries().map(Host::Server).chain(sentinels).all(answers)

@@ -1,0 +1,62 @@
+//! The rules by which a server that is slow, or refuses for a time, costs nothing but time. Each
+//! says when the tenure with a number broke it.
+
+use std::time::Duration;
+
+use leasehold::Loss;
+
+use super::assumption::Facts;
+use crate::{
+    book::{How, Tenure, Time},
+    case::Setup,
+};
+
+/// The defaults of `ttl` and `wait`.
+const TTL: Duration = Duration::from_secs(30);
+const WAIT: Duration = Duration::from_secs(10);
+
+pub(super) fn costs_a_lease(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, end, .. } = facts.pages.tenures[number];
+    let end = end.filter(|it| matches!(it.loss, Some(Loss::Expired | Loss::Unconfirmed)))?;
+    let is_promised = facts.site.is_only_slow && terms.renews && terms.ttl >= TTL;
+    (is_promised && !facts.may_be_revoked(number, end.at)).then_some(end.at)
+}
+
+pub(super) fn costs_a_wait(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { key, terms, asked, .. } = facts.pages.tenures[number];
+    let at = refused(facts, number)?;
+    let is_promised = facts.site.is_only_slow && terms.wait >= WAIT && terms.ttl >= TTL;
+    // A lease that is granted to the request itself ends with it.
+    let mut others = facts.pages.tenures.iter().enumerate().filter(|it| it.0 != number);
+    let is_wanted = others.any(|(_, other)| {
+        let until = other.end.map_or(Time::MAX, |it| it.valid_until.max(it.at + WAIT));
+        other.key == key && other.asked <= at && until >= asked
+    });
+    let is_open = !facts.throttled.touch(asked, at) && !facts.site.full_quarantine;
+    (is_promised && is_open && !is_wanted).then_some(at)
+}
+
+pub(super) fn costs_a_connection(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { process, asked, end, .. } = facts.pages.tenures[number];
+    let held = asked..end.map_or(Time::MAX, |it| it.at).min(facts.life(process).1);
+    // The renewal of a short lease can't wait to learn whether its connection is only slow.
+    let hurries = |it: &Tenure| it.process == process && it.terms.renews && it.terms.ttl < TTL / 2;
+    let is_promised = facts.site.is_only_slow
+        && facts.throttled.0.is_empty()
+        && (facts.site.setup != Setup::One || !facts.pages.tenures.iter().any(hurries));
+    let mut closed = facts.seen.closed.iter().filter(|it| is_promised && it.1 == process.0);
+    closed.find(|(at, _)| held.contains(at)).map(|(at, _)| *at)
+}
+
+/// This one holds under all faults. Only a grace period that is going to outlast it ends a wait.
+pub(super) fn ends_a_wait_early(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, asked, met_grace, .. } = facts.pages.tenures[number];
+    // The clock of a client may be fast.
+    refused(facts, number).filter(|at| *at < asked + terms.wait * 98 / 100 && !met_grace)
+}
+
+/// When a request failed that must get a free key.
+fn refused(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, end, .. } = facts.pages.tenures[number];
+    end.filter(|it| it.how == How::Refused && terms.must_get_a_free_key).map(|it| it.at)
+}
