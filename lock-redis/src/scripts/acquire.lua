@@ -5,7 +5,7 @@
 -- Answers: now, or {1, now, token, ttl} granted; {2, now, reason, retry after, holders…} held, reason 1 lease, 2 queue,
 -- 3 quarantine; {3, now, ahead, reason, retry after, holders…} waiting; {4} id reused; {5, limit} limit mismatch; {6}
 -- another epoch than the client thinks; {7, …} as 3, at the place that it had.
-local want = { ttl = tonumber(ARGV[2]), mark = string.sub(ARGV[3], 7) }
+local want = { ttl = tonumber(ARGV[2]), mark = string.sub(ARGV[3], {{first epoch}}) }
 want.id, want.hold, want.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
 local permits, limit = string.match(ARGV[5] or 'x', '^s(%d+)%.(%d+)$')
 want.permits, want.limit = tonumber(permits), tonumber(limit)

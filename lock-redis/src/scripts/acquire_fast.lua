@@ -2,12 +2,12 @@
 -- end of a queue of exclusive waiters. Whatever is special is left to `acquire.lua`.
 local call, sub, match, format = redis.call, string.sub, string.match, string.format
 local key, claim = KEYS[1], ARGV[1]
-local ends = v and sub(v, 49, 64)
-if v and ends > now and sub(v, 7, 30) == sub(ARGV[3], 7) and sub(v, 1, 4) == 'lh1 ' then
-  local known = sub(v, 83, sub(v, 164, 164) == 'r' and 146 or 130)
-  if sub(v, 131, 162) ~= sub(claim, 1, 32) and not string.find(known, sub(claim, 1, 16), 1, true) then
+local ends = v and sub(v, {{expiry}})
+if v and ends > now and sub(v, {{epoch}}) == sub(ARGV[3], {{first epoch}}) and sub(v, 1, 4) == 'lh1 ' then
+  local known = sub(v, {{first released}}, sub(v, {{hold}}) == 'r' and {{first id + 15}} or {{last released}})
+  if sub(v, {{id}}) ~= sub(claim, 1, 32) and not string.find(known, sub(claim, 1, 16), 1, true) then
     -- Where they are: a pattern that reads on to the end of a record costs more than all the rest.
-    local extras, holder = match(v, '^%w+ ()%S+() ', 164)
+    local extras, holder = match(v, '^%w+ ()%S+() ', {{first hold}})
     if ARGV[4] ~= '' then
       local tombs, head, tail, count, ends_at = '', '1', 0, 0, holder
       if string.byte(v, extras) ~= 45 then
@@ -23,7 +23,7 @@ if v and ends > now and sub(v, 7, 30) == sub(ARGV[3], 7) and sub(v, 1, 4) == 'lh
           .. ' 0 0 ' .. ARGV[2] .. ' ' .. claim, sub(claim, 1, 32), place)
         -- A queue that never empties is kept by those that join it; one that waits long renews it itself.
         if count == 0 or place % 256 == 0 then call('PEXPIRE', queue, '{{keep}}') end
-        call('SET', key, 'lh1 + ' .. sub(v, 7, extras - 1) .. tombs .. 'q' .. head .. '.' .. place .. '.'
+        call('SET', key, 'lh1 + ' .. sub(v, {{first epoch}}, extras - 1) .. tombs .. 'q' .. head .. '.' .. place .. '.'
           .. format('%d', count + 1) .. '.0.0' .. sub(v, holder), 'KEEPTTL')
         local ahead = math.min(place - head, count)
         return {3, now, ahead, ahead > 0 and 2 or 1, ends - now, sub(v, holder + 1)}

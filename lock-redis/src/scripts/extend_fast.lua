@@ -8,10 +8,10 @@ do
       ttl = ARGV[2 * i]
       ends = tonumber(ttl) <= {{ordinary}} and string.format('%016d', now + ttl)
     end
-    if ends and v and not v.err and sub(v, 131, 167) == ARGV[2 * i - 1] .. ' 0 - ' then
-      local was = sub(v, 49, 64)
-      if was > now and was <= ends and ({{pinned}} and call('SET', key, sub(v, 1, 48) .. ends .. sub(v, 65)).ok
-        or call('SETRANGE', key, '48', ends) == #v and call('PEXPIRE', key, '{{keep}}') == 1) then
+    if ends and v and not v.err and sub(v, {{first id}}, {{first hold + 3}}) == ARGV[2 * i - 1] .. ' 0 - ' then
+      local was = sub(v, {{expiry}})
+      if was > now and was <= ends and ({{pinned}} and call('SET', key, sub(v, 1, {{first expiry - 1}}) .. ends .. sub(v, {{last expiry + 1}})).ok
+        or call('SETRANGE', key, '{{first expiry - 1}}', ends) == #v and call('PEXPIRE', key, '{{keep}}') == 1) then
         KEYS[i], answers[i + 1], left = false, 1, left - 1
       end
     end

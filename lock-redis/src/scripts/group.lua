@@ -33,10 +33,10 @@ elseif done > 0 then
 end
 
 {{clock}}
-local head, reply, floor, terms, ttl, granted, decide = string.sub(ARGV[1], 1, 30), now
+local head, reply, floor, terms, ttl, granted, decide = string.sub(ARGV[1], 1, {{last epoch}}), now
 
 -- The server has lost its data, behind a proxy that kept the connection.
-if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, 7) then
+if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, {{first epoch}}) then
   reply = {now}
   for i = 1, count do
     if KEYS[i] then reply[#reply + 1], reply[#reply + 2] = i, false end
@@ -82,9 +82,10 @@ for i = 1, count do
     -- Text has no `err`.
     if v and v.err then v = nil end
     if id then
-      if #id > 35 then id, mine = sub(id, 131, 165), id end
+      if #id > 35 then id, mine = sub(id, {{first id}}, {{first hold + 1}}), id end
       -- Nobody waits.
-      done = v and string.byte(v, 5) == 45 and find(v, id, 131, true) == 131 and sub(v, 49, 64) > now and sub(v, 32, 47) < now
+      done = v and string.byte(v, {{first flag}}) == 45 and find(v, id, {{first id}}, true) == {{first id}}
+        and sub(v, {{expiry}}) > now and sub(v, {{token}}) < now
     end
     if not floor and (done or v == false and not id) then
       {{raise_floor}}
@@ -92,8 +93,8 @@ for i = 1, count do
     if id then
       -- By id, expiry and time of grant become zero (see `save`), and the record stays for a moment as the tombstone of its id.
       done = done and floor ~= 'refused' and (mine and floor ~= 'none' and call('DEL', key) == 1
-        or call('SETRANGE', key, '48', '0000000000000000 0000000000000000') == #v and call('PEXPIRE', key, '{{linger}}'))
-      args = done or {id, sub(head, 7) .. ' ', sub(ARGV[1], 31)}
+        or call('SETRANGE', key, '{{first expiry - 1}}', '0000000000000000 0000000000000000') == #v and call('PEXPIRE', key, '{{linger}}'))
+      args = done or {id, sub(head, {{first epoch}}) .. ' ', sub(ARGV[1], {{last epoch + 1}})}
     else
       local claim = ARGV[2 * i - releases + 1]
       if ARGV[2 * i - releases] ~= terms then
@@ -101,11 +102,12 @@ for i = 1, count do
         ttl = string.match(terms, '%d+')
       end
       -- Free, and known to this epoch.
-      if v == false and floor == 'below' or v and find(v, '0000000000000000', 49, true) == 49 and find(v, head, 1, true) == 1
-        and string.byte(v, 131) ~= 45 and sub(v, 32, 47) < now and not find(v, sub(claim, 1, 16), 83, true) then
+      if v == false and floor == 'below' or v and find(v, '0000000000000000', {{first expiry}}, true) == {{first expiry}}
+        and find(v, head, 1, true) == 1 and string.byte(v, {{first id}}) ~= 45 and sub(v, {{token}}) < now
+        and not find(v, sub(claim, 1, 16), {{first released}}, true) then
         granted = granted or string.format(' %016d ', now + ttl)
         -- The id that was released moves up to those that are gone.
-        local gone = v and sub(v, 99, 146) or '------------------------------------------------'
+        local gone = v and sub(v, {{first released + 16}}, {{first id + 15}}) or '------------------------------------------------'
         done = call('SET', key, head .. ' ' .. now .. granted .. now .. ' ' .. gone .. claim{{in_use}}).ok
       end
       args = done or {claim, ttl, head, sub(terms, #ttl + 2)}

@@ -5,6 +5,7 @@
 //! parts of this text. What they can't decide is left to `acquire.lua` and `release.lua`, which
 //! read the whole record.
 
+mod columns;
 mod op;
 mod plain;
 mod text;

@@ -1,6 +1,6 @@
--- The record of a key: one line of text, its first columns fixed.
---   1 lh1 | 5 - or + (something beside the lease) | 7 epoch mark | 32 last token | 49 expiry | 66 granted
---   | 83 the first 16 digits of the last three ids released before, newest last | 131 id | 164 hold | extras | holder
+-- The record of a key: one line of text, `lh1 <flag> <epoch> <token> <expiry> <granted> <released><id> <hold> <extras> <holder>`.
+-- Up to `hold` its columns are fixed, and `columns.rs` fills in their places. Flag: - or + (something beside the lease). Token: the last
+-- one. Released: the first 16 digits of the last three ids released before `id`, newest last.
 -- Times are µs in 16 digits. Expiry 0: that id was released. Hold: the minimum hold in µs, or r once released under it.
 -- Extras: - or any of t<tombstones end>, q<head>.<tail>.<waiters>.<limit>.<waiters with it>, s<permits>.<limit>.<leases with
 -- it>.<latest expiry>, one behind the other.
@@ -34,9 +34,9 @@ local function load(key)
   if v then
     local sub = string.sub
     local extras
-    r.hold, extras, r.holder = string.match(v, '^(%w+) (%S+) (.*)$', 164)
-    r.last, r.expiry, r.granted = tonumber(sub(v, 32, 47)), tonumber(sub(v, 49, 64)), tonumber(sub(v, 66, 81))
-    r.mark, r.gone, r.id = sub(v, 7, 30), sub(v, 83, 130), sub(v, 131, 162)
+    r.hold, extras, r.holder = string.match(v, '^(%w+) (%S+) (.*)$', {{first hold}})
+    r.last, r.expiry, r.granted = tonumber(sub(v, {{token}})), tonumber(sub(v, {{expiry}})), tonumber(sub(v, {{granted}}))
+    r.mark, r.gone, r.id = sub(v, {{epoch}}), sub(v, {{released}}), sub(v, {{id}})
     if not (r.hold and r.last and r.expiry and r.granted and string.find(v, '^lh1 [-+] [%x-]+ %d+ %d+ %d+ [%x-]+ %w')) then
       foreign(key)
     end

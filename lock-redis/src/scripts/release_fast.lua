@@ -1,14 +1,14 @@
 -- The fast path of one key with a queue, released by its exclusive holder without a minimum hold; `v` is its record. If the first
 -- in the queue asked for the key alone, it is the next holder. Whatever is special is left to `release.lua`.
 local call, sub, match = redis.call, string.sub, string.match
-if v and sub(v, 131, 165) == ARGV[1] and sub(v, 49, 64) > now then
+if v and sub(v, {{first id}}, {{first hold + 1}}) == ARGV[1] and sub(v, {{expiry}}) > now then
   local key = KEYS[1]
-  local tombs, head, tail, count = match(v, '^(t?%d*)q(%d+)%.(%d+)%.(%d+)%.0%.0 ', 166)
+  local tombs, head, tail, count = match(v, '^(t?%d*)q(%d+)%.(%d+)%.(%d+)%.0%.0 ', {{first hold + 2}})
   -- The epoch is known, and nothing about it in doubt. A token that is not its time of grant may
   -- have been restated, and be below the floor.
-  if head and sub(v, 1, 6) == 'lh1 + ' and sub(v, 7, 31) == ARGV[2]
-    and sub(v, 32, 47) == sub(v, 66, 81)
-    and not (tombs ~= '' and call('ZSCORE', key .. ':t', 'late ' .. sub(v, 131, 162))) then
+  if head and sub(v, 1, 6) == 'lh1 + ' and sub(v, {{first epoch}}, {{last epoch + 1}}) == ARGV[2]
+    and sub(v, {{token}}) == sub(v, {{granted}})
+    and not (tombs ~= '' and call('ZSCORE', key .. ':t', 'late ' .. sub(v, {{id}}))) then
     local queue = key .. ':w'
     local text = call('HGET', queue, head)
     if text then
@@ -23,7 +23,7 @@ if v and sub(v, 131, 165) == ARGV[1] and sub(v, 49, 64) > now then
         hold, holder = match(text, '^ (%w+) %- ()', id + 32)
         id = sub(text, id, id + 31)
       end
-      local last, token = sub(v, 32, 47), now
+      local last, token = sub(v, {{token}}), now
       if last >= now then token = string.format('%016d', last + 1) end
       -- As `waits` and `serve` in `queue.lua`.
       if holder and (sub(text, 1, 16) > now or (call('ZSCORE', key .. ':t', channel) or 0) - now > 0) then
@@ -46,7 +46,7 @@ if v and sub(v, 131, 165) == ARGV[1] and sub(v, 49, 64) > now then
           local flag = 'lh1 + '
           if extras == '' then flag, extras = 'lh1 - ', '-' end
           local record = flag .. ARGV[2] .. token .. ' ' .. string.format('%016d', now + ttl) .. ' ' .. now .. ' '
-            .. sub(v, 99, 146) .. id .. ' ' .. hold .. ' ' .. extras .. ' ' .. sub(text, holder)
+            .. sub(v, {{first released + 16}}, {{first id + 15}}) .. id .. ' ' .. hold .. ' ' .. extras .. ' ' .. sub(text, holder)
           call('SET', key, record{{in_use}})
           return now
         end

@@ -14,7 +14,7 @@ local mine = find(r, want.id)
 if mine and (mine.permits or mine.hold == 'r') or not mine and is_gone(r, want.id) then return finish({4}) end
 
 -- In a quarantine the old lease may be one that was resumed before, in writes that the server has lost.
-local mark = string.sub(ARGV[3], 7)
+local mark = string.sub(ARGV[3], {{first epoch}})
 local doubt = distrust({r}, mark, ARGV[6])
 if doubt == 'EPOCH' or not (doubt or ensure_floor(mark)) then return finish({6}) end
 if doubt then return finish({2, now, 3, doubt - at}) end

@@ -6,9 +6,9 @@ for i, key in ipairs(KEYS) do
     plain[i + 1] = 0
   elseif type(v) == 'string' and sub(v, 1, 6) == 'lh1 - ' then
     plain[i + 1] = 0
-    if sub(v, 49, 64) > now then
-      local hold, holder = string.match(v, '^(%w+) %- (.*)$', 164)
-      plain[i + 1] = {{0, 0, sub(v, 32, 47), sub(v, 49, 64), sub(v, 66, 81), hold, holder}, 0, 0, 0}
+    if sub(v, {{expiry}}) > now then
+      local hold, holder = string.match(v, '^(%w+) %- (.*)$', {{first hold}})
+      plain[i + 1] = {{0, 0, sub(v, {{token}}), sub(v, {{expiry}}), sub(v, {{granted}}), hold, holder}, 0, 0, 0}
     end
   else
     plain = nil

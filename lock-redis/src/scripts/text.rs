@@ -88,7 +88,7 @@ impl Text {
                 "offer" => OFFER.as_micros().to_string(),
                 "grants" => GRANTS_PER_SCRIPT.to_owned(),
                 "dead" => DEAD_PER_SCRIPT.to_owned(),
-                _ => return None,
+                _ => return super::columns::places(name),
             })
         };
         let mut parts = template.split("{{");

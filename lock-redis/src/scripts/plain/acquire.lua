@@ -22,7 +22,7 @@ end
 if seen[3] then return {4} end
 if value then return held() end
 
-local mark = string.sub(ARGV[3], 7)
+local mark = string.sub(ARGV[3], {{first epoch}})
 local doubt = distrust({}, mark, trust)
 if doubt == 'EPOCH' or not (doubt or ensure_floor(mark)) then return {6} end
 if doubt then return {2, now, 3, doubt - at} end
