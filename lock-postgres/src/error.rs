@@ -73,7 +73,8 @@ fn refused(error: &DbError) -> Error {
         ("08P01", _) if LASTING.iter().any(|it| error.message().contains(it)) => ErrorKind::Denied,
         // A statement of ours is wrong, or has failed on its data.
         (_, "0A" | "21" | "22" | "23" | "24" | "2D" | "2F" | "42" | "P0") => ErrorKind::Internal,
-        // The connection, a read-only server, a conflict, resources, an operator, a provider's quota.
+        // The connection, a read-only server, a conflict, resources, an operator, a provider's
+        // quota.
         _ => ErrorKind::Unavailable,
     };
     // An error rolls the batch back. But some can also come after its commit, while other clients

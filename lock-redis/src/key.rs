@@ -180,7 +180,7 @@ impl Keyspace {
         text.push('}');
     }
 
-    /// The names that `roll.lua` uses in this epoch of the server.
+    /// The names that the heartbeat script uses in this epoch of the server.
     pub(crate) fn roll(&self, mark: &str) -> Vec<String> {
         let [awaited, noted] = ["awaited", "noted"].map(|name| self.keyless_name(name));
         let mut names =
@@ -211,7 +211,7 @@ impl Keyspace {
         self.keyless_name(&["process:", process].concat())
     }
 
-    /// The channel on which `roll.lua` notifies all processes of a new epoch.
+    /// The channel on which the heartbeat script notifies all processes of a new epoch.
     pub(crate) fn epochs(&self) -> String {
         format!("{}:epoch", self.prefix)
     }

@@ -149,7 +149,7 @@ pub(crate) fn downgraded(answer: &Value) -> Result<(u64, Result<Downgrade>)> {
     read().ok_or_else(|| unexpected_reply(answer))
 }
 
-/// The answer of `roll.lua`.
+/// The answer of the heartbeat script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Rolled {
     /// The server has restarted or failed over: it is in another epoch than the client thinks.
@@ -204,7 +204,7 @@ pub(crate) struct ListSummary {
 /// A listed process: its name, until when it may hold leases, and its note or empty text.
 pub(crate) type Entry = (String, u64, String);
 
-/// Reads the answer of `roll.lua`.
+/// Reads the answer of the heartbeat script.
 pub(crate) fn rolled(answer: &Value) -> Result<Rolled> {
     let read = || {
         let Value::Array(parts) = answer else {

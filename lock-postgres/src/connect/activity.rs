@@ -27,8 +27,8 @@ impl Activity {
         Self { held: BTreeMap::new(), last: now }
     }
 
-    /// Takes note of a job that was sent, with its answer if it has one. Returns whether it may have
-    /// left a row.
+    /// Takes note of a job that was sent, with its answer if it has one. Returns whether it may
+    /// have left a row.
     pub(super) fn sent(&mut self, job: &Job, answer: Option<&Answer>, now: Timestamp) -> bool {
         let Some(id) = job.id else { return false };
         self.last = now;

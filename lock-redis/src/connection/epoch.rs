@@ -221,7 +221,7 @@ impl Epoch {
         self.over.store(true, Ordering::Release);
     }
 
-    /// Since when this process knows the epoch, as an argument of `roll.lua`.
+    /// Since when this process knows the epoch, as an argument of the heartbeat script.
     pub(crate) fn knows(&self) -> String {
         match self.origin {
             _ if self.has_answer() => self.last_answer().since.to_string(),

@@ -117,8 +117,8 @@ impl Lane {
                     Some(Err(cause)) if !cause.is_retryable() => return Err(cause),
                     // Another server has the keys now.
                     Some(Err(cause)) if has_moved(&cause) => return Err(cause),
-                    // The attempt failed, was cut off, or may hang. An executor that shuts down cuts
-                    // each off at once: this must not spin then.
+                    // The attempt failed, was cut off, or may hang. An executor that shuts down
+                    // cuts each off at once: this must not spin then.
                     Some(Err(_)) | None if runtime.now() < until => yield_now().await,
                     Some(Err(cause)) => return Err(cause),
                     None => {

@@ -62,7 +62,8 @@ impl Absent {
         }
     }
 
-    /// The arguments of `roll.lua`: for whom the work is done, and whether it has gone on.
+    /// The arguments of the heartbeat script: for whom the work is done, and whether it has gone
+    /// on.
     pub(super) fn take_args(&mut self) -> (String, bool) {
         (mem::take(&mut self.done), mem::take(&mut self.has_progressed))
     }

@@ -1,4 +1,4 @@
-//! One call of `roll.lua`: this process says what it may hold, and learns who is awaited.
+//! One call of the heartbeat script: this process says what it may hold, and learns who is awaited.
 
 use std::{mem, sync::atomic::Ordering, time::Duration};
 
@@ -99,7 +99,7 @@ impl RollCall {
         })
     }
 
-    /// One call of `roll.lua`.
+    /// One call of the heartbeat script.
     async fn send(
         &self,
         connection: &Connection,
@@ -171,7 +171,7 @@ impl RollCall {
         }
     }
 
-    /// The arguments of `roll.lua`. `asks`: for the list or its summary.
+    /// The arguments that `arguments.lua` names. `asks`: for the list or its summary.
     fn args(
         &self,
         epoch: &Epoch,
@@ -307,7 +307,7 @@ impl RollCall {
         (note::head(number, rest, self.stores, &pieces), covers, true)
     }
 
-    /// The setup as `notes.lua` names it: while the server shows no replica, and if it does.
+    /// The setup as `manifests.lua` names it: while the server shows no replica, and if it does.
     fn setups(&self) -> [String; 2] {
         let [alone, with_replicas] = match self.majority.setup() {
             _ if !self.takes_notes => ["alone"; 2].map(str::to_owned),

@@ -26,7 +26,8 @@ pub(super) struct Copies {
     read: Option<Timestamp>,
     /// When the list was read, in µs of the server's clock.
     listed_at: u64,
-    /// The same as an argument of `roll.lua`. Empty unless each process came with its note.
+    /// The same as an argument of the heartbeat script. Empty unless each process came with its
+    /// note.
     pub(super) origin: String,
     /// What a summary has said since.
     unnamed: Unnamed,
@@ -78,7 +79,8 @@ impl Copies {
         self.all.len()
     }
 
-    /// Draws the length up to which this process reads the list, as an argument of `roll.lua`.
+    /// Draws the length up to which this process reads the list, as an argument of the heartbeat
+    /// script.
     pub(super) fn draw(&self, entropy: &dyn Entropy) -> String {
         if self.count() < READERS as usize {
             return "all".to_owned();
@@ -92,7 +94,7 @@ impl Copies {
         (self.unnamed, self.read) = (Unnamed { listed_from, until }, Some(now));
     }
 
-    /// How recent this copy is, and what it lacks, as an argument of `roll.lua`.
+    /// How recent this copy is, and what it lacks, as an argument of the heartbeat script.
     pub(super) fn fleet_arg(&self, now: Timestamp) -> String {
         let Unnamed { listed_from, until } = self.unnamed;
         format!("{} {listed_from} {}", self.listed_at, micros(until.since(now)))

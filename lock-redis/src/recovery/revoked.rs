@@ -42,7 +42,7 @@ impl Revoked {
         self.last_read != self.last_there
     }
 
-    /// The argument of `roll.lua`: all of them, or those that were not sent yet.
+    /// The argument of the heartbeat script: all of them, or those that were not sent yet.
     pub(super) fn arg(&mut self, all: bool, now: Timestamp) -> String {
         self.ids.retain(|_, until| *until > now);
         let mut arg = String::new();

@@ -58,8 +58,15 @@ mod part {
     pub(super) const RAISE: &str = include_str!("raise.lua");
     pub(super) const TRIAL: &str = include_str!("trial.lua");
     pub(super) const LATE: &str = include_str!("late.lua");
-    pub(super) const ROLL: &str =
-        concat!(include_str!("notes.lua"), include_str!("fleet.lua"), include_str!("roll.lua"));
+    pub(super) const HEARTBEAT: &str = concat!(
+        include_str!("heartbeat/arguments.lua"),
+        include_str!("heartbeat/manifests.lua"),
+        include_str!("heartbeat/fleet.lua"),
+        include_str!("heartbeat/registry.lua"),
+        include_str!("heartbeat/epoch.lua"),
+        include_str!("heartbeat/absent.lua"),
+        include_str!("heartbeat/main.lua"),
+    );
     pub(super) const PIECES: &str = include_str!("pieces.lua");
     pub(super) const RESTATE: &str =
         concat!(include_str!("narrow.lua"), include_str!("restate.lua"));
@@ -194,7 +201,7 @@ impl Scripts {
             probe: script(DenyOom, &[clock, part::PROBE]),
             fenced: script(DenyOom, &[clock, part::FENCED]),
             try_commands: script(AllowOom, &[part::TRIAL]),
-            roll_call: script(AllowOom, &[clock, SERVER, part::LIFETIME, part::ROLL]),
+            roll_call: script(AllowOom, &[clock, SERVER, part::LIFETIME, part::HEARTBEAT]),
             read_pieces: script(AllowOom, &[part::PIECES]),
             restate_leases: with_epoch(
                 AllowOom,

@@ -1,4 +1,4 @@
--- Reads what a process lacks of the notes of others. KEYS: the notes, and the sorted set of what lasts; see `notes.lua`.
+-- Reads what a process lacks of the notes of others. KEYS: the notes, and the sorted set of what lasts; see `heartbeat/manifests.lua`.
 -- ARGV: when the last revocation came that the caller knows of; then by turns a process, and the last piece of it that the caller has.
 -- Answers {when the last revocation came, all revocations with their ends if that is news, {note, the number of the first piece that
 -- follows, pieces} for each process}, with about 512 KB of pieces in all.

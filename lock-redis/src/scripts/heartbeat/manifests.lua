@@ -1,10 +1,9 @@
--- Notes: what each listed process holds, so that others can restate it if that process is absent.
--- KEYS: 4 a hash, process to note; 5 a sorted set, process to the latest end that any entry of it
--- had. A note stays that long, also an empty one: it outranks the copies that others remember.
--- A note begins with the line `n1 <written> <setup> <number> <rest> <kind>`; see `note.rs`. If its kind ends in `<first>x<last>`, its
+-- The manifests: what each registered process holds, so that others can reclaim it if that process is absent.
+-- `notes` is a hash, process to manifest. `noted` is a sorted set, process to the latest end that any entry of it had. A manifest stays that
+-- long, also an empty one: it outranks the copies that others remember.
+-- A manifest begins with the line `n1 <written> <setup> <number> <rest> <kind>`; see `note.rs`. If its kind ends in `<first>x<last>`, its
 -- leases are in these pieces: the fields `<id of the process> <number>` of the same hash. The field `<id>` says from which to which
--- the server has. KEYS: 6 a sorted set, such an id, or `revoked <lease id>`, to its end.
-local notes, noted, lasting = KEYS[4], KEYS[5], KEYS[6]
+-- the server has. `lasting` is a sorted set: such an id, or `revoked <lease id>`, to its end.
 
 local function read_note(text)
   local written, setup, number, rest, kind, first, last, leases =
@@ -70,6 +69,23 @@ local function store_note(process, note, ends)
   return true
 end
 
+-- Stores the pieces that the caller brings for a stored note, and asks for those that it still lacks.
+local function complete(process, note)
+  if note and note.has_pieces then
+    local last = update_pieces(id_of(process), note.first, caller.pieces[process])
+    if last < note.last then wanted[#wanted + 1], wanted[#wanted + 2] = process, last end
+  end
+  caller.pieces[process] = nil
+end
+
+local function store_revocations()
+  local new = 0
+  for left, id in string.gmatch(caller.revocations, '(%d+) (%x+)') do
+    new = new + redis.call('ZADD', lasting, 'NX', string.format('%d', at + left), 'revoked ' .. id)
+  end
+  if new > 0 then redis.call('HSET', notes, 'revoked', now) end
+end
+
 -- The note that stands for an entry with this end. Older versions remember entries without notes,
 -- so an entry can be much newer than the note that a snapshot has brought back.
 local function note_for(process, ends)
@@ -78,10 +94,10 @@ local function note_for(process, ends)
 end
 
 -- The last moment at which an old primary may serve the writer of this note.
-local function served_until(note, since)
+local function served_until(note)
   if note.setup == 'sentinels' then return since + {{grace}} + {{vouched}} end
   local margin = tonumber(note.setup) or 0
-  return math.max(since + {{grace}}, math.min(note.written, since) + margin)
+  return math.max(since + {{grace}}, math.min(note.written, tonumber(since)) + margin)
 end
 
 local function tidy_notes()

@@ -3,7 +3,6 @@
 -- Three fields of `notes` have times: `needs`, from when such a list must be; `has`, from when the latest one is; and `read`, when a
 -- process of a large fleet has last got the list.
 local UNNAMED = '0 processes whose list nobody has brought yet'
-local here, awaited = KEYS[2], KEYS[3]
 
 local function time_in(field)
   return tonumber(string.match(redis.call('HGET', notes, field) or '', '%d+$') or '') or 0

@@ -1,0 +1,68 @@
+-- The steps of a heartbeat, and its answer.
+local ANOTHER_EPOCH, BEGAN_AGAIN, REGISTERED = 0, 1, 2
+
+server.replication = server_is(caller.epoch_id)
+if not server.replication then return {ANOTHER_EPOCH} end
+server.was_promoted = not string.find(server.replication, 'second_repl_offset:-1', 1, true)
+server.has_replicas = not string.find(server.replication, 'connected_slaves:0', 1, true)
+
+if {{cluster}} then
+  -- A registry with a new name is missing whether the server was flushed or not.
+  local flushes = count_flushes()
+  if caller.flushes and caller.flushes ~= flushes then return {BEGAN_AGAIN} end
+  server.replication = string.format('%s\r\nflushes:%d', server.replication, flushes)
+  add_dummies()
+end
+if not find_epoch() then return {BEGAN_AGAIN} end
+
+-- What the caller brings.
+local own = read_note('n1 ' .. now .. ' ' .. (server.has_replicas and caller.setup_with_replicas or caller.setup) .. ' ' .. caller.manifest)
+local was_open = closed == '0'
+local is_alone = was_open and not server.has_replicas
+store_revocations()
+merge_remembered(own)
+if not was_open then
+  await_unnamed(caller.fleet)
+  stop_awaiting_reclaimed()
+  prolong_grace()
+end
+local registered_until = register(own, is_alone)
+register_older_versions()
+remove_ended_entries()
+
+-- The epoch opens when nobody is awaited, and its least grace period is over.
+local extends = known_extension()
+local is_sample = is_first_second() or extends
+local missing = entries(awaited, is_sample and -FEW or 0)
+if #missing == 0 and at >= tonumber(closed) then closed = '0' end
+store_epoch()
+keep_in_use(here, '{{keep}}')
+keep_in_use(awaited, '{{keep}}')
+tidy_notes()
+
+if closed == '0' then
+  extends = own and (extends or since + {{grace}})
+else
+  extends = judge_awaited(missing, is_sample, extends, own)
+end
+for process in pairs(caller.pieces) do complete(process, stored_note(process)) end
+
+local in_short = caller.reads ~= '' and summary(caller.name, caller.reads, closed ~= '0')
+local others = caller.reads ~= '' and not in_short and read_registry(own) or {}
+return {
+  REGISTERED, now, since, closed, registered_until,
+  -- By turns an awaited process, and until when it is awaited at most.
+  missing,
+  others,
+  is_alone and 1 or 0,
+  -- From when leases may be extended, or 0 if that is not known.
+  extends or 0,
+  absent,
+  -- In a Cluster it has the field `flushes` too: how often the server was flushed.
+  server.replication,
+  wanted,
+  -- When the last revocation came.
+  redis.call('HGET', notes, 'revoked') or '',
+  was_open and 1 or 0,
+  in_short or {},
+}
