@@ -14,7 +14,7 @@ pub fn read_reply(wire: &[u8]) {
     let _acquired = reply::acquired(&answer, Ttl::MIN);
     let _released = reply::released(&answer);
     let _inspected = reply::inspected(&answer);
-    let _rolled = reply::rolled(&answer);
+    let _beat = reply::heartbeat(&answer);
     let _pieces = reply::pieces(&answer);
     let _revoked = reply::revoked(&answer);
     let _downgraded = reply::downgraded(&answer);

@@ -148,12 +148,12 @@ impl Keyspace {
         self.keyless_name("here")
     }
 
-    /// The name of the notes in which these processes say what they hold.
-    pub(crate) fn notes(&self) -> String {
+    /// The name of the manifests in which these processes say what they hold.
+    pub(crate) fn manifests(&self) -> String {
         self.keyless_name("notes")
     }
 
-    /// The name of the set that says until when pieces of notes, and revocations, are kept.
+    /// The name of the set that says until when pieces of manifests, and revocations, are kept.
     pub(crate) fn lasting(&self) -> String {
         self.keyless_name("notes:ends")
     }
@@ -181,10 +181,10 @@ impl Keyspace {
     }
 
     /// The names that the heartbeat script uses in this epoch of the server.
-    pub(crate) fn roll(&self, mark: &str) -> Vec<String> {
-        let [awaited, noted] = ["awaited", "noted"].map(|name| self.keyless_name(name));
+    pub(crate) fn registry(&self, mark: &str) -> Vec<String> {
+        let [awaited, ends] = ["awaited", "noted"].map(|name| self.keyless_name(name));
         let mut names =
-            vec![self.life(), self.here(), awaited, self.notes(), noted, self.lasting()];
+            vec![self.life(), self.here(), awaited, self.manifests(), ends, self.lasting()];
         if !self.is_on_node() {
             names.push(self.keyless_name(&["epoch:", mark].concat()));
         }

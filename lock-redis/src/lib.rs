@@ -31,6 +31,7 @@ mod recovery;
 
 mod node;
 
+mod timing;
 mod topology;
 
 mod ops;

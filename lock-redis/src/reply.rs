@@ -72,7 +72,7 @@ pub(crate) enum Freed {
     Before,
     /// The server does not know the id, `at` this time of its clock. It may have been released.
     Unknown { at: u64 },
-    /// The lease was revoked, has run out, or was restated too late.
+    /// The lease was revoked, has run out, or was reclaimed too late.
     Not,
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn extended(answer: &Value, leases: usize) -> Result<(u64, Vec<Result
     for_each(answer, leases, |code| if code == 0 { Extension::Lost } else { Extension::Extended })
 }
 
-/// What became of a lease that was restated.
+/// What became of a lease that was reclaimed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Restored {
     /// It was released or revoked, or another lease has its place.
@@ -108,8 +108,8 @@ pub(crate) enum Restored {
     Late,
 }
 
-/// Reads the answer of `restate.lua`.
-pub(crate) fn restated(answer: &Value, leases: usize) -> Result<Vec<Result<Restored>>> {
+/// Reads the answer of `reclaim.lua`.
+pub(crate) fn reclaimed(answer: &Value, leases: usize) -> Result<Vec<Result<Restored>>> {
     let read = |code| match code {
         0 => Restored::No,
         1 => Restored::Yes,
@@ -151,7 +151,7 @@ pub(crate) fn downgraded(answer: &Value) -> Result<(u64, Result<Downgrade>)> {
 
 /// The answer of the heartbeat script.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Rolled {
+pub(crate) enum HeartbeatReply {
     /// The server has restarted or failed over: it is in another epoch than the client thinks.
     Elsewhere,
     /// The server is in the same epoch, but has lost its list of processes, as by `FLUSHALL`.
@@ -178,11 +178,11 @@ pub(crate) struct Listed {
     pub(crate) alone: bool,
     /// From when leases may be extended during the quarantine. Zero if that is not known.
     pub(crate) extends_from: u64,
-    /// Absent processes whose leases must be restated now, with their notes.
+    /// Absent processes whose leases must be reclaimed now, with their manifests.
     pub(crate) absent: Vec<(String, String)>,
     /// The server's `INFO replication`, from before the call has written anything.
     pub(crate) replication: String,
-    /// Processes whose notes lack pieces, each with the last piece that the server has.
+    /// Processes whose manifests lack pieces, each with the last piece that the server has.
     pub(crate) wanted: Vec<(String, u64)>,
     /// When the last revocation came, in the server's own words. Empty if none did.
     pub(crate) last_revocation: String,
@@ -201,20 +201,20 @@ pub(crate) struct ListSummary {
     pub(crate) needs: Option<u64>,
 }
 
-/// A listed process: its name, until when it may hold leases, and its note or empty text.
+/// A listed process: its name, until when it may hold leases, and its manifest or empty text.
 pub(crate) type Entry = (String, u64, String);
 
 /// Reads the answer of the heartbeat script.
-pub(crate) fn rolled(answer: &Value) -> Result<Rolled> {
+pub(crate) fn heartbeat(answer: &Value) -> Result<HeartbeatReply> {
     let read = || {
         let Value::Array(parts) = answer else {
             return None;
         };
         let at = |place| number(parts.get(place)?);
         Some(match at(0)? {
-            0 => Rolled::Elsewhere,
-            1 => Rolled::ListLost,
-            2 => Rolled::Listed(Box::new(Listed {
+            0 => HeartbeatReply::Elsewhere,
+            1 => HeartbeatReply::ListLost,
+            2 => HeartbeatReply::Listed(Box::new(Listed {
                 now: at(1)?,
                 since: at(2)?,
                 closed: at(3)?,
@@ -248,26 +248,28 @@ pub(crate) struct Pieces {
     pub(crate) last_revocation: String,
     /// The ids of all revoked leases with their ends, unless the caller knew of the last one.
     pub(crate) revoked: Vec<(String, u64)>,
-    /// For each process: its note, the number of the first piece that follows, and the pieces.
-    pub(crate) notes: Vec<(String, u64, Vec<String>)>,
+    /// For each process: its manifest, the number of the first piece that follows, and the pieces.
+    pub(crate) manifests: Vec<(String, u64, Vec<String>)>,
 }
 
 /// Reads the answer of `pieces.lua`.
 pub(crate) fn pieces(answer: &Value) -> Result<Pieces> {
     let read = || {
-        let [last_revocation, revoked, Value::Array(notes)] = answer.as_sequence()? else {
+        let [last_revocation, revoked, Value::Array(manifests)] = answer.as_sequence()? else {
             return None;
         };
-        let note = |one: &Value| match one.as_sequence()? {
-            [note, first, pieces] => {
-                Some((text(note)?.to_owned(), number(first)?, from_redis_value_ref(pieces).ok()?))
-            }
+        let manifest = |one: &Value| match one.as_sequence()? {
+            [manifest, first, pieces] => Some((
+                text(manifest)?.to_owned(),
+                number(first)?,
+                from_redis_value_ref(pieces).ok()?,
+            )),
             _ => None,
         };
         Some(Pieces {
             last_revocation: text(last_revocation)?.to_owned(),
             revoked: from_redis_value_ref(revoked).ok()?,
-            notes: notes.iter().map(note).collect::<Option<_>>()?,
+            manifests: manifests.iter().map(manifest).collect::<Option<_>>()?,
         })
     };
     read().ok_or_else(|| unexpected_reply(answer))

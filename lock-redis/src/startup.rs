@@ -86,8 +86,10 @@ impl Startup {
                 // A server that has just restarted is in quarantine, mostly for about a second, and
                 // would refuse the first lock.
                 let until = core.runtime.now() + SHORT_QUARANTINE;
-                for roll_call in core.nodes.reached().await.iter().filter_map(|it| it.roll_call()) {
-                    roll_call.wait_for_short_quarantine(until).await;
+                for registration in
+                    core.nodes.reached().await.iter().filter_map(|it| it.registration())
+                {
+                    registration.wait_for_short_quarantine(until).await;
                 }
             }
             let queue = self.connected.get_or_init(|| Queue::new(core));

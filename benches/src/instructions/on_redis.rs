@@ -111,7 +111,7 @@ async fn connect(url: &str, runtime: Runtime) -> Outcome<RedisBackend> {
 
 async fn pairs(url: &str, runtime: Runtime, tasks: u64, turns: usize) -> Outcome<()> {
     let locker = Locker::new(connect(url, runtime).await?);
-    // The first lock waits for a roll call, and its task would stay half a turn behind the others.
+    // The first lock waits for a heartbeat, and its task would stay half a turn behind the others.
     locker.acquire("first").await?.finish().await?;
     in_tasks(tasks, |keys| {
         let locker = locker.clone();

@@ -259,7 +259,7 @@ impl RedisConfig {
     ///
     /// By default, new locks wait only until all processes that may hold locks have reconnected,
     /// and some seconds for those that don't. A lease of such a process is then overlooked if the
-    /// server has lost it and no note names it.
+    /// server has lost it and no manifest names it.
     pub const fn full_quarantine(mut self) -> Self {
         self.full_quarantine = true;
         self

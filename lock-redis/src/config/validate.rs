@@ -79,7 +79,7 @@ impl RedisConfig {
         is_limited.then(|| self.outlasted_ttl())
     }
 
-    /// The ttl that a full quarantine outlasts. Versions without a roll call have no longer one.
+    /// The ttl that a full quarantine outlasts. Versions without a registry have no longer one.
     fn outlasted_ttl(&self) -> Duration {
         self.max_ttl.unwrap_or(Duration::from_secs(60))
     }

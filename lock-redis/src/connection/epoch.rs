@@ -10,11 +10,10 @@ use std::{
 
 use leasehold::{__internal::Mutex, Holder, Timestamp};
 
-use crate::{reply::Listed, scripts::GRACE};
-
-/// How often a process checks that the server is in the same epoch, and renews its entry in the
-/// list.
-pub(crate) const BEAT: Duration = Duration::from_secs(3);
+use crate::{
+    reply::Listed,
+    timing::{BEAT, GRACE},
+};
 
 /// How a new record begins: its format, and `-` since nothing is stored beside the lease yet.
 const HEAD: &str = "lh1 - ";
@@ -31,9 +30,9 @@ pub(crate) struct Epoch {
     origin: EpochOrigin,
     /// When this process first connected in it.
     met: Timestamp,
-    /// Whether every lease of this process was restated in it.
+    /// Whether every lease of this process was reclaimed in it.
     settled: AtomicBool,
-    /// Whether its latest releases were restated too.
+    /// Whether its latest releases were reclaimed too.
     releases: AtomicBool,
     /// Whether the server grants new locks.
     open: AtomicBool,
@@ -43,8 +42,8 @@ pub(crate) struct Epoch {
     /// Whether it was logged that the server grants no new locks, and that it waits for processes.
     closed: AtomicBool,
     awaits: AtomicBool,
-    /// How many leases this process has restated in it.
-    restated: AtomicUsize,
+    /// How many leases this process has reclaimed in it.
+    reclaimed: AtomicUsize,
     last_answer: Mutex<LastAnswer>,
 }
 
@@ -142,7 +141,7 @@ impl Epoch {
             over: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             awaits: AtomicBool::new(false),
-            restated: AtomicUsize::new(0),
+            reclaimed: AtomicUsize::new(0),
             last_answer: Mutex::default(),
         }
     }
@@ -180,9 +179,9 @@ impl Epoch {
         self.settled.load(Ordering::Acquire)
     }
 
-    /// Counts leases that were restated in this epoch.
-    pub(crate) fn restate(&self, leases: usize) {
-        self.restated.fetch_add(leases, Ordering::Relaxed);
+    /// Counts leases that were reclaimed in this epoch.
+    pub(crate) fn reclaim(&self, leases: usize) {
+        self.reclaimed.fetch_add(leases, Ordering::Relaxed);
     }
 
     pub(crate) fn settle(&self) {
@@ -197,8 +196,8 @@ impl Epoch {
         self.releases.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn restated(&self) -> usize {
-        self.restated.load(Ordering::Relaxed)
+    pub(crate) fn reclaimed(&self) -> usize {
+        self.reclaimed.load(Ordering::Relaxed)
     }
 
     /// Whether to log that no new locks are granted. True only once.
@@ -236,7 +235,7 @@ impl Epoch {
         if self.origin == EpochOrigin::Again { BEAT + GRACE } else { Duration::ZERO }
     }
 
-    /// Whether the server has answered a roll call of this process in this epoch.
+    /// Whether the server has answered a heartbeat of this process in this epoch.
     pub(crate) fn has_answer(&self) -> bool {
         self.last_answer().at != 0
     }

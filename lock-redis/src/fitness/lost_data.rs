@@ -5,7 +5,7 @@ use super::{
     facts::Facts,
     finding::{Check, Finding, Severity, finding},
 };
-use crate::{config::Stores, scripts::GRACE};
+use crate::{config::Stores, timing::GRACE};
 
 const KEEP_ALL: &str = "set `appendonly yes` and `appendfsync always`";
 

@@ -6,7 +6,7 @@ mod call;
 mod connector;
 mod lane;
 mod link;
-mod notes;
+mod manifests;
 mod outage;
 mod pool;
 mod probe;

@@ -17,7 +17,7 @@ use super::{
     outage::OutageLog,
     pool::{self, pool},
 };
-use crate::recovery::RollCall;
+use crate::recovery::Registration;
 
 /// A few connections to a server. A key always uses the same one, so a later command for it never
 /// overtakes an earlier one.
@@ -65,10 +65,10 @@ impl Node {
         &self.connector
     }
 
-    /// The roll call at this server, which tells it which processes may hold leases. `None` without
-    /// quarantine.
-    pub(crate) fn roll_call(&self) -> Option<&Arc<RollCall>> {
-        self.connector.roll_call()
+    /// The registration at this server, which tells it which processes may hold leases. `None`
+    /// without quarantine.
+    pub(crate) fn registration(&self) -> Option<&Arc<Registration>> {
+        self.connector.registration()
     }
 
     /// Reports an attempt to make the connection for subscriptions, with its error if it failed.

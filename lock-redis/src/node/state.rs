@@ -7,7 +7,7 @@ use leasehold::{__internal::Mutex, Timestamp};
 use crate::{
     connection::{Address, ServerClock},
     key::Keyspace,
-    recovery::{Process, RollCall},
+    recovery::{Process, Registration},
 };
 
 #[derive(Debug)]
@@ -16,9 +16,9 @@ pub(super) struct ServerState {
     pub(super) process: Arc<Process>,
     /// The names on this server.
     pub(super) keyspace: Arc<Mutex<Keyspace>>,
-    /// The roll call at the server, which tells it which processes may hold leases. `None` without
-    /// quarantine.
-    pub(super) roll_call: Option<Arc<RollCall>>,
+    /// The registration at the server, which tells it which processes may hold leases. `None`
+    /// without quarantine.
+    pub(super) registration: Option<Arc<Registration>>,
     /// The server's clock, as all its answers show it.
     pub(super) clock: ServerClock,
     /// Whether records without a time to live were written since the last sweep.

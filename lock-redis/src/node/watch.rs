@@ -18,14 +18,11 @@ use futures::{
 use leasehold::{Error, Result, Timestamp, observe};
 
 use super::{
-    notes::{give_up_unconfirmed, keep_note},
+    manifests::{give_up_unconfirmed, keep_manifest},
     server::Node,
     sweep::sweep,
 };
-use crate::{
-    connection::{BEAT, Ended},
-    error::may_have_another_server,
-};
+use crate::{connection::Ended, error::may_have_another_server, timing::BEAT};
 
 /// How long to wait after a failure. Many processes may fail at the same time, and all must be back
 /// within the shortest quarantine.
@@ -47,12 +44,12 @@ impl Node {
             return;
         }
         let (running, node) = (Running(Arc::clone(&self.is_watched)), Weak::clone(&self.me));
-        let takes_notes = self.roll_call().is_some_and(|it| it.takes_notes());
+        let publishes_manifest = self.registration().is_some_and(|it| it.publishes_manifest());
         self.connector.runtime().spawn(Box::pin(async move {
             let node = || Weak::clone(&node);
             let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
-            if takes_notes {
-                duties.extend([keep_note(node()).boxed(), give_up_unconfirmed(node()).boxed()]);
+            if publishes_manifest {
+                duties.extend([keep_manifest(node()).boxed(), give_up_unconfirmed(node()).boxed()]);
             }
             select_all(duties).await;
             drop(running);
@@ -61,7 +58,7 @@ impl Node {
 
     /// Whether the server's list shows that this process holds nothing there.
     pub(crate) fn is_idle(&self) -> bool {
-        self.roll_call().is_some_and(|it| it.is_idle())
+        self.registration().is_some_and(|it| it.is_idle())
     }
 
     /// Checks the server once. `ended` is set to notice the end of the connection that was used.
@@ -69,10 +66,10 @@ impl Node {
         let (resolver, address) = (self.connector.resolver(), self.connector.address());
         let checked = async {
             resolver.watch(address, &*self.first_link().await?).await;
-            if let Some(roll_call) = self.roll_call() {
-                roll_call.was_located().await;
+            if let Some(registration) = self.registration() {
+                registration.was_located().await;
             }
-            // The server may have moved just now. A new connection restates this process's leases.
+            // The server may have moved just now. A new connection reclaims this process's leases.
             let link = self.first_link().await?;
             *ended = Some(link.ended());
             link.beat().await?;
@@ -83,10 +80,10 @@ impl Node {
             Ok(())
         };
         let asking = async {
-            let Some(roll_call) = self.roll_call() else { return pending().await };
+            let Some(registration) = self.registration() else { return pending().await };
             loop {
                 self.connector.runtime().sleep(WHILE_CHECKING).await;
-                roll_call.ask_majority().await;
+                registration.ask_majority().await;
             }
         };
         let checked = select(pin!(checked), pin!(asking)).await.factor_first().0;
@@ -141,11 +138,11 @@ impl Drop for Running {
 async fn watch(weak: Weak<Node>) -> Option<()> {
     let mut node = weak.upgrade()?;
     let runtime = node.connector.runtime().clone();
-    let is_due = node.roll_call().map(|it| it.beat_is_due()).unwrap_or_default();
+    let is_due = node.registration().map(|it| it.beat_is_due()).unwrap_or_default();
     let mut ended = node.first_link().await.ok().map(|link| link.ended());
     let (mut failed, mut failures) = (false, Failures::default());
     loop {
-        let usual = node.roll_call().and_then(|it| it.recheck_after()).unwrap_or(BEAT);
+        let usual = node.registration().and_then(|it| it.recheck_after()).unwrap_or(BEAT);
         let pause = if failed { AWAY } else { usual };
         let jitter = if node.is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
         drop(node);
@@ -158,7 +155,7 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
         };
         select(pin!(is_due.notified()), pin!(due)).await;
         node = weak.upgrade()?;
-        if node.roll_call().is_some_and(|it| it.take_list_is_stuck()) {
+        if node.registration().is_some_and(|it| it.take_list_is_stuck()) {
             node.connector.resolver().move_list();
         }
         let checked = node.check(&mut ended).await;

@@ -114,7 +114,7 @@ impl Core {
         // quarantine has just ended. Only a server that restarts each time needs more than three.
         for _ in 0..3 {
             let mut epoch = link.epoch();
-            if let Some(it) = link.roll_call().filter(|it| !it.is_usable(&epoch)).cloned() {
+            if let Some(it) = link.registration().filter(|it| !it.is_usable(&epoch)).cloned() {
                 link.in_background(|link| async move { it.ensure_usable(&link).await }).await?;
                 epoch = link.epoch();
             }
@@ -136,32 +136,32 @@ impl Core {
             if let AcquireReply::Granted { now, token, .. } = reply {
                 self.refusal_log.check_token(token, now);
             }
-            match (link.roll_call(), &mut reply) {
-                (Some(roll_call), &mut AcquireReply::Granted { token, ttl, .. }) => {
+            match (link.registration(), &mut reply) {
+                (Some(registration), &mut AcquireReply::Granted { token, ttl, .. }) => {
                     let grant = Grant { token, ttl, since: sent };
-                    if !roll_call.may_return(&epoch, &grant) {
-                        let (it, id) = (Arc::clone(roll_call), args.request.id());
+                    if !registration.may_return(&epoch, &grant) {
+                        let (it, id) = (Arc::clone(registration), args.request.id());
                         link.in_background(|link| async move {
                             it.before_return(&link, id, &grant).await
                         })
                         .await?;
                     }
                 }
-                (Some(roll_call), AcquireReply::Waiting { .. }) => {
+                (Some(registration), AcquireReply::Waiting { .. }) => {
                     let ttl = args.request.ttl();
                     // On a slow server it would miss its offer meanwhile, or lose its place.
-                    if !roll_call.lists_waiter(sent, ttl) && !link.commands().is_slow() {
-                        let it = Arc::clone(roll_call);
+                    if !registration.lists_waiter(sent, ttl) && !link.commands().is_slow() {
+                        let it = Arc::clone(registration);
                         link.in_background(
                             |link| async move { it.list_waiter(&link, sent, ttl).await },
                         )
                         .await;
                     }
                 }
-                (Some(roll_call), AcquireReply::Held { held, .. })
+                (Some(registration), AcquireReply::Held { held, .. })
                     if held.reason == ContentionReason::Quarantine =>
                 {
-                    let it = Arc::clone(roll_call);
+                    let it = Arc::clone(registration);
                     if link
                         .in_background(|link| async move { it.is_quarantine_over(&link).await })
                         .await

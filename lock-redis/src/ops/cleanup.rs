@@ -44,7 +44,7 @@ async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
 /// restart, nobody has to wait for it then. `None` if no server lists it.
 pub(crate) fn sign_off(core: &Core) -> Option<impl Future<Output = ()> + Send + use<>> {
     let mut nodes = core.nodes.all();
-    nodes.retain(|node| node.roll_call().is_some_and(|it| it.may_be_listed()));
+    nodes.retain(|node| node.registration().is_some_and(|it| it.may_be_listed()));
     (core.process.sign_off() && !nodes.is_empty()).then_some(async move {
         let beats = nodes.iter().map(|node| async move {
             node.first_link().await?.beat().await

@@ -2,7 +2,7 @@
 //!
 //! A restart or a failover begins a new epoch of a server, which is named by its mark. The server
 //! may then have lost leases, so it grants nothing new for a while: the quarantine. Meanwhile the
-//! processes on its list of possible holders store their leases there again: the roll call.
+//! processes on its list of possible holders store their leases there again: they reclaim them.
 
 use std::{fmt, pin::pin, slice, sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ use super::{
 use crate::{
     key::Keyspace,
     node::{Link, Resend},
-    recovery::{Process, RollCall, SHORT_QUARANTINE},
+    recovery::{Process, Registration, SHORT_QUARANTINE},
     reply,
     scripts::Op,
     topology::Nodes,
@@ -53,7 +53,7 @@ pub(crate) struct Core {
 enum ExtendAnswer {
     Extended(Vec<Result<Extension>>),
     /// Not sent: it is too soon after a restart or a failover to extend leases on this connection.
-    NotYet(Arc<RollCall>),
+    NotYet(Arc<Registration>),
 }
 
 impl Core {
@@ -87,12 +87,13 @@ impl Core {
         };
         loop {
             let extending = self.nodes.call(&first.key, &records[0], resend, |link| async move {
-                if let Some(roll_call) = link.roll_call() {
-                    roll_call.ensure_usable(&link).await?;
+                if let Some(registration) = link.registration() {
+                    registration.ensure_usable(&link).await?;
                 }
                 let epoch = link.epoch();
-                if let Some(roll_call) = link.roll_call().filter(|it| !it.may_extend(&epoch)) {
-                    return Ok(ExtendAnswer::NotYet(Arc::clone(roll_call)));
+                if let Some(registration) = link.registration().filter(|it| !it.may_extend(&epoch))
+                {
+                    return Ok(ExtendAnswer::NotYet(Arc::clone(registration)));
                 }
                 let sent = self.runtime.now();
                 let extending = pin!(link.queue().script(Op::Extend, records, args));
@@ -100,24 +101,24 @@ impl Core {
                 let answer = select(extending, hurrying).await.factor_first().0?;
                 let (now, mut extended) = reply::extended(&answer, records.len())?;
                 link.compare_clocks(sent, now);
-                let Some(roll_call) = link.roll_call() else {
+                let Some(registration) = link.registration() else {
                     return Ok(ExtendAnswer::Extended(extended));
                 };
                 let lost =
                     extended.iter().zip(leases).filter(|it| matches!(it.0, Ok(Extension::Lost)));
                 let lost: Vec<_> = lost.map(|(_, lease)| lease.id).collect();
-                roll_call.check_loss(&link, &lost).await?;
+                registration.check_loss(&link, &lost).await?;
                 let results = extended.iter_mut().zip(leases).filter_map(|(extended, lease)| {
                     Some((lease.id, lease.ttl, extended.as_mut().ok()?))
                 });
-                roll_call.extended(&link, &epoch, sent, results).await?;
+                registration.extended(&link, &epoch, sent, results).await?;
                 Ok(ExtendAnswer::Extended(extended))
             });
-            let roll_call = match extending.await?.answer {
+            let registration = match extending.await?.answer {
                 ExtendAnswer::Extended(extended) => return Ok(extended),
-                ExtendAnswer::NotYet(roll_call) => roll_call,
+                ExtendAnswer::NotYet(registration) => registration,
             };
-            if !roll_call.wait_to_extend(until).await {
+            if !registration.wait_to_extend(until).await {
                 let message = "the server restarted, and extends no lease yet";
                 return Err(Error::new(ErrorKind::Unavailable, Effect::None, message));
             }
@@ -152,8 +153,8 @@ impl Core {
         let downgrading =
             self.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
                 link.ensure_server_knows_leases().await?;
-                if let Some(roll_call) = link.roll_call().filter(|_| permits.is_none()) {
-                    roll_call.note_downgrade(&link, id).await?;
+                if let Some(registration) = link.registration().filter(|_| permits.is_none()) {
+                    registration.publish_downgrade(&link, id).await?;
                 }
                 let epoch = link.epoch();
                 let quarantine = epoch.quarantine_arg();
@@ -168,8 +169,10 @@ impl Core {
                 let answer = link.queue().script(Op::Downgrade, record, &args).await?;
                 let (now, downgraded) = reply::downgraded(&answer)?;
                 link.compare_clocks(sent, now);
-                if let (Ok(Downgrade::Lost), Some(roll_call)) = (&downgraded, link.roll_call()) {
-                    roll_call.check_loss(&link, &[id]).await?;
+                if let (Ok(Downgrade::Lost), Some(registration)) =
+                    (&downgraded, link.registration())
+                {
+                    registration.check_loss(&link, &[id]).await?;
                 }
                 downgraded
             });
@@ -208,10 +211,10 @@ impl Core {
                 reply::revoked(&link.queue().script(Op::Revoke, record, &args).await?)?;
             // Notifies the holders in this process. Others receive a message from the server.
             ids.iter().for_each(|id| self.process.revoked_on(*id, key));
-            if let Some(roll_call) = link.roll_call()
-                && let Err(error) = roll_call.list_revoked(&link, &ids, left).await
+            if let Some(registration) = link.registration()
+                && let Err(error) = registration.list_revoked(&link, &ids, left).await
             {
-                observe::debug!(%error, "a revocation is listed with the next roll call");
+                observe::debug!(%error, "a revocation is listed with the next heartbeat");
             }
             Ok(Revoked { leases: ids.len() })
         });

@@ -14,16 +14,16 @@ use crate::{
     reply::AcquireReply,
 };
 
-/// Extends a lease, and forgets it. Otherwise it would be restated after a restart, by this process
-/// or from its note, also when its next holder has released it.
+/// Extends a lease, and forgets it. Otherwise it would be reclaimed after a restart, by this
+/// process or from its manifest, also when its next holder has released it.
 pub(crate) async fn detach(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
     let extension = core.extend(key, id, ttl).await?;
     core.process.detached(id);
-    core.update_note(&core.keyspace.record(key)).await;
+    core.update_manifest(&core.keyspace.record(key)).await;
     Ok(extension)
 }
 
-/// One call of `resume.lua`. To the roll call it is a grant like any other.
+/// One call of `resume.lua`. To the registration it is a grant like any other.
 pub(crate) async fn resume(core: &Core, request: &ResumeRequest) -> Result<Resume> {
     let args = Arc::new(AcquireArgs::resuming(request, &core.keyspace));
     let no_ticket = None;

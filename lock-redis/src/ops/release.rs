@@ -28,7 +28,7 @@ impl Core {
         if kind == ReleaseKind::Abandon {
             self.process.abandoned(id);
         }
-        let Releasing { empties_note, deletes } = self.process.releasing(id, key);
+        let Releasing { empties_manifest, deletes } = self.process.releasing(id, key);
         let record = match deletes.filter(|_| kind == ReleaseKind::Plain) {
             Some(lease) => Record::AsGranted(lease),
             None => Record::Named(self.keyspace.record(key).into()),
@@ -37,8 +37,8 @@ impl Core {
         let releasing = pin!(self.nodes.call(key, args.record.name(), resend, |link| async move {
             link.queue().release(args.clone()).await
         }));
-        let released = if empties_note {
-            join(releasing, self.update_note(args.record.name())).await.0
+        let released = if empties_manifest {
+            join(releasing, self.update_manifest(args.record.name())).await.0
         } else {
             releasing.await
         };
@@ -48,7 +48,7 @@ impl Core {
         let Called { answer, repeated } = released?;
         // An earlier copy of this release, which had no answer, may have ended the lease.
         let sent_before =
-            self.sent_ids.take_unanswered_release(id) || repeated || answer.ending.was_restated;
+            self.sent_ids.take_unanswered_release(id) || repeated || answer.ending.was_reclaimed;
         Ok(match answer.freed {
             _ if answer.ending.was_missed => Release::NotHeld,
             Freed::Now => Release::Released,
@@ -58,12 +58,12 @@ impl Core {
         })
     }
 
-    /// Writes the note of this process at the server of a record.
-    pub(super) fn update_note(&self, record: &str) -> BoxFuture<'_, ()> {
+    /// Writes the manifest of this process at the server of a record.
+    pub(super) fn update_manifest(&self, record: &str) -> BoxFuture<'_, ()> {
         let node = self.nodes.of(record);
         Box::pin(self.runtime.run(async move {
             if let Some(node) = node {
-                node.update_note().await;
+                node.update_manifest().await;
             }
         }))
     }

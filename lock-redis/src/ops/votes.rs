@@ -30,7 +30,7 @@ pub(crate) async fn raise(
         match number(&answer) {
             Some(0) => Ok(Raise::Lost),
             Some(1) => {
-                link.roll_call().map_or(Ok(()), |it| it.raised(&epoch, id, token))?;
+                link.registration().map_or(Ok(()), |it| it.raised(&epoch, id, token))?;
                 Ok(Raise::Raised)
             }
             _ => Err(unexpected_reply(&answer)),

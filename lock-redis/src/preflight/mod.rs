@@ -63,12 +63,12 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     // The check needs a connection of its own, since it begins a transaction there.
     let link = connector.connect(Dialing::Once).await?;
     let mut facts = gather::facts(&link, runtime).await?;
-    facts.quarantine = link.roll_call().map(|it| it.grace());
+    facts.quarantine = link.registration().map(|it| it.grace());
     (facts.stores, facts.stored_mark) = (connector.stores(), link.dialect().stored_mark);
-    let of_the_majority = link.roll_call().and_then(|_| connector.resolver().finding());
+    let of_the_majority = link.registration().and_then(|_| connector.resolver().finding());
     facts.watched = connector.resolver().setup() == Setup::Sentinels
         && of_the_majority.is_none()
-        && link.roll_call().is_some_and(|it| it.takes_notes());
+        && link.registration().is_some_and(|it| it.publishes_manifest());
     facts.failover_timeout = facts.failover_timeout.or(connector.resolver().failover_timeout());
     let mut findings = fitness::by_info(&facts);
     findings.extend(fitness::by_settings(&facts));

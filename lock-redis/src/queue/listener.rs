@@ -204,9 +204,9 @@ impl Listener {
             Some(Push::Revoked(id, None)) => self.core.process.revoked(id),
             Some(Push::NewEpoch) => {
                 if let Some(node) = self.node.upgrade()
-                    && let Some(roll_call) = node.roll_call()
+                    && let Some(registration) = node.registration()
                 {
-                    roll_call.call_soon();
+                    registration.call_soon();
                 }
             }
             None if text == BEAT => {}

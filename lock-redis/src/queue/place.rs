@@ -20,7 +20,8 @@ use crate::{
 /// time between them.
 const BETWEEN_WAITERS: Duration = Duration::from_millis(10);
 
-/// A grant whose message has lain unread for longer than this is in no note. It is asked for again.
+/// A grant whose message has lain unread for longer than this is in no manifest. It is asked for
+/// again.
 const UNREAD: Duration = Duration::from_millis(100);
 
 /// The answer to one question for the key.
@@ -153,8 +154,8 @@ impl Place {
         if end.since(now) < grant.ttl.get() / 2 || now.since(received) > UNREAD {
             return None;
         }
-        let roll_call = self.node.as_ref()?.roll_call();
-        roll_call
+        let registration = self.node.as_ref()?.registration();
+        registration
             .is_none_or(|it| it.accept_grant(&message.mark, &self.args, &grant))
             .then_some(grant)
     }

@@ -136,12 +136,12 @@ async fn next_event(place: &Place, line: &mut Line<'_>, in_quarantine: bool) -> 
         place.node.iter().for_each(|node| queue.ensure_subscribed(node));
     }
     let quarantine = pin!(async {
-        let roll_call = place.node.as_ref().and_then(|node| node.roll_call());
-        let Some(roll_call) = roll_call.filter(|_| in_quarantine) else {
+        let registration = place.node.as_ref().and_then(|node| node.registration());
+        let Some(registration) = registration.filter(|_| in_quarantine) else {
             return pending().await;
         };
-        while !roll_call.quarantine_outlasts(place.deadline) {
-            if roll_call.wait_until_open(runtime.now() + IN_QUARANTINE).await {
+        while !registration.quarantine_outlasts(place.deadline) {
+            if registration.wait_until_open(runtime.now() + IN_QUARANTINE).await {
                 return Event::Message(Message::Missed);
             }
         }

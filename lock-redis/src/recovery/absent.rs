@@ -1,13 +1,13 @@
-//! The leases of absent processes that this process has still to restate.
+//! The leases of absent processes that this process has still to reclaim.
 //!
-//! They are restated in slices, and what is done stays done. So the work ends on any server that
+//! They are reclaimed in slices, and what is done stays done. So the work ends on any server that
 //! answers, however slow it is and however often the connection breaks.
 
 use std::{collections::BTreeMap, fmt::Write as _, mem, time::Duration};
 
 use super::{
     copies::Copies,
-    note::{Claim, Note},
+    manifest::{Claim, Manifest},
     revoked::Revoked,
 };
 use crate::reply::Listed;
@@ -16,9 +16,9 @@ use crate::reply::Listed;
 #[derive(Debug, Default)]
 pub(super) struct Absent {
     all: BTreeMap<String, Work>,
-    /// Those for which it is done, as an argument of the next roll call.
+    /// Those for which it is done, as an argument of the next heartbeat.
     done: String,
-    /// Whether a lease was restated since the last roll call.
+    /// Whether a lease was reclaimed since the last heartbeat.
     has_progressed: bool,
     /// How many attempts in a row have failed.
     pub(super) failures: u32,
@@ -26,16 +26,16 @@ pub(super) struct Absent {
 
 #[derive(Debug)]
 struct Work {
-    note: String,
+    manifest: String,
     /// Whether the server waits for the process. Otherwise it had opened without knowing of it.
     is_awaited: bool,
-    /// `None` until the note was read.
+    /// `None` until the manifest was read.
     left: Option<Left>,
 }
 
 #[derive(Debug, Default)]
 struct Left {
-    /// The number of the note.
+    /// The number of the manifest.
     number: u64,
     claims: Vec<Claim>,
     /// How many there were at first.
@@ -49,14 +49,15 @@ struct Left {
 }
 
 impl Absent {
-    /// Records the answer to a roll call. Nothing more is restated for a process that is back, or
+    /// Records the answer to a heartbeat. Nothing more is reclaimed for a process that is back, or
     /// for which another has finished.
     pub(super) fn answered(&mut self, listed: &Listed) {
         self.all
             .retain(|name, work| !work.is_awaited || listed.awaited.iter().any(|it| it.0 == *name));
-        for (name, note) in &listed.absent {
-            if self.all.get(name).is_none_or(|work| work.note != *note) {
-                let work = Work { note: note.clone(), is_awaited: listed.closed != 0, left: None };
+        for (name, manifest) in &listed.absent {
+            if self.all.get(name).is_none_or(|work| work.manifest != *manifest) {
+                let work =
+                    Work { manifest: manifest.clone(), is_awaited: listed.closed != 0, left: None };
                 self.all.insert(name.clone(), work);
             }
         }
@@ -78,7 +79,7 @@ impl Absent {
         self.all.values_mut().filter_map(|it| it.left.as_mut()).for_each(|left| left.refused = 0);
     }
 
-    /// The processes whose notes were not read yet.
+    /// The processes whose manifests were not read yet.
     pub(super) fn unread(&self) -> Vec<String> {
         self.all
             .iter()
@@ -87,7 +88,7 @@ impl Absent {
             .collect()
     }
 
-    /// The next leases to restate, `most` at most. `now` is a time that the server's clock has
+    /// The next leases to reclaim, `most` at most. `now` is a time that the server's clock has
     /// reached, so no lease ends too soon. A process whose leases are not known is left to others.
     pub(super) fn next_slice(
         &mut self,
@@ -98,7 +99,7 @@ impl Absent {
     ) -> Vec<Claim> {
         let mut slice = Vec::new();
         self.all.retain(|name, work| {
-            work.left = work.left.take().or_else(|| read(copies, name, &work.note, now));
+            work.left = work.left.take().or_else(|| read(copies, name, &work.manifest, now));
             let Some(left) = &mut work.left else { return false };
             left.age_to(now, revoked);
             left.in_slice = (left.claims.len() - left.refused).min(most - slice.len());
@@ -110,7 +111,7 @@ impl Absent {
 
     /// Records the answers to a slice: `refused` are the leases that the server could not store.
     /// Returns the processes for which nothing is left, with the numbers of their leases.
-    pub(super) fn restated(&mut self, refused: &[&Claim]) -> Vec<(String, usize)> {
+    pub(super) fn reclaimed(&mut self, refused: &[&Claim]) -> Vec<(String, usize)> {
         let mut completed = Vec::new();
         self.all.retain(|name, work| {
             let Some(left) = &mut work.left else { return true };
@@ -146,17 +147,17 @@ impl Left {
     }
 }
 
-/// The leases in a note at `now` on the server's clock. `None` if they are not known: pieces are
-/// missing, and the leases may still last.
+/// The leases in a manifest at `now` on the server's clock. `None` if they are not known: pieces
+/// are missing, and the leases may still last.
 fn read(copies: &Copies, name: &str, text: &str, now: u64) -> Option<Left> {
-    let (note, copy) = (Note::read(text)?, copies.pieces(name)?);
-    let claims = match note.pieces.clone() {
+    let (manifest, copy) = (Manifest::read(text)?, copies.pieces(name)?);
+    let claims = match manifest.pieces.clone() {
         Some(numbers) if copy.has_all(&numbers) => {
             let pieces = copy.from(*numbers.start()).take_while(|it| numbers.contains(&it.0));
-            note.claims(pieces.map(|(_, text)| text), now)?
+            manifest.claims(pieces.map(|(_, text)| text), now)?
         }
-        Some(_) => note.is_over(now).then(Vec::new)?,
-        None => note.claims(std::iter::empty(), now)?,
+        Some(_) => manifest.is_over(now).then(Vec::new)?,
+        None => manifest.claims(std::iter::empty(), now)?,
     };
-    Some(Left { number: note.number, all: claims.len(), claims, at: now, ..Left::default() })
+    Some(Left { number: manifest.number, all: claims.len(), claims, at: now, ..Left::default() })
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, mem, time::Duration};
 
 use leasehold::{Timestamp, runtime::Entropy};
 
-use super::{note::Note, pieces::Pieces};
+use super::{manifest::Manifest, pieces::Pieces};
 use crate::args::micros;
 
 /// About how many processes read the whole list in each heartbeat.
@@ -27,7 +27,7 @@ pub(super) struct Copies {
     /// When the list was read, in µs of the server's clock.
     listed_at: u64,
     /// The same as an argument of the heartbeat script. Empty unless each process came with its
-    /// note.
+    /// manifest.
     pub(super) origin: String,
     /// What a summary has said since.
     unnamed: Unnamed,
@@ -46,21 +46,23 @@ struct Unnamed {
 struct Copy {
     /// Until when it may hold leases.
     until: Timestamp,
-    note: String,
-    /// The note before that. It stands in while pieces of the later one are on their way.
+    manifest: String,
+    /// The manifest before that. It stands in while pieces of the later one are on their way.
     before: String,
     pieces: Pieces,
 }
 
 impl Copy {
-    fn is_whole(&self, note: &str) -> bool {
-        Note::read(note).and_then(|note| note.pieces).is_none_or(|it| self.pieces.has_all(&it))
+    fn is_whole(&self, manifest: &str) -> bool {
+        Manifest::read(manifest)
+            .and_then(|manifest| manifest.pieces)
+            .is_none_or(|it| self.pieces.has_all(&it))
     }
 
-    /// Drops what a whole note no longer needs.
+    /// Drops what a whole manifest no longer needs.
     fn tidy(&mut self) {
-        if self.is_whole(&self.note) {
-            let numbers = Note::read(&self.note).and_then(|note| note.pieces);
+        if self.is_whole(&self.manifest) {
+            let numbers = Manifest::read(&self.manifest).and_then(|manifest| manifest.pieces);
             let first = numbers.map_or(u64::MAX, |numbers| *numbers.start());
             while self.pieces.first() < first && self.pieces.pop_first().is_some() {}
             self.before.clear();
@@ -100,8 +102,8 @@ impl Copies {
         format!("{} {listed_from} {}", self.listed_at, micros(until.since(now)))
     }
 
-    /// Replaces the list: each process, until when it may hold leases, and its note. The server's
-    /// clock shows `listed_at` now.
+    /// Replaces the list: each process, until when it may hold leases, and its manifest. The
+    /// server's clock shows `listed_at` now.
     pub(super) fn replace(
         &mut self,
         listed: impl Iterator<Item = (String, Timestamp, String)>,
@@ -109,11 +111,11 @@ impl Copies {
         now: Timestamp,
     ) {
         let mut known = mem::take(&mut self.all);
-        for (name, until, note) in listed {
+        for (name, until, manifest) in listed {
             let mut copy = known.remove(&name).unwrap_or_default();
             copy.until = until;
-            if copy.note != note {
-                copy.before = mem::replace(&mut copy.note, note);
+            if copy.manifest != manifest {
+                copy.before = mem::replace(&mut copy.manifest, manifest);
             }
             copy.tidy();
             self.all.insert(name, copy);
@@ -121,32 +123,32 @@ impl Copies {
         (self.read, self.listed_at, self.unnamed) = (Some(now), listed_at, Unnamed::default());
     }
 
-    /// Adds a note, and pieces of it from the number `first` on.
-    pub(super) fn add(&mut self, name: &str, note: String, first: u64, pieces: Vec<String>) {
+    /// Adds a manifest, and pieces of it from the number `first` on.
+    pub(super) fn add(&mut self, name: &str, manifest: String, first: u64, pieces: Vec<String>) {
         let copy = self.all.entry(name.to_owned()).or_default();
         (first..).zip(pieces).for_each(|(number, text)| copy.pieces.push(number, text));
-        let number = |text| Note::read(text).map(|note| note.number);
-        if number(&note) > number(&copy.note) {
-            copy.before = mem::replace(&mut copy.note, note);
+        let number = |text| Manifest::read(text).map(|manifest| manifest.number);
+        if number(&manifest) > number(&copy.manifest) {
+            copy.before = mem::replace(&mut copy.manifest, manifest);
         }
         copy.tidy();
     }
 
-    /// The processes of whose notes pieces are missing here.
+    /// The processes of whose manifests pieces are missing here.
     pub(super) fn incomplete(&self) -> Vec<String> {
-        let incomplete = self.all.iter().filter(|(_, copy)| !copy.is_whole(&copy.note));
+        let incomplete = self.all.iter().filter(|(_, copy)| !copy.is_whole(&copy.manifest));
         incomplete.map(|(name, _)| name.clone()).collect()
     }
 
-    pub(super) fn note(&self, name: &str) -> &str {
-        self.all.get(name).map_or("", |copy| &copy.note)
+    pub(super) fn manifest(&self, name: &str) -> &str {
+        self.all.get(name).map_or("", |copy| &copy.manifest)
     }
 
-    /// The piece after which the copy of a note goes on. Zero if it must be read from its
+    /// The piece after which the copy of a manifest goes on. Zero if it must be read from its
     /// beginning.
     pub(super) fn last_piece(&self, name: &str) -> u64 {
-        let Some(Copy { note, pieces, .. }) = self.all.get(name) else { return 0 };
-        let numbers = Note::read(note).and_then(|note| note.pieces);
+        let Some(Copy { manifest, pieces, .. }) = self.all.get(name) else { return 0 };
+        let numbers = Manifest::read(manifest).and_then(|manifest| manifest.pieces);
         if numbers.is_some_and(|it| *it.start() < pieces.first()) { 0 } else { pieces.last() }
     }
 
@@ -154,12 +156,12 @@ impl Copies {
         self.all.get(name).map(|copy| &copy.pieces)
     }
 
-    /// Each process, followed by the time for which it may hold leases, and its note.
+    /// Each process, followed by the time for which it may hold leases, and its manifest.
     pub(super) fn args(&self, now: Timestamp) -> impl Iterator<Item = String> {
         self.live(now).flat_map(move |(name, copy)| {
             let stands_in = !copy.before.is_empty() && copy.is_whole(&copy.before);
-            let note = if stands_in { &copy.before } else { &copy.note };
-            [name.clone(), micros(copy.until.since(now)).to_string(), note.clone()]
+            let manifest = if stands_in { &copy.before } else { &copy.manifest };
+            [name.clone(), micros(copy.until.since(now)).to_string(), manifest.clone()]
         })
     }
 

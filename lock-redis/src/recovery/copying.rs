@@ -1,4 +1,4 @@
-//! Completes what this process remembers of the others: the pieces of their notes, and what was
+//! Completes what this process remembers of the others: the pieces of their manifests, and what was
 //! revoked.
 
 use std::time::Duration;
@@ -7,15 +7,11 @@ use leasehold::{LeaseId, Result};
 
 use super::{
     memory::Memory,
-    roll::{Call, RollCall},
+    registration::{Call, Registration},
 };
-use crate::{
-    connection::Connection,
-    reply,
-    scripts::{NOTED_AHEAD, Op},
-};
+use crate::{connection::Connection, reply, scripts::Op, timing::PUBLISHED_AHEAD};
 
-impl RollCall {
+impl Registration {
     /// Reads what the last heartbeat has shown to be new. Other calls get their turn in between.
     pub(super) async fn complete_copies(&self, connection: &Connection) -> Result<()> {
         while self.copy_what_is_new(connection, &mut *self.lock_memory().await?).await? {}
@@ -33,7 +29,8 @@ impl RollCall {
         Ok(lacks && self.copy(connection, memory, &names).await?)
     }
 
-    /// One call of `pieces.lua`, for the notes of these processes. Returns whether any piece came.
+    /// One call of `pieces.lua`, for the manifests of these processes. Returns whether any piece
+    /// came.
     pub(super) async fn copy(
         &self,
         connection: &Connection,
@@ -46,11 +43,11 @@ impl RollCall {
             args.extend([name.clone(), last.to_string()]);
         }
         let args: Vec<_> = args.iter().map(String::as_bytes).collect();
-        let keys = [self.keyspace().notes(), self.keyspace().lasting()];
+        let keys = [self.keyspace().manifests(), self.keyspace().lasting()];
         let read = reply::pieces(&connection.run(Op::ReadPieces, &keys, &args).await?)?;
-        let any = read.notes.iter().any(|(_, _, pieces)| !pieces.is_empty());
-        for (name, (note, first, pieces)) in names.iter().zip(read.notes) {
-            memory.copies.add(name, note, first, pieces);
+        let any = read.manifests.iter().any(|(_, _, pieces)| !pieces.is_empty());
+        for (name, (manifest, first, pieces)) in names.iter().zip(read.manifests) {
+            memory.copies.add(name, manifest, first, pieces);
         }
         for (id, ends) in read.revoked {
             let (lease, until) = (LeaseId::from_hex(&id), memory.local(ends));
@@ -66,20 +63,20 @@ impl RollCall {
         Ok(any)
     }
 
-    /// Lists leases that this process has revoked, and that would have lasted for `left`. The notes
-    /// of dead holders name them until then, and would bring them back after a restart.
+    /// Lists leases that this process has revoked, and that would have lasted for `left`. The
+    /// manifests of dead holders name them until then, and would bring them back after a restart.
     pub(crate) async fn list_revoked(
         &self,
         connection: &Connection,
         ids: &[LeaseId],
         left: Duration,
     ) -> Result<()> {
-        if !self.takes_notes || ids.is_empty() {
+        if !self.publishes_manifest || ids.is_empty() {
             return Ok(());
         }
         let mut memory = self.lock_memory().await?;
-        let until = self.runtime.now() + left + NOTED_AHEAD + self.margin;
+        let until = self.runtime.now() + left + PUBLISHED_AHEAD + self.margin;
         ids.iter().for_each(|id| memory.revoked.add_own(id.expose_hex(), until));
-        self.call_or_restate(connection, &mut memory, Call::Update).await
+        self.call_or_reclaim(connection, &mut memory, Call::Update).await
     }
 }

@@ -4,15 +4,15 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold::{FencingToken, Limit, LockKey, Mode, Timestamp};
 
-use super::note::Claim;
+use super::manifest::Claim;
 use crate::args::{AcquireArgs, AsGranted, mode};
 
-/// A lease that is held for less than this costs no note.
+/// A lease that is held for less than this costs no manifest.
 const SHORT_HOLD: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug)]
 pub(super) struct OwnLease {
-    /// The server that has the lease, by the number of its roll call.
+    /// The server that has the lease, by the number of its registration.
     pub(super) node: usize,
     pub(super) args: Arc<AcquireArgs>,
     /// Which of the keys in `args` this is about, a bit for each. They are released one by one.
@@ -25,7 +25,7 @@ pub(super) struct OwnLease {
     pub(super) until: Timestamp,
     /// The permits that it has kept, if it was downgraded.
     pub(super) permits: Option<u32>,
-    /// When its first grant was recorded, if that needs a vouch. `None` once it has moved.
+    /// When its first grant was recorded, if that needs a confirmation. `None` once it has moved.
     pub(super) recorded: Option<Timestamp>,
     /// Whether the server knows of it in the current epoch.
     pub(super) on_server: bool,
@@ -34,25 +34,25 @@ pub(super) struct OwnLease {
     /// Whether it came back after the server may have granted its key to another. It is stored
     /// until its holder has stopped, but counts as lost.
     pub(super) was_missed: bool,
-    /// Whether its release may leave nothing on the server: see [`RollCall::may_delete`].
+    /// Whether its release may leave nothing on the server: see [`Registration::may_delete`].
     ///
-    /// [`RollCall::may_delete`]: super::RollCall::may_delete
+    /// [`Registration::may_delete`]: super::Registration::may_delete
     pub(super) may_delete: bool,
-    pub(super) cover: NoteStatus,
+    pub(super) cover: Coverage,
 }
 
-/// How far the notes of this process cover a lease.
+/// How far the manifests of this process cover a lease.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct NoteStatus {
-    /// Whether it is in a note that was sent.
+pub(super) struct Coverage {
+    /// Whether it is in a manifest that was sent.
     pub(super) sent: bool,
-    /// Counts the changes after which earlier notes no longer describe it.
+    /// Counts the changes after which earlier manifests no longer describe it.
     pub(super) revision: u32,
-    /// Its end in the last note that the server has stored.
-    pub(super) noted: Timestamp,
-    /// Until when it can be relied on without contact: its end in the last note that the server's
-    /// replicas have confirmed.
-    pub(super) confirmed: Timestamp,
+    /// Its end in the last manifest that the server has stored.
+    pub(super) published: Timestamp,
+    /// Until when it can be relied on without contact: its end in the last manifest that the
+    /// server's replicas have received.
+    pub(super) replicated: Timestamp,
     /// Whether its holder was notified that it can't rely on the lease.
     pub(super) doubted: bool,
 }
@@ -67,8 +67,8 @@ impl OwnLease {
         self.node == at && self.recorded > Some(instant)
     }
 
-    /// Whether it belongs in the note at this server.
-    pub(super) fn needs_note(&self, at: usize, now: Timestamp) -> bool {
+    /// Whether it belongs in the manifest at this server.
+    pub(super) fn needs_manifest(&self, at: usize, now: Timestamp) -> bool {
         self.is_live(at, now) && (self.cover.sent || now.since(self.since) >= SHORT_HOLD)
     }
 
@@ -88,7 +88,7 @@ impl OwnLease {
         Some(self.since + self.hold).filter(|end| !self.hold.is_zero() && *end > now)
     }
 
-    /// What to restate on each of its keys, so that it lasts until `until`.
+    /// What to reclaim on each of its keys, so that it lasts until `until`.
     pub(super) fn claims(&self, now: Timestamp, until: Timestamp) -> impl Iterator<Item = Claim> {
         let (its_mode, permits) = self.share();
         self.records().map(move |key| Claim {
@@ -143,7 +143,7 @@ pub(super) mod tests {
             has_moved: false,
             was_missed: false,
             may_delete: false,
-            cover: NoteStatus::default(),
+            cover: Coverage::default(),
         }
     }
 }

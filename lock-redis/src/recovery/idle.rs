@@ -1,23 +1,24 @@
 //! A process that holds nothing sends no heartbeats to a server without replicas.
 //!
 //! The server does not list it, and lists it again with its next acquire. It only reads the list of
-//! the others and their notes, so that it can still bring them back if the server loses its data.
+//! the others and their manifests, so that it can still bring them back if the server loses its
+//! data.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
 use leasehold::Result;
 
-use super::{memory::Memory, roll::RollCall};
+use super::{memory::Memory, registration::Registration};
 use crate::{connection::Connection, error::unexpected_reply, reply};
 
 /// How often an idle process checks that the server has not been flushed.
 const CHECK_EPOCH: Duration = Duration::from_secs(20);
-/// How often it makes a whole roll call anyway, which tells it the server's time and its replicas.
+/// How often it sends a whole heartbeat anyway, which tells it the server's time and its replicas.
 const CALL_ANYWAY: Duration = Duration::from_secs(300);
-/// Up to this many listed processes, reading their notes takes fewer commands than a roll call.
+/// Up to this many listed processes, reading their manifests takes fewer commands than a heartbeat.
 const FEW: usize = 16;
 
-impl RollCall {
+impl Registration {
     /// Whether this process has nothing to tell the server.
     pub(crate) fn is_idle(&self) -> bool {
         let epoch = self.epoch();
@@ -27,7 +28,7 @@ impl RollCall {
             && !self.process.leases.has_any(self.number, self.runtime.now())
     }
 
-    /// Reads the list in place of a roll call. False if a roll call is needed after all.
+    /// Reads the list in place of a heartbeat. False if a heartbeat is needed after all.
     pub(super) async fn read_list(
         &self,
         connection: &Connection,
@@ -69,8 +70,8 @@ impl RollCall {
             self.copy(connection, memory, &names).await?;
         }
         let listed = others.into_iter().map(|(name, ends)| {
-            let note = memory.copies.note(&name).to_owned();
-            (name, ends, note)
+            let manifest = memory.copies.manifest(&name).to_owned();
+            (name, ends, manifest)
         });
         let listed = listed.collect();
         self.remember(memory, listed, sent);

@@ -16,10 +16,10 @@ use leasehold::{
 };
 
 use super::{
-    held::{NoteStatus, OwnLease},
+    held::{Coverage, OwnLease},
     releases::{Ending, Releases, Releasing},
 };
-use crate::{args::AcquireArgs, connection::Epoch, reply::Freed, scripts::DOUBT, watch};
+use crate::{args::AcquireArgs, connection::Epoch, reply::Freed, timing::DOUBT, watch};
 
 /// The leases that this process has received, on all servers of a backend.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub(super) struct Table {
     pub(super) releases: Releases,
     /// The ends of leases that were [set aside](Leases::set_aside) before a server knew of them.
     aside: HashMap<LeaseId, Timestamp, FixedState>,
-    /// The servers whose note names a lease that is no longer held there.
+    /// The servers whose manifest names a lease that is no longer held there.
     pub(super) outdated: BTreeSet<usize>,
     /// The servers at which the call that corrects this has no answer.
     pub(super) unanswered: BTreeSet<usize>,
@@ -64,8 +64,8 @@ impl Table {
         self.releases.forget(at, counted);
     }
 
-    /// Called when the whole note for this server is drafted.
-    pub(super) fn begin_note(&mut self, at: usize) {
+    /// Called when the whole manifest for this server is drafted.
+    pub(super) fn begin_manifest(&mut self, at: usize) {
         if self.outdated.remove(&at) {
             self.unanswered.insert(at);
         }
@@ -79,7 +79,7 @@ impl Table {
 }
 
 impl Leases {
-    /// The table, for a change that notes may have to follow.
+    /// The table, for a change that manifests may have to follow.
     pub(super) fn change(&self) -> MutexGuard<'_, Table> {
         let mut table = self.table.lock();
         if mem::take(&mut table.watched) {
@@ -169,7 +169,7 @@ impl Leases {
             was_missed: false,
             may_delete,
             // No caller gets it unless its grant counts as contact.
-            cover: NoteStatus { confirmed: grant.since + DOUBT, ..NoteStatus::default() },
+            cover: Coverage { replicated: grant.since + DOUBT, ..Coverage::default() },
         };
         self.uses(lease.ttl);
         let mut table = self.change();
@@ -233,22 +233,23 @@ impl Leases {
             // An earlier release had no answer, and may have deleted the record.
             let open = table.releases.open.get(&id).filter(|open| open.lease.bit(key) != 0);
             let deletes = open.and_then(|open| open.lease.as_granted());
-            return Releasing { empties_note: false, deletes };
+            return Releasing { empties_manifest: false, deletes };
         };
-        let (at, is_noted, bit) = (lease.node, lease.cover.sent, lease.bit(key) & lease.keys);
+        let (at, is_published, bit) = (lease.node, lease.cover.sent, lease.bit(key) & lease.keys);
         if lease.keys != bit {
             table.held.insert(id, OwnLease { keys: lease.keys & !bit, ..lease.clone() });
         }
-        // Others could restate a noted lease after its release, if nothing remembered that.
-        lease.may_delete &= bit != 0 && !is_noted && now < lease.until;
+        // Others could reclaim a published lease after its release, if nothing remembered that.
+        lease.may_delete &= bit != 0 && !is_published && now < lease.until;
         let deletes = lease.as_granted();
         if bit != 0 {
             lease.keys = bit;
             table.releases.begin(id, lease, now);
         }
         let mut others = table.held.values();
-        let empties_note = is_noted && !others.any(|held| held.node == at && held.cover.sent);
-        Releasing { empties_note, deletes }
+        let empties_manifest =
+            is_published && !others.any(|held| held.node == at && held.cover.sent);
+        Releasing { empties_manifest, deletes }
     }
 
     /// Called when that release is answered.
@@ -283,8 +284,8 @@ impl Leases {
         table.releases.open.remove(&id);
     }
 
-    /// Removes a lease that must not be restated, but is not over: a repeated acquire may find it,
-    /// or another process resume it. If it is being restated, it is not taken back.
+    /// Removes a lease that must not be reclaimed, but is not over: a repeated acquire may find it,
+    /// or another process resume it. If it is being reclaimed, it is not taken back.
     pub(super) fn set_aside(&self, id: LeaseId) {
         let mut table = self.change();
         if let Some(lease) = table.remove(id).filter(|lease| !lease.on_server) {
@@ -316,14 +317,14 @@ impl Leases {
     }
 }
 
-/// Neither its grant nor earlier notes describe this lease any more. It gets the usual time for the
-/// next confirmation.
+/// Neither its grant nor earlier manifests describe this lease any more. It gets the usual time for
+/// the next replication.
 pub(super) fn revise(held: &mut OwnLease, now: Timestamp) {
     let cover = &mut held.cover;
     held.may_delete = false;
     cover.revision = cover.revision.wrapping_add(1);
-    cover.noted = Timestamp::ORIGIN;
-    cover.confirmed = cover.confirmed.min(now + DOUBT);
+    cover.published = Timestamp::ORIGIN;
+    cover.replicated = cover.replicated.min(now + DOUBT);
 }
 
 /// A registered waiter. Until this is dropped, this process counts as a holder.

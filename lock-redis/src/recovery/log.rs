@@ -1,4 +1,4 @@
-//! What the log and the metrics say of the roll call.
+//! What the log and the metrics say of the recovery.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use redis::ConnectionAddr;
 use crate::{
     connection::{Epoch, Grants},
     key::Keyspace,
-    scripts::{DOUBT, GRACE},
+    timing::{DOUBT, GRACE},
 };
 
 /// Processes that come back after a restart usually do so within this time.
 pub(super) const COME_BACK: Duration = Duration::from_secs(5);
 
-/// Reports an answer to a roll call. Each message is logged once in an epoch.
+/// Reports an answer to a heartbeat. Each message is logged once in an epoch.
 pub(super) fn report_answer(
     server: &ConnectionAddr,
     epoch: &Epoch,
@@ -26,8 +26,13 @@ pub(super) fn report_answer(
     if grants == Grants::All {
         if epoch.say_open() {
             observe::backend::quarantine_over();
-            let (restated, took) = (epoch.restated(), now.since(epoch.met()));
-            observe::info!(server, restated, ?took, "the server grants new locks again");
+            let (reclaimed, took) = (epoch.reclaimed(), now.since(epoch.met()));
+            observe::info!(
+                server,
+                restated = reclaimed,
+                ?took,
+                "the server grants new locks again"
+            );
         }
     } else if epoch.say_closed() {
         observe::backend::quarantine(left);
@@ -40,8 +45,8 @@ pub(super) fn report_answer(
     }
 }
 
-/// Warns once in an epoch of a quarantine that needs an operator. One that ends by the notes of the
-/// absent does not, and ending it early would drop their leases.
+/// Warns once in an epoch of a quarantine that needs an operator. One that ends by the manifests of
+/// the absent does not, and ending it early would drop their leases.
 pub(super) fn report_awaited(
     server: &ConnectionAddr,
     keyspace: &Keyspace,
@@ -65,7 +70,7 @@ pub(super) fn report_awaited(
     }
 }
 
-/// Whether a quarantine that has lasted for `age` outlasts every one that ends by notes.
+/// Whether a quarantine that has lasted for `age` outlasts every one that ends by manifests.
 fn is_unusual(age: Duration, left: Duration, margin: Duration) -> bool {
     age > COME_BACK && left > GRACE && age + left > margin + DOUBT + GRACE
 }

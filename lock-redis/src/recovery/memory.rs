@@ -1,26 +1,26 @@
-//! What a process remembers between two roll calls.
+//! What a process remembers between two heartbeats.
 
 use std::time::Duration;
 
 use leasehold::Timestamp;
 
-use super::{absent::Absent, copies::Copies, notebook::Notebook, revoked::Revoked};
+use super::{absent::Absent, copies::Copies, manifest_writer::ManifestWriter, revoked::Revoked};
 use crate::{args::micros, info::field, reply::Listed};
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     /// Until when the server lists this process, in the server's own words.
     listed: String,
-    pub(super) notebook: Notebook,
+    pub(super) writer: ManifestWriter,
     pub(super) copies: Copies,
     pub(super) revoked: Revoked,
     pub(super) absent: Absent,
-    /// How long the last roll call took.
+    /// How long the last heartbeat took.
     pub(super) round_trip: Duration,
     /// The mark of the last epoch in which this process was listed, and when that epoch was first
     /// recorded.
     epoch: (String, u64),
-    /// When the last epoch was first recorded in which this process has restated all its leases.
+    /// When the last epoch was first recorded in which this process has reclaimed all its leases.
     pub(super) settled_since: u64,
     /// The number of the latest failover at that time, if there is a majority that counts them.
     pub(super) failover: u64,

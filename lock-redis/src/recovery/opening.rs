@@ -6,11 +6,11 @@ use leasehold::{Timestamp, observe, timeout_at};
 
 use super::{
     log::COME_BACK,
-    roll::{Call, RollCall},
+    registration::{Call, Registration},
 };
 use crate::{
     connection::{Connection, Epoch, Grants},
-    scripts::{GRACE, VOUCHED_FOR},
+    timing::{CONFIRMED_FOR, GRACE},
 };
 
 /// An answer that is newer than this is used instead of asking again.
@@ -21,7 +21,7 @@ const WHILE_CLOSED: Duration = Duration::from_millis(250);
 /// How many round trips it may take to learn that the server has opened.
 const ROUND_TRIPS_TO_OPEN: u32 = 3;
 
-impl RollCall {
+impl Registration {
     /// Whether the server now grants new locks, after it has refused one. Asks the server, unless
     /// its last answer is new.
     pub(crate) async fn is_quarantine_over(&self, connection: &Connection) -> bool {
@@ -34,7 +34,7 @@ impl RollCall {
         if !is_new()
             && let Ok(mut memory) = self.lock_memory().await
             && !is_new()
-            && let Err(error) = self.call_or_restate(connection, &mut memory, Call::Update).await
+            && let Err(error) = self.call_or_reclaim(connection, &mut memory, Call::Update).await
         {
             observe::debug!(%error, "the server does not say whether it grants by now");
         }
@@ -88,7 +88,7 @@ impl RollCall {
     pub(crate) async fn wait_for_short_quarantine(&self, mut until: Timestamp) {
         // After a failover by Sentinels it is longer.
         let left = self.remaining_quarantine();
-        if self.takes_notes && left <= GRACE + VOUCHED_FOR {
+        if self.publishes_manifest && left <= GRACE + CONFIRMED_FOR {
             until = until.max(self.runtime.now() + left + GRACE);
         }
         // The last answer has just come. A slow server takes as long for each further one.

@@ -1,4 +1,4 @@
-//! Consecutive pieces of one note.
+//! Consecutive pieces of one manifest.
 
 use std::{collections::VecDeque, ops::RangeInclusive};
 

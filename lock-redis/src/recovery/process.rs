@@ -26,7 +26,7 @@ use crate::{config::RedisConfig, reply::Freed};
 /// How many revocations are remembered at most, since their messages may never arrive.
 const MOST_ANNOUNCED: usize = 4096;
 
-/// What the roll calls of a backend share. Without quarantine no lease is recorded here.
+/// What the registrations of a backend share. Without quarantine no lease is recorded here.
 #[derive(Debug)]
 pub(crate) struct Process {
     /// The channel on which it listens, the same at each server.
@@ -79,7 +79,7 @@ impl Process {
     }
 
     /// Takes note that a lease will be downgraded, or keep only so many permits. From now on others
-    /// may get the rest, so the lease must not be restated with more. Returns what undoes that, in
+    /// may get the rest, so the lease must not be reclaimed with more. Returns what undoes that, in
     /// case the server refuses.
     pub(crate) fn narrow(&self, id: LeaseId, permits: Option<u32>) -> impl FnOnce() {
         let set = move |permits| self.leases.set_permits(id, permits, self.runtime.now());
@@ -137,7 +137,7 @@ impl Process {
     }
 
     /// Called when keys have moved to other servers. `at` says which server has a record now, by
-    /// the number of its roll call. Returns the servers that must learn of a lease.
+    /// the number of its registration. Returns the servers that must learn of a lease.
     pub(crate) fn move_to(&self, at: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
         self.leases.move_to(at, &self.trusts.counted(), self.runtime.now())
     }

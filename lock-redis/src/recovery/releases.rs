@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use foldhash::fast::FixedState;
 use leasehold::{LeaseId, LockKey, Timestamp};
 
-use super::{answered::Answered, held::OwnLease};
+use super::{answered_releases::Answered, held::OwnLease};
 use crate::{
     args::{AsGranted, micros},
     reply::Freed,
@@ -14,17 +14,17 @@ use crate::{
 /// What a release must know before it is sent.
 #[derive(Debug)]
 pub(crate) struct Releasing {
-    /// Whether the note should be written with it: this was its last lease, and the process may end
-    /// next.
-    pub(crate) empties_note: bool,
+    /// Whether the manifest should be written with it: this was its last lease, and the process may
+    /// end next.
+    pub(crate) empties_manifest: bool,
     pub(crate) deletes: Option<AsGranted>,
 }
 
 /// What the answer to a release does not show.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ending {
-    /// Whether the release may have taken effect by being restated.
-    pub(crate) was_restated: bool,
+    /// Whether the release may have taken effect by being reclaimed.
+    pub(crate) was_reclaimed: bool,
     /// Whether the server has missed the lease for a time, so that it counts as lost.
     pub(crate) was_missed: bool,
     /// Whether the server has forgotten the lease before its end. Only a release does that.
@@ -47,12 +47,12 @@ pub(super) struct Open {
     unanswered: u64,
     /// When its holder began to release the last of them.
     began: Timestamp,
-    /// Whether the release may have taken effect by being restated.
-    pub(super) restated: bool,
+    /// Whether the release may have taken effect by being reclaimed.
+    pub(super) reclaimed: bool,
     /// The server that had the lease when its release began.
     pub(super) began_at: usize,
     /// Whether that server may have lost the lease while it was used, and has not answered its
-    /// restating. Then a lease that is gone need not have been released.
+    /// reclaiming. Then a lease that is gone need not have been released.
     pub(super) may_be_lost: bool,
 }
 
@@ -84,7 +84,7 @@ impl Releases {
             until,
             unanswered: 0,
             began,
-            restated: false,
+            reclaimed: false,
             began_at,
             may_be_lost: false,
         });
@@ -104,7 +104,7 @@ impl Releases {
         let Some(mut open) = self.open.remove(&id) else { return Ending::default() };
         let bit = open.lease.bit(key) & open.unanswered;
         let ending = Ending {
-            was_restated: open.restated && bit != 0,
+            was_reclaimed: open.reclaimed && bit != 0,
             was_missed: open.lease.was_missed,
             is_early: bit != 0
                 && !open.may_be_lost

@@ -1,4 +1,4 @@
-//! What the replicas of a server have confirmed, as its `INFO replication` shows.
+//! What the replicas of a server have received, as its `INFO replication` shows.
 //!
 //! Each replica reports its offset once a second. That takes longer than `WAIT`, but needs neither
 //! a permission nor a connection of its own.
@@ -12,10 +12,10 @@ use leasehold::Timestamp;
 
 use crate::info::field;
 
-/// A roll call writes more than this to the replicas. A `SELECT` in front of it writes less.
+/// A heartbeat writes more than this to the replicas. A `SELECT` in front of it writes less.
 const WITHIN_THE_CALL: u64 = 64;
 
-/// How many notes wait for their confirmation at most.
+/// How many manifests wait for the replicas at most.
 const PENDING: usize = 8;
 
 /// The address of a replica, and how many before it show the same one.
@@ -60,23 +60,23 @@ impl Replication {
         replication
     }
 
-    /// Whether all replicas that follow have the roll call that was made at this offset.
+    /// Whether all replicas that follow have the heartbeat that was made at this offset.
     pub(super) fn all_have(&self, call: u64) -> bool {
         self.online.values().all(|(offset, _)| call + WITHIN_THE_CALL <= *offset)
     }
 }
 
-/// The replicas of a server in one epoch, and the notes that they have still to confirm.
+/// The replicas of a server in one epoch, and the manifests that they have still to receive.
 #[derive(Debug, Default)]
-pub(super) struct Replicas<Note> {
+pub(super) struct Replicas<Manifest> {
     last_seen: BTreeMap<Name, Timestamp>,
-    /// Each note with the offset from before it was written.
-    pending: VecDeque<(u64, Note)>,
+    /// Each manifest with the offset from before it was written.
+    pending: VecDeque<(u64, Manifest)>,
 }
 
-impl<Note> Replicas<Note> {
-    /// Records which must confirm: all that were seen within `margin`. One that has just left may
-    /// be the next primary, also if another has come in its place.
+impl<Manifest> Replicas<Manifest> {
+    /// Records which must receive a manifest: all that were seen within `margin`. One that has just
+    /// left may be the next primary, also if another has come in its place.
     pub(super) fn record(&mut self, seen: &Replication, now: Timestamp, margin: Duration) {
         self.last_seen.extend(seen.expected.iter().map(|name| (name.clone(), now)));
         self.last_seen.retain(|_, last| now.since(*last) <= margin);
@@ -94,16 +94,16 @@ impl<Note> Replicas<Note> {
         self.last_seen.keys().all(|name| seen.online.contains_key(name))
     }
 
-    /// Adds the note that was written right after `seen`. Returns the latest one that all expected
-    /// replicas have.
-    pub(super) fn confirm(&mut self, seen: &Replication, note: Note) -> Option<Note> {
+    /// Adds the manifest that was written right after `seen`. Returns the latest one that all
+    /// expected replicas have.
+    pub(super) fn receive(&mut self, seen: &Replication, manifest: Manifest) -> Option<Manifest> {
         self.pending.truncate(PENDING - 1);
-        self.pending.push_back((seen.offset, note));
+        self.pending.push_back((seen.offset, manifest));
         if !self.are_all(seen) {
             return None;
         }
         let count = self.pending.partition_point(|(before, _)| seen.all_have(*before));
-        self.pending.drain(..count).next_back().map(|(_, note)| note)
+        self.pending.drain(..count).next_back().map(|(_, manifest)| manifest)
     }
 }
 
@@ -113,7 +113,7 @@ mod tests {
 
     const MARGIN: Duration = Duration::from_secs(12);
 
-    /// What `replicas` confirm at this second, when the primary is at `offset` and writes a note
+    /// What `replicas` have at this second, when the primary is at `offset` and writes a manifest
     /// with that number.
     fn call(replicas: &mut Replicas<u64>, second: u64, offset: u64, lines: &[&str]) -> Option<u64> {
         let mut info = format!("connected_slaves:{}\r\n", lines.len());
@@ -122,7 +122,7 @@ mod tests {
         }
         let seen = Replication::read(&format!("{info}master_repl_offset:{offset}\r\n"));
         replicas.record(&seen, Timestamp::ORIGIN + Duration::from_secs(second), MARGIN);
-        replicas.confirm(&seen, offset)
+        replicas.receive(&seen, offset)
     }
 
     fn at(offset: u64) -> String {

@@ -1,4 +1,4 @@
-//! The revoked leases that notes may still name. Nobody restates them.
+//! The revoked leases that manifests may still name. Nobody reclaims them.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -19,7 +19,7 @@ pub(super) struct Revoked {
 }
 
 impl Revoked {
-    /// Remembers what this process has revoked. The next roll call brings it.
+    /// Remembers what this process has revoked. The next heartbeat brings it.
     pub(super) fn add_own(&mut self, id: String, until: Timestamp) {
         self.unsent.push(id.clone());
         self.add(id, until);
@@ -52,7 +52,7 @@ impl Revoked {
         arg
     }
 
-    /// Records the answer to a roll call.
+    /// Records the answer to a heartbeat.
     pub(super) fn answered(&mut self, last_there: String) {
         self.unsent.clear();
         self.last_there = last_there;

@@ -1,7 +1,8 @@
 //! How long this process relies on a primary whose replica may have taken over.
 //!
 //! The next primary waits only some seconds for an absent process, and then knows just what the
-//! notes say. So a process that has lost contact gives up each lease that no confirmed note covers.
+//! manifests say. So a process that has lost contact gives up each lease that no replicated
+//! manifest covers.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -10,16 +11,16 @@ use leasehold::{__internal::Mutex, Timestamp};
 use redis::ConnectionAddr;
 
 use super::{
-    cover::Covered,
+    coverage::Covered,
     replicas::{Replicas, Replication},
 };
 use crate::{
     connection::Address,
-    scripts::{DOUBT, VOUCHED_FOR},
+    timing::{CONFIRMED_FOR, DOUBT},
 };
 
 /// A primary that has stood still reads old reports of its replicas as new ones. So these only
-/// prolong a vouch, and only one that has ended no longer ago than this.
+/// prolong a confirmation, and only one that has ended no longer ago than this.
 const PROLONGED_WITHIN: Duration = Duration::from_millis(500);
 
 /// Who decides which server is the primary.
@@ -34,7 +35,7 @@ pub(crate) enum Setup {
 /// Evidence that a server was the primary, at most `age` before the instant `asked`. That moment is
 /// no `Timestamp`, since it can lie before the origin of the clock, which begins with the process.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Vouch {
+pub(crate) struct Confirmation {
     pub(crate) asked: Timestamp,
     pub(crate) age: Duration,
 }
@@ -48,11 +49,11 @@ pub(crate) trait Majority: Send + Sync {
 
     /// Asks whether most of them still name this primary. If they name another one, `address` is
     /// updated.
-    async fn vouch_for(&self, _primary: &ConnectionAddr, _address: &Address) -> Option<Vouch> {
+    async fn confirm(&self, _primary: &ConnectionAddr, _address: &Address) -> Option<Confirmation> {
         None
     }
 
-    /// How many replicas they know, if they keep count. Fewer can't vouch for a primary: another
+    /// How many replicas they know, if they keep count. Fewer can't confirm a primary: another
     /// one may have taken over.
     fn replicas(&self) -> usize {
         0
@@ -70,8 +71,8 @@ impl std::fmt::Debug for dyn Majority {
     }
 }
 
-/// The trust of each roll call of a process, by its number. It outlasts a shard that is gone, whose
-/// leases have still to follow their slots.
+/// The trust of each registration of a process, by its number. It outlasts a shard that is gone,
+/// whose leases have still to follow their slots.
 #[derive(Debug, Default)]
 pub(super) struct Trusts(Mutex<BTreeMap<usize, SharedTrust>>);
 
@@ -84,8 +85,8 @@ impl Trusts {
         trust
     }
 
-    /// Until when the grants of each server have counted. One whose roll call is gone is named for
-    /// the last time, since no further grant of it can come to count.
+    /// Until when the grants of each server have counted. One whose registration is gone is named
+    /// for the last time, since no further grant of it can come to count.
     pub(super) fn counted(&self) -> BTreeMap<usize, Timestamp> {
         let mut counted = BTreeMap::new();
         self.0.lock().retain(|at, trust| {
@@ -109,19 +110,20 @@ pub(super) struct Trust {
     /// When a replica was last connected. A backup with `redis-cli --rdb` looks like one.
     replica_seen: Option<Timestamp>,
     replicas: Replicas<Vec<Covered>>,
-    /// The answers that come before this count, by a vouch of all its replicas or of a majority.
-    vouched_until: Option<Timestamp>,
-    /// A roll call that not all replicas are known to have: the offset before it, and when it was
+    /// The answers that come before this count, by a confirmation of all its replicas or of a
+    /// majority.
+    confirmed_until: Option<Timestamp>,
+    /// A heartbeat that not all replicas are known to have: the offset before it, and when it was
     /// sent. Once they have it, they have followed this primary after that instant.
     probe: Option<(u64, Timestamp)>,
-    /// When the first roll call was sent. Earlier grants are those of another epoch.
+    /// When the first heartbeat was sent. Earlier grants are those of another epoch.
     met: Timestamp,
-    /// The last vouch, or the last write that it has accepted and that counts.
+    /// The last confirmation, or the last write that it has accepted and that counts.
     contact: Timestamp,
 }
 
 impl Trust {
-    /// For an epoch whose first roll call was sent at `sent`.
+    /// For an epoch whose first heartbeat was sent at `sent`.
     pub(super) fn new(mark: &str, primary: &ConnectionAddr, setup: Setup, sent: Timestamp) -> Self {
         Self {
             mark: mark.to_owned(),
@@ -131,7 +133,7 @@ impl Trust {
             has_replicas: setup != Setup::Address,
             replica_seen: None,
             replicas: Replicas::default(),
-            vouched_until: None,
+            confirmed_until: None,
             probe: None,
             met: sent,
             contact: sent,
@@ -141,34 +143,34 @@ impl Trust {
     /// Records a write that was sent at `sent` and accepted. Returns whether it counts: an old
     /// primary may accept writes for long, without knowing that it was replaced.
     pub(super) fn accepted(&mut self, sent: Timestamp, now: Timestamp) -> bool {
-        let counts = !self.needs_vouch() || Some(now) < self.vouched_until;
+        let counts = !self.needs_confirmation() || Some(now) < self.confirmed_until;
         if counts {
             self.contact = self.contact.max(sent);
         }
         counts
     }
 
-    pub(super) fn vouch(&mut self, Vouch { asked, age }: Vouch) {
-        self.vouched_until = self.vouched_until.max(Some((asked + VOUCHED_FOR).before(age)));
+    pub(super) fn confirmation(&mut self, Confirmation { asked, age }: Confirmation) {
+        self.confirmed_until = self.confirmed_until.max(Some((asked + CONFIRMED_FOR).before(age)));
         self.contact = self.contact.max(asked.before(age));
     }
 
     /// No grant has counted that came after this. `None` if all count.
     pub(super) fn grants_until(&self) -> Option<Timestamp> {
-        self.needs_vouch().then(|| self.vouched_until.unwrap_or_default().max(self.met))
+        self.needs_confirmation().then(|| self.confirmed_until.unwrap_or_default().max(self.met))
     }
 
-    fn needs_vouch(&self) -> bool {
+    fn needs_confirmation(&self) -> bool {
         self.setup != Setup::Address
     }
 
-    /// Until when leases that no confirmed note covers can be relied on.
+    /// Until when leases that no replicated manifest covers can be relied on.
     pub(super) fn until(&self) -> Option<Timestamp> {
         self.has_replicas.then(|| self.contact + DOUBT)
     }
 
-    /// Records a roll call. `covers`: the leases in its note, if it has looked at all of them.
-    /// `known`: how many replicas the majority knows. Returns what is confirmed by now.
+    /// Records a heartbeat. `covers`: the leases in its manifest, if it has looked at all of them.
+    /// `known`: how many replicas the majority knows. Returns what is replicated by now.
     pub(super) fn called(
         &mut self,
         seen: &Replication,
@@ -180,10 +182,10 @@ impl Trust {
         self.replicas.record(seen, now, margin);
         if let Some(age) = self.replicas.reported_within(seen, known) {
             if let Some((_, asked)) = self.probe.take_if(|(offset, _)| seen.all_have(*offset)) {
-                self.vouch(Vouch { asked, age: Duration::ZERO });
+                self.confirmation(Confirmation { asked, age: Duration::ZERO });
             }
-            if self.vouched_until.is_some_and(|until| sent < until + PROLONGED_WITHIN) {
-                self.vouch(Vouch { asked: sent, age });
+            if self.confirmed_until.is_some_and(|until| sent < until + PROLONGED_WITHIN) {
+                self.confirmation(Confirmation { asked: sent, age });
             }
         }
         self.probe.get_or_insert((seen.offset, sent));
@@ -201,10 +203,10 @@ impl Trust {
             Setup::Sentinels => true,
             Setup::Cluster => self.replica_seen.is_some() || known > 0,
         };
-        // Without a replica left to confirm it, a note is as good as the primary that has it. But a
-        // Cluster counts only living replicas, so one that this primary lacks may take over.
+        // Without a replica left to receive it, a manifest is as good as the primary that has it.
+        // But a Cluster counts only living replicas, so one that this primary lacks may take over.
         let lacks_one = self.setup == Setup::Cluster && seen.connected < known;
         let covers = covers.filter(|_| self.has_replicas && !lacks_one)?;
-        self.replicas.confirm(seen, covers).filter(|_| counts)
+        self.replicas.receive(seen, covers).filter(|_| counts)
     }
 }

@@ -1,26 +1,26 @@
-//! What the roll call does between two heartbeats: it keeps the note current, and gives up leases
-//! that the next primary may not know.
+//! What the registration does between two heartbeats: it keeps the manifest current, and gives up
+//! leases that the next primary may not know.
 
 use std::time::Duration;
 
 use leasehold::{Result, Timestamp, observe, timeout_at};
 
 use super::{
-    cover::Lack,
-    roll::{Call, RollCall},
+    coverage::Lack,
+    registration::{Call, Registration},
     trust::Setup,
 };
-use crate::{connection::Connection, scripts::DOUBT, watch};
+use crate::{connection::Connection, timing::DOUBT, watch};
 
-/// For how long a confirmation is asked for at full rate. A healthy replica takes a second.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
-/// How often it is asked for after that.
-const WHILE_UNCONFIRMED: Duration = Duration::from_secs(1);
+/// For how long the replicas are checked at full rate. A healthy replica takes a second.
+const REPLICATED_WITHIN: Duration = Duration::from_secs(2);
+/// How often they are checked after that.
+const WHILE_UNREPLICATED: Duration = Duration::from_secs(1);
 /// After this long without contact, the majority is asked. So a holder has most of its time left
 /// when it learns of the next primary.
 const OUT_OF_CONTACT: Duration = Duration::from_millis(500);
 
-/// What to do about the note.
+/// What to do about the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Upkeep {
     /// Nothing before the next change of a lease.
@@ -29,14 +29,14 @@ pub(crate) enum Upkeep {
     Update,
 }
 
-impl RollCall {
+impl Registration {
     pub(super) fn has_replicas(&self) -> bool {
         self.trust.lock().as_ref().is_some_and(|trust| trust.has_replicas)
     }
 
-    /// Whether this process writes notes. It does not under a full quarantine, or without any.
-    pub(crate) const fn takes_notes(&self) -> bool {
-        self.takes_notes
+    /// Whether this process writes manifests. It does not under a full quarantine, or without any.
+    pub(crate) const fn publishes_manifest(&self) -> bool {
+        self.publishes_manifest
     }
 
     /// Is notified of the next change of a lease.
@@ -44,7 +44,8 @@ impl RollCall {
         self.process.leases.next_change()
     }
 
-    /// What the note needs now. `changed` is when it last needed a change, and is kept up to date.
+    /// What the manifest needs now. `changed` is when it last needed a change, and is kept up to
+    /// date.
     pub(crate) fn upkeep(&self, changed: &mut Timestamp) -> Upkeep {
         let now = self.runtime.now();
         match self.process.leases.lack(self.number, now, self.has_replicas()) {
@@ -54,22 +55,22 @@ impl RollCall {
                 *changed = now;
                 Upkeep::Update
             }
-            Lack::Confirmation => {
+            Lack::Replication => {
                 let called = self.epoch().last_answer().sent;
-                let is_due = now.since(called) >= WHILE_UNCONFIRMED;
-                let hurries = now.since(*changed) < CONFIRMED_WITHIN;
+                let is_due = now.since(called) >= WHILE_UNREPLICATED;
+                let hurries = now.since(*changed) < REPLICATED_WITHIN;
                 if is_due || hurries { Upkeep::Update } else { Upkeep::LookAgain }
             }
         }
     }
 
-    /// Writes the note.
-    pub(crate) async fn update_note(&self, connection: &Connection) -> Result<()> {
-        if !self.takes_notes {
+    /// Writes the manifest.
+    pub(crate) async fn update_manifest(&self, connection: &Connection) -> Result<()> {
+        if !self.publishes_manifest {
             return Ok(());
         }
         let mut memory = self.lock_memory().await?;
-        self.call_or_restate(connection, &mut memory, Call::Update).await
+        self.call_or_reclaim(connection, &mut memory, Call::Update).await
     }
 
     /// Notifies the holders of leases that can no longer be relied on. Returns when the next one
@@ -96,7 +97,7 @@ impl RollCall {
         }
     }
 
-    /// Lets the majority vouch for the primary. Callers at the same time share one question.
+    /// Lets the majority confirm the primary. Callers at the same time share one question.
     pub(crate) async fn ask_majority(&self) {
         let began = self.runtime.now();
         if self.majority.setup() == Setup::Address {
@@ -109,10 +110,10 @@ impl RollCall {
         if *answered > began {
             return;
         }
-        if let Some(vouch) = self.majority.vouch_for(&primary, &self.address).await
+        if let Some(confirmation) = self.majority.confirm(&primary, &self.address).await
             && let Some(trust) = self.trust.lock().as_mut().filter(|trust| trust.primary == primary)
         {
-            trust.vouch(vouch);
+            trust.confirmation(confirmation);
         }
         *answered = self.runtime.now();
     }

@@ -12,8 +12,8 @@ local function distrust(rs, mark, trust)
 end
 
 -- Only this makes a floor, and only in an open epoch: all other writes of it are `XX`. So a server that was flushed has none, and
--- grants nothing before its roll call. The first floor is below every token of the epoch. In a Cluster, `LIFE` can't be read while
--- its slot moves; the next roll call gives it another name. Until then the epoch counts as open,
+-- grants nothing before its heartbeat. The first floor is below every token of the epoch. In a Cluster, `LIFE` can't be read while
+-- its slot moves; the next heartbeat gives it another name. Until then the epoch counts as open,
 -- unless the server was ever flushed.
 local function ensure_floor(mark)
   if mark == BLANK then return true end

@@ -1,4 +1,4 @@
--- Shared by both `restate.lua`: whether a lease comes back too late.
+-- Shared by both `reclaim.lua`: whether a lease comes back too late.
 
 -- Whether the epoch may be open. In a Cluster its list can get another name: then `LIFE` can't be read, or is no longer written.
 -- The next list opens after a grace of its own.

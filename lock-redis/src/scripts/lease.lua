@@ -67,7 +67,7 @@ local function fits(r, want)
 end
 
 -- A record without a token may be that of a key which had one: giving an id up makes such a record.
--- Where the client has an epoch `mark`, any record may have been made by restating a lease, after
+-- Where the client has an epoch `mark`, any record may have been made by reclaiming a lease, after
 -- the records of later ones were gone.
 local function mint(rs, mark)
   local token = at

@@ -11,9 +11,7 @@ mod plain;
 mod text;
 
 pub(crate) use op::Op;
-pub(crate) use text::{
-    DOUBT, Dialect, GRACE, MAX_FAST_TTL, NOTED_AHEAD, Script, Settings, VOUCHED_FOR,
-};
+pub(crate) use text::{Dialect, MAX_FAST_TTL, Script, Settings};
 
 /// Names the token floor, which is one for all keys, and the epoch.
 const NAMES: &str = "local FLOOR, LIFE = '{{prefix}}:floor', '{{prefix}}:life'\n";
@@ -68,8 +66,8 @@ mod part {
         include_str!("heartbeat/main.lua"),
     );
     pub(super) const PIECES: &str = include_str!("pieces.lua");
-    pub(super) const RESTATE: &str =
-        concat!(include_str!("narrow.lua"), include_str!("restate.lua"));
+    pub(super) const RECLAIM: &str =
+        concat!(include_str!("narrow.lua"), include_str!("reclaim.lua"));
     pub(super) const RAISE_FLOOR: &str = include_str!("raise_floor.lua");
     pub(super) const GROUP: &str = include_str!("group.lua");
 }
@@ -145,9 +143,9 @@ pub(crate) struct Scripts {
     probe: Script,
     fenced: Script,
     try_commands: Script,
-    roll_call: Script,
+    heartbeat: Script,
     read_pieces: Script,
-    restate_leases: Script,
+    reclaim_leases: Script,
     group: Script,
     group_in_bulk: Script,
 }
@@ -201,11 +199,11 @@ impl Scripts {
             probe: script(DenyOom, &[clock, part::PROBE]),
             fenced: script(DenyOom, &[clock, part::FENCED]),
             try_commands: script(AllowOom, &[part::TRIAL]),
-            roll_call: script(AllowOom, &[clock, SERVER, part::LIFETIME, part::HEARTBEAT]),
+            heartbeat: script(AllowOom, &[clock, SERVER, part::LIFETIME, part::HEARTBEAT]),
             read_pieces: script(AllowOom, &[part::PIECES]),
-            restate_leases: with_epoch(
+            reclaim_leases: with_epoch(
                 AllowOom,
-                &[clock, RECORD, LEASE, QUEUE, part::LATE, part::RESTATE],
+                &[clock, RECORD, LEASE, QUEUE, part::LATE, part::RECLAIM],
             ),
         };
         let scripts = if settings.plain {
@@ -236,9 +234,9 @@ impl Scripts {
             Op::Probe => &self.probe,
             Op::Fenced => &self.fenced,
             Op::TryCommands => &self.try_commands,
-            Op::RollCall => &self.roll_call,
+            Op::Heartbeat => &self.heartbeat,
             Op::ReadPieces => &self.read_pieces,
-            Op::RestateLeases => &self.restate_leases,
+            Op::ReclaimLeases => &self.reclaim_leases,
             Op::Group => &self.group,
             Op::GroupInBulk => &self.group_in_bulk,
         }

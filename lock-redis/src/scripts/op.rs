@@ -29,11 +29,11 @@ pub(crate) enum Op {
     TryCommands,
     /// Updates the server's list of processes that may hold leases. After a restart, the server
     /// waits for them before it grants new leases.
-    RollCall,
-    /// Reads the notes of other processes, as far as they have changed.
+    Heartbeat,
+    /// Reads the manifests of other processes, as far as they have changed.
     ReadPieces,
     /// Stores leases and releases again, after the server may have lost them.
-    RestateLeases,
+    ReclaimLeases,
     /// Any number of releases, and of exclusive acquires of one key each. Each is decided for
     /// itself: by a fast path, or else by the whole script.
     Group,
@@ -50,11 +50,11 @@ impl Op {
     /// one. In a Cluster, the call must then also declare the other names that belong to the same
     /// lock key.
     pub(crate) const fn takes_records(self) -> bool {
-        !matches!(self, Self::Probe | Self::Fenced | Self::RollCall | Self::ReadPieces)
+        !matches!(self, Self::Probe | Self::Fenced | Self::Heartbeat | Self::ReadPieces)
     }
 
     /// Whether the script reads whether the epoch is open.
     pub(crate) const fn reads_epoch(self) -> bool {
-        matches!(self, Self::Acquire | Self::Resume | Self::Group | Self::RestateLeases)
+        matches!(self, Self::Acquire | Self::Resume | Self::Group | Self::ReclaimLeases)
     }
 }

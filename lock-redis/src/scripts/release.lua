@@ -24,7 +24,7 @@ for _, key in ipairs(KEYS) do
     if is_buried(r, 'late ' .. id) then released = 0 end
     bury(r, {id})
   else
-    -- After a flush, another process may have restated it without its holder knowing.
+    -- After a flush, another process may have reclaimed it without its holder knowing.
     released, freed = is_buried(r, 'late ' .. id) and 0 or 1, true
     if how ~= '0' then bury(r, {id}) end
     -- The clock may have stepped back since the grant.

@@ -5,7 +5,7 @@ if v and sub(v, {{first id}}, {{first hold + 1}}) == ARGV[1] and sub(v, {{expiry
   local key = KEYS[1]
   local tombs, head, tail, count = match(v, '^(t?%d*)q(%d+)%.(%d+)%.(%d+)%.0%.0 ', {{first hold + 2}})
   -- The epoch is known, and nothing about it in doubt. A token that is not its time of grant may
-  -- have been restated, and be below the floor.
+  -- have been reclaimed, and be below the floor.
   if head and sub(v, 1, 6) == 'lh1 + ' and sub(v, {{first epoch}}, {{last epoch + 1}}) == ARGV[2]
     and sub(v, {{token}}) == sub(v, {{granted}})
     and not (tombs ~= '' and call('ZSCORE', key .. ':t', 'late ' .. sub(v, {{id}}))) then

@@ -24,10 +24,10 @@ if mine then
   return finish({1, now, string.format('%d', mine.token), r.expiry - at})
 end
 
--- Another process may have restated it late, from a note that is older than the `detach`.
+-- Another process may have reclaimed it late, from a manifest that is older than the `detach`.
 local old = not is_buried(r, 'late ' .. from) and find(r, from)
 if not old or old.permits or old.hold == 'r' then return finish({2, now, 1, ''}) end
--- By the mark, restating knows a lease of this epoch.
+-- By the mark, reclaiming knows a lease of this epoch.
 enter_epoch(r, mark)
 want.mark = r.mark
 local token = mint({r}, mark)

@@ -10,7 +10,7 @@ if alone(r) then
   -- One that was released under its hold is given up, and stays so.
   if r.hold == 'r' then forget(r, r.id) end
   r.id, r.expiry, r.hold = NONE, 0, '0'
-  -- Older versions read no tombstone when they restate a lease, only this.
+  -- Older versions read no tombstone when they reclaim a lease, only this.
   r.last = r.last + 1
 elseif r.used > 0 then
   for _, id in ipairs(redis.call('ZRANGE', r.key .. ':x', 0, -1)) do reply[#reply + 1] = id end
@@ -24,8 +24,8 @@ if #reply > 1 then
     redis.pcall('PUBLISH', ARGV[3], 'revoked ' .. reply[i])
     tombstones[i - 1] = 'revoked ' .. reply[i]
   end
-  -- A holder may miss the message. Nobody must restate its lease for as long as it can believe in
-  -- it, or its note names it.
+  -- A holder may miss the message. Nobody must reclaim its lease for as long as it can believe in
+  -- it, or its manifest names it.
   bury(r, tombstones, ends + {{ahead}} + {{tombstone}})
   if r.count > 0 and not distrust({r}, ARGV[1], ARGV[2]) then serve(r, ARGV[1]) end
 end

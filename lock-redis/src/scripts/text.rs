@@ -4,6 +4,8 @@ use std::{panic::UnwindSafe, sync::LazyLock, time::Duration};
 
 use redis::Script as Hashed;
 
+use crate::timing::{CONFIRMED_FOR, DOUBT, GRACE, PUBLISHED_AHEAD};
+
 /// How many waiters one script grants a key to at most, so that it does not block the server for
 /// long.
 const GRANTS_PER_SCRIPT: &str = "64";
@@ -18,19 +20,6 @@ const EXTRA_RETENTION: Duration = Duration::from_secs(1_000);
 /// The longest ttl that the fast paths grant. They give every record the same time to live, at
 /// least 24 h, and it must outlive the lease.
 pub(crate) const MAX_FAST_TTL: Duration = Duration::from_secs(24 * 60 * 60 - 60);
-
-/// How long the quarantine of a new epoch lasts at least, so that holders can come back.
-pub(crate) const GRACE: Duration = Duration::from_secs(1);
-
-/// With Sentinels or in a Cluster: for how long a primary's grants count after it was vouched for.
-pub(crate) const VOUCHED_FOR: Duration = Duration::from_secs(3);
-
-/// After this long without contact, a process gives up the leases that no confirmed note covers.
-pub(crate) const DOUBT: Duration = Duration::from_secs(4);
-
-/// A note covers the renewals of a lease in advance, up to this ttl. A longer lease is noted with
-/// each grant and renewal, before its holder relies on it.
-pub(crate) const NOTED_AHEAD: Duration = Duration::from_secs(60);
 
 /// How long an offer lasts, unless its waiter takes it up.
 const OFFER: Duration = Duration::from_secs(3);
@@ -82,9 +71,9 @@ impl Text {
                 "tombstone" => settings.tombstone_ttl.as_micros().to_string(),
                 "ordinary" => MAX_FAST_TTL.as_micros().to_string(),
                 "grace" => GRACE.as_micros().to_string(),
-                "vouched" => VOUCHED_FOR.as_micros().to_string(),
+                "confirmed" => CONFIRMED_FOR.as_micros().to_string(),
                 "doubt" => DOUBT.as_micros().to_string(),
-                "ahead" => NOTED_AHEAD.as_micros().to_string(),
+                "ahead" => PUBLISHED_AHEAD.as_micros().to_string(),
                 "offer" => OFFER.as_micros().to_string(),
                 "grants" => GRANTS_PER_SCRIPT.to_owned(),
                 "dead" => DEAD_PER_SCRIPT.to_owned(),

@@ -230,7 +230,7 @@ impl Cluster {
         }
         for number in self.process.move_to(|record| state.map.owner(slot(record))) {
             if let Some(node) = state.primaries.get(&number) {
-                self.restate_at(Arc::clone(node));
+                self.reclaim_at(Arc::clone(node));
             }
         }
         Ok(())
@@ -238,11 +238,11 @@ impl Cluster {
 
     /// Tells a server at once of the leases whose slots have moved there. If the server failed
     /// before it knew them, its replica could grant their keys to others.
-    fn restate_at(&self, node: Arc<Node>) {
+    fn reclaim_at(&self, node: Arc<Node>) {
         self.runtime().spawn(Box::pin(async move {
-            let restating = async { node.first_link().await?.beat().await };
-            if let Err(error) = restating.await {
-                observe::debug!(%error, "leases that moved to a server are restated there later");
+            let reclaiming = async { node.first_link().await?.beat().await };
+            if let Err(error) = reclaiming.await {
+                observe::debug!(%error, "leases that moved to a server are reclaimed there later");
             }
         }));
     }

@@ -1,4 +1,4 @@
-//! Follows the primary of one shard of a Cluster, and asks the other primaries to vouch for it.
+//! Follows the primary of one shard of a Cluster, and asks the other primaries to confirm it.
 
 use std::{sync::Weak, time::Duration};
 
@@ -17,11 +17,11 @@ use crate::{
     error::{self, unavailable},
     info::ServerInfo,
     node::Resolver,
-    recovery::{Majority, Setup, Vouch},
+    recovery::{Confirmation, Majority, Setup},
 };
 
-/// For how long the answers of a Cluster are used again, for a new connection or for the vouch of
-/// another shard. A failover takes longer than this.
+/// For how long the answers of a Cluster are used again, for a new connection or for the
+/// confirmation of another shard. A failover takes longer than this.
 const RECENT: Duration = Duration::from_secs(1);
 
 pub(super) struct Shard {
@@ -83,7 +83,7 @@ impl Majority for Shard {
         Setup::Cluster
     }
 
-    async fn vouch_for(&self, primary: &ConnectionAddr, address: &Address) -> Option<Vouch> {
+    async fn confirm(&self, primary: &ConnectionAddr, address: &Address) -> Option<Confirmation> {
         let cluster = self.cluster.upgrade()?;
         let id = {
             let state = cluster.state.lock();
@@ -97,7 +97,7 @@ impl Majority for Shard {
         if last_asked().is_none_or(|asked| cluster.runtime().now().since(asked) >= RECENT) {
             cluster.ask_primaries(&id).await;
         }
-        last_asked().map(|asked| Vouch { asked, age: Duration::ZERO })
+        last_asked().map(|asked| Confirmation { asked, age: Duration::ZERO })
     }
 
     /// No number of replicas is enough until the majority has said how many there are.

@@ -158,7 +158,7 @@ fn a_provider_of_credentials_that_blocks_holds_up_no_other_backend() {
 }
 
 #[test]
-fn a_grant_is_noted_while_its_caller_is_blocked() {
+fn a_grant_is_published_while_its_caller_is_blocked() {
     let server = RedisServer::start();
     let backend = block_on(defaults(server.url()).connect()).unwrap();
     block_on(granted(&backend, &exclusive("listed")));
@@ -167,15 +167,15 @@ fn a_grant_is_noted_while_its_caller_is_blocked() {
     let mut call = backend.try_acquire(&request);
     assert!((&mut call).now_or_never().is_none());
     server.resume();
-    until("a note names it", || {
-        let notes = server.command(&["HVALS", "lh:notes"]).list();
-        notes.into_iter().any(|note| note.text().contains("{unfetched}"))
+    until("a manifest names it", || {
+        let manifests = server.command(&["HVALS", "lh:notes"]).list();
+        manifests.into_iter().any(|manifest| manifest.text().contains("{unfetched}"))
     });
 }
 
 /// The first release is answered before the second, but its caller takes the answer later.
 #[test]
-fn the_last_release_of_a_key_is_restated_though_an_earlier_caller_was_slow() {
+fn the_last_release_of_a_key_is_reclaimed_though_an_earlier_caller_was_slow() {
     let mut server = RedisServer::start();
     let backend = block_on(defaults(server.url()).connect()).unwrap();
     let (first, second) = (exclusive("k"), exclusive("k"));

@@ -31,7 +31,7 @@ impl Fixture for OnARealServer {
         // Redis appends each write to its file before it answers, so a kill loses none.
         let mut server = RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "no"]);
         let running = self.on(&server).await;
-        // Only the roll call, which records the server's epoch, protects leases that the server
+        // Only the heartbeat, which records the server's epoch, protects leases that the server
         // lost. The generated restarts ask for more than that: the server must have every lease.
         let may_lose_data =
             server.command(&["EXISTS", "lh:life"]).int() == 1 && !case.name().contains("generated");

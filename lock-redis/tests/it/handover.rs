@@ -26,19 +26,19 @@ async fn a_resumed_lock_outlives_its_giver_and_a_restart_without_data() {
     let guard = worker.resume(handover.clone()).keep_alive().await.unwrap();
     server.restart_empty();
     assert!(other.resume(handover).wait(WAIT).await.unwrap_err().is_lease_lost());
-    eventually("it is restated", async || other.is_locked("k").await.unwrap()).await;
+    eventually("it is reclaimed", async || other.is_locked("k").await.unwrap()).await;
     assert_eq!(other.inspect("k").await.unwrap().leases[0].token, guard.token());
     guard.finish().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_giver_restates_nothing_that_it_has_detached() {
+async fn a_giver_reclaims_nothing_that_it_has_detached() {
     let mut server = RedisServer::start();
     let (web, worker) = tokio::join!(process(server.url()), process(server.url()));
     let on_its_way = detached(&web, "on its way").await;
     worker.resume(detached(&web, "done").await).await.unwrap().finish().await.unwrap();
     server.restart_empty();
-    // The giver is back, and has restated all that it would.
+    // The giver is back, and has reclaimed all that it would.
     let _back = web.lock("back").wait(WAIT).await.unwrap();
     assert!(worker.resume(on_its_way).wait(WAIT).await.unwrap_err().is_lease_lost());
     for key in ["on its way", "done"] {

@@ -7,8 +7,9 @@ use std::{
 };
 
 /// The modules, lowest first, as in ARCHITECTURE.md. Each may import only those before it.
-const ORDER: &str = "watch key error reply scripts args config info fitness connection recovery node \
-    topology ops queue startup backend health preflight plain fenced quorum __internal fuzzing vectors";
+const ORDER: &str = "timing watch key error reply scripts args config info fitness connection \
+    recovery node topology ops queue startup backend health preflight plain fenced quorum \
+    __internal fuzzing vectors";
 
 /// The Rust files and the folders in a folder, by the names of their modules.
 fn modules(folder: &Path) -> BTreeMap<String, PathBuf> {

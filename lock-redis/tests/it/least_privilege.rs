@@ -86,7 +86,7 @@ async fn only_listing_needs_more_than_locks_do() {
     let guard = locker.lock("k").keep_alive().await.unwrap();
     assert!(locker.is_locked("k").await.unwrap());
     backend.health().await.unwrap();
-    // The roll call keeps lists of its own.
+    // The registry has lists of its own.
     let careful = RedisBackend::connect(server.url_as("locks", "pw")).await.unwrap();
     let other = support::exclusive("other");
     support::granted(&careful, &other).await;

@@ -32,7 +32,7 @@ pub(crate) struct Acquiring {
     pub(crate) args: Arc<AcquireArgs>,
     /// Without a ticket it tries once.
     pub(crate) ticket: Option<Ticket>,
-    /// The epoch in which this process has restated its leases.
+    /// The epoch in which this process has reclaimed its leases.
     pub(crate) epoch: Arc<Epoch>,
     /// See [`Connection::quarantine_or_check`].
     pub(crate) quarantine: String,
@@ -94,12 +94,12 @@ impl Acquiring {
         };
         server.compare_clocks(sent, reply.now());
         if let AcquireReply::Granted { token, ttl, .. } = reply
-            && let Some(roll_call) = &server.roll_call
+            && let Some(registration) = &server.registration
         {
             // Only the fast paths answer with the time alone.
             let is_plain = !matches!(answer, Value::Array(_));
             let grant = Grant { token, ttl, since: sent };
-            roll_call.granted(&self.epoch, &self.args, &grant, is_plain)?;
+            registration.granted(&self.epoch, &self.args, &grant, is_plain)?;
         }
         Ok(Some(Decided { sent, reply }))
     }
@@ -149,7 +149,7 @@ impl Operation {
         }
     }
 
-    /// Records its answer. So a lease is noted and restated even while its caller is blocked.
+    /// Records its answer. So a lease is published and reclaimed even while its caller is blocked.
     pub(super) fn record(self, answer: &Value, sent: Timestamp, server: &ServerState) -> Delivery {
         match self {
             // Nobody reads this answer: its caller gives the id up.

@@ -192,8 +192,9 @@ impl Sender {
         // Records that stay after their release would make a script in bulk cost more, not less.
         let leaves_nothing = |operation: &Operation| match operation {
             Operation::Acquire(it, _) => {
-                let roll_call = self.server.roll_call.as_ref();
-                roll_call.is_some_and(|roll_call| roll_call.may_delete(&it.args.request, sent))
+                let registration = self.server.registration.as_ref();
+                registration
+                    .is_some_and(|registration| registration.may_delete(&it.args.request, sent))
             }
             Operation::Release(it, _) => matches!(it.record, Record::AsGranted(_)),
             Operation::Script(..) => false,

@@ -3,11 +3,11 @@
 -- So many of the awaited stand for all while nothing is to be decided.
 local FEW = 5
 
--- The caller has reclaimed the leases of these processes. Each stays registered, so that the next epoch finds its note again.
+-- The caller has reclaimed the leases of these processes. Each stays registered, so that the next epoch finds its manifest again.
 local function stop_awaiting_reclaimed()
   for number, other in string.gmatch(caller.reclaimed_for, '(%d+) ([^\n]+)') do
-    local ends, note = redis.call('ZSCORE', awaited, other), stored_note(other)
-    if ends and note and note.number == tonumber(number) then
+    local ends, manifest = redis.call('ZSCORE', awaited, other), stored_manifest(other)
+    if ends and manifest and manifest.number == tonumber(number) then
       redis.call('ZREM', awaited, other)
       redis.call('ZADD', here, ends, other)
     end
@@ -21,13 +21,13 @@ end
 -- From when leases may be extended, if an earlier call has worked that out, and nobody can be due yet.
 local function known_extension()
   return closed ~= '0' and not is_first_second() and at < since + {{grace}} + {{doubt}}
-    and tonumber(string.match(redis.call('HGET', notes, 'extends') or '', '^' .. since .. ' (%d+)$') or '')
+    and tonumber(string.match(redis.call('HGET', manifests, 'extends') or '', '^' .. since .. ' (%d+)$') or '')
 end
 
--- One process at a time reclaims for the absent, and keeps its turn while it makes progress. The field `turn` of `notes` is
+-- One process at a time reclaims for the absent, and keeps its turn while it makes progress. The field `turn` of `manifests` is
 -- `<since> <until when> <when the work last went on> <process>`.
 local function read_turn(is_needed)
-  local text = is_needed and redis.call('HGET', notes, 'turn') or ''
+  local text = is_needed and redis.call('HGET', manifests, 'turn') or ''
   local ends, progressed, process = string.match(text, '^' .. since .. ' (%d+) (%d+) (.*)$')
   return {
     is_callers = process == caller.name,
@@ -38,25 +38,25 @@ end
 
 local function give_turn(turn)
   if turn.is_callers and turn.progressed ~= at then return end
-  redis.call('HSET', notes, 'turn', string.format('%s %d %d %s', since, at + caller.turn_lasts, turn.progressed, caller.name))
+  redis.call('HSET', manifests, 'turn', string.format('%s %d %d %s', since, at + caller.turn_lasts, turn.progressed, caller.name))
 end
 
 -- Puts the processes of `missing` that are due into `absent`, and lowers the others' ends in `missing` to when they will be due. A process
--- is due when it can no longer rely on a lease that its note lacks. `extends`: from when leases may be extended, as far as is known.
+-- is due when it can no longer rely on a lease that its manifest lacks. `extends`: from when leases may be extended, as far as is known.
 -- Returns that time, or nothing if an old primary may serve one of these processes for any time.
 local function find_due(missing, own, turn, extends)
   for i = 1, #missing, 2 do
     local process = missing[i]
-    local note = note_for(process, missing[i + 1])
+    local manifest = manifest_for(process, missing[i + 1])
     -- No old primary serves anybody after a restart.
-    local served = note and served_until(note) or (process == UNNAMED and not server.was_promoted and since + {{grace}})
+    local served = manifest and served_until(manifest) or (process == UNNAMED and not server.was_promoted and since + {{grace}})
     extends = extends and served and math.max(extends, served)
-    if note then
+    if manifest then
       -- With pieces, `rest` is for those who don't have them all.
-      local due = math.max(served + {{doubt}}, note.has_pieces and 0 or note.written + note.rest)
-      if not is_first_second() then complete(process, note) end
-      if (turn.is_callers or turn.is_free) and at >= due and room > 0 and (note.empty or note.kind == own.kind) then
-        absent[#absent + 1], absent[#absent + 2], room = process, note.text, room - #note.text
+      local due = math.max(served + {{doubt}}, manifest.has_pieces and 0 or manifest.written + manifest.rest)
+      if not is_first_second() then complete(process, manifest) end
+      if (turn.is_callers or turn.is_free) and at >= due and room > 0 and (manifest.empty or manifest.kind == own.kind) then
+        absent[#absent + 1], absent[#absent + 2], room = process, manifest.text, room - #manifest.text
       end
       -- If none of these leases has been reclaimed for a while, nobody is able to.
       if at < math.max(due, turn.progressed) + {{doubt}} then missing[i + 1] = string.format('%d', math.min(due, missing[i + 1])) end
@@ -74,7 +74,7 @@ local function judge_awaited(missing, is_sample, known, own)
   local extends = find_due(missing, own, turn, known or not may_be_more and since + {{grace}})
   if #absent > 0 then give_turn(turn) end
   if extends and not is_sample and #missing > 2 * FEW then
-    redis.call('HSET', notes, 'extends', string.format('%s %d', since, extends))
+    redis.call('HSET', manifests, 'extends', string.format('%s %d', since, extends))
   end
   return extends
 end

@@ -6,7 +6,7 @@ local life = KEYS[1]
 -- The registry, and the processes of an earlier epoch that are not back yet. Both: process, to until when it may hold leases.
 local here, awaited = KEYS[2], KEYS[3]
 -- See `manifests.lua`.
-local notes, noted, lasting = KEYS[4], KEYS[5], KEYS[6]
+local manifests, manifest_ends, lasting = KEYS[4], KEYS[5], KEYS[6]
 -- What the first release writes when it connects. It is not given in a Cluster.
 local older = KEYS[7]
 
@@ -37,7 +37,7 @@ local caller = {
   -- A line `<number of the manifest> <process>` for each absent process whose leases it has reclaimed.
   reclaimed_for = ARGV[14],
   -- Whether it is to be awaited until its next call.
-  is_reclaiming = ARGV[15] == 'restating',
+  is_reclaiming = ARGV[15] == 'reclaiming',
   -- A line `<for how long> <lease id>` for each revocation that it brings.
   revocations = ARGV[16],
   -- `<epoch> <time>`: where and when it has read the whole registry that it remembers. Empty if it has not.

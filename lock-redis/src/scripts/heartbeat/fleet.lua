@@ -1,27 +1,27 @@
 -- In a large fleet, only some processes read the whole list in each heartbeat. The others get a summary, and so remember that there
 -- are holders whom they can't name. A new epoch awaits those under one entry, until it has a list that is recent enough.
--- Three fields of `notes` have times: `needs`, from when such a list must be; `has`, from when the latest one is; and `read`, when a
+-- Three fields of `manifests` have times: `needs`, from when such a list must be; `has`, from when the latest one is; and `read`, when a
 -- process of a large fleet has last got the list.
 local UNNAMED = '0 processes whose list nobody has brought yet'
 
 local function time_in(field)
-  return tonumber(string.match(redis.call('HGET', notes, field) or '', '%d+$') or '') or 0
+  return tonumber(string.match(redis.call('HGET', manifests, field) or '', '%d+$') or '') or 0
 end
 
 local function raise_time(field, time)
-  if time > 0 and time > time_in(field) then redis.call('HSET', notes, field, string.format('%d', time)) end
+  if time > 0 and time > time_in(field) then redis.call('HSET', manifests, field, string.format('%d', time)) end
 end
 
 local function awaits_unnamed()
   return redis.call('ZSCORE', awaited, UNNAMED)
 end
 
--- The list that the server has kept itself is as recent as its latest note. `listed`: by turns a process and its end.
+-- The list that the server has kept itself is as recent as its latest manifest. `listed`: by turns a process and its end.
 local function keep_list(listed)
   local written = 0
   for i = 1, #listed, 2 do
-    local note = stored_note(listed[i])
-    written = math.max(written, note and note.written or 0)
+    local manifest = stored_manifest(listed[i])
+    written = math.max(written, manifest and manifest.written or 0)
   end
   if written > 0 and not awaits_unnamed() then raise_time('has', written) end
 end
@@ -47,7 +47,7 @@ local function is_left_to_others(most)
   if most == 'all' then return false end
   local is_long = redis.call('ZRANGE', here, most, most)[1] or redis.call('ZRANGE', awaited, most, most)[1]
   if is_long and math.abs(now - time_in('read')) < {{grace}} then return true end
-  redis.call('HSET', notes, 'read', now)
+  redis.call('HSET', manifests, 'read', now)
 end
 
 -- What the caller `name` gets in place of the list, if that is incomplete or left to others: {until when others may hold something,

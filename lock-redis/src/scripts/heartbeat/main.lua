@@ -16,7 +16,7 @@ end
 if not find_epoch() then return {BEGAN_AGAIN} end
 
 -- What the caller brings.
-local own = read_note('n1 ' .. now .. ' ' .. (server.has_replicas and caller.setup_with_replicas or caller.setup) .. ' ' .. caller.manifest)
+local own = read_manifest('n1 ' .. now .. ' ' .. (server.has_replicas and caller.setup_with_replicas or caller.setup) .. ' ' .. caller.manifest)
 local was_open = closed == '0'
 local is_alone = was_open and not server.has_replicas
 store_revocations()
@@ -38,14 +38,14 @@ if #missing == 0 and at >= tonumber(closed) then closed = '0' end
 store_epoch()
 keep_in_use(here, '{{keep}}')
 keep_in_use(awaited, '{{keep}}')
-tidy_notes()
+tidy_manifests()
 
 if closed == '0' then
   extends = own and (extends or since + {{grace}})
 else
   extends = judge_awaited(missing, is_sample, extends, own)
 end
-for process in pairs(caller.pieces) do complete(process, stored_note(process)) end
+for process in pairs(caller.pieces) do complete(process, stored_manifest(process)) end
 
 local in_short = caller.reads ~= '' and summary(caller.name, caller.reads, closed ~= '0')
 local others = caller.reads ~= '' and not in_short and read_registry(own) or {}
@@ -62,7 +62,7 @@ return {
   server.replication,
   wanted,
   -- When the last revocation came.
-  redis.call('HGET', notes, 'revoked') or '',
+  redis.call('HGET', manifests, 'revoked') or '',
   was_open and 1 or 0,
   in_short or {},
 }

@@ -13,8 +13,8 @@ end
 
 -- While a slot of a Cluster moves, a name that is missing can't be used. So each name has an entry that never ends.
 local function add_dummies()
-  for _, key in ipairs({here, awaited, noted, lasting}) do redis.call('ZADD', key, 'inf', '-') end
-  redis.call('HSET', notes, '-', '')
+  for _, key in ipairs({here, awaited, manifest_ends, lasting}) do redis.call('ZADD', key, 'inf', '-') end
+  redis.call('HSET', manifests, '-', '')
 end
 
 -- Whether the caller's copy of the registry is worth merging. After a restart each process brings much the same copy, and one that was
@@ -22,43 +22,43 @@ end
 local function has_news()
   local from, read = string.match(caller.copy_from, '^(%S+) (%d+)$')
   if closed == '0' or not from then return closed ~= '0' or caller.knows == 'new' end
-  local merged = string.match(redis.call('HGET', notes, 'merged') or '', '^' .. since .. ' ' .. from .. ' (%d+)$')
-  return not (merged and tonumber(merged) >= tonumber(read)) and redis.call('HSET', notes, 'merged', since .. ' ' .. caller.copy_from)
+  local merged = string.match(redis.call('HGET', manifests, 'merged') or '', '^' .. since .. ' ' .. from .. ' (%d+)$')
+  return not (merged and tonumber(merged) >= tonumber(read)) and redis.call('HSET', manifests, 'merged', since .. ' ' .. caller.copy_from)
 end
 
--- Adds the processes that the caller remembers, and this epoch does not know. `own` is the caller's note.
+-- Adds the processes that the caller remembers, and this epoch does not know. `own` is the caller's manifest.
 local function merge_remembered(own)
   if not (ARGV[caller.first_remembered] and has_news()) then return end
-  redis.call('HDEL', notes, 'extends')
+  redis.call('HDEL', manifests, 'extends')
   local where = {}
   for _, key in ipairs({awaited, here}) do
     for _, other in ipairs(redis.call('ZRANGE', key, 0, -1)) do where[other] = key end
   end
   for i = caller.first_remembered, #ARGV, 3 do
-    local other, ends, note = ARGV[i], at + ARGV[i + 1], read_note(ARGV[i + 2])
-    local stored = note and where[other] == awaited and closed ~= '0' and stored_note(other)
-    local is_known = where[other] == here or (stored and stored.number >= note.number)
-    if not is_known and (not note or store_note(other, note, ends)) then
+    local other, ends, manifest = ARGV[i], at + ARGV[i + 1], read_manifest(ARGV[i + 2])
+    local stored = manifest and where[other] == awaited and closed ~= '0' and stored_manifest(other)
+    local is_known = where[other] == here or (stored and stored.number >= manifest.number)
+    if not is_known and (not manifest or store_manifest(other, manifest, ends)) then
       if closed ~= '0' then
         redis.call('ZADD', awaited, 'GT', string.format('%d', ends), other)
-      elseif own and note and note.kind == own.kind then
+      elseif own and manifest and manifest.kind == own.kind then
         -- It is too late to await this process. Its leases still come back on the keys that nobody has taken since.
         redis.call('ZADD', here, string.format('%d', ends), other)
-        absent[#absent + 1], absent[#absent + 2] = other, note.text
-        complete(other, note)
+        absent[#absent + 1], absent[#absent + 2] = other, manifest.text
+        complete(other, manifest)
       end
     end
   end
 end
 
--- Renews the caller's entry, stores its note, and returns the entry's end. `is_alone`: the server is open and has no replica.
+-- Renews the caller's entry, stores its manifest, and returns the entry's end. `is_alone`: the server is open and has no replica.
 local function register(own, is_alone)
   local before = redis.call('ZSCORE', here, caller.name)
   local lasts = tonumber(is_alone and caller.holds_for or caller.holds_for_elsewhere)
   local ends = lasts > 0 and at + lasts or 0
   -- A late copy of a call neither removes nor shortens an entry that was written since.
   if before and before ~= caller.registered_until then ends = math.max(ends, tonumber(before)) end
-  if own and store_note(caller.name, own, math.max(ends, tonumber(caller.registered_until) or 0)) and own.is_stored then
+  if own and store_manifest(caller.name, own, math.max(ends, tonumber(caller.registered_until) or 0)) and own.is_stored then
     complete(caller.name, own)
   end
   ends = string.format('%d', ends)
@@ -83,17 +83,17 @@ local function remove_ended_entries()
   redis.call('ZREMRANGEBYSCORE', awaited, '-inf', now)
 end
 
--- {process, end, note} for each process but the caller. If not all notes fit, each call gets other ones.
-local function read_registry(with_notes)
+-- {process, end, manifest} for each process but the caller. If not all manifests fit, each call gets other ones.
+local function read_registry(with_manifests)
   local others = {}
   for _, key in ipairs({awaited, here}) do
     local all = entries(key, 0)
     for step = 1, #all / 2 do
       local i = (at + step) % (#all / 2) * 2 + 1
       if all[i] ~= caller.name then
-        local note = with_notes and room > 0 and note_for(all[i], all[i + 1])
-        room = room - (note and #note.text or 0)
-        others[#others + 1] = {all[i], all[i + 1], note and note.text or ''}
+        local manifest = with_manifests and room > 0 and manifest_for(all[i], all[i + 1])
+        room = room - (manifest and #manifest.text or 0)
+        others[#others + 1] = {all[i], all[i + 1], manifest and manifest.text or ''}
       end
     end
   end

@@ -27,7 +27,7 @@ local doubt = distrust({}, mark, trust)
 if doubt == 'EPOCH' or not (doubt or ensure_floor(mark)) then return {6} end
 if doubt then return {2, now, 3, doubt - at} end
 token = now
--- Restating a lease stores its token, also after later ones are gone.
+-- Reclaiming a lease stores its token, also after later ones are gone.
 local last = floor()
 if seen[2] and seen[2] > last then last = seen[2] end
 if last >= now then token = string.format('%016d', last + 1) end

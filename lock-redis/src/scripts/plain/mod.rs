@@ -11,7 +11,7 @@ const INSPECT: &str = include_str!("inspect.lua");
 const SUMMARY: &str = include_str!("summary.lua");
 const REVOKE: &str = include_str!("revoke.lua");
 const RAISE: &str = include_str!("raise.lua");
-const RESTATE: &str = include_str!("restate.lua");
+const RECLAIM: &str = include_str!("reclaim.lua");
 
 impl Scripts {
     /// Replaces the scripts for records by those for plain keys. Every operation that `PlainRedis`
@@ -35,7 +35,7 @@ impl Scripts {
             summary: allow_oom(SUMMARY),
             revoke: allow_oom(REVOKE),
             raise_token: allow_oom(RAISE),
-            restate_leases: with_epoch(Flags::AllowOom, &[clock, VALUE, part::LATE, RESTATE]),
+            reclaim_leases: with_epoch(Flags::AllowOom, &[clock, VALUE, part::LATE, RECLAIM]),
             ..self
         }
     }
@@ -51,7 +51,7 @@ mod tests {
 
     /// What is left of a lease is sent in whole µs.
     #[test]
-    fn a_lease_with_less_than_a_microsecond_left_does_not_fail_the_restating_of_others() {
+    fn a_lease_with_less_than_a_microsecond_left_does_not_fail_the_reclaiming_of_others() {
         let settings = Settings {
             retention: Duration::from_secs(60),
             keeps_idle_records: false,
@@ -64,12 +64,12 @@ mod tests {
         };
         let dialect = Dialect { flags: false, pinned: false, stored_mark: false };
         let (scripts, server) = (Scripts::new(&settings, dialect), RedisServer::start());
-        let call = ["EVAL", scripts.get(Op::RestateLeases).source(), "2", "ending", "lasting"];
+        let call = ["EVAL", scripts.get(Op::ReclaimLeases).source(), "2", "ending", "lasting"];
         let ending = ["0a 0 - holder", "1 0 5 - 1", "x"];
         let lasting = ["0b 0 - holder", "2 60000000 5 - 1", "x"];
         let answer = server.command(&[&call[..], &ending, &lasting, &["3", "", "mark"]].concat());
-        let restated: Vec<_> = answer.list().into_iter().skip(1).map(|it| it.int()).collect();
-        assert_eq!(restated, [1, 1]);
+        let reclaimed: Vec<_> = answer.list().into_iter().skip(1).map(|it| it.int()).collect();
+        assert_eq!(reclaimed, [1, 1]);
         assert!(server.command(&["PTTL", "lasting"]).int() > 0);
     }
 }

@@ -12,7 +12,7 @@ if live and ARGV[4] and token < now then
 end
 -- The clock may have stepped back since the grant.
 local rest = live and how ~= 'leave' and math.max(millis(math.min(granted, at) + hold - at), 0) or 0
--- After a flush, another process may have restated it without its holder knowing.
+-- After a flush, another process may have reclaimed it without its holder knowing.
 local released, late = live or seen[2] == 'r', seen[2] == 'l'
 redis.call('SET', gone, late and 'l' or released and 'r' or '-', 'PX', rest + millis({{tombstone}}))
 if not live then return {released and 2 or 0, now} end

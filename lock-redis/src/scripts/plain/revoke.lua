@@ -9,8 +9,8 @@ end
 local gone = beside(key) .. ':gone:' .. id
 -- Where a Cluster is moving the slot, this fails before anything is written.
 redis.call('GET', gone)
--- Its holder may miss the message. Nobody must restate the lease for as long as it can believe in
--- it, or its note names it.
+-- Its holder may miss the message. Nobody must reclaim the lease for as long as it can believe in
+-- it, or its manifest names it.
 local left = math.max(redis.call('PTTL', key), 0)
 keep_token(key, string.format('%016d', token + 1), left + millis({{ahead}}))
 redis.call('DEL', key)

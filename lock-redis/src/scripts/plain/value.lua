@@ -1,6 +1,6 @@
 -- A plain key under a lease: `<id> <token> <granted> <hold> - <holder>`, times in µs; `r` stands for `-` once it was released under
 -- its minimum hold. Any other value is a lock of another library. Beside it, for as long as they matter: its last token, and ids that were
--- given up (`r`: released), or restated late (`l`).
+-- given up (`r`: released), or reclaimed late (`l`).
 local LEASE = '^(%x+) (%d+) (%d+) (%d+) ([r-]) (.*)$'
 local at = tonumber(now)
 -- The epoch mark of a client that asks for none.

@@ -20,7 +20,7 @@ use crate::{
     fitness::Finding,
     info::ServerInfo,
     node::Resolver,
-    recovery::{Majority, Setup, Vouch},
+    recovery::{Confirmation, Majority, Setup},
 };
 
 /// For how long the result of a search serves all connections of a backend. In an outage each of
@@ -49,8 +49,8 @@ struct Known {
     /// How many replicas the Sentinels know. Each of them may be promoted.
     replicas: usize,
     /// The primary that a majority has named last.
-    vouched: Option<(ConnectionAddr, Vouch)>,
-    /// Why the Sentinels of the last search can't vouch as they should.
+    confirmationed: Option<(ConnectionAddr, Confirmation)>,
+    /// Why the Sentinels of the last search can't confirm the primary as they should.
     finding: Option<Finding>,
     /// Whether the log has said that the Sentinels beyond the url may not be listed.
     has_warned: bool,
@@ -117,14 +117,14 @@ impl Majority for Sentinels {
         Setup::Sentinels
     }
 
-    async fn vouch_for(&self, primary: &ConnectionAddr, address: &Address) -> Option<Vouch> {
+    async fn confirm(&self, primary: &ConnectionAddr, address: &Address) -> Option<Confirmation> {
         self.resolve(address).await.ok()?;
         self.known
             .lock()
-            .vouched
+            .confirmationed
             .as_ref()
             .filter(|(named, _)| named == primary)
-            .map(|(_, vouch)| *vouch)
+            .map(|(_, confirmation)| *confirmation)
     }
 
     fn replicas(&self) -> usize {
@@ -242,7 +242,7 @@ impl Sentinels {
             _ => known.latest = Some((newest.clone(), asked)),
         }
         if let Some(age) = age {
-            known.vouched = Some((newest.primary.clone(), Vouch { asked, age }));
+            known.confirmationed = Some((newest.primary.clone(), Confirmation { asked, age }));
         }
         Some(newest.primary.clone())
     }

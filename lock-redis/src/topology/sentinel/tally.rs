@@ -11,7 +11,7 @@ use redis::ConnectionAddr;
 use super::answer::{Answer, Peers};
 use crate::{
     fitness::{Check, Finding, Severity},
-    scripts::VOUCHED_FOR,
+    timing::CONFIRMED_FOR,
 };
 
 /// The answers of one search.
@@ -32,7 +32,8 @@ impl Tally {
         count * 2 > self.asked
     }
 
-    /// How long ago a majority has named this primary. `None` if that is too long for a vouch.
+    /// How long ago a majority has named this primary. `None` if that is too long for a
+    /// confirmation.
     pub(super) fn age_of_majority(&self, primary: &ConnectionAddr) -> Option<Duration> {
         let naming = || self.answers.iter().filter(|answer| answer.primary == *primary);
         let needed = self.needed();
@@ -47,7 +48,7 @@ impl Tally {
             Peers::Reached(true) if answer.sentinels / 2 + 1 >= needed => Some(Duration::ZERO),
             Peers::Reached(_) | Peers::Unknown => None,
         });
-        ages.min().filter(|age| *age < VOUCHED_FOR)
+        ages.min().filter(|age| *age < CONFIRMED_FOR)
     }
 
     /// Whether these answers are no majority, and an address of the url may also lead to Sentinels
@@ -84,13 +85,14 @@ impl Tally {
         self.knows_others_only_as(|peers| matches!(peers, Peers::Unknown))
     }
 
-    /// Whether these answers vouch, although the Sentinels beyond the url may not be listed.
+    /// Whether these answers confirm the primary, although the Sentinels beyond the url may not be
+    /// listed.
     pub(super) fn is_url_unsafe(&self) -> bool {
         self.newest().is_some_and(|newest| self.age_of_majority(&newest.primary).is_some())
             && self.knows_others_only_as(|peers| !matches!(peers, Peers::Heard(_)))
     }
 
-    /// What an operator must know if these Sentinels can't vouch for the primary with this name.
+    /// What an operator must know if these Sentinels can't confirm the primary with this name.
     pub(super) fn finding(&self, name: &str) -> Option<Finding> {
         let (asked, existing, needed) = (self.asked, self.existing(), self.needed());
         let (reason, remedy) = if self.age_of_majority(&self.newest()?.primary).is_none() {

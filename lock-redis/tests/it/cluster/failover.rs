@@ -61,9 +61,9 @@ async fn a_killed_primary_takes_no_lease_with_it() {
     keeps_its_lease(&mut cluster, |cluster| cluster.kill(0)).await;
 }
 
-/// A lease that the replica never had is restated by its holder, before anything new is granted.
+/// A lease that the replica never had is reclaimed by its holder, before anything new is granted.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_replica_missed_is_restated() {
+async fn what_the_replica_missed_is_reclaimed() {
     let mut cluster = Cluster::start(3, true);
     let [here, _] = one_on_each(&cluster);
     let config = RedisBackend::builder(cluster.nodes[1].url());

@@ -65,7 +65,7 @@ fn drop_connections(server: &RedisServer) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leases_are_restated_on_a_cluster_that_was_created_again_with_a_lower_epoch() {
+async fn leases_are_reclaimed_on_a_cluster_that_was_created_again_with_a_lower_epoch() {
     let (old, new) = (Cluster::start(3, false), Cluster::start(1, false));
     let name = Name::of(&old.nodes[0]);
     let holder = defaults(name.url()).connect().await.unwrap();
@@ -73,7 +73,7 @@ async fn leases_are_restated_on_a_cluster_that_was_created_again_with_a_lower_ep
 
     name.point_at(&new.nodes[0]);
     drop(old);
-    eventually("the lease is restated", async || has_record(&new.nodes[0].server, "a")).await;
+    eventually("the lease is reclaimed", async || has_record(&new.nodes[0].server, "a")).await;
     held(&defaults(name.url()).connect().await.unwrap(), &exclusive("a")).await;
     granted(&holder, &exclusive("b")).await;
 }

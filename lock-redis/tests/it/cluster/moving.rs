@@ -150,12 +150,12 @@ async fn no_script_stops_half_way_on_a_key_whose_names_are_all_still_there() {
 
 /// The holder stands still while its server restarts empty, `another` may have the key, and the
 /// slot moves. So the server that has lost the lease can't be asked about it. A server that is
-/// `younger` than all that gets the slot, and the holder restates there before it finishes.
+/// `younger` than all that gets the slot, and the holder reclaims there before it finishes.
 fn finishes_after_a_loss_and_a_move(another: bool, younger: bool) -> Result<(), ErrorKind> {
     let mut cluster = Cluster::start(2, false);
     let late = Process::start(defaults(cluster.url()));
     let holder = patient(Arc::clone(&late.backend));
-    // The first lease of a process is noted, and so is no short hold.
+    // The first lease of a process is published, and so is no short hold.
     late.run(async { holder.acquire("k").await.unwrap().finish().await.unwrap() });
     let guard = late.run(holder.lock("k").ttl(Duration::from_secs(60)).acquire()).unwrap();
     let slot = cluster.slot("k");
@@ -180,7 +180,7 @@ fn finishes_after_a_loss_and_a_move(another: bool, younger: bool) -> Result<(), 
     cluster.move_slot(slot, 1 - from);
     assert!(guard.is_valid());
     if younger {
-        until("it has restated", || {
+        until("it has reclaimed", || {
             late.live(Duration::from_millis(50));
             cluster.nodes[1 - from].server.command(&["EXISTS", "lh:{k}"]).int() == 1
         });

@@ -8,7 +8,7 @@ use leasehold_redis::{PlainRedis, RedisConfig};
 
 use crate::support::{RedisServer, Relay, cluster::Cluster, defaults, eventually, server::until};
 
-/// Its first lease is noted, and so is released by its id.
+/// Its first lease is published, and so is released by its id.
 async fn warm(locker: Locker) -> Locker {
     locker.acquire("first").await.unwrap().finish().await.unwrap();
     locker
@@ -29,7 +29,7 @@ async fn left_by_pairs(locker: &Locker, servers: &[&RedisServer]) -> usize {
     servers.iter().flat_map(|server| server.names()).filter(|name| name.contains("{k")).count()
 }
 
-/// Of 800 pairs. On a busy machine some holds last long enough to be noted.
+/// Of 800 pairs. On a busy machine some holds last long enough to be published.
 const FEW: usize = 160;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -83,13 +83,14 @@ async fn groups_do_without_bulk_where_it_is_denied_also_after_connecting() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_stay_beside_an_older_version_and_under_a_retention() {
-    for note in [None, Some("n1 1 alone 1 0 records\n")] {
+    for manifest in [None, Some("n1 1 alone 1 0 records\n")] {
         let server = RedisServer::start();
         let _opens = connect(defaults(server.url())).await;
         for list in ["lh:here", "lh:noted"] {
             server.command(&["ZADD", list, "9000000000000000", "0a0a0a0a old\t\t"]);
         }
-        note.map(|note| server.command(&["HSET", "lh:notes", "0a0a0a0a old\t\t", note]));
+        manifest
+            .map(|manifest| server.command(&["HSET", "lh:notes", "0a0a0a0a old\t\t", manifest]));
         assert_eq!(left_by_pairs(&connect(defaults(server.url())).await, &[&server]).await, 800);
     }
     let server = RedisServer::start();

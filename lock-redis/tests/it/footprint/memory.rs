@@ -91,14 +91,14 @@ async fn a_thousand_fresh_keys_a_second_level_off_below_8_mb() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_note_of_a_process_goes_when_its_entries_have_ended() {
+async fn the_manifest_of_a_process_goes_when_its_entries_have_ended() {
     let server = RedisServer::start();
     let gone = Locker::new(config(server.url()).connect().await.unwrap());
     gone.lock("k").ttl(Duration::from_secs(2)).await.unwrap().finish().await.unwrap();
     drop(gone);
     assert_eq!(server.command(&["ZCARD", "lh:here"]).int(), 0, "it has signed off");
     assert_eq!(server.command(&["HLEN", "lh:notes"]).int(), 1, "and that outranks older copies");
-    eventually("the next roll call removes it", async || {
+    eventually("the next heartbeat removes it", async || {
         drop(config(server.url()).connect().await.unwrap());
         server.command(&["EXISTS", "lh:notes", "lh:noted"]).int() == 0
     })

@@ -108,7 +108,7 @@ async fn tokens_grow_after_another_server_of_a_quorum_raised_the_token() {
 }
 
 #[tokio::test]
-async fn a_revoked_lease_is_not_restated_after_a_restart() {
+async fn a_revoked_lease_is_not_reclaimed_after_a_restart() {
     let mut server = RedisServer::start();
     // Without a locker, it does not listen for revocations.
     let holder = config(server.url()).connect().await.unwrap();
@@ -137,10 +137,10 @@ async fn connect(config: RedisConfig, plain: bool) -> Box<dyn LockBackend> {
     }
 }
 
-/// The release took effect, but has no answer. So it is restated, on a key whose later token is
+/// The release took effect, but has no answer. So it is reclaimed, on a key whose later token is
 /// only in the floor.
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_grow_after_an_older_lease_was_restated() {
+async fn tokens_grow_after_an_older_lease_was_reclaimed() {
     for plain in [false, true] {
         let mut server = RedisServer::start();
         let (relay, request) = (Relay::to(&server), exclusive("k"));
@@ -166,7 +166,7 @@ async fn tokens_grow_after_an_older_lease_was_restated() {
 /// A holder comes back after another has had its key, so its record has an older token than the
 /// floor. Without the tombstone that says so, its release takes the fast path.
 #[test]
-fn tokens_grow_when_a_restated_lease_is_handed_on() {
+fn tokens_grow_when_a_reclaimed_lease_is_handed_on() {
     let grown = [true, false].map(|has_tombstone| {
         let (mut server, request) = (RedisServer::start(), exclusive("k"));
         let start = |url| Process::start(defaults(url).script_clock(CLOCK_THAT_STEPS));

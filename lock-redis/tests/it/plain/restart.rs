@@ -43,7 +43,7 @@ async fn holders_put_their_keys_back_before_anything_new_is_granted() {
     assert!(granted(&other, &lease("order:7")).await.token > grant.token);
 }
 
-/// The holder stands still, so it misses the revocation. Its release is restated.
+/// The holder stands still, so it misses the revocation. Its release is reclaimed.
 #[test]
 fn a_revocation_is_remembered_for_as_long_as_its_lease_would_last() {
     let mut server = RedisServer::start();

@@ -30,7 +30,7 @@ impl Scene {
         let holder = patient(Arc::clone(&backend));
         let direct = Arc::new(connect(server.url()).await.unwrap());
         let other = Locker::new(Arc::clone(&direct));
-        // The first lease of a process is noted, and so is no short hold.
+        // The first lease of a process is published, and so is no short hold.
         for locker in [&holder, &other] {
             locker.acquire("first").await.unwrap().finish().await.unwrap();
         }

@@ -66,7 +66,7 @@ async fn a_restart_that_is_shorter_than_an_answer_may_take_goes_unseen() {
     let request = exclusive("k");
     backend.try_acquire(&request).await.unwrap();
     granted_after_recovery(&backend, &request).await;
-    // It had nothing stored, so this lease was restated.
+    // It had nothing stored, so this lease was reclaimed.
     assert_eq!(backend.release(mine.key(), mine.id()).await.unwrap(), Release::Released);
     drop(starting.join().unwrap());
 }

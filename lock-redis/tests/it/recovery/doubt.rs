@@ -103,9 +103,9 @@ async fn a_process_without_a_locker_is_waited_for_since_it_gives_nothing_up() {
     assert!(after > SECOND * 12 && after < SECOND * 20, "{after:?}");
 }
 
-/// The last note that the next primary has of it was written while it held nothing.
+/// The last manifest that the next primary has of it was written while it held nothing.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_without_a_locker_is_waited_for_beyond_the_leases_that_it_has_noted() {
+async fn a_process_without_a_locker_is_waited_for_beyond_the_leases_that_it_has_published() {
     let after = lost_lease_is_granted_after(async |backend, key| {
         let request = lease(key, 12);
         granted(backend, &request).await;
@@ -131,7 +131,7 @@ async fn a_process_that_votes_in_a_quorum_is_waited_for_though_it_has_a_locker_t
     assert!(after > SECOND * 12 && after < SECOND * 20, "{after:?}");
 }
 
-/// A majority vouches in its place, and goes on with that while the primary hangs.
+/// A majority confirms the primary in its place, and goes on with that while the primary hangs.
 async fn outlives_its_replica(
     url: String,
     key: &str,
@@ -150,14 +150,14 @@ async fn outlives_its_replica(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sentinels_vouch_for_a_primary_whose_replica_hangs() {
+async fn sentinels_confirm_a_primary_whose_replica_hangs() {
     let (primary, replica, sentinels) = sentinels::watched();
     sentinels.judge_quickly();
     outlives_its_replica(sentinels.url(), "k", &primary, &replica).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_vouches_for_a_primary_whose_replica_hangs() {
+async fn a_cluster_confirms_a_primary_whose_replica_hangs() {
     let cluster = Cluster::start(3, true);
     let mut keys = (0..).map(|number| format!("key-{number}"));
     let key = keys.find(|key| cluster.owner(cluster.slot(key)) == 0).unwrap();

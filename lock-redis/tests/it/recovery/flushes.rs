@@ -91,14 +91,14 @@ async fn no_held_key_is_granted_after_a_flush_when_the_slot_of_the_list_has_just
     outlives_a_flush_while_the_lists_move(true).await;
 }
 
-/// The holder has restated its lease after a first flush, and stands still in that quarantine.
+/// The holder has reclaimed its lease after a first flush, and stands still in that quarantine.
 #[test]
 fn no_held_key_is_granted_after_a_flush_in_a_quarantine_when_the_slot_of_the_list_has_moved() {
     let cluster = Cluster::start(2, false);
     let holder = Process::start(at(cluster.url()));
     holder.run(granted(&*holder.backend, &lease("{k}", 100)));
     flush_all(&cluster);
-    until("it has restated", || {
+    until("it has reclaimed", || {
         holder.live(SECOND / 10);
         cluster.nodes.iter().all(|it| !it.server.command(&["KEYS", "lh:life*"]).list().is_empty())
             && holder.run(holder.backend.inspect(&key("{k}"))).is_ok_and(|it| it.is_locked())
@@ -109,7 +109,7 @@ fn no_held_key_is_granted_after_a_flush_in_a_quarantine_when_the_slot_of_the_lis
     holder.run(stays_held(&*holder.backend, "{k}"));
 }
 
-/// The holder stands still between its first roll call and its restating. Meanwhile `rename` gives
+/// The holder stands still between its first heartbeat and its reclaiming. Meanwhile `rename` gives
 /// the list another name; it gets the old one, and the number of the server.
 fn comes_late_to_another_list(rename: impl Fn(&Cluster, &str, usize)) {
     let cluster = Cluster::start(2, false);
@@ -173,13 +173,13 @@ fn a_return_of_permits_right_after_a_flush_hides_no_loss() {
     assert_eq!(kept.unwrap(), Downgrade::Lost);
 }
 
-/// A witness has restated the lease late. The holder makes no roll call before its second release.
+/// A witness has reclaimed the lease late. The holder sends no heartbeat before its second release.
 #[test]
 fn a_repeated_release_hides_no_loss_after_a_flush() {
     let server = RedisServer::start();
     let late = Process::start(config(&server).response_timeout(SECOND));
     let request = lease("k", 100);
-    // The release of the last noted lease would take a roll call along.
+    // The release of the last published lease would take a heartbeat along.
     late.run(granted(&*late.backend, &lease("noted", 100)));
     late.run(granted(&*late.backend, &request));
     let witness = Process::start(config(&server));

@@ -34,7 +34,7 @@ fn lose_a_handoff(
 }
 
 #[test]
-fn a_restated_permit_is_not_granted_again_at_its_old_place_in_the_queue() {
+fn a_reclaimed_permit_is_not_granted_again_at_its_old_place_in_the_queue() {
     let mut server = RedisServer::start();
     let holder = Process::start(config(&server));
     let [first, second, next] = [(); 3].map(|()| shared("k", 1, 2));
@@ -43,7 +43,7 @@ fn a_restated_permit_is_not_granted_again_at_its_old_place_in_the_queue() {
     }
     let waiter = lose_a_handoff(&mut server, (&holder, &first), &next);
     let leases = async || holder.backend.inspect(&key("k")).await.unwrap().leases;
-    holder.run(eventually("the release is restated", async || leases().await.len() == 2));
+    holder.run(eventually("the release is reclaimed", async || leases().await.len() == 2));
     release(&holder, &second);
     let remaining = holder.run(leases())[0].remaining;
     assert!(remaining > SECOND * 10, "{remaining:?}");
@@ -52,7 +52,7 @@ fn a_restated_permit_is_not_granted_again_at_its_old_place_in_the_queue() {
 }
 
 #[test]
-fn a_restated_lease_is_not_handed_to_its_own_id_when_it_is_released() {
+fn a_reclaimed_lease_is_not_handed_to_its_own_id_when_it_is_released() {
     let mut server = RedisServer::start();
     let holder = Process::start(config(&server));
     let [first, next] = [(); 2].map(|()| lease("k", 60));
@@ -62,10 +62,10 @@ fn a_restated_lease_is_not_handed_to_its_own_id_when_it_is_released() {
     assert_eq!(holder.run(holder.backend.inspect(&key("k"))).unwrap().leases, []);
 }
 
-/// A lease above a minute is noted before it is returned. The wait for that times out while the
-/// lease is being restated, so the acquire is repeated, and finds it.
+/// A lease above a minute is published before it is returned. The wait for that times out while the
+/// lease is being reclaimed, so the acquire is repeated, and finds it.
 #[test]
-fn a_lease_that_is_asked_for_again_while_it_is_restated_is_not_taken_back() {
+fn a_lease_that_is_asked_for_again_while_it_is_reclaimed_is_not_taken_back() {
     let mut server = RedisServer::start();
     let relay = Relay::to(&server);
     let process = Process::start(at(relay.url()).response_timeout(SECOND));
@@ -80,7 +80,7 @@ fn a_lease_that_is_asked_for_again_while_it_is_restated_is_not_taken_back() {
     });
     relay.delay(Duration::from_millis(100));
     server.restart_empty();
-    until("it is restated", || {
+    until("it is reclaimed", || {
         process.live(Duration::from_millis(1));
         is_stored(&server)
     });

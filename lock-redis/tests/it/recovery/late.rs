@@ -40,8 +40,8 @@ fn a_late_holder_whose_key_was_granted_has_lost_its_lease_but_keeps_others_out()
     }
 }
 
-/// A waiter gives the restated record the epoch's mark, and leaves. The lease is released after
-/// the end that it was restated with. Then the clock steps back to between the two grants.
+/// A waiter gives the reclaimed record the epoch's mark, and leaves. The lease is released after
+/// the end that it was reclaimed with. Then the clock steps back to between the two grants.
 fn tokens_grow_after_a_late_lease(prolong: impl Fn(&Process, &AcquireRequest)) {
     let (mut server, request) = (RedisServer::start(), lease("k", 60));
     let start = |url| Process::start(at(url).script_clock(CLOCK_THAT_STEPS));
@@ -94,7 +94,7 @@ fn a_late_holder_keeps_its_lease_if_nothing_was_granted() {
 
 /// A witness has stored the lease again before its holder is back, but after the other grant.
 #[test]
-fn a_late_holder_is_notified_also_if_another_has_restated_for_it() {
+fn a_late_holder_is_notified_also_if_another_has_reclaimed_for_it() {
     for has_witness in [false, true] {
         let mut server = RedisServer::start();
         let late = Process::start(config(&server));
@@ -104,7 +104,7 @@ fn a_late_holder_is_notified_also_if_another_has_restated_for_it() {
         take_and_release(&Process::start(config(&server)));
         server.command(&["DEL", "lh:{k}"]);
         if let Some(witness) = &witness {
-            until("it has restated", || {
+            until("it has reclaimed", || {
                 witness.live(SECOND / 10);
                 server.command(&["EXISTS", "lh:{k}"]).int() == 1
             });
@@ -116,7 +116,7 @@ fn a_late_holder_is_notified_also_if_another_has_restated_for_it() {
     }
 }
 
-/// A handover of `k`, and a witness that has read the giver's note before the `detach`.
+/// A handover of `k`, and a witness that has read the giver's manifest before the `detach`.
 fn handover_and_witness(server: &RedisServer) -> (Handover, Process) {
     let giver = Process::start(config(server));
     let holder = locker(&giver, server.url(), false);
@@ -126,7 +126,7 @@ fn handover_and_witness(server: &RedisServer) -> (Handover, Process) {
 }
 
 #[test]
-fn a_handover_that_a_witness_has_restated_late_is_not_resumed() {
+fn a_handover_that_a_witness_has_reclaimed_late_is_not_resumed() {
     let mut server = RedisServer::start();
     let (handover, witness) = handover_and_witness(&server);
     server.restart_empty();
@@ -141,7 +141,7 @@ fn a_handover_that_a_witness_has_restated_late_is_not_resumed() {
 
 /// A documented limit: nothing that is left knows of the first `resume`.
 #[test]
-fn a_finished_handover_that_a_witness_restates_in_time_is_resumed_again_with_a_greater_token() {
+fn a_finished_handover_that_a_witness_reclaims_in_time_is_resumed_again_with_a_greater_token() {
     let mut server = RedisServer::start();
     let (handover, witness) = handover_and_witness(&server);
     let work = |process: &Process, url| {
@@ -159,8 +159,8 @@ fn a_finished_handover_that_a_witness_restates_in_time_is_resumed_again_with_a_g
     assert!(work(&witness, server.url()) > first);
 }
 
-/// The holder of `k` stands still after its first roll call on a server that has restarted empty.
-pub(super) fn about_to_restate(is_plain: bool) -> (RedisServer, Relay, Process, Locker, Guard) {
+/// The holder of `k` stands still after its first heartbeat on a server that has restarted empty.
+pub(super) fn about_to_reclaim(is_plain: bool) -> (RedisServer, Relay, Process, Locker, Guard) {
     let mut server = RedisServer::start();
     let relay = Relay::to(&server);
     let process = Process::start(at(relay.url()));
@@ -174,7 +174,7 @@ pub(super) fn about_to_restate(is_plain: bool) -> (RedisServer, Relay, Process, 
 #[test]
 fn a_lost_answer_hides_no_loss_from_a_holder_that_takes_the_epoch_for_closed() {
     for (is_plain, name) in [(false, "lh:{k}"), (true, "k")] {
-        let (server, relay, late, _holder, guard) = about_to_restate(is_plain);
+        let (server, relay, late, _holder, guard) = about_to_reclaim(is_plain);
         server.command(&["SET", "lh:life", "open"]);
         let next = Process::start(config(&server));
         let other = locker(&next, server.url(), is_plain);
@@ -205,7 +205,7 @@ pub(super) fn locker(process: &Process, url: String, is_plain: bool) -> Locker {
         true => patient(process.run(PlainRedis::connect(config)).unwrap()),
         false => patient(Arc::clone(&process.backend)),
     };
-    // The first lease of a process is noted, and so is no short hold.
+    // The first lease of a process is published, and so is no short hold.
     process.run(async { locker.acquire("first").await.unwrap().finish().await.unwrap() });
     locker
 }
@@ -263,7 +263,7 @@ fn a_late_holder_whose_work_had_ended_before_the_restart_has_lost_nothing() {
 }
 
 #[test]
-fn a_late_holder_whose_work_had_ended_has_lost_nothing_though_a_witness_restates_late() {
+fn a_late_holder_whose_work_had_ended_has_lost_nothing_though_a_witness_reclaims_late() {
     for hold in [SECOND / 1000, SECOND * 20] {
         let mut server = RedisServer::start();
         let late = Process::start(config(&server));
@@ -304,7 +304,7 @@ fn a_lost_answer_hides_no_flush() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
     let (late, request) = (Process::start(at(relay.url())), lease("k", 60));
-    // The release of the last noted lease would take a roll call along.
+    // The release of the last published lease would take a heartbeat along.
     late.run(granted(&*late.backend, &lease("noted", 100)));
     late.run(granted(&*late.backend, &request));
     server.command(&["FLUSHALL"]);
@@ -315,22 +315,22 @@ fn a_lost_answer_hides_no_flush() {
     assert_eq!(released.unwrap(), Release::NotHeld);
 }
 
-/// A flush ends no connection, so the holder restates nothing before its release.
+/// A flush ends no connection, so the holder reclaims nothing before its release.
 #[test]
 fn a_late_holder_that_finishes_at_once_after_a_flush_learns_of_its_loss() {
     let finished = [(false, false), (false, true), (true, false)].map(|(is_plain, has_waiter)| {
         let server = RedisServer::start();
         let late = Process::start(config(&server));
         let holder = locker(&late, server.url(), is_plain);
-        let noted = |key| late.run(holder.lock(key).ttl(SECOND * 100).acquire()).unwrap();
-        let (guard, _other) = (noted("k"), noted("other"));
+        let published = |key| late.run(holder.lock(key).ttl(SECOND * 100).acquire()).unwrap();
+        let (guard, _other) = (published("k"), published("other"));
         let witness = Process::start(config(&server));
         let _witness = locker(&witness, server.url(), is_plain);
         server.command(&["FLUSHALL"]);
         let next = Process::start(config(&server));
         let other = locker(&next, server.url(), is_plain);
         next.run(async { other.acquire("k").await.unwrap().finish().await.unwrap() });
-        until("it has restated", || {
+        until("it has reclaimed", || {
             witness.live(SECOND / 10);
             next.run(other.is_locked("k")).unwrap()
         });

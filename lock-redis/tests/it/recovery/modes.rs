@@ -7,7 +7,7 @@ use crate::support::{Relay, eventually, server::until, shared};
 
 /// Its holder stands still from the downgrade on. The later reader has the greater token.
 #[test]
-fn a_downgraded_lease_of_an_absent_holder_is_restated_beside_a_later_reader() {
+fn a_downgraded_lease_of_an_absent_holder_is_reclaimed_beside_a_later_reader() {
     let mut server = RedisServer::start();
     let (silent, writer) = (Process::start(config(&server)), lease("k", 3_600));
     silent.run(granted(&*silent.backend, &writer));
@@ -23,7 +23,7 @@ fn a_downgraded_lease_of_an_absent_holder_is_restated_beside_a_later_reader() {
 
 /// The snapshot has a permit of the earlier limit, which was released.
 #[test]
-fn a_restated_permit_with_a_new_limit_ends_no_read_lock() {
+fn a_reclaimed_permit_with_a_new_limit_ends_no_read_lock() {
     let mut server = RedisServer::start();
     let [a, b] = [Process::start(config(&server)), Process::start(config(&server))];
     let (reader, earlier, later) = (shared("k", 1, 0), shared("k", 1, 2), shared("k", 1, 3));
@@ -47,7 +47,7 @@ fn a_restated_permit_with_a_new_limit_ends_no_read_lock() {
 
 /// The keys take two scripts, and the connection ends between them.
 #[test]
-fn a_lease_on_several_keys_is_restated_whole_though_its_connection_ends() {
+fn a_lease_on_several_keys_is_reclaimed_whole_though_its_connection_ends() {
     let mut server = RedisServer::start();
     let relay = Relay::to(&server);
     let holder = Process::start(at(relay.url()));

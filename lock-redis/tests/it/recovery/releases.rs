@@ -4,7 +4,7 @@ use leasehold::{Downgrade, Extension, Locker, Release, backend::DowngradeBackend
 use leasehold_redis::PlainRedis;
 
 use super::{
-    late::{about_to_restate, step_until_there_is},
+    late::{about_to_reclaim, step_until_there_is},
     *,
 };
 use crate::support::{Relay, eventually, server::until, shared};
@@ -80,9 +80,9 @@ async fn a_release_that_crosses_a_restart_succeeds() {
 
 /// The release waits for the connection, and is not sent before the lease was taken back.
 #[test]
-fn a_release_that_begins_while_its_lease_is_restated_succeeds_though_it_is_slow() {
+fn a_release_that_begins_while_its_lease_is_reclaimed_succeeds_though_it_is_slow() {
     let finished = [(false, "lh:{k}"), (true, "k")].map(|(is_plain, name)| {
-        let (server, relay, process, holder, guard) = about_to_restate(is_plain);
+        let (server, relay, process, holder, guard) = about_to_reclaim(is_plain);
         relay.delay(SECOND / 5);
         step_until_there_is(name, &process, &server);
         let mut finishing = std::pin::pin!(guard.finish());
@@ -111,7 +111,7 @@ async fn the_release_of_one_key_leaves_the_others_of_its_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_downgrade_that_must_be_refused_is_not_restated() {
+async fn a_downgrade_that_must_be_refused_is_not_reclaimed() {
     let mut server = RedisServer::start();
     let backend = config(&server).connect().await.unwrap();
     let (writer, two) = (lease("writer", 60), shared("two", 2, 4));
@@ -137,7 +137,7 @@ async fn a_downgrade_that_must_be_refused_is_not_restated() {
 
 /// The snapshot has the leases as they were granted. The reader that came in is back last.
 #[test]
-fn a_downgrade_that_the_server_has_lost_is_restated() {
+fn a_downgrade_that_the_server_has_lost_is_reclaimed() {
     let mut server = RedisServer::start();
     let [a, b] = [Process::start(config(&server)), Process::start(config(&server))];
     let (writer, three) = (lease("rw", 60), shared("permits", 3, 4));

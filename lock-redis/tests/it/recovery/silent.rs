@@ -17,17 +17,17 @@ fn holder(server: &RedisServer, request: &AcquireRequest) -> Process {
 }
 
 /// As if an older version had listed them.
-fn without_notes(server: &RedisServer) {
+fn without_manifests(server: &RedisServer) {
     server.command(&["DEL", "lh:notes"]);
 }
 
 #[test]
-fn a_process_without_a_note_is_waited_for_until_its_lease_is_over() {
+fn a_process_without_a_manifest_is_waited_for_until_its_lease_is_over() {
     for with_data in [true, false] {
         let mut server = RedisServer::start();
         let request = lease("k", 6);
         let silent = holder(&server, &request);
-        without_notes(&server);
+        without_manifests(&server);
         // Either the server knows who was there, or somebody who has heard of it.
         let survivor = (!with_data).then(|| Process::start(config(&server)));
         restart(&mut server, with_data);
@@ -42,7 +42,7 @@ fn a_process_without_a_note_is_waited_for_until_its_lease_is_over() {
 
 /// A new process has opened the server by then.
 #[test]
-fn a_process_that_comes_back_late_still_restates_for_the_absent() {
+fn a_process_that_comes_back_late_still_reclaims_for_the_absent() {
     for flush in [true, false] {
         let mut server = RedisServer::start();
         let _silent = holder(&server, &lease("k", 3_600));
@@ -61,7 +61,7 @@ fn a_process_that_comes_back_late_still_restates_for_the_absent() {
 
 /// It has no heartbeat before it asks.
 #[test]
-fn a_new_process_restates_what_is_overdue_while_it_connects() {
+fn a_new_process_reclaims_what_is_overdue_while_it_connects() {
     let mut server = RedisServer::start();
     let _silent = holder(&server, &lease("k", 3_600));
     server.restart_with_data();
@@ -74,7 +74,7 @@ fn a_new_process_restates_what_is_overdue_while_it_connects() {
 }
 
 #[test]
-fn a_revoked_lease_is_not_restated_from_its_note() {
+fn a_revoked_lease_is_not_reclaimed_from_its_manifest() {
     let mut server = RedisServer::start();
     let _silent = holder(&server, &lease("k", 3_600));
     let admin = Process::start(config(&server));
@@ -85,7 +85,7 @@ fn a_revoked_lease_is_not_restated_from_its_note() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn short_holds_cost_no_notes() {
+async fn short_holds_cost_no_manifests() {
     let server = RedisServer::start();
     let locker = Locker::new(config(&server).connect().await.unwrap());
     let (clock, before) = (locker.runtime(), server.calls("hset"));
@@ -95,8 +95,8 @@ async fn short_holds_cost_no_notes() {
         pairs += 1;
     }
     // The first pair and each heartbeat write some, and a busy machine makes a few holds long.
-    let notes = server.calls("hset") - before;
-    assert!(notes <= 10 + pairs / 100, "{notes} notes for {pairs} pairs");
+    let manifests = server.calls("hset") - before;
+    assert!(manifests <= 10 + pairs / 100, "{manifests} manifests for {pairs} pairs");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn who_comes_back_late_has_its_lease_and_ends_the_wait() {
 fn a_wait_that_can_not_be_enough_fails_at_once_and_says_for_whom() {
     let mut server = RedisServer::start();
     let _silent = holder(&server, &lease("k", 60));
-    without_notes(&server);
+    without_manifests(&server);
     server.restart_with_data();
     let next = Process::start(config(&server));
     let locker = Locker::new(Arc::clone(&next.backend));

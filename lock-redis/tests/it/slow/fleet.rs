@@ -39,7 +39,7 @@ async fn until_granted(locker: &Locker) -> Duration {
 }
 
 #[test]
-fn a_dead_holder_of_5000_leases_is_restated_once_on_a_starved_server() {
+fn a_dead_holder_of_5000_leases_is_reclaimed_once_on_a_starved_server() {
     let mut server = RedisServer::start();
     let present: Vec<_> = (0..4).map(|_| block_on(process(server.url()))).collect();
     let own = present.iter().zip(0..).map(|(it, own)| it.lock(format!("own:{own}")).keep_alive());
@@ -51,7 +51,7 @@ fn a_dead_holder_of_5000_leases_is_restated_once_on_a_starved_server() {
         let guards = dead.run(join_all(some.map(IntoFuture::into_future)));
         guards.into_iter().for_each(|guard| std::mem::forget(guard.unwrap()));
     }
-    // The others copy its note.
+    // The others copy its manifest.
     dead.live(SECOND * 7);
     drop(dead);
 

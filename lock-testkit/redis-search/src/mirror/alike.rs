@@ -85,7 +85,7 @@ pub(super) fn essence(command: &str, reply: &Reply) -> Reply {
     }
     change_each(reply, &|part| match (code(part), text(bytes(part))) {
         (Some(code), _) if WORDED_BY_REDIS.contains(&code) => Reply::Error(code.to_owned()),
-        // The roll call passes `INFO replication` on.
+        // The heartbeat passes `INFO replication` on.
         (None, info) if command == "INFO" || info.contains("\r\nmaster_replid:") => fields(info),
         _ => part.clone(),
     })

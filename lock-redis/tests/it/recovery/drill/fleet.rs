@@ -59,7 +59,7 @@ async fn waits_for_a_recent_list(holds: bool) {
 
     relay.partition();
     server.restart_empty();
-    // By then it could have restated for all that it can name.
+    // By then it could have reclaimed for all that it can name.
     let until = unlucky.runtime().now() + SECOND * 8;
     while unlucky.runtime().now() < until {
         let tried = unlucky.try_acquire(&lease("late", 1)).await;

@@ -117,7 +117,7 @@ async fn the_release_of_an_old_primarys_grant_ends_no_lease_that_the_next_has_ex
     of_late.lead_to(&next);
     hang_up(&old);
     opens(&late).await;
-    // It restates its releases with the next heartbeat.
+    // It reclaims its releases with the next heartbeat.
     pass(&late, SECOND * 4).await;
     assert_eq!(extend().await, Extension::Extended);
 }

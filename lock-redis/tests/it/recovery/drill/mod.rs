@@ -53,7 +53,7 @@ fn drill(topology: Topology, event: Event, state: State, longest_pause: Duration
     let (kept_guard, released_guard) = (take(&kept), take(&released));
     let _busy = Busy::begin(&bystander, &kept);
     let mut subject = Subject::start(&servers, state, [&short, &long]);
-    // Replicas confirm within two seconds, and processes read each other's notes every three.
+    // Replicas confirm within two seconds, and processes read each other's manifests every three.
     subject.live(SECOND * if event == Event::Empty { 7 } else { 3 });
     subject.stop(&servers);
 

@@ -1,4 +1,4 @@
-//! Grants without a vouch in a Cluster, whose slots move to another shard.
+//! Grants without a confirmation in a Cluster, whose slots move to another shard.
 
 use leasehold::Extension;
 
@@ -13,8 +13,8 @@ const FROM: usize = 1;
 /// The shard that has the key `a`, and gets `k`.
 const TO: usize = 2;
 
-/// Longer than a vouch lasts.
-const VOUCH_ENDS: Duration = Duration::from_millis(3_100);
+/// Longer than a confirmation lasts.
+const CONFIRMATION_ENDS: Duration = Duration::from_millis(3_100);
 
 /// Three primaries with replicas, and a user for the near side.
 fn start() -> Cluster {
@@ -30,7 +30,7 @@ fn near_config(cluster: &Cluster) -> RedisConfig {
     at(cluster.nodes[FROM].url().replace("//", "//near:near@"))
 }
 
-/// From now on only this primary gives the near side a slot map, or a vouch.
+/// From now on only this primary gives the near side a slot map, or a confirmation.
 fn near_may_ask_only(cluster: &Cluster, primary: usize) {
     for (number, node) in cluster.nodes.iter().enumerate() {
         let commands = if number == primary { "+@all" } else { "-cluster" };
@@ -87,7 +87,7 @@ impl Split {
         }
         near_may_ask_only(&cluster, FROM);
         let old = depose(&mut cluster, FROM);
-        block_on(near[0].runtime().sleep(VOUCH_ENDS));
+        block_on(near[0].runtime().sleep(CONFIRMATION_ENDS));
         // Does at once what the end of the ttl does there.
         old.server.command(&["DEL", "lh:{k}", "k"]);
         Self { near, far, held, cluster, old }
@@ -107,7 +107,7 @@ impl Split {
     }
 
     fn far_keeps_its_lease(&self) {
-        // Releases are restated with a heartbeat.
+        // Releases are reclaimed with a heartbeat.
         block_on(self.near[0].runtime().sleep(SECOND * 4));
         assert_eq!(self.far.each_ref().map(|far| is_extended(&**far, &self.held)), [true; 2]);
     }
@@ -123,18 +123,18 @@ fn outlives_a_grant_whose_slot_moves(caller: Caller) {
 }
 
 #[test]
-fn a_grant_without_a_vouch_ends_no_lease_where_its_slot_has_moved() {
+fn a_grant_without_a_confirmation_ends_no_lease_where_its_slot_has_moved() {
     outlives_a_grant_whose_slot_moves(Caller::IsBlocked);
 }
 
 #[test]
-fn a_repeated_grant_without_a_vouch_ends_no_lease_where_its_slot_has_moved() {
+fn a_repeated_grant_without_a_confirmation_ends_no_lease_where_its_slot_has_moved() {
     outlives_a_grant_whose_slot_moves(Caller::Repeats);
 }
 
-/// The release gets no answer, so it would be restated after a failover of the other shard.
+/// The release gets no answer, so it would be reclaimed after a failover of the other shard.
 #[test]
-fn an_open_release_of_a_grant_without_a_vouch_ends_no_lease_where_its_slot_has_moved() {
+fn an_open_release_of_a_grant_without_a_confirmation_ends_no_lease_where_its_slot_has_moved() {
     let (split, stale) = (Split::start(), lease("k", 50));
     // The release for a dropped acquire would count as answered at once.
     let _blocked = split.near.each_ref().map(|near| blocked(&**near, &stale));
@@ -149,18 +149,19 @@ fn an_open_release_of_a_grant_without_a_vouch_ends_no_lease_where_its_slot_has_m
     split.far_keeps_its_lease();
 }
 
-/// Nobody takes over. The replica has lost its link, so only the other primaries can vouch.
+/// Nobody takes over. The replica has lost its link, so only the other primaries can confirm its
+/// primary.
 #[test]
-fn a_grant_that_gets_its_vouch_after_the_move_follows_its_slot() {
+fn a_grant_that_gets_its_confirmation_after_the_move_follows_its_slot() {
     let cluster = start();
     let near = block_on(near_config(&cluster).connect()).unwrap();
-    // Without a locker, its notes would name no lease.
+    // Without a locker, its manifests would name no lease.
     let locker = Locker::new(near.clone());
     block_on(async { locker.acquire("k").await.unwrap().finish().await.unwrap() });
     near_may_ask_only(&cluster, FROM);
     cluster.nodes[FROM + 3].server.command(&["CONFIG", "SET", "masterauth", "wrong"]);
     cluster.nodes[FROM].server.command(&["CLIENT", "KILL", "TYPE", "replica"]);
-    block_on(pass(&near, VOUCH_ENDS));
+    block_on(pass(&near, CONFIRMATION_ENDS));
     let request = lease("k", 60);
     let trying = blocked(&near, &request);
     cluster.move_slot(cluster.slot("k"), TO);
@@ -169,9 +170,9 @@ fn a_grant_that_gets_its_vouch_after_the_move_follows_its_slot() {
     assert!(matches!(block_on(trying).unwrap(), TryAcquire::Granted(_)));
 
     let next = &cluster.nodes[TO].server;
-    until("the note at its next server names it", || {
-        let notes = next.names().into_iter().filter(|name| name.starts_with("lh:notes{"));
-        let mut pieces = notes.flat_map(|name| next.command(&["HVALS", &name]).list());
+    until("the manifest at its next server names it", || {
+        let manifests = next.names().into_iter().filter(|name| name.starts_with("lh:notes{"));
+        let mut pieces = manifests.flat_map(|name| next.command(&["HVALS", &name]).list());
         pieces.any(|piece| piece.text().contains("lh:{k}"))
     });
     next.command(&["FLUSHALL"]);

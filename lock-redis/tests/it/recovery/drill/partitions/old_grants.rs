@@ -31,7 +31,7 @@ impl Zones {
     }
 }
 
-/// No caller may have that grant. But this one is blocked, so the grant is restated before it is
+/// No caller may have that grant. But this one is blocked, so the grant is reclaimed before it is
 /// judged, and its token is the greater one.
 #[test]
 fn a_grant_of_an_old_primary_ends_no_lease_of_the_next() {
@@ -115,7 +115,7 @@ fn a_grant_of_an_old_primary_ends_no_lease_that_was_resumed_on_the_next() {
 
 /// The lease is from before the failover, and its renewals go to the next primary. The old one
 /// grants its key to this caller.
-fn outlives_a_grant_without_a_vouch(caller: Caller) {
+fn outlives_a_grant_without_a_confirmation(caller: Caller) {
     let zones = Zones::start(0);
     let near = both_kinds(zones.near_config());
     let far = both_kinds(at(zones.sentinels.url_of(1..3)));
@@ -125,7 +125,7 @@ fn outlives_a_grant_without_a_vouch(caller: Caller) {
         block_on(granted(&**far, &held));
     }
     zones.split();
-    // By then the last vouch for the old one has run out.
+    // By then the last confirmation of the old one has run out.
     for (far, name) in far.iter().zip(["lh:{free}", "free"]) {
         zones.until_far_grants(&**far, name);
     }
@@ -136,7 +136,7 @@ fn outlives_a_grant_without_a_vouch(caller: Caller) {
     for near in &near {
         until("it uses the next primary", || is_granted(&**near, "also free"));
     }
-    // Releases are restated with a heartbeat.
+    // Releases are reclaimed with a heartbeat.
     block_on(near[0].runtime().sleep(SECOND * 4));
     let extend = |far: &dyn LockBackend| block_on(far.extend(held.key(), held.id(), held.ttl()));
     assert_eq!(far.map(|far| extend(&*far).unwrap()), [Extension::Extended; 2]);
@@ -144,21 +144,21 @@ fn outlives_a_grant_without_a_vouch(caller: Caller) {
 }
 
 #[test]
-fn a_grant_without_a_vouch_ends_no_lease_from_before_the_failover() {
-    outlives_a_grant_without_a_vouch(Caller::IsBlocked);
+fn a_grant_without_a_confirmation_ends_no_lease_from_before_the_failover() {
+    outlives_a_grant_without_a_confirmation(Caller::IsBlocked);
 }
 
 #[test]
-fn the_release_of_a_grant_without_a_vouch_ends_no_lease_from_before_the_failover() {
-    outlives_a_grant_without_a_vouch(Caller::GivesUp);
+fn the_release_of_a_grant_without_a_confirmation_ends_no_lease_from_before_the_failover() {
+    outlives_a_grant_without_a_confirmation(Caller::GivesUp);
 }
 
 #[test]
-fn a_repeated_grant_without_a_vouch_ends_no_lease_from_before_the_failover() {
-    outlives_a_grant_without_a_vouch(Caller::Repeats);
+fn a_repeated_grant_without_a_confirmation_ends_no_lease_from_before_the_failover() {
+    outlives_a_grant_without_a_confirmation(Caller::Repeats);
 }
 
-/// The request is sent while the old primary has its vouch, and executed after the failover.
+/// The request is sent while the old primary has its confirmation, and executed after the failover.
 #[test]
 fn a_delayed_grant_ends_no_lease_from_before_the_failover() {
     let zones = Zones::start(0);
@@ -191,9 +191,10 @@ fn a_delayed_grant_ends_no_lease_from_before_the_failover() {
     assert!(!matches!(block_on(trying), Ok(TryAcquire::Granted(_))));
 }
 
-/// The process that has the grant stands still, and another one reads its note on the old primary.
+/// The process that has the grant stands still, and another one reads its manifest on the old
+/// primary.
 #[test]
-fn no_witness_restates_a_grant_without_a_vouch() {
+fn no_witness_reclaims_a_grant_without_a_confirmation() {
     let zones = Zones::start(0);
     let far = block_on(at(zones.sentinels.url_of(1..3)).connect()).unwrap();
     let held = lease("k", 60);
@@ -210,7 +211,7 @@ fn no_witness_restates_a_grant_without_a_vouch() {
         near.live(SECOND / 2);
         zones.near[0].command(&["EXISTS", "lh:{k}"]).int() == 1
     });
-    // The note is written, and then read, within a heartbeat.
+    // The manifest is written, and then read, within a heartbeat.
     near.live(SECOND * 4);
     let witness = zones.near_process();
     block_on(pass(&witness, SECOND * 4));
@@ -220,9 +221,10 @@ fn no_witness_restates_a_grant_without_a_vouch() {
     assert_eq!(extended.unwrap(), Extension::Extended);
 }
 
-/// The replica hangs, so the vouch comes from the Sentinels, after the roll call for the grant.
+/// The replica hangs, so the confirmation comes from the Sentinels, after the heartbeat for the
+/// grant.
 #[test]
-fn a_long_lease_that_needs_a_new_vouch_is_noted_before_it_is_returned() {
+fn a_long_lease_that_needs_a_new_confirmation_is_published_before_it_is_returned() {
     let zones = Zones::start(0);
     let process = Process::start(zones.near_config());
     let locker = Locker::new(std::sync::Arc::clone(&process.backend));
@@ -232,11 +234,11 @@ fn a_long_lease_that_needs_a_new_vouch_is_noted_before_it_is_returned() {
     process.live(SECOND * 4);
     zones.allow_near_at_far_sentinels("+@all");
     let _long = process.run(locker.lock("long").ttl(SECOND * 100).acquire()).unwrap();
-    let notes = zones.near[0].command(&["HVALS", "lh:notes"]).list();
-    assert!(notes.into_iter().any(|piece| piece.text().contains("lh:{long}")));
+    let manifests = zones.near[0].command(&["HVALS", "lh:notes"]).list();
+    assert!(manifests.into_iter().any(|piece| piece.text().contains("lh:{long}")));
 }
 
-/// There all its grants count, so they are restated. Their tokens are the greater ones.
+/// There all its grants count, so they are reclaimed. Their tokens are the greater ones.
 #[test]
 fn behind_one_address_an_old_primary_takes_nothing_from_holders_on_the_next() {
     let old = RedisServer::start();

@@ -6,8 +6,8 @@ use leasehold_test_servers::Log;
 
 use super::*;
 
-/// A vouch from before the partition lasts for this time.
-const VOUCHED_FOR: Duration = Duration::from_secs(3);
+/// A confirmation from before the partition lasts for this time.
+const CONFIRMED_FOR: Duration = Duration::from_secs(3);
 
 impl Zones {
     fn silence_far_side(&self) {
@@ -42,7 +42,7 @@ fn is_safe(zones: &Zones, url: &str, noticed: Duration) {
     let running = block_on(near(url).connect()).unwrap();
     block_on(opens(&running));
     zones.silence_far_side();
-    block_on(pass(&running, noticed + VOUCHED_FOR + SECOND / 2));
+    block_on(pass(&running, noticed + CONFIRMED_FOR + SECOND / 2));
     for _ in 0..3 {
         let new = block_on(near(url).connect()).unwrap();
         assert!(!is_granted(&new, "job"), "a new process has got a lock");
@@ -60,7 +60,7 @@ fn a_sentinel_that_is_named_three_times_is_no_majority() {
 }
 
 #[test]
-fn a_sentinel_that_does_not_list_the_others_vouches_only_while_it_reaches_them() {
+fn a_sentinel_that_does_not_list_the_others_confirms_only_while_it_reaches_them() {
     let zones = Zones::start(0);
     zones.forbid(&["sentinels"]);
     zones.sentinels.command(0, &["SENTINEL", "SET", NAME, "down-after-milliseconds", "3000"]);
@@ -69,7 +69,7 @@ fn a_sentinel_that_does_not_list_the_others_vouches_only_while_it_reaches_them()
 
 /// It takes the Sentinels in its file for alive.
 #[test]
-fn a_sentinel_that_restarts_in_a_partition_vouches_for_nobody() {
+fn a_sentinel_that_restarts_in_a_partition_confirms_nothing() {
     let mut zones = Zones::start(0);
     let url = zones.sentinels.url_of([0]);
     block_on(opens(&block_on(near(&url).connect()).unwrap()));
@@ -82,34 +82,34 @@ fn a_sentinel_that_restarts_in_a_partition_vouches_for_nobody() {
 
 /// The reports of its replica and the hellos of the far Sentinels have lain unread in its sockets.
 #[test]
-fn a_primary_that_has_stood_still_with_its_sentinel_takes_old_messages_for_no_vouch() {
+fn a_primary_that_has_stood_still_with_its_sentinel_takes_old_messages_for_no_confirmation() {
     let zones = Zones::start(0);
     let (url, clock) = (zones.sentinels.url_of([0]), leasehold::Runtime::background());
     block_on(opens(&block_on(near(&url).connect()).unwrap()));
     zones.near[0].pause();
     zones.sentinels.pause(0);
-    block_on(clock.sleep(VOUCHED_FOR));
+    block_on(clock.sleep(CONFIRMED_FOR));
     zones.silence_far_side();
-    block_on(clock.sleep(VOUCHED_FOR + SECOND / 2));
+    block_on(clock.sleep(CONFIRMED_FOR + SECOND / 2));
     zones.near[0].resume();
     zones.sentinels.resume(0);
     assert!(!is_granted(&block_on(near(&url).connect()).unwrap(), "job"));
 }
 
 #[test]
-fn replicas_vouch_for_a_new_process_while_most_sentinels_are_silent() {
+fn replicas_confirm_the_primary_to_a_new_process_while_most_sentinels_are_silent() {
     let zones = Zones::start(0);
     let url = zones.sentinels.url();
     let running = block_on(near(&url).connect()).unwrap();
     block_on(opens(&running));
     [1, 2].into_iter().for_each(|number| zones.sentinels.pause(number));
-    block_on(pass(&running, VOUCHED_FOR * 2));
+    block_on(pass(&running, CONFIRMED_FOR * 2));
     assert!(is_granted(&running, "job"));
     let pause = block_on(opens(&block_on(near(&url).connect()).unwrap()));
     assert!(pause < SECOND * 4 + ALLOWANCE, "{pause:?}");
 }
 
-/// No replica can vouch here, and the Sentinels remember one that is dead.
+/// No replica can confirm the primary here, and the Sentinels remember one that is dead.
 #[test]
 fn one_sentinel_in_the_url_is_enough_while_it_hears_most_of_the_others() {
     let mut zones = Zones::start(0);

@@ -1,4 +1,4 @@
-//! The roll call at one server. This process says how long it may hold leases, and learns which
+//! The registration at one server. This process says how long it may hold leases, and learns which
 //! others are missing.
 
 use std::{
@@ -30,18 +30,15 @@ use crate::{
     connection::{Address, Connection, Epoch, EpochOrigin, Grants},
     error::unavailable,
     key::Keyspace,
-    scripts::GRACE,
+    timing::{GRACE, LISTED_LONGER},
     watch,
 };
 
 /// The quarantine after a restart is usually shorter than this, so connecting and extending wait
 /// for its end.
 pub(crate) const SHORT_QUARANTINE: Duration = Duration::from_secs(2);
-/// How much longer than its longest lease a process is listed. This covers a late renewal, and an
-/// entry that the server loses in a crash.
-pub(super) const LISTED_LONGER: Duration = Duration::from_secs(5);
 
-/// Why a roll call is made.
+/// Why a heartbeat is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Call {
     /// Only this may shorten the time for which the process is listed, and reads the whole list.
@@ -50,16 +47,16 @@ pub(super) enum Call {
     Update,
     /// A caller is about to receive a lease with this ttl.
     Grant(Duration),
-    /// The first call in an epoch of a process that has leases to restate. It is awaited until its
+    /// The first call in an epoch of a process that has leases to reclaim. It is awaited until its
     /// next call.
-    Restating,
+    Reclaiming,
 }
 
-/// The roll call at one server.
+/// The registration at one server.
 #[derive(Debug)]
-pub(crate) struct RollCall {
+pub(crate) struct Registration {
     pub(super) process: Arc<Process>,
-    /// Its number among the roll calls of the backend.
+    /// Its number among the registrations of the backend.
     pub(super) number: usize,
     /// The epoch of the server that this process is in.
     epoch: Mutex<Arc<Epoch>>,
@@ -73,17 +70,17 @@ pub(crate) struct RollCall {
     /// How long a process with an older version of this library, which keeps no list, may hold
     /// leases.
     pub(super) older: Duration,
-    pub(super) takes_notes: bool,
+    pub(super) publishes_manifest: bool,
     pub(super) stores: Stores,
     /// Whether the user wants records to stay after their release.
     pub(super) has_retention: bool,
     pub(super) majority: Arc<dyn Majority>,
     pub(super) address: Arc<Address>,
-    /// Whether nobody has vouched for the primary when that was last needed.
-    pub(super) unvouched: AtomicBool,
+    /// Whether nobody has confirmed the primary when that was last needed.
+    pub(super) unconfirmed: AtomicBool,
     /// When the majority was last asked. Locked while it is asked.
     pub(super) asking: sync::Mutex<Timestamp>,
-    /// What is known of the primary that has stored the last note.
+    /// What is known of the primary that has stored the last manifest.
     pub(super) trust: SharedTrust,
     /// How long to wait for the calls of others, whose executor may hang.
     timeout: Duration,
@@ -92,16 +89,16 @@ pub(crate) struct RollCall {
     pub(super) listed: AtomicU64,
     /// Whether the last call left this process unlisted, on a server without replicas.
     pub(super) unlisted: AtomicBool,
-    /// The leases whose holders wait for the next note.
-    pub(super) to_note: Mutex<Vec<LeaseId>>,
+    /// The leases whose holders wait for the next manifest.
+    pub(super) to_publish: Mutex<Vec<LeaseId>>,
     /// Until when an older version of this library may use the server, in ns of the local clock.
     pub(super) older_versions_until: AtomicU64,
     /// What is remembered between calls. Its lock allows one call at a time.
     memory: sync::Mutex<Memory>,
     /// Notified by whoever has to wait for that lock.
     memory_is_wanted: Notify,
-    /// Locked while leases of absent processes are restated.
-    pub(super) restating_for_absent: sync::Mutex<()>,
+    /// Locked while leases of absent processes are reclaimed.
+    pub(super) reclaiming_for_absent: sync::Mutex<()>,
     pub(super) grants: watch::Sender<Grants>,
     /// Notified when the next heartbeat can't wait.
     beat_is_due: Arc<Notify>,
@@ -110,7 +107,7 @@ pub(crate) struct RollCall {
     pub(super) list_is_stuck: AtomicBool,
 }
 
-impl RollCall {
+impl Registration {
     /// `None` without quarantine.
     pub(crate) fn new(
         config: &RedisConfig,
@@ -134,23 +131,23 @@ impl RollCall {
             grace: if config.full_quarantine { whole } else { GRACE },
             margin: config.quarantine_margin.max(LISTED_LONGER),
             older: whole,
-            takes_notes: !config.full_quarantine,
+            publishes_manifest: !config.full_quarantine,
             stores: config.stores,
             has_retention: config.retention.is_some(),
             majority,
             address: Arc::clone(address),
-            unvouched: AtomicBool::new(false),
+            unconfirmed: AtomicBool::new(false),
             asking: sync::Mutex::default(),
             trust: process.trusts.add(number),
             timeout: config.response_timeout.silence() * 4,
             runtime,
             listed: AtomicU64::new(0),
             unlisted: AtomicBool::new(false),
-            to_note: Mutex::default(),
+            to_publish: Mutex::default(),
             older_versions_until: AtomicU64::new(0),
             memory: sync::Mutex::default(),
             memory_is_wanted: Notify::new(),
-            restating_for_absent: sync::Mutex::default(),
+            reclaiming_for_absent: sync::Mutex::default(),
             grants: watch::Sender::new(Grants::Soon),
             beat_is_due: Arc::default(),
             list_is_stuck: AtomicBool::new(false),
@@ -219,21 +216,21 @@ impl RollCall {
             )
             .await
             {
-                // If the list can't be read, the roll call says why.
+                // If the list can't be read, the heartbeat says why.
                 Either::Left((was_read, _)) => was_read.unwrap_or(false),
                 Either::Right(_) => continue,
             };
             if !was_read {
-                self.call_or_restate(connection, &mut memory, Call::Heartbeat).await?;
+                self.call_or_reclaim(connection, &mut memory, Call::Heartbeat).await?;
             }
             break;
         }
-        self.restate_for_absent(connection).await?;
-        self.restate_releases(connection).await?;
+        self.reclaim_for_absent(connection).await?;
+        self.reclaim_releases(connection).await?;
         self.complete_copies(connection).await
     }
 
-    /// Called when the Sentinels were just asked where the primary is, which vouches for it too.
+    /// Called when the Sentinels were just asked where the primary is, which confirms it too.
     pub(crate) async fn was_located(&self) {
         if self.majority.setup() == Setup::Sentinels {
             self.ask_majority().await;
@@ -245,8 +242,8 @@ impl RollCall {
         !self.unlisted.load(Ordering::SeqCst)
     }
 
-    /// Makes a call. If the server must still learn of leases, these are restated first.
-    pub(super) fn call_or_restate<'a>(
+    /// Makes a call. If the server must still learn of leases, these are reclaimed first.
+    pub(super) fn call_or_reclaim<'a>(
         &'a self,
         connection: &'a Connection,
         memory: &'a mut Memory,
@@ -257,7 +254,7 @@ impl RollCall {
             if epoch.is_over() {
                 return Err(epoch_over());
             }
-            // The server knows a lease that has moved here with its slot only once it is restated.
+            // The server knows a lease that has moved here with its slot only once it is reclaimed.
             if epoch.is_settled() && !self.process.leases.has_news(self.number) {
                 self.call(connection, &epoch, memory, call).await?;
             } else {
@@ -278,7 +275,7 @@ impl RollCall {
             if connection.epoch().is_settled() {
                 return Ok(());
             }
-            self.call_or_restate(connection, &mut memory, Call::Heartbeat).await
+            self.call_or_reclaim(connection, &mut memory, Call::Heartbeat).await
         };
         // The caller's own operation was not sent yet.
         settling.boxed().await.map_err(|error| error.with_effect(Effect::None))

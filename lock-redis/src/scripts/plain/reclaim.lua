@@ -1,4 +1,4 @@
--- Called and answered as the `restate.lua` of records. A lease that the server has forgotten comes
+-- Called and answered as the `reclaim.lua` of records. A lease that the server has forgotten comes
 -- back, unless another library holds the key or a newer lease was granted since. Older leases were
 -- over before it was granted, so it replaces them, and its release ends them.
 local reply = {now}

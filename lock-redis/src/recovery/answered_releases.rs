@@ -1,14 +1,14 @@
-//! The latest releases that were answered, which are restated on a server that may have lost them.
+//! The latest releases that were answered, which are reclaimed on a server that may have lost them.
 
 use std::{collections::HashMap, ops::Range, time::Duration};
 
 use foldhash::fast::RandomState;
 use leasehold::{Mode, Timestamp};
 
-use super::{held::OwnLease, note::Claim};
+use super::{held::OwnLease, manifest::Claim};
 use crate::args::mode;
 
-/// How many are restated at most.
+/// How many are reclaimed at most.
 const MOST: usize = 4096;
 
 /// It keeps copies. So what a lease has allocated is freed by its holder, whose next lease gets the
@@ -58,7 +58,7 @@ impl Answered {
         }
     }
 
-    /// What to restate on this server, except for minimum holds that go on.
+    /// What to reclaim on this server, except for minimum holds that go on.
     pub(super) fn claims(&mut self, at: usize, now: Timestamp) -> Vec<Claim> {
         self.compact(now);
         let over = self.releases.iter().filter(|it| it.node == at && it.hold_ends <= now);

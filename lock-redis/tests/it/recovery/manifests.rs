@@ -1,4 +1,4 @@
-//! What notes cost, and that they have no limit. Bytes and commands are counted by the server.
+//! What manifests cost, and that they have no limit. Bytes and commands are counted by the server.
 
 use futures::{executor::block_on, future::join_all};
 use leasehold::Locker;
@@ -38,7 +38,7 @@ async fn leases_that_do_not_change_cost_the_same_however_many_they_are() {
         for (number, backend) in all.iter().enumerate() {
             hold(backend, (0..leases).map(|it| format!("{number}:{it}")), 3_600).await;
         }
-        // Two heartbeats, in which each has copied the notes of the others.
+        // Two heartbeats, in which each has copied the manifests of the others.
         pass(&all[0], SECOND * 7).await;
         let (began, before) =
             (all[0].runtime().now(), stat(&server, "stats", "total_net_output_bytes"));
@@ -50,7 +50,7 @@ async fn leases_that_do_not_change_cost_the_same_however_many_they_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_lease_is_noted_first_in_few_bytes_however_many_are_held() {
+async fn a_long_lease_is_published_first_in_few_bytes_however_many_are_held() {
     let server = RedisServer::start();
     let _replica = RedisServer::replica_of(&server);
     let backend = config(&server).connect().await.unwrap();
@@ -63,8 +63,8 @@ async fn a_long_lease_is_noted_first_in_few_bytes_however_many_are_held() {
             let key = format!("payment:{others}:{number}");
             guards.push(locker.lock(&key).ttl(SECOND * 61).await.unwrap());
             if number == 0 {
-                let notes = server.command(&["HVALS", "lh:notes"]).list();
-                assert!(notes.into_iter().any(|note| note.text().contains(&key)));
+                let manifests = server.command(&["HVALS", "lh:notes"]).list();
+                assert!(manifests.into_iter().any(|manifest| manifest.text().contains(&key)));
             }
         }
         let each = (replicated(&server) - before) / 200;
@@ -73,7 +73,7 @@ async fn a_long_lease_is_noted_first_in_few_bytes_however_many_are_held() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_note_shrinks_with_its_leases() {
+async fn a_manifest_shrinks_with_its_leases() {
     let server = RedisServer::start();
     let backend = config(&server).connect().await.unwrap();
     let locker = Locker::new(backend.clone());
@@ -91,7 +91,7 @@ async fn a_note_shrinks_with_its_leases() {
 }
 
 /// A restart with all data needs no witness. After an empty one, the witness brings the pieces, so
-/// that a later process can restate them too.
+/// that a later process can reclaim them too.
 #[test]
 fn a_dead_process_with_any_number_of_long_leases_costs_only_its_own_keys() {
     let mut server = RedisServer::start();
@@ -119,13 +119,13 @@ fn a_dead_process_with_any_number_of_long_leases_costs_only_its_own_keys() {
 fn clone_process(server: &RedisServer, count: usize) {
     let listed = server.command(&["ZRANGE", "lh:here", "0", "0", "WITHSCORES"]).list();
     let [name, ends] = [0, 1].map(|word| listed[word].clone().text());
-    let note = server.command(&["HGET", "lh:notes", &name]).text();
-    let note = format!("{} 0 records1x0\n", note.rsplitn(3, ' ').last().unwrap());
+    let manifest = server.command(&["HGET", "lh:notes", &name]).text();
+    let manifest = format!("{} 0 records1x0\n", manifest.rsplitn(3, ' ').last().unwrap());
     for number in 0..count {
         let name = format!("{number:016x} dead\t\t");
         server.command(&["ZADD", "lh:here", &ends, &name]);
         server.command(&["ZADD", "lh:noted", &ends, &name]);
-        server.command(&["HSET", "lh:notes", &name, &note]);
+        server.command(&["HSET", "lh:notes", &name, &manifest]);
     }
 }
 
@@ -158,7 +158,7 @@ async fn two_hundred_processes_return_in_few_commands() {
     for (number, backend) in all.iter().enumerate() {
         granted(backend, &lease(&number.to_string(), 600)).await;
     }
-    // Two heartbeats, in which each has copied the notes of the others.
+    // Two heartbeats, in which each has copied the manifests of the others.
     runtime().sleep(SECOND * 7).await;
     server.restart_with_data();
     until("all are back, and the server is open", || {

@@ -1,4 +1,4 @@
-//! What operations report to the roll call, and when their answers count.
+//! What operations report to the registration, and when their answers count.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -12,23 +12,23 @@ use leasehold::{
 };
 
 use super::{
-    roll::{Call, RollCall, epoch_over},
+    registration::{Call, Registration, epoch_over},
     trust::Setup,
 };
 use crate::{
     args::AcquireArgs,
     connection::{Connection, Epoch},
     error::unavailable,
-    scripts::NOTED_AHEAD,
+    timing::PUBLISHED_AHEAD,
 };
 
 /// How much later than a waiter's last call its lease may begin.
 const ON_ITS_WAY: Duration = Duration::from_secs(1);
 
-impl RollCall {
+impl Registration {
     /// Whether [`ensure_usable`](Self::ensure_usable) has nothing to do.
     pub(crate) fn is_usable(&self, epoch: &Epoch) -> bool {
-        epoch.is_settled() && !self.unvouched.load(Ordering::Relaxed)
+        epoch.is_settled() && !self.unconfirmed.load(Ordering::Relaxed)
     }
 
     /// Whether the release of a lease for this request may delete its record. Then nothing refuses
@@ -45,12 +45,12 @@ impl RollCall {
     /// nothing is sent.
     pub(crate) async fn ensure_usable(&self, connection: &Connection) -> Result<()> {
         self.ensure_server_knows_leases(connection).await?;
-        if !self.unvouched.load(Ordering::Relaxed) {
+        if !self.unconfirmed.load(Ordering::Relaxed) {
             return Ok(());
         }
         let (no_write, no_lease) = (Timestamp::ORIGIN, Duration::ZERO);
-        let vouching = self.ensure_recoverable(connection, no_write, no_lease, &[]).boxed();
-        vouching.await.map_err(|error| error.with_effect(Effect::None))
+        let confirming = self.ensure_recoverable(connection, no_write, no_lease, &[]).boxed();
+        confirming.await.map_err(|error| error.with_effect(Effect::None))
     }
 
     /// Whether a grant can be pushed to a waiter with this ttl, whose call was sent at `sent`.
@@ -73,20 +73,20 @@ impl RollCall {
         self.trust.lock().as_mut().is_none_or(|trust| trust.accepted(sent, now))
     }
 
-    /// Whether a lease with this ttl must be in a note before its holder relies on it. Otherwise
-    /// the note follows in a moment.
-    fn needs_note_first(&self, now: Timestamp, ttl: Duration) -> bool {
-        !self.lists(now + ttl) || (self.takes_notes && ttl > NOTED_AHEAD)
+    /// Whether a lease with this ttl must be in a manifest before its holder relies on it.
+    /// Otherwise the manifest follows in a moment.
+    fn needs_manifest_first(&self, now: Timestamp, ttl: Duration) -> bool {
+        !self.lists(now + ttl) || (self.publishes_manifest && ttl > PUBLISHED_AHEAD)
     }
 
     /// Whether a holder may rely on a lease with this ttl at once. Its call was sent at `sent`.
     fn is_covered(&self, sent: Timestamp, ttl: Duration) -> bool {
         let now = self.runtime.now();
-        !self.needs_note_first(now, ttl) && self.is_trusted_at(sent, now)
+        !self.needs_manifest_first(now, ttl) && self.is_trusted_at(sent, now)
     }
 
     /// Brings about that holders may rely on these leases: the server lists this process until they
-    /// have ended, has them in its note if that can't wait, and is still the primary.
+    /// have ended, has them in its manifest if that can't wait, and is still the primary.
     async fn ensure_recoverable(
         &self,
         connection: &Connection,
@@ -95,31 +95,32 @@ impl RollCall {
         ids: &[LeaseId],
     ) -> Result<()> {
         let began = self.runtime.now();
-        let note_first = self.needs_note_first(began, ttl);
-        let to_note = if self.takes_notes { ids } else { &[] };
-        let lacks_note = || note_first && !self.process.leases.are_noted(to_note);
-        // A grant is noted only once it has a vouch, which the first round may have to bring.
+        let manifest_first = self.needs_manifest_first(began, ttl);
+        let to_publish = if self.publishes_manifest { ids } else { &[] };
+        let lacks_manifest = || manifest_first && !self.process.leases.are_published(to_publish);
+        // A grant is published only once it has a confirmation, which the first round may have to
+        // bring.
         for is_last in [false, true] {
-            self.to_note.lock().extend(to_note);
+            self.to_publish.lock().extend(to_publish);
             let mut memory = self.lock_memory().await?;
             // The call of another operation may have done all that.
             if !self.lists(began + ttl)
-                || lacks_note()
+                || lacks_manifest()
                 || (!self.is_trusted(sent) && memory.last_listed() < began)
             {
                 // Again, since a call that failed may have taken them.
-                self.to_note.lock().extend(to_note);
-                self.call_or_restate(connection, &mut memory, Call::Grant(ttl)).await?;
+                self.to_publish.lock().extend(to_publish);
+                self.call_or_reclaim(connection, &mut memory, Call::Grant(ttl)).await?;
             }
             drop(memory);
             if !self.is_trusted(sent) {
                 self.ask_majority().await;
             }
             let counts = self.is_trusted(sent);
-            self.unvouched.store(!counts, Ordering::Relaxed);
+            self.unconfirmed.store(!counts, Ordering::Relaxed);
             if !counts {
                 break;
-            } else if is_last || !lacks_note() {
+            } else if is_last || !lacks_manifest() {
                 return Ok(());
             }
         }
@@ -143,7 +144,7 @@ impl RollCall {
         is_plain: bool,
     ) -> Result<()> {
         let may_delete = is_plain && self.may_delete(&args.request, grant.since);
-        // A request that was sent in time may have been executed long after the last vouch.
+        // A request that was sent in time may have been executed long after the last confirmation.
         let recorded = (self.majority.setup() != Setup::Address).then(|| self.runtime.now());
         match self.process.leases.granted(self.number, epoch, args, grant, may_delete, recorded) {
             true => Ok(()),
@@ -205,7 +206,7 @@ impl RollCall {
         for (id, ttl, extension) in leases {
             if *extension == Extension::Lost {
                 if epoch.is_over() {
-                    // It may have been restated since.
+                    // It may have been reclaimed since.
                     return Err(epoch_over());
                 }
                 self.process.leases.not_extended(id);
@@ -223,16 +224,20 @@ impl RollCall {
         if epoch.is_over() { Err(epoch_over()) } else { Ok(()) }
     }
 
-    /// Called before a downgrade is sent. A lease that a note names as exclusive would count as
-    /// over beside a later reader, so the note is corrected before there can be one.
-    pub(crate) async fn note_downgrade(&self, connection: &Connection, id: LeaseId) -> Result<()> {
-        if !self.process.leases.may_be_noted_as_exclusive(id) {
+    /// Called before a downgrade is sent. A lease that a manifest names as exclusive would count as
+    /// over beside a later reader, so the manifest is corrected before there can be one.
+    pub(crate) async fn publish_downgrade(
+        &self,
+        connection: &Connection,
+        id: LeaseId,
+    ) -> Result<()> {
+        if !self.process.leases.may_be_published_as_exclusive(id) {
             return Ok(());
         }
         let noting = async {
             let mut memory = self.lock_memory().await?;
-            self.to_note.lock().push(id);
-            self.call_or_restate(connection, &mut memory, Call::Grant(Duration::ZERO)).await
+            self.to_publish.lock().push(id);
+            self.call_or_reclaim(connection, &mut memory, Call::Grant(Duration::ZERO)).await
         };
         // The downgrade itself was not sent yet.
         noting.boxed().await.map_err(|error| error.with_effect(Effect::None))

@@ -57,7 +57,7 @@ local function hold(r, want, token)
     if not known.permits then r.last = math.max(r.last, token) end
     if is_narrower(want, known) then narrow(r, want.id, find(r, want.id), want.permits) end
     r.dirty = true
-    -- Another process may have restated it late. Its work had ended by then, so its release counts as done.
+    -- Another process may have reclaimed it late. Its work had ended by then, so its release counts as done.
     if not want.used and r.tombs > at then redis.call('ZREM', r.key .. ':t', 'late ' .. want.id) end
     return came_late(r, want) and 2 or 1
   end
@@ -106,7 +106,7 @@ local function release(r, want, token, answered)
   return answer
 end
 
-local function restate(i)
+local function reclaim(i)
   local token, left, age, state, used = string.match(ARGV[3 * i - 1], '^(%d+) (%d+) (%d+) ([rxu-]) ([012])$')
   local want = { ttl = math.max(tonumber(left), 1), granted = at - age, used = used ~= '0' and used }
   want.id, want.hold, want.holder = string.match(ARGV[3 * i - 2], '^(%x+) (%d+) %- (.*)$')
@@ -127,7 +127,7 @@ end
 
 local reply = {now}
 for i = 1, #KEYS do
-  local ok, answer = pcall(restate, i)
+  local ok, answer = pcall(reclaim, i)
   if not ok and type(answer) == 'table' then answer = answer.err end
   reply[#reply + 1] = answer
 end

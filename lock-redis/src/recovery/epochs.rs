@@ -8,7 +8,7 @@ use leasehold::{Effect, LeaseId, Result, Timestamp};
 
 use super::{
     memory::Memory,
-    roll::{Call, RollCall},
+    registration::{Call, Registration},
 };
 use crate::{
     connection::{Connection, Epoch, EpochOrigin},
@@ -19,7 +19,7 @@ use crate::{
 /// Stands for a mark that could not be stored. No script grants a lock under it.
 const NO_STORED_MARK: &str = "000000000000000000000000";
 
-impl RollCall {
+impl Registration {
     /// Prepares a new connection to a server in the epoch with this mark. The connection is not
     /// used before the server knows all leases of this process. If the server refuses to store
     /// them, it refuses new locks too, and says why each time.
@@ -46,15 +46,15 @@ impl RollCall {
         }
         let epoch = self.epoch();
         connection.set_epoch(Arc::clone(&epoch));
-        // Only a roll call shows a flush. A repeated release would take that for its own work.
+        // Only a heartbeat shows a flush. A repeated release would take that for its own work.
         if epoch.is_settled() && !self.process.leases.is_releasing(self.number) {
             return Ok(());
         }
-        let reported = self.call_or_restate(connection, &mut memory, Call::Heartbeat).await;
+        let reported = self.call_or_reclaim(connection, &mut memory, Call::Heartbeat).await;
         drop(memory);
         // This process may not live until its next heartbeat.
         let reported = match reported {
-            Ok(()) => self.restate_for_absent(connection).boxed().await,
+            Ok(()) => self.reclaim_for_absent(connection).boxed().await,
             failed => failed,
         };
         match reported {
@@ -63,7 +63,7 @@ impl RollCall {
         }
     }
 
-    /// Makes a roll call, unless one was sent after `since`. If the server was flushed, this ends
+    /// Sends a heartbeat, unless one was sent after `since`. If the server was flushed, this ends
     /// the epoch.
     pub(crate) async fn check_list(&self, connection: &Connection, since: Timestamp) -> Result<()> {
         let mut memory = self.lock_memory().await?;
@@ -72,12 +72,12 @@ impl RollCall {
         if is_checked {
             return Ok(());
         }
-        let called = self.call_or_restate(connection, &mut memory, Call::Update).await;
+        let called = self.call_or_reclaim(connection, &mut memory, Call::Update).await;
         called.map_err(|error| error.with_effect(Effect::None))
     }
 
     /// Called when the server does not have these leases. If one should still be there, the server
-    /// may have been flushed. Then this fails, and the call is repeated once it is restated.
+    /// may have been flushed. Then this fails, and the call is repeated once it is reclaimed.
     pub(crate) async fn check_loss(&self, connection: &Connection, ids: &[LeaseId]) -> Result<()> {
         let now = self.runtime.now();
         if !ids.iter().any(|id| self.process.leases.is_live(*id, now)) {

@@ -1,10 +1,10 @@
-//! How far notes cover the leases of this process.
+//! How far manifests cover the leases of this process.
 
 use leasehold::{LeaseId, Timestamp};
 
 use super::{held::OwnLease, leases::Leases};
 
-/// A lease in some revision, and its end in a note.
+/// A lease in some revision, and its end in a manifest.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Covered {
     pub(super) id: LeaseId,
@@ -12,30 +12,30 @@ pub(super) struct Covered {
     pub(super) until: Timestamp,
 }
 
-/// What the note at a server lacks, the least urgent first.
+/// What the manifest at a server lacks, the least urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lack {
     Nothing,
-    /// A lease that is too young to tell whether it needs a note.
+    /// A lease that is too young to tell whether it needs a manifest.
     NewLease,
-    /// The confirmation of the replicas.
-    Confirmation,
+    /// The replicas may not have it yet.
+    Replication,
     /// A grant, a change or a release.
     Change,
 }
 
 impl Leases {
-    /// Records that the server has stored a note. `is_whole`: all leases were looked at for it.
-    pub(super) fn noted(&self, at: usize, covers: &[Covered], is_whole: bool) {
+    /// Records that the server has stored a manifest. `is_whole`: all leases were looked at for it.
+    pub(super) fn published(&self, at: usize, covers: &[Covered], is_whole: bool) {
         if is_whole {
             self.table.lock().unanswered.remove(&at);
         }
-        self.each(covers, |held, until| held.cover.noted = until);
+        self.each(covers, |held, until| held.cover.published = until);
     }
 
-    /// Records that the replicas have confirmed a note.
-    pub(super) fn confirmed(&self, covers: &[Covered]) {
-        self.each(covers, |held, until| held.cover.confirmed = until);
+    /// Records that the replicas have received a manifest.
+    pub(super) fn replicated(&self, covers: &[Covered]) {
+        self.each(covers, |held, until| held.cover.replicated = until);
     }
 
     fn each(&self, covers: &[Covered], set: impl Fn(&mut OwnLease, Timestamp)) {
@@ -47,39 +47,43 @@ impl Leases {
         }
     }
 
-    /// Whether a stored note covers each of these leases to its end.
-    pub(super) fn are_noted(&self, ids: &[LeaseId]) -> bool {
+    /// Whether a stored manifest covers each of these leases to its end.
+    pub(super) fn are_published(&self, ids: &[LeaseId]) -> bool {
         let table = self.table.lock();
-        ids.iter().filter_map(|id| table.held.get(id)).all(|held| held.until <= held.cover.noted)
+        ids.iter()
+            .filter_map(|id| table.held.get(id))
+            .all(|held| held.until <= held.cover.published)
     }
 
-    /// Whether a note has named this lease, which was granted as exclusive, and may lack a change.
-    pub(super) fn may_be_noted_as_exclusive(&self, id: LeaseId) -> bool {
+    /// Whether a manifest has named this lease, which was granted as exclusive, and may lack a
+    /// change.
+    pub(super) fn may_be_published_as_exclusive(&self, id: LeaseId) -> bool {
         self.table.lock().held.get(&id).is_some_and(|held| {
-            let is_outdated = held.cover.sent && held.until > held.cover.noted;
+            let is_outdated = held.cover.sent && held.until > held.cover.published;
             is_outdated && held.args.request.mode().is_exclusive()
         })
     }
 
-    /// What the note at this server lacks.
+    /// What the manifest at this server lacks.
     pub(super) fn lack(&self, at: usize, now: Timestamp, has_replicas: bool) -> Lack {
         let table = self.table.lock();
         if table.outdated.contains(&at) || table.unanswered.contains(&at) {
             return Lack::Change;
         }
         let each = table.held.values().filter(|held| held.is_live(at, now)).map(|held| {
-            match (held.until > held.cover.noted, held.until > held.cover.confirmed) {
-                (true, _) if held.needs_note(at, now) => Lack::Change,
+            match (held.until > held.cover.published, held.until > held.cover.replicated) {
+                (true, _) if held.needs_manifest(at, now) => Lack::Change,
                 (true, _) => Lack::NewLease,
-                (false, true) if has_replicas => Lack::Confirmation,
+                (false, true) if has_replicas => Lack::Replication,
                 (false, _) => Lack::Nothing,
             }
         });
         each.max().unwrap_or(Lack::Nothing)
     }
 
-    /// A lease can be relied on until `trusted`, or as long as a confirmed note covers it. Returns
-    /// those that have now passed both, once each, and when the next one will before its end.
+    /// A lease can be relied on until `trusted`, or as long as a replicated manifest covers it.
+    /// Returns those that have now passed both, once each, and when the next one will before its
+    /// end.
     pub(super) fn doubt(
         &self,
         at: usize,
@@ -89,7 +93,7 @@ impl Leases {
         let (mut table, mut doubted, mut next) = (self.table.lock(), Vec::new(), None::<Timestamp>);
         let relied_on = |held: &OwnLease| held.is_live(at, now) && !held.cover.doubted;
         for (id, held) in table.held.iter_mut().filter(|(_, held)| relied_on(held)) {
-            let limit = held.cover.confirmed.max(trusted);
+            let limit = held.cover.replicated.max(trusted);
             if limit <= now {
                 held.cover.doubted = true;
                 doubted.push(*id);

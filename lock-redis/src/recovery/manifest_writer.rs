@@ -1,22 +1,22 @@
-//! Writes the note of this process at one server: each call adds only what has changed.
+//! Writes the manifest of this process at one server: each call adds only what has changed.
 
 use std::{collections::HashMap, mem, ops::RangeInclusive, time::Duration};
 
 use foldhash::fast::FixedState;
 use leasehold::{LeaseId, Timestamp};
 
-use super::{cover::Covered, held::OwnLease, leases::Leases, note, pieces::Pieces};
-use crate::scripts::NOTED_AHEAD;
+use super::{coverage::Covered, held::OwnLease, leases::Leases, manifest, pieces::Pieces};
+use crate::timing::PUBLISHED_AHEAD;
 
 /// A piece ends with the lease that makes it longer than this.
 const PIECE: usize = 64 * 1024;
 
-/// A note is written again in part when it is this much longer than twice its live leases.
+/// A manifest is written again in part when it is this much longer than twice its live leases.
 const SLACK: usize = 4 * 1024;
 
-/// The note as it was last drafted.
+/// The manifest as it was last drafted.
 #[derive(Debug, Default)]
-pub(super) struct Notebook {
+pub(super) struct ManifestWriter {
     pub(super) pieces: Pieces,
     /// The last piece that the server has, as far as is known.
     pub(super) stored: u64,
@@ -32,7 +32,7 @@ pub(super) struct Notebook {
     number: u64,
 }
 
-/// What the note says of a lease. The margin is not included.
+/// What the manifest says of a lease. The margin is not included.
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     piece: u64,
@@ -45,14 +45,14 @@ struct Entry {
     seen: u64,
 }
 
-/// The next note, for one server.
+/// The next manifest, for one server.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Drafting {
     pub(super) node: usize,
     pub(super) now: Timestamp,
     /// Each lease ends this much later there than it could have with a renewal now.
     pub(super) margin: Duration,
-    /// Nobody has vouched for later grants yet. Others would restate them on the next primary.
+    /// Nobody has confirmed later grants yet. Others would reclaim them on the next primary.
     pub(super) counted: Option<Timestamp>,
 }
 
@@ -62,10 +62,10 @@ impl Drafting {
     }
 }
 
-impl Notebook {
+impl ManifestWriter {
     /// Adds these leases, however young they are. That takes no time for the others.
     pub(super) fn add(&mut self, leases: &Leases, ids: &[LeaseId], it: Drafting) -> Vec<Covered> {
-        self.number = note::number(it.now).max(self.number + 1);
+        self.number = manifest::number(it.now).max(self.number + 1);
         let mut table = leases.change();
         let covers = ids.iter().filter_map(|id| {
             let held = table.held.get_mut(id).filter(|held| held.is_live(it.node, it.now))?;
@@ -76,24 +76,25 @@ impl Notebook {
         covers
     }
 
-    /// Brings the whole note up to date.
+    /// Brings the whole manifest up to date.
     pub(super) fn update(&mut self, leases: &Leases, it: Drafting) -> Vec<Covered> {
-        self.number = note::number(it.now).max(self.number + 1);
+        self.number = manifest::number(it.now).max(self.number + 1);
         // The leases in these pieces are written again below.
         while self.bytes > 2 * self.live_bytes + SLACK && self.drop_first() {}
         self.longest = Default::default();
         let mut table = leases.change();
-        table.begin_note(it.node);
-        let noted = table.held.iter_mut().filter(|(_, held)| held.needs_note(it.node, it.now));
-        let noted = noted.filter(|(_, held)| it.may_name(held));
-        let covers: Vec<_> = noted.map(|(id, held)| self.enter(*id, held, it)).collect();
+        table.begin_manifest(it.node);
+        let published =
+            table.held.iter_mut().filter(|(_, held)| held.needs_manifest(it.node, it.now));
+        let published = published.filter(|(_, held)| it.may_name(held));
+        let covers: Vec<_> = published.map(|(id, held)| self.enter(*id, held, it)).collect();
         drop(table);
         let number = self.number;
         for (id, over) in
             self.entries.extract_if(|_, entry| entry.seen != number).collect::<Vec<_>>()
         {
             self.live_bytes -= over.bytes;
-            self.write(&note::removal(id));
+            self.write(&manifest::removal(id));
         }
         self.cut();
         let first_live = self.entries.values().map(|entry| entry.piece).min();
@@ -111,14 +112,14 @@ impl Notebook {
         (self.number, rest, self.pieces.first()..=self.pieces.last())
     }
 
-    /// Writes the lines of a lease, unless the note has them. A renewal changes them only if the
-    /// ttl is longer than what is noted ahead.
+    /// Writes the lines of a lease, unless the manifest has them. A renewal changes them only if
+    /// the ttl is longer than what is published ahead.
     fn enter(&mut self, id: LeaseId, held: &mut OwnLease, it: Drafting) -> Covered {
-        let (first, ahead) = (self.pieces.first(), held.ttl.min(NOTED_AHEAD));
+        let (first, ahead) = (self.pieces.first(), held.ttl.min(PUBLISHED_AHEAD));
         let was_sent = mem::replace(&mut held.cover.sent, true);
         let is_current = |entry: &Entry| {
             (entry.revision, entry.keys, entry.ahead) == (held.cover.revision, held.keys, ahead)
-                && (held.ttl <= NOTED_AHEAD || held.until <= entry.until)
+                && (held.ttl <= PUBLISHED_AHEAD || held.until <= entry.until)
                 && entry.piece >= first
         };
         let entry = match self.entries.get_mut(&id).filter(|entry| was_sent && is_current(entry)) {

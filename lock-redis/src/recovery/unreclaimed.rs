@@ -8,12 +8,12 @@ use leasehold::{LeaseId, Timestamp};
 use super::{
     held::OwnLease,
     leases::{Leases, revise},
-    note::{Claim, State},
+    manifest::{Claim, State},
 };
 use crate::connection::Epoch;
 
 /// One lease on one key, with its state.
-pub(super) struct Restated {
+pub(super) struct Reclaimed {
     pub(super) id: LeaseId,
     pub(super) claim: Claim,
     pub(super) state: State,
@@ -40,7 +40,7 @@ impl Leases {
     /// Returns the servers that must learn of a lease.
     ///
     /// A grant that came after `counted` of its server stays there, with its release. It moves with
-    /// a later call if it gets a vouch, and else is forgotten when that epoch is left.
+    /// a later call if it gets a confirmation, and else is forgotten when that epoch is left.
     pub(super) fn move_to(
         &self,
         at: impl Fn(&str) -> Option<usize>,
@@ -78,31 +78,31 @@ impl Leases {
     /// The leases that this server must learn of in its current epoch. `new`: the epoch is new, so
     /// it knows neither minimum holds nor releases without an answer. `lost_at`: since when it may
     /// have granted their keys to others, if at all.
-    pub(super) fn restated(
+    pub(super) fn reclaimed(
         &self,
         at: usize,
         now: Timestamp,
         new: bool,
         lost_at: Option<Timestamp>,
-    ) -> Vec<Restated> {
+    ) -> Vec<Reclaimed> {
         let (table, mut all) = (&mut *self.table.lock(), Vec::new());
         let is_unknown = |held: &OwnLease| held.is_live(at, now) && !held.on_server;
         let mut add = |id, held: &OwnLease, state, until| {
-            all.extend(held.claims(now, until).map(|claim| Restated { id, claim, state, until }));
+            all.extend(held.claims(now, until).map(|claim| Reclaimed { id, claim, state, until }));
         };
         for (id, held) in table.held.iter().filter(|(_, held)| is_unknown(held)) {
             add(*id, held, if held.has_moved { State::Moved } else { State::Held }, held.until);
         }
         for (id, open) in table.releases.open.iter_mut().filter(|_| new) {
             let was_used = lost_at.is_some_and(|instant| open.was_used_after(instant));
-            let is_restated = is_unknown(&open.lease);
+            let is_reclaimed = is_unknown(&open.lease);
             // No answer comes from this server if the slot has moved, be that known or not.
             let has_moved = open.began_at == at && open.lease.node != at;
-            open.may_be_lost |= was_used && (is_restated || has_moved);
-            if !is_restated {
+            open.may_be_lost |= was_used && (is_reclaimed || has_moved);
+            if !is_reclaimed {
                 continue;
             }
-            open.restated = true;
+            open.reclaimed = true;
             match open.lease.hold_ends(now) {
                 Some(end) => add(*id, &open.lease, State::OnHold { was_used }, end),
                 None => add(*id, &open.lease, State::Releasing { was_used }, now),
@@ -111,12 +111,12 @@ impl Leases {
         all
     }
 
-    /// Records leases that were restated in this epoch of a server, unless they have moved on. If
-    /// an attempt to restate very many leases is cut off, the next attempt leaves these out.
-    pub(super) fn are_there(&self, at: usize, epoch: &Epoch, restated: &[Restated]) {
+    /// Records leases that were reclaimed in this epoch of a server, unless they have moved on. If
+    /// an attempt to reclaim very many leases is cut off, the next attempt leaves these out.
+    pub(super) fn are_there(&self, at: usize, epoch: &Epoch, reclaimed: &[Reclaimed]) {
         let mut table = self.table.lock();
         if !epoch.is_over() {
-            for lease in restated {
+            for lease in reclaimed {
                 let held = match lease.state {
                     State::Held | State::Moved => table.held.get_mut(&lease.id),
                     _ => table.releases.open.get_mut(&lease.id).map(|open| {
@@ -158,12 +158,12 @@ mod tests {
     fn the_answer_of_a_server_that_a_lease_has_left_does_not_count_for_the_next() {
         let (leases, lease, now) = (Leases::default(), lease(&["k"], 1), Timestamp::ORIGIN);
         leases.table.lock().held.insert(lease.args.request.id(), lease);
-        let restated = leases.restated(0, now, false, None);
-        assert_eq!(restated.len(), 1);
+        let reclaimed = leases.reclaimed(0, now, false, None);
+        assert_eq!(reclaimed.len(), 1);
         leases.move_to(|_| Some(1), &BTreeMap::new(), now);
-        leases.are_there(0, &Epoch::untracked(), &restated);
+        leases.are_there(0, &Epoch::untracked(), &reclaimed);
         assert!(leases.has_news(1));
-        leases.are_there(1, &Epoch::untracked(), &leases.restated(1, now, false, None));
+        leases.are_there(1, &Epoch::untracked(), &leases.reclaimed(1, now, false, None));
         assert!(!leases.has_news(1));
     }
 }

@@ -7,21 +7,22 @@ use leasehold::{Result, Timestamp};
 
 use super::{
     absent::Absent,
-    cover::Covered,
+    coverage::Covered,
     log,
+    manifest::{self, Manifest},
+    manifest_writer::Drafting,
     memory::Memory,
-    note::{self, Note},
-    notebook::Drafting,
+    registration::{Call, Registration},
     replicas::Replication,
-    roll::{Call, LISTED_LONGER, RollCall},
     trust::{Setup, Trust},
 };
 use crate::{
     args::micros,
-    connection::{BEAT, Connection, Epoch, LastAnswer},
+    connection::{Connection, Epoch, LastAnswer},
     error::{is_migrating, unavailable},
-    reply::{self, Entry, ListSummary, Listed, Rolled},
-    scripts::{GRACE, Op},
+    reply::{self, Entry, HeartbeatReply, ListSummary, Listed},
+    scripts::Op,
+    timing::{BEAT, GRACE, LISTED_LONGER},
 };
 
 /// If the migration of a slot takes longer than this, it was interrupted.
@@ -30,26 +31,26 @@ const INTERRUPTED: Duration = Duration::from_secs(2);
 /// About how many bytes of pieces one call brings at most.
 const ROOM: usize = 512 * 1024;
 
-/// For how many round trips, and a second more, a process that restates for the absent keeps its
+/// For how many round trips, and a second more, a process that reclaims for the absent keeps its
 /// turn without a report of progress.
 const TURN: u32 = 4;
 
 /// For how long an older version counts as present after it was last listed.
 const OLDER_VERSIONS_STAY: Duration = Duration::from_secs(3600);
 
-/// What a roll call says of this process.
+/// What a heartbeat says of this process.
 struct Statement {
     call: Call,
     /// For how long to list it: on a server alone, and where an old primary may go on.
     lasts: [Duration; 2],
-    /// The head of its note. Empty if it writes none.
+    /// The head of its manifest. Empty if it writes none.
     head: String,
     /// The processes whose pieces it brings, each with the last one that the server has.
     brings: Vec<(String, u64)>,
 }
 
-impl RollCall {
-    /// Makes a roll call, and further ones for as long as the server wants pieces of notes that
+impl Registration {
+    /// Sends a heartbeat, and further ones for as long as the server wants pieces of manifests that
     /// this process has.
     pub(super) fn call<'a>(
         &'a self,
@@ -61,40 +62,40 @@ impl RollCall {
         Box::pin(async move {
             let mut sent = self.runtime.now();
             let lasts = self.listing(sent, call);
-            let (head, covers, names_leases) = self.next_note(memory, sent, call, lasts[1]);
-            let stored = memory.notebook.stored.max(memory.notebook.pieces.first() - 1);
+            let (head, covers, names_leases) = self.next_manifest(memory, sent, call, lasts[1]);
+            let stored = memory.writer.stored.max(memory.writer.pieces.first() - 1);
             let brings = names_leases.then(|| (self.name.clone(), stored)).into_iter().collect();
             let mut statement = Statement { call, lasts, head, brings };
-            let rolled = loop {
-                let mut rolled = self.send(connection, epoch, memory, &statement, sent).await?;
-                let lacks =
-                    rolled.wanted.iter().find(|(name, _)| *name == self.name).map(|it| it.1);
+            let beat = loop {
+                let mut beat = self.send(connection, epoch, memory, &statement, sent).await?;
+                let lacks = beat.wanted.iter().find(|(name, _)| *name == self.name).map(|it| it.1);
                 if names_leases {
-                    memory.notebook.stored = lacks.unwrap_or_else(|| memory.notebook.pieces.last());
+                    memory.writer.stored = lacks.unwrap_or_else(|| memory.writer.pieces.last());
                 }
-                rolled
-                    .wanted
+                beat.wanted
                     .retain(|(name, last)| self.pieces(memory, name, *last).next().is_some());
-                if call == Call::Restating || rolled.wanted.is_empty() {
-                    break rolled;
+                if call == Call::Reclaiming || beat.wanted.is_empty() {
+                    break beat;
                 }
-                // Renewals wait for a new connection, so a long note follows when that is in use.
-                let own = lacks.into_iter().flat_map(|last| memory.notebook.pieces.from(last + 1));
+                // Renewals wait for a new connection, so a long manifest follows when that is in
+                // use.
+                let own = lacks.into_iter().flat_map(|last| memory.writer.pieces.from(last + 1));
                 let is_long = own.map(|(_, text)| text.len()).sum::<usize>() > ROOM;
                 if is_long && !epoch.is_settled() && !matches!(call, Call::Grant(_)) {
                     self.process.leases.change().outdated.insert(self.number);
-                    self.judge_primary(connection, epoch, &rolled, None, sent);
+                    self.judge_primary(connection, epoch, &beat, None, sent);
                     return Ok(());
                 }
-                if rolled.wanted == statement.brings {
-                    return Err(unavailable("the server does not store the pieces of a note"));
+                if beat.wanted == statement.brings {
+                    return Err(unavailable("the server does not store the pieces of a manifest"));
                 }
-                (statement.call, statement.brings) = (Call::Update, rolled.wanted);
+                (statement.call, statement.brings) = (Call::Update, beat.wanted);
                 sent = self.runtime.now();
             };
-            let is_whole = self.takes_notes && matches!(call, Call::Heartbeat | Call::Update);
-            self.process.leases.noted(self.number, &covers, is_whole);
-            self.judge_primary(connection, epoch, &rolled, is_whole.then_some(covers), sent);
+            let is_whole =
+                self.publishes_manifest && matches!(call, Call::Heartbeat | Call::Update);
+            self.process.leases.published(self.number, &covers, is_whole);
+            self.judge_primary(connection, epoch, &beat, is_whole.then_some(covers), sent);
             Ok(())
         })
     }
@@ -112,7 +113,7 @@ impl RollCall {
         let asks = statement.call == Call::Heartbeat && memory.copies.are_due(sent);
         let args = self.args(epoch, memory, statement, asks, sent);
         let args: Vec<_> = args.iter().map(String::as_bytes).collect();
-        let answer = connection.run(Op::RollCall, &keyspace.roll(epoch.mark()), &args).await;
+        let answer = connection.run(Op::Heartbeat, &keyspace.registry(epoch.mark()), &args).await;
         let migrating = matches!(&answer, Err(error) if is_migrating(error));
         if !migrating {
             memory.open_since = None;
@@ -121,51 +122,51 @@ impl RollCall {
             self.list_is_stuck.store(true, Ordering::Relaxed);
             self.call_soon();
         }
-        let Rolled::Listed(mut rolled) = reply::rolled(&answer?)? else {
+        let HeartbeatReply::Listed(mut beat) = reply::heartbeat(&answer?)? else {
             // The connections are replaced, and the new ones find the next epoch.
             epoch.end();
             return Err(unavailable("the server restarted a moment ago"));
         };
 
         let now = self.runtime.now();
-        let listed = sent + Duration::from_micros(rolled.until.saturating_sub(rolled.now));
+        let listed = sent + Duration::from_micros(beat.until.saturating_sub(beat.now));
         self.listed.store(listed.as_nanos(), Ordering::SeqCst);
-        self.unlisted.store(rolled.until == 0 && rolled.alone, Ordering::SeqCst);
+        self.unlisted.store(beat.until == 0 && beat.alone, Ordering::SeqCst);
         if !epoch.has_answer() {
             memory.absent = Absent::default();
-            if rolled.was_open && rolled.since != memory.settled_since {
-                self.forget_late_releases(&rolled, sent);
+            if beat.was_open && beat.since != memory.settled_since {
+                self.forget_late_releases(&beat, sent);
             }
         }
-        memory.answered(epoch.mark(), &rolled, sent);
+        memory.answered(epoch.mark(), &beat, sent);
         memory.round_trip = now.since(sent);
-        if !rolled.absent.is_empty() && rolled.closed == 0 {
-            // Their keys are free until the heartbeat has restated their leases.
+        if !beat.absent.is_empty() && beat.closed == 0 {
+            // Their keys are free until the heartbeat has reclaimed their leases.
             self.call_soon();
         }
         (memory.list, memory.failover) = (keyspace.life(), failover.unwrap_or_default());
-        if let Some(ListSummary { ends, needs }) = rolled.summary {
+        if let Some(ListSummary { ends, needs }) = beat.summary {
             // Some other process has read the list within the last heartbeat.
-            let listed_from = needs.unwrap_or_else(|| rolled.now.saturating_sub(micros(BEAT)));
+            let listed_from = needs.unwrap_or_else(|| beat.now.saturating_sub(micros(BEAT)));
             memory.copies.summarize(listed_from, memory.local(ends), sent);
         } else if asks {
-            self.remember(memory, mem::take(&mut rolled.others), sent);
+            self.remember(memory, mem::take(&mut beat.others), sent);
         }
-        let last = LastAnswer::of(&rolled, keyspace.life(), sent, now);
+        let last = LastAnswer::of(&beat, keyspace.life(), sent, now);
         let grants = last.grants();
         epoch.note_answer(last);
         self.grants.send_replace(grants);
         log::report_answer(connection.address(), epoch, grants, now);
-        Ok(rolled)
+        Ok(beat)
     }
 
     /// Called when this process comes to an epoch that has not waited for it. Behind one address,
     /// nothing tells it when its old primary was replaced. What that one granted after the first
     /// second may follow a lease that is over there, but was extended here. A release must not end
     /// that lease.
-    fn forget_late_releases(&self, rolled: &Listed, sent: Timestamp) {
+    fn forget_late_releases(&self, beat: &Listed, sent: Timestamp) {
         if self.majority.setup() == Setup::Address {
-            let age = Duration::from_micros(rolled.now.saturating_sub(rolled.since));
+            let age = Duration::from_micros(beat.now.saturating_sub(beat.since));
             let answered = &mut self.process.leases.table.lock().releases.answered;
             answered.forget_since(self.number, (sent + GRACE).before(age));
         }
@@ -191,7 +192,7 @@ impl RollCall {
             false => epoch.knows(),
         };
         let (listed, [setup, setup_with_replicas]) = (memory.take_listed(), self.setups());
-        let (restated_for, has_progressed) = memory.absent.take_args();
+        let (reclaimed_for, has_progressed) = memory.absent.take_args();
         let mut args = vec![
             epoch.mark().to_owned(),
             knows,
@@ -206,8 +207,8 @@ impl RollCall {
             head.clone(),
             setup,
             setup_with_replicas,
-            restated_for,
-            if *call == Call::Restating { "restating" } else { "" }.to_owned(),
+            reclaimed_for,
+            if *call == Call::Reclaiming { "reclaiming" } else { "" }.to_owned(),
             memory.revoked.arg(brings_all, now),
             memory.copies.origin.clone(),
             if brings_all { memory.copies.fleet_arg(now) } else { String::new() },
@@ -232,27 +233,32 @@ impl RollCall {
         args
     }
 
-    /// The pieces of a process's note that follow the one with the number `last`.
+    /// The pieces of a process's manifest that follow the one with the number `last`.
     fn pieces<'a>(
         &self,
         memory: &'a Memory,
         name: &str,
         last: u64,
     ) -> impl Iterator<Item = (u64, &'a str)> + use<'a> {
-        let own = (name == self.name).then_some(&memory.notebook.pieces);
+        let own = (name == self.name).then_some(&memory.writer.pieces);
         own.or_else(|| memory.copies.pieces(name)).into_iter().flat_map(move |it| it.from(last + 1))
     }
 
     /// Replaces the remembered processes by these, each with its end on the server's clock.
     pub(super) fn remember(&self, memory: &mut Memory, all: Vec<Entry>, now: Timestamp) {
-        if all.iter().any(|(_, _, note)| Note::read(note).is_none_or(|it| it.pieces.is_none())) {
+        if all
+            .iter()
+            .any(|(_, _, manifest)| Manifest::read(manifest).is_none_or(|it| it.pieces.is_none()))
+        {
             let until = now + OLDER_VERSIONS_STAY;
             self.older_versions_until.store(until.as_nanos(), Ordering::Relaxed);
         }
-        let is_whole = all.iter().all(|(_, _, note)| !note.is_empty());
+        let is_whole = all.iter().all(|(_, _, manifest)| !manifest.is_empty());
         memory.copies.origin = if is_whole { memory.epoch_and_time(now) } else { String::new() };
-        let all: Vec<_> =
-            all.into_iter().map(|(name, ends, note)| (name, memory.local(ends), note)).collect();
+        let all: Vec<_> = all
+            .into_iter()
+            .map(|(name, ends, manifest)| (name, memory.local(ends), manifest))
+            .collect();
         memory.copies.replace(all.into_iter(), memory.latest(now), now);
     }
 
@@ -276,41 +282,43 @@ impl RollCall {
         [lasts, longer(leases.longest_ever(), self.margin).max(lasts)]
     }
 
-    /// The head of the next note, the leases that it covers, and whether it names them. With
+    /// The head of the next manifest, the leases that it covers, and whether it names them. With
     /// replicas, this process is `listed` for so long.
-    fn next_note(
+    fn next_manifest(
         &self,
         memory: &mut Memory,
         now: Timestamp,
         call: Call,
         listed: Duration,
     ) -> (String, Vec<Covered>, bool) {
-        if !self.takes_notes {
+        if !self.publishes_manifest {
             return Default::default();
         }
-        let (notebook, leases) = (&mut memory.notebook, &self.process.leases);
+        let (writer, leases) = (&mut memory.writer, &self.process.leases);
         let counted = self.trust.lock().as_ref().and_then(Trust::grants_until);
         let drafting = Drafting { node: self.number, now, margin: self.margin, counted };
         let covers = match call {
-            Call::Grant(_) => notebook.add(leases, &mem::take(&mut *self.to_note.lock()), drafting),
+            Call::Grant(_) => {
+                writer.add(leases, &mem::take(&mut *self.to_publish.lock()), drafting)
+            }
             // The others have no later piece, in case this process does not get to the end.
-            Call::Restating => notebook.add(leases, &[], drafting),
-            Call::Heartbeat | Call::Update => notebook.update(leases, drafting),
+            Call::Reclaiming => writer.add(leases, &[], drafting),
+            Call::Heartbeat | Call::Update => writer.update(leases, drafting),
         };
-        let (number, rest, pieces) = notebook.head(drafting);
-        // A holder that is not notified goes on with a lease that no note names. So the next
+        let (number, rest, pieces) = writer.head(drafting);
+        // A holder that is not notified goes on with a lease that no manifest names. So the next
         // primary must wait for all that this process may hold.
         if self.has_replicas() && !self.process.notifies_holders() {
             let none = pieces.end() + 1..=*pieces.end();
-            return (note::head(number, rest.max(listed), self.stores, &none), covers, false);
+            return (manifest::head(number, rest.max(listed), self.stores, &none), covers, false);
         }
-        (note::head(number, rest, self.stores, &pieces), covers, true)
+        (manifest::head(number, rest, self.stores, &pieces), covers, true)
     }
 
     /// The setup as `manifests.lua` names it: while the server shows no replica, and if it does.
     fn setups(&self) -> [String; 2] {
         let [alone, with_replicas] = match self.majority.setup() {
-            _ if !self.takes_notes => ["alone"; 2].map(str::to_owned),
+            _ if !self.publishes_manifest => ["alone"; 2].map(str::to_owned),
             Setup::Sentinels => ["sentinels"; 2].map(str::to_owned),
             Setup::Cluster => ["cluster"; 2].map(str::to_owned),
             Setup::Address => ["alone".to_owned(), micros(self.margin).to_string()],
@@ -318,13 +326,13 @@ impl RollCall {
         [if self.has_replicas() { with_replicas.clone() } else { alone }, with_replicas]
     }
 
-    /// Records what an answer says of the replicas. The call was sent at `sent`, with a note that
-    /// `covers` all leases, or with none that does.
+    /// Records what an answer says of the replicas. The call was sent at `sent`, with a manifest
+    /// that `covers` all leases, or with none that does.
     fn judge_primary(
         &self,
         connection: &Connection,
         epoch: &Epoch,
-        rolled: &Listed,
+        beat: &Listed,
         covers: Option<Vec<Covered>>,
         sent: Timestamp,
     ) {
@@ -336,9 +344,9 @@ impl RollCall {
         let trust = known.get_or_insert_with(|| {
             Trust::new(epoch.mark(), connection.address(), self.majority.setup(), sent)
         });
-        let seen = Replication::read(&rolled.replication);
-        let confirmed = trust.called(&seen, covers, replicas, [sent, now], self.margin);
+        let seen = Replication::read(&beat.replication);
+        let replicated = trust.called(&seen, covers, replicas, [sent, now], self.margin);
         drop(known);
-        self.process.leases.confirmed(&confirmed.unwrap_or_default());
+        self.process.leases.replicated(&replicated.unwrap_or_default());
     }
 }

@@ -1,6 +1,6 @@
-//! The text of a note, in which a process says what it holds.
+//! The text of a manifest, in which a process says what it holds.
 //!
-//! A note is a head and numbered pieces. The head is one line,
+//! A manifest is a head and numbered pieces. The head is one line,
 //! `n1 <written> <setup> <number> <rest> <kind><first>x<last>`, whose first three words the server
 //! writes. `number` is the writer's clock, `rest` is for how long all its leases may last, and
 //! `kind` is `plain` or `records`. Times are µs.
@@ -12,7 +12,7 @@
 //!
 //! Older versions write no pieces. Their leases follow the head, each as `<token> <left> <age>
 //! <mode> <claim>` and the name of its key, with times that count from `written`. There `rest` is
-//! only for the leases that the note has no room for.
+//! only for the leases that the manifest has no room for.
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
@@ -20,7 +20,7 @@ use leasehold::{LeaseId, Timestamp};
 
 use crate::{args::micros, config::Stores};
 
-/// A lease on one key, in the words of `restate.lua`.
+/// A lease on one key, in the words of `reclaim.lua`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     pub(super) key: String,
@@ -32,7 +32,7 @@ pub(super) struct Claim {
     pub(super) mode: String,
 }
 
-/// In which state a lease is restated. `was_used`: its holder has relied on it in this epoch, and
+/// In which state a lease is reclaimed. `was_used`: its holder has relied on it in this epoch, and
 /// does not know yet whether that was right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -70,7 +70,7 @@ impl Claim {
         self.holder.split(' ').next().unwrap_or_default()
     }
 
-    /// The arguments that restate it in this state.
+    /// The arguments that reclaim it in this state.
     pub(super) fn args(&self, state: State) -> [String; 3] {
         let used = if state == State::Moved { 2 } else { u8::from(state.was_used()) };
         let state = match state {
@@ -92,7 +92,7 @@ impl Claim {
     }
 }
 
-/// An instant of the writer's clock, as notes have it.
+/// An instant of the writer's clock, as manifests have it.
 pub(super) const fn number(instant: Timestamp) -> u64 {
     instant.as_nanos() / 1_000
 }
@@ -113,19 +113,19 @@ pub(super) fn head(
     format!("{number} {} {kind}{}x{}\n", micros(rest), pieces.start(), pieces.end())
 }
 
-/// A note that was read.
+/// A manifest that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Note<'a> {
+pub(super) struct Manifest<'a> {
     written: u64,
     pub(super) number: u64,
     rest: u64,
     /// `None` if an older version has written it.
     pub(super) pieces: Option<RangeInclusive<u64>>,
-    /// The leases of such a note.
+    /// The leases of such a manifest.
     lines: &'a str,
 }
 
-impl<'a> Note<'a> {
+impl<'a> Manifest<'a> {
     pub(super) fn read(text: &'a str) -> Option<Self> {
         let (head, lines) = text.strip_prefix("n1 ")?.split_once('\n')?;
         let [written, _setup, number, rest, kind] = head.split(' ').collect::<Vec<_>>()[..] else {
@@ -146,7 +146,7 @@ impl<'a> Note<'a> {
     }
 
     /// The leases that still last at `now` on the server's clock. `pieces` must be all of the
-    /// note's.
+    /// manifest's.
     pub(super) fn claims<'p>(
         &self,
         pieces: impl Iterator<Item = &'p str>,
@@ -193,7 +193,7 @@ fn numbers<const N: usize>(mut line: &str) -> Option<([u64; N], &str)> {
     Some((numbers, line))
 }
 
-/// A lease whose note was written `passed` ago. `rest` has its mode and its claim.
+/// A lease whose manifest was written `passed` ago. `rest` has its mode and its claim.
 fn claim(token: u64, [left, age]: [u64; 2], passed: u64, rest: &str, key: &str) -> Option<Claim> {
     let (mode, holder) = rest.split_once(' ')?;
     Some(Claim {
@@ -210,7 +210,7 @@ fn claim(token: u64, [left, age]: [u64; 2], passed: u64, rest: &str, key: &str) 
 mod tests {
     use super::*;
 
-    /// Parts of the stored format: a note as `f339d2c` writes it, and the same in pieces.
+    /// Parts of the stored format: a manifest as `f339d2c` writes it, and the same in pieces.
     const WHOLE: &str = "n1 5000000 cluster 7 0 records\n\
         11 1000000 20 x 0a 0 - a label\thost\t1\nlh:{over}\n\
         12 9000000 30 s2.3 0b 0 - \t\t\na plain key\n";
@@ -234,17 +234,17 @@ mod tests {
     }
 
     fn read(text: &str, pieces: &[&str]) -> Option<Vec<Claim>> {
-        Note::read(text)?.claims(pieces.iter().copied(), 7_000_000)
+        Manifest::read(text)?.claims(pieces.iter().copied(), 7_000_000)
     }
 
     #[test]
-    fn a_note_is_read_as_of_now() {
+    fn a_manifest_is_read_as_of_now() {
         assert_eq!(read(WHOLE, &[]), Some(vec![lasting()]));
         assert_eq!(read(HEAD, &PIECES), Some(vec![lasting()]));
     }
 
     #[test]
-    fn a_note_is_written_as_it_is_stored() {
+    fn a_manifest_is_written_as_it_is_stored() {
         let rest = Duration::from_secs(9);
         let written = head(1_000_000, rest, Stores::Records, &(4..=5));
         assert_eq!(format!("n1 5000000 cluster {written}"), HEAD);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_that_is_cut_off_or_of_another_version_is_not_read() {
+    fn a_manifest_that_is_cut_off_or_of_another_version_is_not_read() {
         assert_eq!(read(WHOLE.strip_suffix("a plain key\n").unwrap(), &[]), None);
         assert_eq!(read(&WHOLE.replace("n1", "n2"), &[]), None);
     }
