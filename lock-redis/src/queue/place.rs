@@ -182,7 +182,7 @@ impl Place {
         if let Err(error) =
             core.release(request.key(), request.id(), ReleaseKind::Abandon, resend).await
         {
-            let message = "the deadline came, and the server does not answer: this request may still be granted the key";
+            let message = "the wait is over, and the server does not answer: this request may still be granted the key";
             let cause = last.err().unwrap_or(error);
             return Err(
                 Error::new(ErrorKind::Unavailable, Effect::Unknown, message).with_source(cause)

@@ -83,13 +83,20 @@ async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> 
             }
             Err(error) => return Err(error),
         };
-        let in_quarantine = matches!(&standing, Standing::NoPlace(held) if held.reason == ContentionReason::Quarantine);
+        let quarantine = match &standing {
+            Standing::NoPlace(held) if held.reason == ContentionReason::Quarantine => {
+                Some(held.clone())
+            }
+            _ => None,
+        };
         line.answered(standing, ask_again);
         // No message cancels a question. A cancelled one could reach the server after the lease has
         // ended, and join the queue again.
-        answer = match next_event(place, &mut line, in_quarantine).await {
+        answer = match next_event(place, &mut line, quarantine.is_some()).await {
             Event::Over => {
-                let last = line.last_answer();
+                // Only the quarantine ends a wait early, whatever the line has seen since.
+                let early = quarantine.filter(|_| runtime.now() < place.deadline);
+                let last = early.map(Ok).or_else(|| line.last_answer());
                 drop(line);
                 let last = last.unwrap_or_else(|| Ok(Held::because(ContentionReason::Lease)));
                 return place.leave(last).await.map(Acquire::TimedOut);

@@ -243,5 +243,5 @@ async fn a_wait_for_a_server_that_died_ends_at_its_deadline_and_says_so() {
     server.kill();
     let error = waiting.await.unwrap();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
-    assert!(error.to_string().contains("the deadline came"), "{error}");
+    assert!(error.to_string().contains("the wait is over"), "{error}");
 }
