@@ -67,7 +67,7 @@ pub(crate) struct Tenure {
     /// When another program first got a guard that excludes this one.
     pub(crate) rival: Option<Time>,
     pub(crate) end: Option<End>,
-    /// Whether the request has failed because its server was closed.
+    /// Whether the request may have failed because its server was closed.
     pub(crate) met_grace: bool,
 }
 
@@ -181,8 +181,8 @@ impl Pages {
             return;
         }
         let Tenure { key, terms: Terms { share, .. }, .. } = self.tenures[number];
-        (self.tenures[number].got, self.tenures[number].changed) =
-            (Some((now, lease.token().get())), now);
+        let token = lease.token().get();
+        (self.tenures[number].got, self.tenures[number].changed) = (Some((now, token)), now);
         let (mut parties, mut permits) = (vec![number], share.permits());
         for (other, lease) in self
             .held
@@ -192,7 +192,10 @@ impl Pages {
         {
             let theirs = &mut self.tenures[*other];
             if theirs.terms.share.excludes(share) {
-                theirs.rival.get_or_insert(now);
+                // The guard of an earlier lease, which comes late, has taken nothing from this one.
+                if theirs.got.is_some_and(|(_, theirs)| theirs < token) {
+                    theirs.rival.get_or_insert(now);
+                }
                 self.overlaps.extend(lease.is_valid().then(|| (now, vec![number, *other])));
             } else if lease.is_valid() && share != Share::Read {
                 permits += theirs.terms.share.permits();

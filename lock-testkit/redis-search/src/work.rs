@@ -167,8 +167,10 @@ impl Program {
             }
             Err(error) => {
                 self.node.say(format!("request {} fails: {error}", entry.request));
+                // The second is the error if the request then can't take its id back.
                 self.book.open().tenures[entry.request].met_grace =
-                    error.held().is_some_and(|it| it.reason == ContentionReason::Quarantine);
+                    error.held().is_some_and(|it| it.reason == ContentionReason::Quarantine)
+                        || error.to_string().starts_with("the wait is over");
                 entry.end(How::Refused);
                 None
             }

@@ -26,7 +26,11 @@ pub(super) fn is_missing(facts: &Facts<'_>, number: usize) -> Option<Time> {
 
 pub(super) fn is_of_a_replaced_primary(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let (at, _) = facts.pages.tenures[number].got.filter(|_| facts.site.setup.has_majority())?;
-    (facts.grant(number)?.replaced_for? > CONFIRMED_FOR).then_some(at)
+    let grant = facts.grant(number)?;
+    // A replica of that primary may take over in turn, and then it answers for the lease.
+    let mut stored = facts.seen.stored[number].prolonged.iter();
+    let has_passed_on = stored.any(|(server, from, _)| *server != grant.server && *from <= at);
+    (grant.replaced_for? > CONFIRMED_FOR && !has_passed_on).then_some(at)
 }
 
 pub(super) fn is_unregistered(facts: &Facts<'_>, number: usize) -> Option<Time> {
