@@ -206,7 +206,7 @@ impl Listener {
                 if let Some(node) = self.node.upgrade()
                     && let Some(registration) = node.registration()
                 {
-                    registration.call_soon();
+                    registration.hears_of_new_epoch();
                 }
             }
             None if text == BEAT => {}

@@ -54,7 +54,8 @@ impl Registration {
         // A process that is gone before its time has signed off, or the server was flushed.
         let one_is_gone =
             others.as_ref().is_some_and(|listed| memory.copies.know_more(listed, sent));
-        if one_is_gone || sent.since(memory.epoch_checked) >= CHECK_EPOCH {
+        let has_news = memory.epoch_checked.as_nanos() <= self.announced.load(Ordering::SeqCst);
+        if one_is_gone || has_news || sent.since(memory.epoch_checked) >= CHECK_EPOCH {
             let life = connection.command(redis::cmd("GET").arg(keyspace.life())).await?;
             if !memory.is_epoch(reply::text(&life).unwrap_or_default()) {
                 return Ok(false);

@@ -100,6 +100,8 @@ pub(crate) struct Registration {
     /// Locked while leases of absent processes are reclaimed.
     pub(super) reclaiming_for_absent: sync::Mutex<()>,
     pub(super) grants: watch::Sender<Grants>,
+    /// When the server last announced a new epoch, in ns of the local clock.
+    pub(super) announced: AtomicU64,
     /// Notified when the next heartbeat can't wait.
     beat_is_due: Arc<Notify>,
     /// Whether the list needs a name in another slot of the Cluster, because the migration of its
@@ -149,6 +151,7 @@ impl Registration {
             memory_is_wanted: Notify::new(),
             reclaiming_for_absent: sync::Mutex::default(),
             grants: watch::Sender::new(Grants::Soon),
+            announced: AtomicU64::new(0),
             beat_is_due: Arc::default(),
             list_is_stuck: AtomicBool::new(false),
         })
@@ -165,8 +168,14 @@ impl Registration {
     }
 
     /// Makes the next heartbeat come at once.
-    pub(crate) fn call_soon(&self) {
+    pub(super) fn call_soon(&self) {
         self.beat_is_due.notify_one();
+    }
+
+    /// Called when the server has announced a new epoch. Its id may be the same, as after a flush.
+    pub(crate) fn hears_of_new_epoch(&self) {
+        self.announced.store(self.runtime.now().as_nanos(), Ordering::SeqCst);
+        self.call_soon();
     }
 
     /// Whether the list needs a name in another slot of the Cluster. True only once for each need.
