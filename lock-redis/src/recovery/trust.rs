@@ -113,6 +113,8 @@ pub(super) struct Trust {
     /// The answers that come before this count, by a confirmation of all its replicas or of a
     /// majority.
     confirmed_until: Option<Timestamp>,
+    /// The same by its replicas alone. A majority also confirms a primary that stands still.
+    reported_until: Option<Timestamp>,
     /// A heartbeat that not all replicas are known to have: the offset before it, and when it was
     /// sent. Once they have it, they have followed this primary after that instant.
     probe: Option<(u64, Timestamp)>,
@@ -134,6 +136,7 @@ impl Trust {
             replica_seen: None,
             replicas: Replicas::default(),
             confirmed_until: None,
+            reported_until: None,
             probe: None,
             met: sent,
             contact: sent,
@@ -150,9 +153,15 @@ impl Trust {
         counts
     }
 
-    pub(super) fn confirmation(&mut self, Confirmation { asked, age }: Confirmation) {
+    pub(super) fn confirm(&mut self, Confirmation { asked, age }: Confirmation) {
         self.confirmed_until = self.confirmed_until.max(Some((asked + CONFIRMED_FOR).before(age)));
         self.contact = self.contact.max(asked.before(age));
+    }
+
+    fn confirm_by_replicas(&mut self, confirmation: Confirmation) {
+        let until = (confirmation.asked + CONFIRMED_FOR).before(confirmation.age);
+        self.reported_until = self.reported_until.max(Some(until));
+        self.confirm(confirmation);
     }
 
     /// No grant has counted that came after this. `None` if all count.
@@ -182,10 +191,11 @@ impl Trust {
         self.replicas.record(seen, now, margin);
         if let Some(age) = self.replicas.reported_within(seen, known) {
             if let Some((_, asked)) = self.probe.take_if(|(offset, _)| seen.all_have(*offset)) {
-                self.confirmation(Confirmation { asked, age: Duration::ZERO });
+                self.confirm_by_replicas(Confirmation { asked, age: Duration::ZERO });
             }
-            if self.confirmed_until.is_some_and(|until| sent < until + PROLONGED_WITHIN) {
-                self.confirmation(Confirmation { asked: sent, age });
+            // The answer must be in time too: the primary may have stood still before it.
+            if self.reported_until.is_some_and(|until| now < until + PROLONGED_WITHIN) {
+                self.confirm_by_replicas(Confirmation { asked: sent, age });
             }
         }
         self.probe.get_or_insert((seen.offset, sent));

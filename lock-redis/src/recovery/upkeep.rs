@@ -113,7 +113,7 @@ impl Registration {
         if let Some(confirmation) = self.majority.confirm(&primary, &self.address).await
             && let Some(trust) = self.trust.lock().as_mut().filter(|trust| trust.primary == primary)
         {
-            trust.confirmation(confirmation);
+            trust.confirm(confirmation);
         }
         *answered = self.runtime.now();
     }

@@ -49,7 +49,7 @@ struct Known {
     /// How many replicas the Sentinels know. Each of them may be promoted.
     replicas: usize,
     /// The primary that a majority has named last.
-    confirmationed: Option<(ConnectionAddr, Confirmation)>,
+    confirmed: Option<(ConnectionAddr, Confirmation)>,
     /// Why the Sentinels of the last search can't confirm the primary as they should.
     finding: Option<Finding>,
     /// Whether the log has said that the Sentinels beyond the url may not be listed.
@@ -121,7 +121,7 @@ impl Majority for Sentinels {
         self.resolve(address).await.ok()?;
         self.known
             .lock()
-            .confirmationed
+            .confirmed
             .as_ref()
             .filter(|(named, _)| named == primary)
             .map(|(_, confirmation)| *confirmation)
@@ -242,7 +242,7 @@ impl Sentinels {
             _ => known.latest = Some((newest.clone(), asked)),
         }
         if let Some(age) = age {
-            known.confirmationed = Some((newest.primary.clone(), Confirmation { asked, age }));
+            known.confirmed = Some((newest.primary.clone(), Confirmation { asked, age }));
         }
         Some(newest.primary.clone())
     }
