@@ -192,9 +192,10 @@ impl<'a> Facts<'a> {
                     self.last_prolonged(number, old, loss) <= loss.kept_until + LOST_IN_A_FAILOVER;
                 let is_known = self.is_published(number, loss.kept_until)
                     || self.gives_up(number, loss, until);
-                is_close && (self.site.full_quarantine || (is_known && !has_moved))
+                let is_known = is_known && !has_moved && !self.has_new_replica(loss);
+                is_close && (is_known || (self.site.full_quarantine && !key_has_moved))
             }
-            _ if self.site.full_quarantine => true,
+            _ if self.site.full_quarantine => !key_has_moved,
             Kind::Restart | Kind::Flush => {
                 // The servers of a quorum tell nobody of a flush.
                 let is_told = loss.kind == Kind::Restart || self.site.setup != Setup::Quorum;
@@ -206,6 +207,16 @@ impl<'a> Facts<'a> {
                 (is_told && reclaims && !key_has_moved) || (is_known && !has_moved)
             }
         }
+    }
+
+    /// Whether the replica that takes over behind one address has only just become one. The
+    /// manifests then say that their primary has no replica.
+    fn has_new_replica(&self, loss: &Outage) -> bool {
+        let is_recent = |it: &Outage| {
+            matches!(it.kind, Kind::Failover { demoted, .. }
+                if demoted <= loss.back && loss.kept_until < demoted + TO_READ)
+        };
+        self.site.setup == Setup::Address && self.seen.outages.iter().any(is_recent)
     }
 
     /// From when until when a process must be in contact for this loss and the outages around it.

@@ -62,8 +62,7 @@ pub(super) fn has_an_old_token(facts: &Facts<'_>, number: usize) -> Option<Time>
     earlier.any(|(got, theirs)| got < tenure.asked && theirs >= token).then_some(at)
 }
 
-/// A holder learns that another may have had its key, unless the server that knew has lost that
-/// too.
+/// A holder learns that another may have had its key, unless yet another epoch has begun since.
 pub(super) fn hides_a_loss(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { rival, end, terms, .. } = facts.pages.tenures[number];
     let rival = rival.or(facts.seen.stored[number].passed_over);
@@ -71,7 +70,7 @@ pub(super) fn hides_a_loss(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let (_, at) = end.answer.filter(|(was_held, _)| *was_held)?;
     let is_forgotten = facts.seen.outages.iter().any(|it| {
         let goes_on = matches!(it.kind, Kind::Failover { demoted, .. } if demoted >= rival);
-        it.has_lost_data() && it.down <= at && (it.back >= rival || goes_on)
+        it.down <= at && (it.back >= rival || goes_on)
     });
     (!is_forgotten && facts.site.setup != Setup::Quorum && facts.steps.is_empty()).then_some(at)
 }

@@ -52,7 +52,9 @@ pub(super) fn costs_a_connection(facts: &Facts<'_>, number: usize) -> Option<Tim
 pub(super) fn ends_a_wait_early(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { terms, asked, met_grace, .. } = facts.pages.tenures[number];
     // The clock of a client may be fast.
-    refused(facts, number).filter(|at| *at < asked + terms.wait * 98 / 100 && !met_grace)
+    let at = refused(facts, number).filter(|at| *at < asked + terms.wait * 98 / 100)?;
+    // A lease can be revoked before its caller has it.
+    (!met_grace && !facts.may_be_revoked(number, at)).then_some(at)
 }
 
 /// When a request failed that must get a free key.
