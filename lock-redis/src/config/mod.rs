@@ -66,7 +66,7 @@ pub struct RedisConfig {
     pub(crate) lanes: usize,
     pub(crate) response_timeout: Timeout,
     pub(crate) connection_timeout: Timeout,
-    pub(crate) user_timeout: Duration,
+    pub(crate) user_timeout: Timeout,
     tombstone_ttl: Option<Duration>,
     pub(crate) retention: Option<Duration>,
     pub(crate) ticket_ttl: Duration,
@@ -115,7 +115,7 @@ impl RedisConfig {
             lanes: 1,
             response_timeout: Timeout::Default(Duration::from_millis(500)),
             connection_timeout: Timeout::Default(SILENCE),
-            user_timeout: Duration::from_secs(5),
+            user_timeout: Timeout::Default(Duration::from_secs(5)),
             tombstone_ttl: None,
             retention: None,
             ticket_ttl: Duration::from_secs(3),
@@ -202,9 +202,10 @@ impl RedisConfig {
     }
 
     /// How long sent data may stay unacknowledged, or an idle peer silent, before the kernel closes
-    /// the connection: 1 s to 10 min, default 5 s.
+    /// the connection: 1 s to 10 min. By default that is 5 s for an idle peer, and for data 2.5 s
+    /// more than connecting took.
     pub const fn user_timeout(mut self, timeout: Duration) -> Self {
-        self.user_timeout = timeout;
+        self.user_timeout = Timeout::Set(timeout);
         self
     }
 
@@ -338,7 +339,7 @@ impl fmt::Debug for RedisConfig {
             .field("lanes", &self.lanes)
             .field("response_timeout", &self.response_timeout.get())
             .field("connection_timeout", &self.connection_timeout.get())
-            .field("user_timeout", &self.user_timeout)
+            .field("user_timeout", &self.user_timeout.get())
             .field("tombstone_ttl", &self.max_transit())
             .field("retention", &self.retention)
             .field("ticket_ttl", &self.ticket_ttl)

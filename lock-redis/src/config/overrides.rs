@@ -63,7 +63,7 @@ impl Given {
         set(&mut config.lanes, self.lanes);
         set(&mut config.response_timeout, self.response_timeout.map(Timeout::Set));
         set(&mut config.connection_timeout, self.connection_timeout.map(Timeout::Set));
-        set(&mut config.user_timeout, self.user_timeout);
+        set(&mut config.user_timeout, self.user_timeout.map(Timeout::Set));
         set(&mut config.tombstone_ttl, self.tombstone_ttl.map(Some));
         set(&mut config.retention, self.retention.map(Some));
         set(&mut config.ticket_ttl, self.ticket_ttl);

@@ -36,7 +36,7 @@ impl RedisConfig {
         within("response_timeout", self.response_timeout.get(), milli, minute)?;
         within("connection_timeout", self.connection_timeout.get(), milli, minute)?;
         let second = Duration::from_secs(1);
-        within("user_timeout", self.user_timeout, second, minute * 10)?;
+        within("user_timeout", self.user_timeout.get(), second, minute * 10)?;
         let day = Duration::from_secs(24 * 60 * 60);
         within("tombstone_ttl", self.max_transit(), self.least_tombstone(), day)?;
         within("ticket_ttl", self.ticket_ttl, milli * 100, minute)?;
@@ -70,7 +70,7 @@ impl RedisConfig {
     }
 
     fn least_tombstone(&self) -> Duration {
-        self.response_timeout.get() + self.user_timeout + Duration::from_secs(5)
+        self.response_timeout.get() + self.user_timeout.get() + Duration::from_secs(5)
     }
 
     /// The longest ttl that a lease can have, if there is a limit.

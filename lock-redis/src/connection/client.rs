@@ -6,7 +6,7 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, ready, select_ok},
 };
-use leasehold::Result;
+use leasehold::{__internal::Timeout, Clock as _, Result, runtime::SystemClock};
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisResult,
     aio::MultiplexedConnection,
@@ -21,6 +21,13 @@ use super::stream::Stream;
 #[cfg(feature = "tls")]
 use super::tls::Tls;
 use crate::config::{Machine, RedisConfig};
+
+/// For how long sent data may by default stay unacknowledged, beyond the round trip of connecting.
+///
+/// A host that is back resets the connection when a repeated packet reaches it. The kernel repeats
+/// after 0.2, 0.4, 0.9 and 1.7 s, and then not for longer than a grace period. A server that is
+/// only slow still acknowledges what it gets.
+const UNACKNOWLEDGED: Duration = Duration::from_millis(2_500);
 
 /// TCP settings by which the kernel notices a dead peer: by unacknowledged data, or by probes on an
 /// idle connection. Unacknowledged data must not arrive much later. So the kernel drops it after
@@ -40,7 +47,7 @@ pub(super) fn tcp(user_timeout: Duration) -> TcpSettings {
 /// Opens sockets. TLS whose settings come from the `redis` crate is left to that.
 pub(super) struct Transport {
     machine: Option<Arc<dyn Machine>>,
-    user_timeout: Duration,
+    user_timeout: Timeout,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
 }
@@ -98,14 +105,17 @@ impl Transport {
         let settings = info.tcp_settings();
         Ok(Some(match (info.addr(), self) {
             (ConnectionAddr::Tcp(host, port), Self { machine: Some(machine), .. }) => {
-                Stream::new(machine.connect(host, *port, self.user_timeout).await?, false)
+                Stream::new(machine.connect(host, *port, self.user_timeout.get()).await?, false)
             }
             (ConnectionAddr::Tcp(host, port), _) => {
-                Stream::new(open_tcp(host, *port, settings).await?, false)
+                Stream::new(self.open_tcp(host, *port, settings).await?, false)
             }
             #[cfg(feature = "tls")]
             (ConnectionAddr::TcpTls { host, port, .. }, Self { tls: Some(tls), .. }) => {
-                Stream::new(tls.secure(host, open_tcp(host, *port, settings).await?).await?, true)
+                Stream::new(
+                    tls.secure(host, self.open_tcp(host, *port, settings).await?).await?,
+                    true,
+                )
             }
             #[cfg(unix)]
             (ConnectionAddr::Unix(path), _) => {
@@ -114,26 +124,42 @@ impl Transport {
             _ => return Ok(None),
         }))
     }
+
+    /// Connects to whichever address of the host answers first.
+    async fn open_tcp(
+        &self,
+        host: &str,
+        port: u16,
+        settings: &TcpSettings,
+    ) -> io::Result<TcpStream> {
+        let addresses = lookup_host((host, port)).await?;
+        let clock = SystemClock::new();
+        let began = clock.now();
+        let attempts: Vec<_> =
+            addresses.map(|address| TcpStream::connect(address).boxed()).collect();
+        if attempts.is_empty() {
+            return Err(io::Error::other("the host has no address"));
+        }
+        let (stream, _slower) = select_ok(attempts).await?;
+        stream.set_nodelay(settings.nodelay())?;
+        let socket = SockRef::from(&stream);
+        settings.keepalive().map_or(Ok(()), |probes| socket.set_tcp_keepalive(probes))?;
+        let user_timeout = match self.user_timeout {
+            Timeout::Default(_) => UNACKNOWLEDGED + clock.now().since(began),
+            Timeout::Set(timeout) => timeout,
+        };
+        drop_unacknowledged(&socket, user_timeout)?;
+        Ok(stream)
+    }
 }
 
-/// Connects to whichever address of the host answers first.
-async fn open_tcp(host: &str, port: u16, settings: &TcpSettings) -> io::Result<TcpStream> {
-    let addresses = lookup_host((host, port)).await?;
-    let attempts: Vec<_> = addresses.map(|address| TcpStream::connect(address).boxed()).collect();
-    if attempts.is_empty() {
-        return Err(io::Error::other("the host has no address"));
-    }
-    let (stream, _slower) = select_ok(attempts).await?;
-    stream.set_nodelay(settings.nodelay())?;
-    let socket = SockRef::from(&stream);
-    settings.keepalive().map_or(Ok(()), |probes| socket.set_tcp_keepalive(probes))?;
-    #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
-    socket.set_tcp_user_timeout(settings.user_timeout())?;
-    // A host that is back says so in its answer to a repeated packet. So the first repeats follow
-    // each other closely. Sandboxes may lack this setting.
-    #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
-    let _if_possible = socket.set_tcp_thin_linear_timeouts(true);
-    #[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
-    socket.set_linger(Some(Duration::ZERO))?;
-    Ok(stream)
+#[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
+fn drop_unacknowledged(socket: &SockRef<'_>, after: Duration) -> io::Result<()> {
+    socket.set_tcp_user_timeout(Some(after))
+}
+
+/// Here the kernel can drop such data only when the connection is closed.
+#[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
+fn drop_unacknowledged(socket: &SockRef<'_>, _after: Duration) -> io::Result<()> {
+    socket.set_linger(Some(Duration::ZERO))
 }

@@ -53,7 +53,7 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     pub(crate) fn new(config: &RedisConfig) -> Result<Self> {
-        let info = config.server.endpoints()?.info.set_tcp_settings(tcp(config.user_timeout));
+        let info = config.server.endpoints()?.info.set_tcp_settings(tcp(config.user_timeout.get()));
         // Only this version of the protocol lets a client notice that its connection was closed.
         let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
         let info = info.set_redis_settings(settings);
