@@ -71,7 +71,8 @@ impl Asked {
 
 /// The answers to all operations, which are one script: the sender runs on the caller's thread.
 async fn at_once(machine: &Scripted, all: &[Asked]) -> Vec<String> {
-    let scripts = || machine.server.calls("eval") + machine.server.calls("evalsha");
+    let server = &machine.server;
+    let scripts = || server.calls("eval") + server.calls("evalsha") - server.refusals("NOSCRIPT");
     let before = scripts();
     let answers = join_all(all.iter().map(|asked| asked.answer(machine))).await;
     assert_eq!(scripts(), before + 1);

@@ -54,16 +54,17 @@ async fn a_planned_failover_is_followed_without_quarantine_and_by_a_fenced_store
 #[tokio::test(flavor = "multi_thread")]
 async fn all_connections_share_one_search_while_the_primary_is_dead() {
     let (mut primary, mut replica, sentinels) = sentinels::watched();
-    let locker = Locker::new(RedisBackend::connect(sentinels.url()).await.unwrap());
+    let (url, relay) = sentinels.behind_a_relay();
+    let locker = Locker::new(RedisBackend::connect(url).await.unwrap());
     replica.kill();
     primary.kill();
     sentinels.judge_quickly();
-    let (clock, before) = (runtime(), sentinels.connections());
+    let (clock, before) = (runtime(), relay.round_trips());
     let began = clock.now();
     let waits =
         (0..8).map(|key| locker.lock(format!("k{key}")).wait(Duration::from_secs(3)).acquire());
     assert!(futures::future::join_all(waits).await.iter().all(Result::is_err));
-    let searches = sentinels.connections() - before;
+    let searches = u64::try_from(relay.round_trips() - before).unwrap();
     let most = 3 * (clock.now().since(began).as_secs() + 1);
     assert!((2..=most).contains(&searches), "{searches} searches, at most {most}");
 }

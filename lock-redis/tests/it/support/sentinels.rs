@@ -13,6 +13,7 @@ use std::{
 };
 
 use super::{
+    Relay,
     resp::{Client, Reply},
     server::{RedisServer, binary, free_port, pause, resume, until},
 };
@@ -52,6 +53,12 @@ impl Sentinels {
         let host = |number: usize| format!("127.0.0.1:{}", self.0[number].port);
         let hosts: Vec<_> = numbers.into_iter().map(host).collect();
         format!("redis+sentinel://{}/{NAME}", hosts.join(","))
+    }
+
+    /// The url of all, with a relay in front of the first.
+    pub fn behind_a_relay(&self) -> (String, Relay) {
+        let (port, relay) = (self.0[0].port, Relay::to_port(self.0[0].port));
+        (self.url().replace(&format!(":{port},"), &format!(":{},", relay.port())), relay)
     }
 
     /// Sends a command to one of them.
