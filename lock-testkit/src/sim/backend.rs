@@ -37,15 +37,17 @@ pub(super) struct SimBackend {
 const DRIFT_PPM: u32 = 10_000;
 
 impl SimBackend {
-    /// A wait outlasts every error that may pass.
+    /// The wait of a locker outlasts every error that may pass. A direct call gets the error, so
+    /// that a test sees what its fault does.
     async fn call(&self, ask: Request) -> Result<Response> {
         loop {
             let answer = self.call_once(&ask).await;
-            let (Request::Acquire { deadline, .. }, Err(error)) = (&ask, &answer) else {
+            let (Request::Acquire { request, deadline }, Err(error)) = (&ask, &answer) else {
                 return answer;
             };
             let now = self.clock.now();
             if !error.is_retryable()
+                || !request.has_single_use_id()
                 || now >= *deadline
                 || !self.world.state().chooser.wait_goes_on()
             {

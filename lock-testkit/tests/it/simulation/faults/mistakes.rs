@@ -21,7 +21,7 @@ fn a_foreign_wait_is_told_by_name() {
 fn a_body_that_asks_over_and_over_in_no_time_is_told_to_wait() {
     let (run, _) = alone("restart server with data for 1 ttl", |node, _| async move {
         let locker = node.locker();
-        while locker.acquire("job").await.is_err() {}
+        while locker.try_acquire("job").await.is_err() {}
     });
     assert_eq!(run.findings, [Finding::Spinning { clients: vec![1], at_ns: 0 }]);
 }
