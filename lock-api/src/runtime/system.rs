@@ -68,7 +68,9 @@ impl Clock for SystemClock {
         let (origin, suspension) = (self.origin, Arc::clone(&self.suspension));
         Box::pin(async move {
             let left = || deadline.since(suspension.now(|| origin.elapsed()));
-            sleep(left, &suspension.lookouts, super::spawn::here, sleep_here).await;
+            let Some(first) = first_part(left()) else { return };
+            sleep_here(first).await;
+            Box::pin(sleep(left, &suspension.lookouts, super::spawn::here, sleep_here)).await;
         })
     }
 
@@ -77,26 +79,23 @@ impl Clock for SystemClock {
     }
 }
 
-/// Sleeps until no time is `left`, with the `timer` of an `executor`.
+/// The part of a sleep that needs no lookout, if there is any. Most sleeps are timeouts, which are
+/// dropped before that is over.
+fn first_part(left: Duration) -> Option<Duration> {
+    (!left.is_zero()).then(|| left.min(LOOK_EVERY))
+}
+
+/// Sleeps until no time is `left`, with the `timer` of an `executor`, and under a lookout.
 async fn sleep<T: Future<Output = ()> + Send>(
     left: impl Fn() -> Duration + Send + Sync,
     lookouts: &Lookouts,
     executor: impl Fn() -> Handle + Send + Sync,
     timer: impl Fn(Duration) -> T + Send + Sync,
 ) {
-    // Most sleeps are timeouts, which are dropped before this is over, and so need no lookout.
-    let first = left().min(LOOK_EVERY);
-    if first.is_zero() {
-        return;
-    }
-    timer(first).await;
     while !left().is_zero() {
-        Box::pin(async {
-            let lookout = lookouts.on(&executor());
-            let resumed = pin!(lookout.notified());
-            select(resumed, pin!(timer(left()))).await;
-        })
-        .await;
+        let lookout = lookouts.on(&executor());
+        let resumed = pin!(lookout.notified());
+        select(resumed, pin!(timer(left()))).await;
     }
 }
 
@@ -166,10 +165,12 @@ impl Clock for BackgroundClock {
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
         let clock = self.clone();
         Box::pin(async move {
+            let Some(first) = first_part(deadline.since(clock.now())) else { return };
+            clock.timer(first).await;
             let (left, Readings { thread, lookouts, .. }) =
                 (|| deadline.since(clock.now()), &*clock.0);
             let executor = || Handle::clone(&thread.expect_thread().executor);
-            sleep(left, lookouts, executor, |duration| clock.timer(duration)).await;
+            Box::pin(sleep(left, lookouts, executor, |duration| clock.timer(duration))).await;
         })
     }
 }

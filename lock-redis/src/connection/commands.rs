@@ -94,14 +94,13 @@ impl Commands {
         patience.overdue().await;
     }
 
+    pub(crate) fn patience(&self) -> &Patience {
+        &self.0.patience
+    }
+
     /// Whether an answer has lately come after its time.
     pub(crate) fn is_slow(&self) -> bool {
         self.0.patience.is_slow(self.0.runtime.now())
-    }
-
-    /// See [`Patience::signs_of_life`].
-    pub(crate) fn signs_of_life(&self) -> u64 {
-        self.0.patience.signs_of_life()
     }
 
     /// As [`ask`](Self::ask), for however long it takes.

@@ -3,7 +3,9 @@
 
 use std::pin::{Pin, pin};
 
-use leasehold::{Effect, Error, ErrorKind, Result, Runtime, Timestamp, timeout_at};
+use leasehold::{
+    __internal::SILENCE, Effect, Error, ErrorKind, Result, Runtime, Timestamp, timeout_at,
+};
 use tokio::task::unconstrained;
 
 use super::{link::Link, server::Node};
@@ -75,11 +77,13 @@ impl Node {
                 let answer = if repeated {
                     let answer = within(runtime, until, send(link)).await;
                     answer.unwrap_or_else(|| Err(silent()))
+                } else if resend == Resend::InBackground
+                    || (is_waiter && until.since(written) > SILENCE * 2)
+                {
+                    // The connection's silence ends this soon enough.
+                    send(link).await
                 } else {
-                    let gives_up = match resend {
-                        Resend::InBackground => Timestamp::MAX,
-                        _ => until.max(written + connector.response_timeout()),
-                    };
+                    let gives_up = until.max(written + connector.response_timeout());
                     link.clone().unless_overdue(gives_up, pin!(send(link))).await
                 };
                 match answer {

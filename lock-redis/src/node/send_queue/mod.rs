@@ -116,7 +116,7 @@ impl SendQueue {
     async fn watch_sender<T>(&self, answer: &mut oneshot::Receiver<Result<T>>) -> Result<T> {
         let mut seen = [None; 2];
         loop {
-            let answered = Some(self.connection.commands().signs_of_life());
+            let answered = Some(self.connection.commands().patience().signs_of_life());
             if seen == [answered; 2] {
                 self.connection.abandon();
                 return Err(silent());
