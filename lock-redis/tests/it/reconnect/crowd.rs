@@ -39,13 +39,13 @@ async fn a_new_server_gets_each_script_once_for_a_connection() {
         assert!(matches!(tried, Ok(TryAcquire::Granted(_))), "{tried:?}");
     }
     // One connection may bring it before the other has asked.
-    assert!((1..=2).contains(&(server.calls("eval") - before)));
+    let with_text = server.calls("eval") - before;
+    assert!((1..=2).contains(&with_text), "{with_text}");
     // Most go with others.
     assert!(server.calls("evalsha") < 60, "{}", server.calls("evalsha"));
-    assert!(
-        server.refusals("NOSCRIPT") * 2 <= server.calls("evalsha"),
-        "each is refused once at most"
-    );
+    // A refused call is sent again, by its digest or with the text, and is not refused again.
+    let (refused, sent) = (server.refusals("NOSCRIPT"), server.calls("evalsha") + with_text);
+    assert!(refused * 2 <= sent, "{refused} of {sent} calls were refused");
 }
 
 #[tokio::test(flavor = "multi_thread")]
