@@ -77,6 +77,12 @@ impl AcquireArgs {
         &self.text[self.ends[1]..]
     }
 
+    /// Whether nothing about this request needs its record after the release. Without a record,
+    /// nothing refuses a later acquire of its id.
+    pub(crate) fn needs_no_record(&self) -> bool {
+        self.request.has_single_use_id() && self.request.min_hold().is_none()
+    }
+
     /// Whether `group.lua` can decide this request.
     pub(crate) fn fits_group(&self) -> bool {
         let request = &self.request;

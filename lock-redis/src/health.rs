@@ -44,7 +44,7 @@ fn health(nodes: &Nodes) -> BoxFuture<'_, Result<Health>> {
         for (node, took) in nodes.iter().zip(join_all(nodes.iter().map(|node| node.probe())).await)
         {
             health.round_trip = health.round_trip.max(took?);
-            let left = node.registration().map(|it| it.remaining_quarantine());
+            let left = node.registration().map(|it| it.remaining_grace());
             health.quarantine = health.quarantine.max(left.unwrap_or_default());
         }
         Ok(health)

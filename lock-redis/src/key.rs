@@ -144,7 +144,7 @@ impl Keyspace {
     }
 
     /// The name of the list of processes that may hold leases.
-    pub(crate) fn here(&self) -> String {
+    pub(crate) fn registry(&self) -> String {
         self.keyless_name("here")
     }
 
@@ -181,10 +181,10 @@ impl Keyspace {
     }
 
     /// The names that the heartbeat script uses in this epoch of the server.
-    pub(crate) fn registry(&self, mark: &str) -> Vec<String> {
+    pub(crate) fn heartbeat_keys(&self, mark: &str) -> Vec<String> {
         let [awaited, ends] = ["awaited", "noted"].map(|name| self.keyless_name(name));
         let mut names =
-            vec![self.life(), self.here(), awaited, self.manifests(), ends, self.lasting()];
+            vec![self.epoch(), self.registry(), awaited, self.manifests(), ends, self.lasting()];
         if !self.is_on_node() {
             names.push(self.keyless_name(&["epoch:", mark].concat()));
         }
@@ -192,7 +192,7 @@ impl Keyspace {
     }
 
     /// The name that holds the server's epoch, and whether new locks are granted.
-    pub(crate) fn life(&self) -> String {
+    pub(crate) fn epoch(&self) -> String {
         self.keyless_name("life")
     }
 

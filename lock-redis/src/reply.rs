@@ -155,14 +155,14 @@ pub(crate) enum HeartbeatReply {
     /// The server has restarted or failed over: it is in another epoch than the client thinks.
     Elsewhere,
     /// The server is in the same epoch, but has lost its list of processes, as by `FLUSHALL`.
-    ListLost,
+    RegistryLost,
     /// The server has listed this process.
-    Listed(Box<Listed>),
+    Registered(Box<Registered>),
 }
 
 /// Times are µs of the server's clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Listed {
+pub(crate) struct Registered {
     pub(crate) now: u64,
     /// When the server's epoch was first recorded.
     pub(crate) since: u64,
@@ -189,12 +189,12 @@ pub(crate) struct Listed {
     /// Whether the server granted new locks already before this call.
     pub(crate) was_open: bool,
     /// What came in place of `others`.
-    pub(crate) summary: Option<ListSummary>,
+    pub(crate) summary: Option<RegistrySummary>,
 }
 
 /// What a process learns of a list that it does not get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ListSummary {
+pub(crate) struct RegistrySummary {
     /// Until when other processes may hold leases.
     pub(crate) ends: u64,
     /// If the server still waits for a recent list itself: from when that must be.
@@ -213,8 +213,8 @@ pub(crate) fn heartbeat(answer: &Value) -> Result<HeartbeatReply> {
         let at = |place| number(parts.get(place)?);
         Some(match at(0)? {
             0 => HeartbeatReply::Elsewhere,
-            1 => HeartbeatReply::ListLost,
-            2 => HeartbeatReply::Listed(Box::new(Listed {
+            1 => HeartbeatReply::RegistryLost,
+            2 => HeartbeatReply::Registered(Box::new(Registered {
                 now: at(1)?,
                 since: at(2)?,
                 closed: at(3)?,
@@ -229,7 +229,7 @@ pub(crate) fn heartbeat(answer: &Value) -> Result<HeartbeatReply> {
                 last_revocation: text(parts.get(12)?)?.to_owned(),
                 was_open: at(13)? == 1,
                 summary: match parts.get(14)?.as_sequence()? {
-                    [ends, needs] => Some(ListSummary {
+                    [ends, needs] => Some(RegistrySummary {
                         ends: number(ends)?,
                         needs: Some(number(needs)?).filter(|time| *time != 0),
                     }),

@@ -89,7 +89,7 @@ impl Startup {
                 for registration in
                     core.nodes.reached().await.iter().filter_map(|it| it.registration())
                 {
-                    registration.wait_for_short_quarantine(until).await;
+                    registration.wait_for_short_grace(until).await;
                 }
             }
             let queue = self.connected.get_or_init(|| Queue::new(core));

@@ -10,7 +10,7 @@ pub(crate) const BEAT: Duration = Duration::from_secs(3);
 
 /// How much longer than its longest lease a process is registered. This covers a late heartbeat,
 /// and an entry that the server loses in a crash.
-pub(crate) const LISTED_LONGER: Duration = Duration::from_secs(5);
+pub(crate) const REGISTERED_LONGER: Duration = Duration::from_secs(5);
 
 /// How long a new epoch stays closed at least, so that holders can come back.
 pub(crate) const GRACE: Duration = Duration::from_secs(1);
@@ -28,7 +28,10 @@ pub(crate) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
 
 const _: () = {
     let beat = BEAT.as_millis();
-    assert!(beat < LISTED_LONGER.as_millis(), "an entry must outlast a lease since its heartbeat");
+    assert!(
+        beat < REGISTERED_LONGER.as_millis(),
+        "an entry must outlast a lease since its heartbeat"
+    );
     assert!(beat <= CONFIRMED_FOR.as_millis(), "a process must find a new primary in its grace");
     assert!(beat < DOUBT.as_millis(), "a process that is in contact must give up nothing");
 };

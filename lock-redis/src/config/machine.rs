@@ -21,4 +21,7 @@ pub trait Machine: Send + Sync {
 
     /// Describes the process, in place of [`Holder::this_process`].
     fn process(&self) -> Holder;
+
+    /// Fails the run. On such a machine, recovery checks its invariants after each event.
+    fn report_broken(&self, invariant: &str);
 }

@@ -16,7 +16,7 @@ mod uploads;
 pub(crate) use address::{Address, Ended, Moved};
 pub(crate) use commands::Commands;
 pub(crate) use dialer::{Dialer, Messages};
-pub(crate) use epoch::{Epoch, EpochOrigin, Grants, LastAnswer, who};
+pub(crate) use epoch::Epoch;
 pub(crate) use leasehold::backend::ServerClock;
 pub(crate) use multiplexed::Connection;
 pub(crate) use socket::Socket;

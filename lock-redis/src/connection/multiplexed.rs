@@ -85,10 +85,6 @@ impl Connection {
         &self.0.address
     }
 
-    pub(crate) fn is_in_cluster(&self) -> bool {
-        self.0.declared.is_some()
-    }
-
     pub(crate) fn dialect(&self) -> Dialect {
         self.0.scripts.dialect
     }
@@ -140,6 +136,10 @@ impl Connection {
         self.0.ended.clone()
     }
 
+    pub(crate) fn has_ended(&self) -> bool {
+        self.0.ended.has_ended()
+    }
+
     /// Gives the connection up, for example because it leads to the wrong server. The next
     /// operation makes another.
     pub(crate) fn abandon(&self) {
@@ -148,7 +148,7 @@ impl Connection {
 
     /// Whether the connection must be replaced.
     pub(crate) fn is_broken(&self) -> bool {
-        self.0.ended.has_ended()
+        self.has_ended()
             || self.0.abandoned.load(Ordering::Acquire)
             || self.0.epoch.lock().is_over()
     }
@@ -178,8 +178,9 @@ impl Connection {
         // slot refuses the script as a whole if one of them is missing there.
         let mut all: Vec<_> = keys.iter().flat_map(|key| keyspace.all_of(key.as_ref())).collect();
         all.extend(keys.first().map(|key| keyspace.floor_of(key.as_ref())));
-        let life = op.reads_epoch().then(|| self.epoch().last_answer().life.clone());
-        let args: Vec<_> = args.iter().copied().chain(life.as_deref().map(str::as_bytes)).collect();
+        let epoch = op.reads_epoch().then(|| self.epoch().name());
+        let args: Vec<_> =
+            args.iter().copied().chain(epoch.as_deref().map(str::as_bytes)).collect();
         self.call(op, &all, &args)
     }
 
@@ -235,7 +236,7 @@ impl Connection {
     /// The error of an operation that is not sent, because the connection is broken. If a refusal
     /// has ended it, that is the answer: the next connection may do no better.
     pub(crate) fn why_unsent(&self) -> Error {
-        self.0.refusal.get().cloned().unwrap_or_else(error::unsent)
+        self.0.refusal.get().cloned().unwrap_or_else(|| error::Again::Unsent.error())
     }
 
     /// Runs a command that is no script.

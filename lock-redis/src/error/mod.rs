@@ -18,26 +18,44 @@ pub(crate) fn unavailable(message: impl Into<Cow<'static, str>>) -> Error {
     Error::new(ErrorKind::Unavailable, Effect::None, message)
 }
 
-/// The error for an operation that was still waiting to be sent when its connection failed.
-pub(crate) fn unsent() -> Error {
-    unavailable("the connection failed before this was sent").with_source(Unsent)
+/// Why an operation has done nothing, and can be sent again as if for the first time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Again {
+    /// It was still waiting to be sent when its connection failed.
+    Unsent,
+    /// The server has begun another epoch, or has just ended its grace period.
+    Outdated,
+    /// It is too soon after a restart or a failover to extend leases. The operation is repeated at
+    /// the instant that the server has named for that.
+    TooEarly,
 }
 
-/// Whether that is the error. The operation can be sent as if for the first time.
-pub(crate) fn is_unsent(error: &Error) -> bool {
-    error.effect() == Effect::None && error.source().is_some_and(|cause| cause.is::<Unsent>())
-}
+impl Again {
+    pub(crate) fn error(self) -> Error {
+        let message = match self {
+            Self::Unsent => "the connection failed before this was sent",
+            Self::Outdated => "the server has restarted each time it is asked",
+            Self::TooEarly => "the server restarted, and extends no lease yet",
+        };
+        unavailable(message).with_source(self)
+    }
 
-#[derive(Debug)]
-struct Unsent;
-
-impl fmt::Display for Unsent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("it has ended, or does not answer")
+    pub(crate) fn is_cause_of(self, error: &Error) -> bool {
+        error.source().and_then(|cause| cause.downcast_ref()) == Some(&self)
     }
 }
 
-impl std::error::Error for Unsent {}
+impl fmt::Display for Again {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Unsent => "it has ended, or does not answer",
+            Self::Outdated => "what this process knew of it was outdated",
+            Self::TooEarly => "an old primary may still go on",
+        })
+    }
+}
+
+impl std::error::Error for Again {}
 
 /// The error for a call of a script whose text the server does not have.
 pub(crate) fn no_script() -> Error {

@@ -9,7 +9,11 @@ use leasehold::{
 use tokio::task::unconstrained;
 
 use super::{link::Link, server::Node};
-use crate::error::{is_no_answer, is_unsent};
+use crate::error::{Again, is_no_answer};
+
+/// How often an operation is sent again because this process was not up to date. The first copy may
+/// find that the server has restarted, and the second that its grace period has just ended.
+const OUTDATED: u8 = 2;
 
 /// For how long an operation without an answer is sent again, and its caller waits. It is sent
 /// again only if its connection has ended. The first copy has at least one `response_timeout` for
@@ -64,6 +68,7 @@ impl Node {
                 | Resend::AsWaiterUntil(_) => (false, now + connector.response_timeout()),
             };
             let (mut repeated, mut written, mut lost_login) = (false, now, false);
+            let mut outdated = 0;
             loop {
                 let link = match lane.try_link() {
                     Some(link) => link,
@@ -91,6 +96,9 @@ impl Node {
                     Err(error) if is_unsent(&error) && runtime.now() < until => {
                         written = runtime.now();
                     }
+                    Err(error) if Again::Outdated.is_cause_of(&error) && outdated < OUTDATED => {
+                        outdated += 1;
+                    }
                     // The next connection logs in again, or says why it can't.
                     Err(error) if error.code() == Some("NOAUTH") && !lost_login => {
                         lost_login = true;
@@ -114,6 +122,10 @@ impl Node {
             }
         }
     }
+}
+
+fn is_unsent(error: &Error) -> bool {
+    error.effect() == Effect::None && Again::Unsent.is_cause_of(error)
 }
 
 /// [`timeout_at`], in a box.

@@ -46,7 +46,7 @@ pub(crate) trait Resolver: Majority {
     }
 
     /// Gives the server's list of processes a name in another slot of the Cluster.
-    fn move_list(&self) {}
+    fn move_registry(&self) {}
 }
 
 /// The address in the url.

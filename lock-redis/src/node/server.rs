@@ -17,7 +17,7 @@ use super::{
     outage::OutageLog,
     pool::{self, pool},
 };
-use crate::recovery::Registration;
+use crate::recovery::{Registration, Round};
 
 /// A few connections to a server. A key always uses the same one, so a later command for it never
 /// overtakes an earlier one.
@@ -79,6 +79,11 @@ impl Node {
     /// The connection for commands that belong to no key.
     pub(crate) async fn first_link(&self) -> Result<Link> {
         self.nth(0).await
+    }
+
+    /// Runs a round of recovery on that connection.
+    pub(crate) async fn recover(&self, round: Box<Round>) -> Result<()> {
+        self.first_link().await?.recover(round).await
     }
 
     /// Waits for the first connection, until the attempts to make one have failed for a while.

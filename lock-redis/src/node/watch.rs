@@ -17,12 +17,13 @@ use futures::{
 };
 use leasehold::{Error, Result, Timestamp, observe};
 
-use super::{
-    manifests::{give_up_unconfirmed, keep_manifest},
-    server::Node,
-    sweep::sweep,
+use super::{server::Node, sweep::sweep, timers::keep_ringing};
+use crate::{
+    connection::Ended,
+    error::may_have_another_server,
+    recovery::{Round, Setup, Timer},
+    timing::BEAT,
 };
-use crate::{connection::Ended, error::may_have_another_server, timing::BEAT};
 
 /// How long to wait after a failure. Many processes may fail at the same time, and all must be back
 /// within the shortest quarantine.
@@ -49,7 +50,9 @@ impl Node {
             let node = || Weak::clone(&node);
             let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
             if publishes_manifest {
-                duties.extend([keep_manifest(node()).boxed(), give_up_unconfirmed(node()).boxed()]);
+                duties.extend(
+                    [Timer::Manifest, Timer::Contact].map(|it| keep_ringing(node(), it).boxed()),
+                );
             }
             select_all(duties).await;
             drop(running);
@@ -66,13 +69,14 @@ impl Node {
         let (resolver, address) = (self.connector.resolver(), self.connector.address());
         let checked = async {
             resolver.watch(address, &*self.first_link().await?).await;
-            if let Some(registration) = self.registration() {
-                registration.was_located().await;
+            // The Sentinels were just asked where the primary is, which confirms it too.
+            if let Some(it) = self.registration().filter(|_| resolver.setup() == Setup::Sentinels) {
+                it.ask_majority().await;
             }
             // The server may have moved just now. A new connection reclaims this process's leases.
             let link = self.first_link().await?;
             *ended = Some(link.ended());
-            link.beat().await?;
+            link.recover(Round::beat()).await?;
             // An idle process has nothing to lose, and reads the settings with its next acquire.
             if !self.is_idle() {
                 link.check_settings(link.runtime().now()).await?;
@@ -140,10 +144,10 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
     let runtime = node.connector.runtime().clone();
     let is_due = node.registration().map(|it| it.beat_is_due()).unwrap_or_default();
     let mut ended = node.first_link().await.ok().map(|link| link.ended());
-    let (mut failed, mut failures) = (false, Failures::default());
+    let mut failures = None::<Failures>;
     loop {
-        let usual = node.registration().and_then(|it| it.recheck_after()).unwrap_or(BEAT);
-        let pause = if failed { AWAY } else { usual };
+        let usual = node.registration().map_or(BEAT, |it| it.pause());
+        let pause = if failures.is_some() { AWAY } else { usual };
         let jitter = if node.is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
         drop(node);
         let pause = runtime.sleep(pause.mul_f64(1.0 - jitter));
@@ -155,14 +159,12 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
         };
         select(pin!(is_due.notified()), pin!(due)).await;
         node = weak.upgrade()?;
-        if node.registration().is_some_and(|it| it.take_list_is_stuck()) {
-            node.connector.resolver().move_list();
+        if node.registration().is_some_and(|it| it.take_registry_is_stuck()) {
+            node.connector.resolver().move_registry();
         }
-        let checked = node.check(&mut ended).await;
-        failed = checked.is_err();
-        match checked {
-            Ok(()) => failures = Failures::default(),
-            Err(error) => failures.note(&node, &error, ended.as_ref()),
+        match node.check(&mut ended).await {
+            Ok(()) => failures = None,
+            Err(error) => failures.get_or_insert_default().note(&node, &error, ended.as_ref()),
         }
     }
 }

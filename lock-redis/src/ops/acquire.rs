@@ -12,6 +12,7 @@ use crate::{
     args::{AcquireArgs, Ticket},
     connection::Epoch,
     node::{Acquiring, Called, Class, Decided, Link, Resend, unsure},
+    recovery::{Intent, Outcome, Verdict},
     reply::AcquireReply,
 };
 
@@ -110,17 +111,10 @@ impl Core {
         ticket: Option<&Ticket>,
         class: Class,
     ) -> Result<Answered> {
-        // The first round may find that the server has restarted, and the second that its
-        // quarantine has just ended. Only a server that restarts each time needs more than three.
-        for _ in 0..3 {
-            let mut epoch = link.epoch();
-            if let Some(it) = link.registration().filter(|it| !it.is_usable(&epoch)).cloned() {
-                link.in_background(|link| async move { it.ensure_usable(&link).await }).await?;
-                epoch = link.epoch();
-            }
+        let asking = link.perform(Intent::Acquire, |epoch| async move {
             let now = self.runtime.now();
             // In a block, the question shares its room in the future with the answer.
-            let decided = {
+            let Decided { sent, reply } = {
                 let asking = pin!(async {
                     let quarantine = link.quarantine_or_check(&epoch, now);
                     let (args, epoch) = (Arc::clone(args), Arc::clone(&epoch));
@@ -129,55 +123,30 @@ impl Core {
                 });
                 link.run_if_fit(now, asking).await?
             };
-            let Some(Decided { sent, mut reply }) = decided else {
-                link.in_background(|it| async move { it.refresh_epoch().await }).await?;
-                continue;
+            let outcome = match reply {
+                AcquireReply::Granted { now, token, ttl } => {
+                    self.refusal_log.check_token(token, now);
+                    Outcome::Granted(args.request.id(), Grant { token, ttl, since: sent })
+                }
+                AcquireReply::Waiting { .. } => {
+                    let (ttl, is_slow) = (args.request.ttl(), link.commands().is_slow());
+                    Outcome::Queued { sent, ttl, is_slow }
+                }
+                AcquireReply::Held { ref held, .. } => match held.reason {
+                    ContentionReason::Quarantine => Outcome::Closed,
+                    _ => Outcome::Other,
+                },
             };
-            if let AcquireReply::Granted { now, token, .. } = reply {
-                self.refusal_log.check_token(token, now);
-            }
-            match (link.registration(), &mut reply) {
-                (Some(registration), &mut AcquireReply::Granted { token, ttl, .. }) => {
-                    let grant = Grant { token, ttl, since: sent };
-                    if !registration.may_return(&epoch, &grant) {
-                        let (it, id) = (Arc::clone(registration), args.request.id());
-                        link.in_background(|link| async move {
-                            it.before_return(&link, id, &grant).await
-                        })
-                        .await?;
-                    }
-                }
-                (Some(registration), AcquireReply::Waiting { .. }) => {
-                    let ttl = args.request.ttl();
-                    // On a slow server it would miss its offer meanwhile, or lose its place.
-                    if !registration.lists_waiter(sent, ttl) && !link.commands().is_slow() {
-                        let it = Arc::clone(registration);
-                        link.in_background(
-                            |link| async move { it.list_waiter(&link, sent, ttl).await },
-                        )
-                        .await;
-                    }
-                }
-                (Some(registration), AcquireReply::Held { held, .. })
-                    if held.reason == ContentionReason::Quarantine =>
-                {
-                    let it = Arc::clone(registration);
-                    if link
-                        .in_background(|link| async move { it.is_quarantine_over(&link).await })
-                        .await
-                    {
-                        continue;
-                    }
-                    held.holders = epoch.missing_holders();
-                    // The end of the quarantine in this answer may be outdated.
-                    held.retry_after = Some(epoch.remaining_quarantine(self.runtime.now()));
-                }
-                (None, _) | (Some(_), AcquireReply::Held { .. }) => {}
-            }
-            return Ok(Answered { sent, epoch, acquired: reply });
+            Ok((Answered { sent, epoch, acquired: reply }, outcome))
+        });
+        let (mut answered, verdict) = asking.await?;
+        // The end of the grace period in the answer may be outdated.
+        if let Verdict::Closed(left, awaited) = verdict
+            && let AcquireReply::Held { held, .. } = &mut answered.acquired
+        {
+            (held.retry_after, held.holders) = (Some(left), awaited);
         }
-        let message = "the server has restarted each time it is asked";
-        Err(Error::new(ErrorKind::Unavailable, Effect::None, message))
+        Ok(answered)
     }
 }
 

@@ -6,7 +6,7 @@ use futures::{FutureExt as _, future::join_all};
 use leasehold::{Backoff, LeaseId, LockKey, Result, Ttl, observe};
 
 use super::core::Core;
-use crate::{args::ReleaseKind, node::Resend};
+use crate::{args::ReleaseKind, node::Resend, recovery::Round};
 
 /// The pauses between tries.
 const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(1));
@@ -43,12 +43,12 @@ async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
 /// Removes this process from each server's list, unless it still holds something there. After a
 /// restart, nobody has to wait for it then. `None` if no server lists it.
 pub(crate) fn sign_off(core: &Core) -> Option<impl Future<Output = ()> + Send + use<>> {
+    // After a fork, the entries are the parent's.
+    core.runtime.ready().ok()?;
     let mut nodes = core.nodes.all();
-    nodes.retain(|node| node.registration().is_some_and(|it| it.may_be_listed()));
+    nodes.retain(|node| node.registration().is_some_and(|it| it.may_be_registered()));
     (core.process.sign_off() && !nodes.is_empty()).then_some(async move {
-        let beats = nodes.iter().map(|node| async move {
-            node.first_link().await?.beat().await
-        });
+        let beats = nodes.iter().map(|node| node.recover(Round::beat()));
         for error in join_all(beats).await.into_iter().filter_map(Result::err) {
             observe::debug!(%error, "not signed off: after a restart, the server waits for a moment");
         }

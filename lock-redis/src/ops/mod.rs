@@ -5,6 +5,7 @@ mod batch;
 mod cleanup;
 mod core;
 mod dropped;
+mod extend;
 mod handover;
 mod list;
 mod refusal_log;

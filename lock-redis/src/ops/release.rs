@@ -25,10 +25,7 @@ impl Core {
             true => (Resend::InBackground, Some(self.dropped.add(key))),
             false => (resend, None),
         };
-        if kind == ReleaseKind::Abandon {
-            self.process.abandoned(id);
-        }
-        let Releasing { empties_manifest, deletes } = self.process.releasing(id, key);
+        let Releasing { empties_manifest, deletes } = self.process.releasing(id, key, kind);
         let record = match deletes.filter(|_| kind == ReleaseKind::Plain) {
             Some(lease) => Record::AsGranted(lease),
             None => Record::Named(self.keyspace.record(key).into()),

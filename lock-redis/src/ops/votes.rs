@@ -3,7 +3,13 @@
 use leasehold::{Error, FencingToken, LeaseId, LockKey, Result, backend::Raise};
 
 use super::core::Core;
-use crate::{error::unexpected_reply, node::Resend, reply::number, scripts::Op};
+use crate::{
+    error::unexpected_reply,
+    node::Resend,
+    recovery::{Intent, Outcome},
+    reply::number,
+    scripts::Op,
+};
 
 /// The greatest number that the scripts count exactly. As a time in µs, it is in the year 2255.
 const GREATEST_TOKEN: u64 = (1 << 53) - 1;
@@ -21,20 +27,17 @@ pub(crate) async fn raise(
     let (hex, digits) = (&id.expose_hex(), &format!("{:016}", token.get()));
     let record = &[core.keyspace.record(key)];
     let raising = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
-        link.ensure_server_knows_leases().await?;
-        let epoch = link.epoch();
-        let answer = link
-            .queue()
-            .script(Op::RaiseToken, record, &[hex.as_bytes(), digits.as_bytes()])
-            .await?;
-        match number(&answer) {
-            Some(0) => Ok(Raise::Lost),
-            Some(1) => {
-                link.registration().map_or(Ok(()), |it| it.raised(&epoch, id, token))?;
-                Ok(Raise::Raised)
+        let link = &link;
+        link.perform(Intent::Change, |_epoch| async move {
+            let args = [hex.as_bytes(), digits.as_bytes()];
+            let answer = link.queue().script(Op::RaiseToken, record, &args).await?;
+            match number(&answer) {
+                Some(0) => Ok((Raise::Lost, Outcome::Other)),
+                Some(1) => Ok((Raise::Raised, Outcome::Raised(id, token))),
+                _ => Err(unexpected_reply(&answer)),
             }
-            _ => Err(unexpected_reply(&answer)),
-        }
+        })
+        .await
     });
-    Ok(raising.await?.answer)
+    Ok(raising.await?.answer.0)
 }

@@ -108,7 +108,7 @@ impl Place {
                     observe::backend::queued(usize::try_from(ahead).unwrap_or(usize::MAX));
                 }
                 self.maybe_queued = true;
-                self.anchor = Some(Anchor { sent, server: now, mark: epoch.mark().to_owned() });
+                self.anchor = Some(Anchor { sent, server: now, mark: epoch.id().to_owned() });
                 (held, ahead, if is_new { Standing::NewPlace } else { Standing::SamePlace })
             }
             // The call had no ticket, or came during the quarantine, when nobody can join the
@@ -156,7 +156,7 @@ impl Place {
         }
         let registration = self.node.as_ref()?.registration();
         registration
-            .is_none_or(|it| it.accept_grant(&message.mark, &self.args, &grant))
+            .is_none_or(|it| it.accepts_pushed(&message.mark, (&self.args, &grant)))
             .then_some(grant)
     }
 

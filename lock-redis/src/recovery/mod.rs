@@ -1,43 +1,36 @@
 //! Recovery: after a restart or a failover, processes reclaim their leases before the server
 //! grants new locks.
 //!
-//! A server lists the processes that may hold leases, each with a manifest of what it holds. A
-//! restart or a failover begins a new epoch of the server, with a quarantine in which it waits for
-//! the listed processes. For one that stays absent, the others reclaim what its manifest names.
+//! A server has a registry of the processes that may hold leases, each with a manifest of what it
+//! holds. A restart or a failover begins a new epoch of the server, with a grace period in which it
+//! waits for the registered processes. For one that stays absent, the others reclaim what its
+//! manifest names. `docs/invariants.md` says why this keeps two from holding one key.
 //!
-//! [`Process`] has the leases of this process on all servers. [`Registration`] is its registration
-//! at one server. `docs/invariants.md` says why this keeps two from holding one key, and
-//! `ARCHITECTURE.md` follows a restart through these files.
+//! These modules are plain data and synchronous code, without a socket, a task, a clock or a mutex:
+//!
+//! | Module | Has |
+//! |---|---|
+//! | [`leases`] | the one table of this process's leases, on all servers |
+//! | [`manifest`] | the manifest of this process, and its copies of the others' |
+//! | [`server`] | all else that this process knows of one server |
+//! | [`machine`] | the protocol, which takes an event and the time, and returns what to do |
+//!
+//! [`Process`] keeps all of that behind one mutex. A [`Registration`] is the handle for one server,
+//! and its [`driver`] does what the machine returns.
 
-mod absent;
-mod answered_releases;
-mod copies;
-mod copying;
-mod coverage;
-mod epochs;
-mod heartbeat;
-mod held;
-mod idle;
+mod driver;
 mod leases;
 mod log;
+mod machine;
+mod majority;
 mod manifest;
-mod manifest_writer;
-mod memory;
-mod opening;
-mod operations;
-mod pieces;
 mod process;
-mod reclaim;
 mod registration;
-mod releases;
-mod replicas;
-mod revoked;
-mod trust;
-mod unreclaimed;
-mod upkeep;
+mod server;
 
+pub(crate) use leases::{Ending, Releasing};
+pub(crate) use machine::{Duty, Intent, Outcome, Round, Timer, Verdict};
+pub(crate) use majority::Majority;
 pub(crate) use process::Process;
 pub(crate) use registration::{Registration, SHORT_QUARANTINE};
-pub(crate) use releases::{Ending, Releasing};
-pub(crate) use trust::{Confirmation, Majority, Setup};
-pub(crate) use upkeep::Upkeep;
+pub(crate) use server::{Confirmation, Setup};

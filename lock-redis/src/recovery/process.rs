@@ -1,152 +1,243 @@
-//! The leases and waiters of this process on all servers of a backend, and who is notified of a
-//! loss.
+//! The state of recovery in this process, behind its one mutex, and who is notified of a loss.
 
 use std::{
-    collections::{BTreeSet, HashSet},
-    sync::{
-        Arc, MutexGuard, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    collections::{BTreeMap, BTreeSet, HashSet},
+    fmt, mem,
+    sync::{Arc, Weak},
 };
 
 use leasehold::{
     __internal::Mutex,
-    LeaseId, LockKey, Result, Runtime, Ttl,
+    LeaseId, LockKey, Result, Runtime, Timestamp, Ttl,
     backend::{RevocationListener, RevocationListeners},
-    observe,
 };
 
 use super::{
-    leases::{Leases, Waiting},
-    releases::{Ending, Releasing},
-    trust::Trusts,
+    leases::{Ending, Leases, Releasing},
+    machine::broken_invariant,
+    server::{Server, Settings},
 };
-use crate::{config::RedisConfig, reply::Freed};
+use crate::{
+    args::ReleaseKind,
+    config::{Machine, RedisConfig},
+    connection::Epoch,
+    reply::Freed,
+    watch,
+};
 
 /// How many revocations are remembered at most, since their messages may never arrive.
 const MOST_ANNOUNCED: usize = 4096;
 
 /// What the registrations of a backend share. Without quarantine no lease is recorded here.
-#[derive(Debug)]
 pub(crate) struct Process {
     /// The channel on which it listens, the same at each server.
     pub(crate) channel: Arc<str>,
-    pub(super) leases: Leases,
-    pub(super) trusts: Trusts,
     /// The listeners that are notified of lost leases.
     pub(crate) revocations: RevocationListeners,
-    is_watched: AtomicBool,
-    /// Whether it has voted in a quorum, which passes on no notifications.
-    pub(super) votes: AtomicBool,
-    announced: Announced,
     pub(crate) runtime: Runtime,
+    state: Mutex<State>,
+    /// Wakes the timers when a lease has changed.
+    changed: watch::Sender<()>,
+    simulator: Option<Arc<dyn Machine>>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) leases: Leases,
+    /// By the numbers of their registrations, which grow.
+    servers: BTreeMap<u64, Known>,
+    /// Whether a timer waits for the next change of a lease. So most changes wake nobody.
+    pub(super) awaits_change: bool,
+    has_listener: bool,
+    /// Whether it has voted in a quorum, which passes on no notifications.
+    pub(super) has_voted: bool,
+    /// Revoked leases whose holders were notified before the message arrived.
+    announced: HashSet<LeaseId>,
+}
+
+/// A server, and its epoch as the connections see it.
+pub(super) struct Known {
+    pub(super) server: Server,
+    pub(super) epoch: Arc<Epoch>,
+}
+
+impl State {
+    /// The server of the registration with this number, and the leases on all servers.
+    pub(super) fn at(
+        &mut self,
+        number: u64,
+        settings: &Arc<Settings>,
+    ) -> (&mut Known, &mut Leases) {
+        let known = self.servers.entry(number).or_insert_with(|| {
+            let server = Server::new(Arc::clone(settings));
+            Known { epoch: Arc::new(Epoch::new(server.epoch.number, &server.epoch.id)), server }
+        });
+        (known, &mut self.leases)
+    }
+
+    /// Adds a server in place of the earlier ones of its shard that are no longer used. Returns the
+    /// number of its registration.
+    pub(super) fn add(&mut self, settings: &Arc<Settings>) -> u64 {
+        let number = self.servers.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.servers.retain(|_, it| it.is_used() || it.server.settings.shard != settings.shard);
+        self.at(number, settings);
+        number
+    }
+
+    /// Whether a holder learns of it when its lease is given up as unconfirmed.
+    pub(super) const fn notifies_holders(&self) -> bool {
+        self.has_listener && !self.has_voted
+    }
+
+    /// For each shard, until when the grants of its latest server have counted.
+    fn counted(&self) -> BTreeMap<usize, Timestamp> {
+        let servers = self.servers.values().map(|known| &known.server);
+        servers
+            .map(|it| (it.settings.shard, it.counted_until().unwrap_or(Timestamp::MAX)))
+            .collect()
+    }
+
+    fn announced(&mut self) -> &mut HashSet<LeaseId> {
+        if self.announced.len() >= MOST_ANNOUNCED {
+            self.announced.clear();
+        }
+        &mut self.announced
+    }
+}
+
+impl Known {
+    /// Whether its registration still exists, which shares the settings.
+    fn is_used(&self) -> bool {
+        Arc::strong_count(&self.server.settings) > 1
+    }
 }
 
 impl Process {
     pub(crate) fn new(config: &RedisConfig) -> Result<Self> {
         Ok(Self {
             channel: config.keyspace()?.process(&config.runtime.lease_id().expose_hex()).into(),
-            leases: Leases::default(),
-            trusts: Trusts::default(),
             revocations: RevocationListeners::default(),
-            is_watched: AtomicBool::new(false),
-            votes: AtomicBool::new(false),
-            announced: Announced::default(),
             runtime: config.runtime.clone(),
+            state: Mutex::default(),
+            changed: watch::Sender::default(),
+            simulator: config.machine.clone(),
         })
+    }
+
+    /// The only way to the state. `work` must take no other lock, and notify nobody.
+    pub(super) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = work(&mut state);
+        let wakes = state.leases.take_change() && mem::take(&mut state.awaits_change);
+        drop(state);
+        if wakes {
+            self.changed.send_replace(());
+        }
+        if let Some(simulator) = &self.simulator {
+            self.check_invariants(&**simulator);
+        }
+        result
+    }
+
+    fn check_invariants(&self, simulator: &dyn Machine) {
+        let state = self.state.lock();
+        let broken = broken_invariant(&state.leases, &state.counted());
+        drop(state);
+        broken.into_iter().for_each(|invariant| simulator.report_broken(invariant));
+    }
+
+    /// Is notified of the next change of a lease, once [`State::awaits_change`] is set.
+    pub(super) fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
     }
 
     /// Notifies `listener` of lost leases from now on.
     pub(crate) fn watch(&self, listener: Weak<dyn RevocationListener>) {
         self.revocations.add(listener);
-        self.is_watched.swap(true, Ordering::AcqRel);
+        self.with(|state| state.has_listener = true);
     }
 
-    /// Whether it has ever had a listener. This writes the flag, as [`watch`](Self::watch) does. So
-    /// of two callers at the same time, one sees what the other did before.
+    /// Whether it has ever had a listener.
     pub(crate) fn is_watched(&self) -> bool {
-        self.is_watched.fetch_or(false, Ordering::AcqRel)
+        self.with(|state| state.has_listener)
     }
 
-    /// Whether a holder learns of it when its lease is given up as unconfirmed.
-    pub(super) fn notifies_holders(&self) -> bool {
-        self.is_watched() && !self.votes.load(Ordering::Relaxed)
-    }
-
-    /// Registers a waiter for a lease with this ttl.
+    /// Adds a waiter for a lease with this ttl. Until the returned value is dropped, this process
+    /// counts as a holder.
     pub(crate) fn wait(&self, ttl: Ttl) -> Waiting<'_> {
-        self.leases.wait(ttl)
+        self.with(|state| state.leases.add_waiter(ttl));
+        Waiting(self)
     }
 
     /// Takes note that a lease will be downgraded, or keep only so many permits. From now on others
     /// may get the rest, so the lease must not be reclaimed with more. Returns what undoes that, in
     /// case the server refuses.
     pub(crate) fn narrow(&self, id: LeaseId, permits: Option<u32>) -> impl FnOnce() {
-        let set = move |permits| self.leases.set_permits(id, permits, self.runtime.now());
-        let before = self.leases.narrowed(id, permits).map(|kept| set(Some(kept)));
-        move || before.into_iter().for_each(|permits| _ = set(permits))
-    }
-
-    /// Called before a holder's release is sent.
-    pub(crate) fn releasing(&self, id: LeaseId, key: &LockKey) -> Releasing {
-        self.leases.releasing(id, key, self.runtime.now())
-    }
-
-    /// Called when that release is answered.
-    pub(crate) fn released(&self, id: LeaseId, key: &LockKey, freed: Freed) -> Ending {
-        self.leases.released(id, key, freed, || self.runtime.now())
-    }
-
-    /// Called before a lease is released that no caller has received.
-    pub(crate) fn abandoned(&self, id: LeaseId) {
-        self.leases.abandoned(id);
-    }
-
-    /// Lets the next heartbeats remove this process from the servers' lists, unless it holds
-    /// something. Returns whether it has used a lock since this was last called.
-    pub(crate) fn sign_off(&self) -> bool {
-        self.leases.forget_longest()
-    }
-
-    /// Removes a lease that is on its way to another process.
-    pub(crate) fn detached(&self, id: LeaseId) {
-        self.leases.set_aside(id);
-    }
-
-    /// Removes a lease that the server no longer has, and notifies its holder.
-    pub(super) fn lose(&self, id: LeaseId) {
-        self.leases.lost(id);
-        self.revocations.notify_revoked(id);
-    }
-
-    /// Notifies the holder of a lease that came back after the server had granted locks without it.
-    /// The lease stays until it is released, since its holder still works.
-    pub(super) fn missed(&self, id: LeaseId) {
-        if self.leases.missed(id) {
-            observe::warn!(
-                "a lease is lost: the server did not know of it for a time, and may have granted \
-                 its key to another"
-            );
-            self.revocations.notify_revoked(id);
+        let before = self.with(|State { leases, .. }| {
+            let kept = leases.narrowed(id, permits)?;
+            Some(leases.set_permits(id, Some(kept), self.runtime.now()))
+        });
+        move || {
+            if let Some(permits) = before {
+                self.with(|state| state.leases.set_permits(id, permits, self.runtime.now()));
+            }
         }
     }
 
-    /// Whether a lease that is still held was [missed](Self::missed).
-    pub(crate) fn was_missed(&self, id: LeaseId) -> bool {
-        self.leases.table.lock().held.get(&id).is_some_and(|held| held.was_missed)
+    /// Called before a release is sent.
+    pub(crate) fn releasing(&self, id: LeaseId, key: &LockKey, kind: ReleaseKind) -> Releasing {
+        let now = self.runtime.now();
+        self.with(|State { leases, .. }| {
+            if kind == ReleaseKind::Abandon {
+                leases.abandoned(id);
+            }
+            leases.releasing(id, key, now)
+        })
     }
 
-    /// Called when keys have moved to other servers. `at` says which server has a record now, by
-    /// the number of its registration. Returns the servers that must learn of a lease.
-    pub(crate) fn move_to(&self, at: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
-        self.leases.move_to(at, &self.trusts.counted(), self.runtime.now())
+    /// Called when that release is answered.
+    pub(crate) fn released(
+        &self,
+        id: LeaseId,
+        key: &LockKey,
+        kind: ReleaseKind,
+        freed: Freed,
+    ) -> Ending {
+        self.with(|State { leases, .. }| {
+            if kind == ReleaseKind::Abandon {
+                // Again, since its grant may have been recorded after its caller was gone.
+                leases.abandoned(id);
+            }
+            leases.released(id, key, freed, || self.runtime.now())
+        })
+    }
+
+    /// Lets the next heartbeats remove this process from the registries, unless it holds something.
+    /// Returns whether it has used a lock since this was last called.
+    pub(crate) fn sign_off(&self) -> bool {
+        self.with(|state| state.leases.forget_longest())
+    }
+
+    /// Stops reclaiming a lease that is on its way to another process.
+    pub(crate) fn detached(&self, id: LeaseId) {
+        self.with(|state| state.leases.set_aside(id));
+    }
+
+    /// Called when keys have moved to other servers. `owner` says which shard has a record now.
+    /// Returns the shards that must learn of a lease.
+    pub(crate) fn move_to(&self, owner: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
+        self.with(|state| {
+            // A server that is no longer used counts for the last time: its leases move now.
+            let counted = state.counted();
+            state.servers.retain(|_, known| known.is_used());
+            state.leases.move_to(owner, &counted, self.runtime.now())
+        })
     }
 
     /// Notifies the holder of a lease that was revoked on this key. This process has revoked it, or
     /// a message has named the key.
     pub(crate) fn revoked_on(&self, id: LeaseId, key: &LockKey) {
-        if self.announced.ids().insert(id) {
-            self.leases.lost(id);
+        if self.lose_if(id, |announced| announced.insert(id)) {
             self.revocations.notify_revoked_on(id, key);
         }
     }
@@ -154,28 +245,41 @@ impl Process {
     /// Handles a message without a key. It is the last one of a revocation, and the only one that
     /// older versions send.
     pub(crate) fn revoked(&self, id: LeaseId) {
-        if !self.announced.ids().remove(&id) {
-            self.lose(id);
+        if self.lose_if(id, |announced| !announced.remove(&id)) {
+            self.revocations.notify_revoked(id);
         }
+    }
+
+    /// Ends a lease if its revocation is news, and returns whether it is.
+    fn lose_if(&self, id: LeaseId, is_news: impl FnOnce(&mut HashSet<LeaseId>) -> bool) -> bool {
+        self.with(|state| {
+            let is_news = is_news(state.announced());
+            if is_news {
+                state.leases.lost(id);
+            }
+            is_news
+        })
     }
 
     /// Called when a subscription begins. Earlier messages may have been lost.
     pub(crate) fn listens(&self) {
-        self.announced.ids().clear();
+        self.with(|state| state.announced.clear());
         self.revocations.notify_may_have_missed();
     }
 }
 
-/// Revoked leases whose holders were notified before the message arrived.
-#[derive(Debug, Default)]
-struct Announced(Mutex<HashSet<LeaseId>>);
+impl fmt::Debug for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Process").field("channel", &self.channel).finish_non_exhaustive()
+    }
+}
 
-impl Announced {
-    fn ids(&self) -> MutexGuard<'_, HashSet<LeaseId>> {
-        let mut ids = self.0.lock();
-        if ids.len() >= MOST_ANNOUNCED {
-            ids.clear();
-        }
-        ids
+/// A waiter. Until this is dropped, this process counts as a holder.
+#[derive(Debug)]
+pub(crate) struct Waiting<'a>(&'a Process);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.with(|state| state.leases.remove_waiter());
     }
 }

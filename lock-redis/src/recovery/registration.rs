@@ -1,112 +1,51 @@
-//! The registration at one server. This process says how long it may hold leases, and learns which
-//! others are missing.
+//! The handle for the registration at one server. It passes questions and answers to the machine,
+//! and lets callers wait for the end of a grace period.
 
-use std::{
-    pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{mem, sync::Arc, time::Duration};
 
-use futures::{
-    FutureExt as _,
-    future::{BoxFuture, Either, select},
-};
-use leasehold::{
-    __internal::Mutex, Effect, Error, Holder, LeaseId, Result, Runtime, Timestamp, timeout_at,
-};
+use leasehold::{__internal::Mutex, Holder, Result, Timestamp, backend::Grant, timeout_at};
 use tokio::sync::{self, Notify};
 
 use super::{
+    leases::Leases,
     log,
-    memory::Memory,
-    process::Process,
-    trust::{Majority, Setup, SharedTrust, Trust},
+    machine::{self, Duty, Intent, Outcome, Round, Timer},
+    majority::Majority,
+    process::{Process, State},
+    server::{Grants, Phase, Server, Settings},
 };
 use crate::{
-    config::{RedisConfig, Stores},
-    connection::{Address, Connection, Epoch, EpochOrigin, Grants},
-    error::unavailable,
+    args::AcquireArgs,
+    config::RedisConfig,
+    connection::{Address, Epoch},
     key::Keyspace,
-    timing::{GRACE, LISTED_LONGER},
+    timing::{GRACE, REGISTERED_LONGER},
     watch,
 };
 
-/// The quarantine after a restart is usually shorter than this, so connecting and extending wait
+/// The grace period after a restart is usually shorter than this, so connecting and extending wait
 /// for its end.
 pub(crate) const SHORT_QUARANTINE: Duration = Duration::from_secs(2);
 
-/// Why a heartbeat is sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Call {
-    /// Only this may shorten the time for which the process is listed, and reads the whole list.
-    Heartbeat,
-    /// For news: of this process's leases, or of the quarantine.
-    Update,
-    /// A caller is about to receive a lease with this ttl.
-    Grant(Duration),
-    /// The first call in an epoch of a process that has leases to reclaim. It is awaited until its
-    /// next call.
-    Reclaiming,
-}
-
-/// The registration at one server.
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub(super) process: Arc<Process>,
-    /// Its number among the registrations of the backend.
-    pub(super) number: usize,
-    /// The epoch of the server that this process is in.
-    epoch: Mutex<Arc<Epoch>>,
-    keyspace: Arc<Mutex<Keyspace>>,
-    /// The name of this process in the lists: a random id, and its description as a holder.
-    pub(super) name: String,
-    /// How long the quarantine of a new epoch lasts at least.
-    pub(super) grace: Duration,
-    /// How long an old primary may go on after a failover.
-    pub(super) margin: Duration,
-    /// How long a process with an older version of this library, which keeps no list, may hold
-    /// leases.
-    pub(super) older: Duration,
-    pub(super) publishes_manifest: bool,
-    pub(super) stores: Stores,
-    /// Whether the user wants records to stay after their release.
-    pub(super) has_retention: bool,
+    /// Its number among the registrations that the process has ever had.
+    pub(super) number: u64,
+    pub(super) settings: Arc<Settings>,
+    pub(super) keyspace: Arc<Mutex<Keyspace>>,
     pub(super) majority: Arc<dyn Majority>,
     pub(super) address: Arc<Address>,
-    /// Whether nobody has confirmed the primary when that was last needed.
-    pub(super) unconfirmed: AtomicBool,
-    /// When the majority was last asked. Locked while it is asked.
-    pub(super) asking: sync::Mutex<Timestamp>,
-    /// What is known of the primary that has stored the last manifest.
-    pub(super) trust: SharedTrust,
-    /// How long to wait for the calls of others, whose executor may hang.
-    timeout: Duration,
-    pub(super) runtime: Runtime,
-    /// Until when this process is certainly listed, in ns of the local clock.
-    pub(super) listed: AtomicU64,
-    /// Whether the last call left this process unlisted, on a server without replicas.
-    pub(super) unlisted: AtomicBool,
-    /// The leases whose holders wait for the next manifest.
-    pub(super) to_publish: Mutex<Vec<LeaseId>>,
-    /// Until when an older version of this library may use the server, in ns of the local clock.
-    pub(super) older_versions_until: AtomicU64,
-    /// What is remembered between calls. Its lock allows one call at a time.
-    memory: sync::Mutex<Memory>,
-    /// Notified by whoever has to wait for that lock.
-    memory_is_wanted: Notify,
-    /// Locked while leases of absent processes are reclaimed.
-    pub(super) reclaiming_for_absent: sync::Mutex<()>,
+    /// Held by the round that has the turn.
+    pub(super) turn: sync::Mutex<()>,
+    pub(super) turn_is_wanted: Notify,
+    /// How long to wait for the turn. The executor of the round that has it may hang.
+    pub(super) patience: Duration,
+    /// When the majority has last answered. Locked while it is asked.
+    pub(super) majority_answered: sync::Mutex<Timestamp>,
+    /// What the last heartbeat has said.
     pub(super) grants: watch::Sender<Grants>,
-    /// When the server last announced a new epoch, in ns of the local clock.
-    pub(super) announced: AtomicU64,
-    /// Notified when the next heartbeat can't wait.
-    beat_is_due: Arc<Notify>,
-    /// Whether the list needs a name in another slot of the Cluster, because the migration of its
-    /// slot does not end.
-    pub(super) list_is_stuck: AtomicBool,
+    pub(super) beat_is_due: Arc<Notify>,
 }
 
 impl Registration {
@@ -114,189 +53,199 @@ impl Registration {
     pub(crate) fn new(
         config: &RedisConfig,
         process: &Arc<Process>,
-        number: usize,
+        shard: usize,
         majority: Arc<dyn Majority>,
         address: &Arc<Address>,
         keyspace: &Arc<Mutex<Keyspace>>,
     ) -> Option<Self> {
-        let (whole, runtime) = (config.quarantine()?, config.runtime.clone());
-        let id = runtime.lease_id().expose_hex();
-        let process_name =
-            config.machine.as_ref().map_or_else(Holder::this_process, |it| it.process());
-        let epoch = Epoch::new("", EpochOrigin::New, runtime.now());
-        Some(Self {
-            process: Arc::clone(process),
-            number,
-            epoch: Mutex::new(Arc::new(epoch)),
-            keyspace: Arc::clone(keyspace),
-            name: format!("{} {}", &id[..16], process_name.encode()),
+        let (whole, id) = (config.quarantine()?, config.runtime.lease_id().expose_hex());
+        let holder = config.machine.as_ref().map_or_else(Holder::this_process, |it| it.process());
+        let settings = Arc::new(Settings {
+            shard,
+            setup: majority.setup(),
+            name: format!("{} {}", &id[..16], holder.encode()),
             grace: if config.full_quarantine { whole } else { GRACE },
-            margin: config.quarantine_margin.max(LISTED_LONGER),
+            margin: config.quarantine_margin.max(REGISTERED_LONGER),
             older: whole,
             publishes_manifest: !config.full_quarantine,
             stores: config.stores,
             has_retention: config.retention.is_some(),
+        });
+        Some(Self {
+            process: Arc::clone(process),
+            number: process.with(|state| state.add(&settings)),
+            settings,
+            keyspace: Arc::clone(keyspace),
             majority,
             address: Arc::clone(address),
-            unconfirmed: AtomicBool::new(false),
-            asking: sync::Mutex::default(),
-            trust: process.trusts.add(number),
-            timeout: config.response_timeout.silence() * 4,
-            runtime,
-            listed: AtomicU64::new(0),
-            unlisted: AtomicBool::new(false),
-            to_publish: Mutex::default(),
-            older_versions_until: AtomicU64::new(0),
-            memory: sync::Mutex::default(),
-            memory_is_wanted: Notify::new(),
-            reclaiming_for_absent: sync::Mutex::default(),
-            grants: watch::Sender::new(Grants::Soon),
-            announced: AtomicU64::new(0),
+            turn: sync::Mutex::default(),
+            turn_is_wanted: Notify::new(),
+            patience: config.response_timeout.silence() * 4,
+            majority_answered: sync::Mutex::default(),
+            grants: watch::Sender::default(),
             beat_is_due: Arc::default(),
-            list_is_stuck: AtomicBool::new(false),
         })
     }
 
-    /// The names on this server.
-    pub(super) fn keyspace(&self) -> Keyspace {
-        self.keyspace.lock().clone()
+    /// Works on this server and the leases: see [`Process::with`].
+    pub(super) fn with<T>(&self, work: impl FnOnce(&mut Server, &mut Leases) -> T) -> T {
+        self.process.with(|state| {
+            let (known, leases) = state.at(self.number, &self.settings);
+            work(&mut known.server, leases)
+        })
     }
 
-    /// Receives a notification when the next heartbeat can't wait.
-    pub(crate) fn beat_is_due(&self) -> Arc<Notify> {
-        Arc::clone(&self.beat_is_due)
+    pub(super) fn now(&self) -> Timestamp {
+        self.process.runtime.now()
     }
 
-    /// Makes the next heartbeat come at once.
-    pub(super) fn call_soon(&self) {
-        self.beat_is_due.notify_one();
+    /// See [`machine::admit`].
+    pub(crate) fn admit(&self, epoch: &Epoch, intent: Intent) -> Result<Option<Box<Round>>> {
+        self.with(|server, _| machine::admit(server, epoch.number(), intent))
+    }
+
+    /// See [`machine::judge`].
+    pub(crate) fn judge(&self, epoch: &Epoch, outcome: Outcome) -> Option<Box<Round>> {
+        self.process.with(|state| {
+            state.has_voted |= matches!(outcome, Outcome::Raised(..));
+            let (known, leases) = state.at(self.number, &self.settings);
+            machine::judge(&mut known.server, leases, epoch.number(), outcome, self.now())
+        })
+    }
+
+    /// See [`machine::granted`].
+    pub(crate) fn granted(
+        &self,
+        epoch: &Epoch,
+        lease: (&Arc<AcquireArgs>, &Grant),
+        is_plain: bool,
+    ) -> Result<()> {
+        let (epoch, now) = (epoch.number(), || self.now());
+        self.with(|server, leases| machine::granted(server, leases, epoch, lease, is_plain, now))
+    }
+
+    /// See [`machine::accepts_pushed`].
+    pub(crate) fn accepts_pushed(
+        &self,
+        epoch_id: &str,
+        lease: (&Arc<AcquireArgs>, &Grant),
+    ) -> bool {
+        self.with(|server, leases| {
+            machine::accepts_pushed(server, leases, epoch_id, lease, self.now())
+        })
+    }
+
+    /// Notifies the holders that must stop, now that a timer rings. Returns what else is due, when
+    /// the timer rings next at the latest, and what is notified of the next change of a lease.
+    pub(crate) fn ring(
+        &self,
+        timer: Timer,
+    ) -> (Option<Duty>, Option<Timestamp>, watch::Receiver<()>) {
+        let change = self.process.changes();
+        let (alarm, notifies_holders) = self.process.with(|state: &mut State| {
+            state.awaits_change = true;
+            let (known, leases) = state.at(self.number, &self.settings);
+            (machine::ring(timer, &mut known.server, leases, self.now()), state.notifies_holders())
+        });
+        if notifies_holders && !alarm.unconfirmed.is_empty() {
+            log::giving_up(alarm.unconfirmed.len());
+        }
+        alarm.unconfirmed.iter().for_each(|id| self.process.revocations.notify_unconfirmed(*id));
+        (alarm.duty, alarm.next, change)
     }
 
     /// Called when the server has announced a new epoch. Its id may be the same, as after a flush.
     pub(crate) fn hears_of_new_epoch(&self) {
-        self.announced.store(self.runtime.now().as_nanos(), Ordering::SeqCst);
-        self.call_soon();
+        self.with(|server, _| server.epoch_announced = self.now());
+        self.beat_is_due.notify_one();
     }
 
-    /// Whether the list needs a name in another slot of the Cluster. True only once for each need.
-    pub(crate) fn take_list_is_stuck(&self) -> bool {
-        self.list_is_stuck.swap(false, Ordering::Relaxed)
+    /// Ends this epoch for this process, though the server may still be in it.
+    pub(crate) fn end(&self, epoch: &Epoch) {
+        self.with(|server, _| {
+            if server.epoch.counts(epoch.number()) {
+                server.epoch.advance(Phase::Over);
+                epoch.end();
+            }
+        });
     }
 
-    /// How long the quarantine of a new epoch lasts at least.
-    pub(crate) const fn grace(&self) -> Duration {
-        self.grace
+    /// Is notified when the next heartbeat can't wait.
+    pub(crate) fn beat_is_due(&self) -> Arc<Notify> {
+        Arc::clone(&self.beat_is_due)
     }
 
-    /// The epoch of the server that this process is in.
-    pub(super) fn epoch(&self) -> Arc<Epoch> {
-        Arc::clone(&self.epoch.lock())
+    /// The time until the next heartbeat.
+    pub(crate) fn pause(&self) -> Duration {
+        self.with(|server, _| server.pause(self.now()))
     }
 
-    /// Turns to another epoch. Answers from the last one no longer count.
-    pub(super) fn turn_to(&self, epoch: Epoch) {
-        let mut current = self.epoch.lock();
-        // While this is locked, no further grant of the last epoch comes to count.
-        let trust = self.trust.lock();
-        let counted = trust.as_ref().and_then(Trust::grants_until);
-        self.process.leases.leave(self.number, &current, counted);
-        *current = Arc::new(epoch);
+    /// Whether the registry needs a name in another slot of the Cluster. True once for each need.
+    pub(crate) fn take_registry_is_stuck(&self) -> bool {
+        self.with(|server, _| mem::take(&mut server.registry_is_stuck))
     }
 
-    /// Waits until no other call is made, and returns what is remembered between calls.
-    pub(super) async fn lock_memory(&self) -> Result<sync::MutexGuard<'_, Memory>> {
-        if let Ok(memory) = self.memory.try_lock() {
-            return Ok(memory);
-        }
-        self.memory_is_wanted.notify_one();
-        let until = self.runtime.now() + self.timeout;
-        let turn = timeout_at(self.runtime.clock(), until, self.memory.lock()).await;
-        turn.ok_or_else(|| unavailable("timed out waiting for lease recovery"))
+    /// Whether this process has nothing to tell the server.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.with(|server, leases| machine::is_idle(server, leases, self.now()))
     }
 
-    /// Renews the entry of this process in the list.
-    pub(crate) async fn beat(&self, connection: &Connection) -> Result<()> {
+    /// Whether the registry may have an entry of this process.
+    pub(crate) fn may_be_registered(&self) -> bool {
+        self.with(|server, _| !server.entry.is_removed)
+    }
+
+    /// See [`Server::deletes_records`].
+    pub(crate) fn deletes_records(&self, now: Timestamp) -> bool {
+        self.with(|server, _| server.deletes_records(now))
+    }
+
+    /// Whether this process writes manifests. It does not under a full quarantine.
+    pub(crate) fn publishes_manifest(&self) -> bool {
+        self.settings.publishes_manifest
+    }
+
+    /// How long the grace period of a new epoch lasts at least.
+    pub(crate) fn grace(&self) -> Duration {
+        self.settings.grace
+    }
+
+    /// How much longer the current one lasts at most.
+    pub(crate) fn remaining_grace(&self) -> Duration {
+        self.with(|server, _| server.epoch.remaining_grace(self.now()))
+    }
+
+    /// See [`Server::grace_outlasts`].
+    pub(crate) fn grace_outlasts(&self, deadline: Timestamp) -> bool {
+        self.with(|server, _| server.grace_outlasts(deadline, self.now()))
+    }
+
+    /// Waits until the grace period is over. False if that is not before `until`.
+    pub(crate) async fn wait_until_open(&self, until: Timestamp) -> bool {
+        self.wait_for(until, |grants| *grants == Grants::All).await
+    }
+
+    /// Waits until the grace period is over, unless the server waits for other processes. So the
+    /// first lock on a new server is granted, not refused. `until`: the usual end of this wait.
+    pub(crate) async fn wait_for_short_grace(&self, until: Timestamp) {
+        let until = self.with(|server, _| server.short_grace_ends(until, self.now()));
+        self.wait_for(until, |grants| *grants != Grants::Soon).await;
+    }
+
+    async fn wait_for(&self, until: Timestamp, is_wanted: fn(&Grants) -> bool) -> bool {
+        let (mut grants, clock) = (self.grants.subscribe(), self.process.runtime.clock());
+        timeout_at(clock, until, grants.wait_for(is_wanted)).await.is_some_and(|it| it.is_ok())
+    }
+
+    /// Waits until leases may be extended. False if that is not before `until`.
+    pub(crate) async fn wait_to_extend(&self, until: Timestamp) -> bool {
+        let mut answers = self.grants.subscribe();
         loop {
-            let mut memory = self.lock_memory().await?;
-            // Reading takes several round trips, which a first lock must not wait for.
-            let was_read = match select(
-                pin!(self.read_list(connection, &mut memory)),
-                pin!(self.memory_is_wanted.notified()),
-            )
-            .await
-            {
-                // If the list can't be read, the heartbeat says why.
-                Either::Left((was_read, _)) => was_read.unwrap_or(false),
-                Either::Right(_) => continue,
-            };
-            if !was_read {
-                self.call_or_reclaim(connection, &mut memory, Call::Heartbeat).await?;
+            let (from, now) = (self.with(|server, _| server.extends_from()), self.now());
+            if now >= from || now >= until {
+                return now >= from;
             }
-            break;
-        }
-        self.reclaim_for_absent(connection).await?;
-        self.reclaim_releases(connection).await?;
-        self.complete_copies(connection).await
-    }
-
-    /// Called when the Sentinels were just asked where the primary is, which confirms it too.
-    pub(crate) async fn was_located(&self) {
-        if self.majority.setup() == Setup::Sentinels {
-            self.ask_majority().await;
+            timeout_at(self.process.runtime.clock(), from.min(until), answers.changed()).await;
         }
     }
-
-    /// Whether the server may list this process.
-    pub(crate) fn may_be_listed(&self) -> bool {
-        !self.unlisted.load(Ordering::SeqCst)
-    }
-
-    /// Makes a call. If the server must still learn of leases, these are reclaimed first.
-    pub(super) fn call_or_reclaim<'a>(
-        &'a self,
-        connection: &'a Connection,
-        memory: &'a mut Memory,
-        call: Call,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            let epoch = connection.epoch();
-            if epoch.is_over() {
-                return Err(epoch_over());
-            }
-            // The server knows a lease that has moved here with its slot only once it is reclaimed.
-            if epoch.is_settled() && !self.process.leases.has_news(self.number) {
-                self.call(connection, &epoch, memory, call).await?;
-            } else {
-                self.report(connection, &epoch, memory, call).await?;
-            }
-            log::report_awaited(connection.address(), &self.keyspace(), &epoch, self.margin);
-            Ok(())
-        })
-    }
-
-    /// Makes sure that the server knows all leases of this process. Otherwise returns why it can't.
-    pub(crate) async fn ensure_server_knows_leases(&self, connection: &Connection) -> Result<()> {
-        if connection.epoch().is_settled() {
-            return Ok(());
-        }
-        let settling = async {
-            let mut memory = self.lock_memory().await?;
-            if connection.epoch().is_settled() {
-                return Ok(());
-            }
-            self.call_or_reclaim(connection, &mut memory, Call::Heartbeat).await
-        };
-        // The caller's own operation was not sent yet.
-        settling.boxed().await.map_err(|error| error.with_effect(Effect::None))
-    }
-
-    /// Whether the server lists this process until then.
-    pub(super) fn lists(&self, until: Timestamp) -> bool {
-        self.listed.load(Ordering::SeqCst) >= until.as_nanos()
-    }
-}
-
-/// The error for an answer from an epoch that is over.
-pub(super) fn epoch_over() -> Error {
-    unavailable("another server took over before the answer came").with_effect(Effect::Unknown)
 }

@@ -23,6 +23,7 @@ use crate::{
     error::unavailable,
     key::slot,
     node::{Connector, Node},
+    recovery,
 };
 
 /// How old the map may become before it is read again.
@@ -240,8 +241,7 @@ impl Cluster {
     /// before it knew them, its replica could grant their keys to others.
     fn reclaim_at(&self, node: Arc<Node>) {
         self.runtime().spawn(Box::pin(async move {
-            let reclaiming = async { node.first_link().await?.beat().await };
-            if let Err(error) = reclaiming.await {
+            if let Err(error) = node.recover(recovery::Round::beat()).await {
                 observe::debug!(%error, "leases that moved to a server are reclaimed there later");
             }
         }));

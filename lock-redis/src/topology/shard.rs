@@ -155,7 +155,7 @@ impl Resolver for Shard {
         Some(self.number)
     }
 
-    fn move_list(&self) {
+    fn move_registry(&self) {
         let Some(cluster) = self.cluster.upgrade() else { return };
         let state = &mut *cluster.state.lock();
         state.map.pass_over(self.number, cluster.runtime().now());

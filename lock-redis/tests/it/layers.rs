@@ -52,7 +52,7 @@ fn a_module_imports_only_lower_ones() {
     };
     let mut checked = 0;
     for (module, path) in sources() {
-        for import in imports(&path, "crate") {
+        for import in imports(&path, "crate").into_iter().filter(|it| *it != module) {
             assert!(rank(&import) < rank(&module), "`{module}` imports `{import}`");
             checked += 1;
         }
@@ -62,14 +62,33 @@ fn a_module_imports_only_lower_ones() {
 
 #[test]
 fn the_files_of_a_module_form_no_cycle() {
-    for folder in sources().values().filter(|path| path.is_dir()) {
-        let files = modules(folder).into_iter();
+    let mut folders: Vec<_> = sources().into_values().filter(|path| path.is_dir()).collect();
+    while let Some(folder) = folders.pop() {
+        folders.extend(modules(&folder).into_values().filter(|path| path.is_dir()));
+        let files = modules(&folder).into_iter();
         let mut left: BTreeMap<_, _> =
             files.map(|(name, path)| (name, imports(&path, "super"))).collect();
         while !left.is_empty() {
             let names: BTreeSet<_> = left.keys().cloned().collect();
             left.retain(|_, imports| !imports.is_disjoint(&names));
             assert!(left.len() < names.len(), "a cycle in {}: {names:?}", folder.display());
+        }
+    }
+}
+
+#[test]
+fn the_state_machine_of_recovery_has_no_socket_task_clock_or_mutex() {
+    const PARTS: [&str; 4] = ["leases", "manifest", "server", "machine"];
+    const OUTSIDE: [&str; 7] =
+        ["async", "Mutex", "Atomic", "Runtime", "tokio", "connection::", "observe"];
+    for (rank, part) in PARTS.iter().enumerate() {
+        for path in modules(&sources()["recovery"].join(part)).into_values() {
+            let text = fs::read_to_string(&path).unwrap();
+            let code = text.split("#[cfg(test)]").next().unwrap();
+            let higher = PARTS[rank + 1..].iter().map(|higher| format!("{higher}::"));
+            for word in higher.chain(OUTSIDE.map(str::to_owned)) {
+                assert!(!code.contains(&word), "{} has `{word}`", path.display());
+            }
         }
     }
 }

@@ -16,9 +16,9 @@ use super::operation::{Decided, Released};
 /// How many answers it takes for the help to be worth a task.
 pub(super) const WORTH_A_TASK: usize = 4;
 
-/// An answer that is in the books, with the way to its caller.
+/// An answer that is recorded, with the way to its caller.
 pub(super) enum Delivery {
-    Acquire(Sender<Result<Option<Decided>>>, Result<Option<Decided>>),
+    Acquire(Sender<Result<Decided>>, Result<Decided>),
     Release(Sender<Result<Released>>, Result<Released>),
     Script(Sender<Result<Value>>, Result<Value>),
 }

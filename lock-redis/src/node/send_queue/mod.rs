@@ -64,13 +64,13 @@ impl SendQueue {
         Self { backlog, connection: connection.clone(), script_path, real_time }
     }
 
-    /// Adds an acquire. It is not sent if its caller is gone by then. The answer is `None` if the
-    /// server is in another epoch, and has done nothing.
+    /// Adds an acquire. It is not sent if its caller is gone by then. It fails with
+    /// [`Again::Outdated`](crate::error::Again::Outdated) if the server is in another epoch.
     pub(crate) fn acquire(
         &self,
         acquiring: Acquiring,
         class: Class,
-    ) -> impl Future<Output = Result<Option<Decided>>> {
+    ) -> impl Future<Output = Result<Decided>> {
         let grouped = acquiring.fits_group();
         self.add(class, grouped, |caller| Operation::Acquire(acquiring, caller))
     }

@@ -1,4 +1,4 @@
-//! One operation: how it is sent by itself, and what its answer means for the books.
+//! One operation: how it is sent by itself, and what its answer means for the table of leases.
 
 use std::sync::Arc;
 
@@ -8,8 +8,9 @@ use redis::Value;
 
 use super::{super::state::ServerState, delivery::Delivery};
 use crate::{
-    args::{AcquireArgs, Record, ReleaseArgs, ReleaseKind, Ticket, micros, mode},
+    args::{AcquireArgs, Record, ReleaseArgs, Ticket, micros, mode},
     connection::{Connection, Epoch},
+    error::Again,
     recovery::Ending,
     reply::{self, AcquireReply, Freed},
     scripts::Op,
@@ -21,7 +22,7 @@ pub(super) type Answer<'a> = BoxFuture<'a, Result<Value>>;
 /// An operation, with the way back to its caller.
 #[derive(Debug)]
 pub(super) enum Operation {
-    Acquire(Acquiring, Sender<Result<Option<Decided>>>),
+    Acquire(Acquiring, Sender<Result<Decided>>),
     Release(ReleaseArgs, Sender<Result<Released>>),
     Script(Script, Sender<Result<Value>>),
 }
@@ -38,7 +39,7 @@ pub(crate) struct Acquiring {
     pub(crate) quarantine: String,
 }
 
-/// The answer to an acquire. If it is a grant, the lease is in the books.
+/// The answer to an acquire. If it is a grant, the lease is in the table.
 #[derive(Debug)]
 pub(crate) struct Decided {
     /// A local instant before the call was sent. If it was granted a lease, this is when the lease
@@ -83,15 +84,9 @@ impl Acquiring {
         connection.start(op, &self.args.records().collect::<Vec<_>>(), &args)
     }
 
-    fn record(
-        &self,
-        answer: &Value,
-        sent: Timestamp,
-        server: &ServerState,
-    ) -> Result<Option<Decided>> {
-        let Some(reply) = reply::acquired(answer, self.args.request.ttl())? else {
-            return Ok(None);
-        };
+    fn record(&self, answer: &Value, sent: Timestamp, server: &ServerState) -> Result<Decided> {
+        let reply = reply::acquired(answer, self.args.request.ttl())?;
+        let reply = reply.ok_or_else(|| Again::Outdated.error())?;
         server.compare_clocks(sent, reply.now());
         if let AcquireReply::Granted { token, ttl, .. } = reply
             && let Some(registration) = &server.registration
@@ -99,9 +94,9 @@ impl Acquiring {
             // Only the fast paths answer with the time alone.
             let is_plain = !matches!(answer, Value::Array(_));
             let grant = Grant { token, ttl, since: sent };
-            registration.granted(&self.epoch, &self.args, &grant, is_plain)?;
+            registration.granted(&self.epoch, (&self.args, &grant), is_plain)?;
         }
-        Ok(Some(Decided { sent, reply }))
+        Ok(Decided { sent, reply })
     }
 }
 
@@ -110,10 +105,9 @@ fn send_release<'a>(
     connection: &'a Connection,
     channel: &str,
 ) -> Answer<'a> {
-    let (epoch, mut id) = (connection.epoch(), String::new());
+    let (epoch, mut id) = (connection.epoch().release_arg(), String::new());
     release.push_id(&mut id);
-    let mark_and_quarantine = [epoch.mark(), " ", &epoch.quarantine_arg()].concat();
-    let args = [&id, &mark_and_quarantine, channel, "delete"].map(str::as_bytes);
+    let args = [&id, &epoch, channel, "delete"].map(str::as_bytes);
     let args = if matches!(release.record, Record::AsGranted(_)) { &args } else { &args[..3] };
     connection.start(Op::Release, &[release.record.name()], args)
 }
@@ -153,19 +147,17 @@ impl Operation {
     pub(super) fn record(self, answer: &Value, sent: Timestamp, server: &ServerState) -> Delivery {
         match self {
             // Nobody reads this answer: its caller gives the id up.
-            Self::Acquire(_, caller) if caller.is_canceled() => Delivery::Acquire(caller, Ok(None)),
+            Self::Acquire(_, caller) if caller.is_canceled() => {
+                Delivery::Acquire(caller, Err(Again::Unsent.error()))
+            }
             Self::Acquire(acquiring, caller) => {
                 Delivery::Acquire(caller, acquiring.record(answer, sent, server))
             }
             Self::Release(release, caller) => {
-                let process = &server.process;
-                if release.kind == ReleaseKind::Abandon {
-                    // Again, since its grant may have been recorded after its caller was gone.
-                    process.abandoned(release.id);
-                }
+                let ReleaseArgs { id, key, kind, .. } = &release;
                 let released = reply::released(answer).map(|freed| Released {
                     freed,
-                    ending: process.released(release.id, &release.key, freed),
+                    ending: server.process.released(*id, key, *kind, freed),
                 });
                 Delivery::Release(caller, released)
             }

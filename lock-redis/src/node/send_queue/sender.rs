@@ -26,7 +26,7 @@ use super::{
 use crate::{
     args::Record,
     connection::Connection,
-    error::{is_no_answer, lacks_script, unsent},
+    error::{Again, is_no_answer, lacks_script},
     scripts::Op,
 };
 
@@ -190,18 +190,17 @@ impl Sender {
         // An acquire in the same group then finds a released key free.
         move_to_end(&mut operations, |it| !it.is_release());
         // Records that stay after their release would make a script in bulk cost more, not less.
-        let leaves_nothing = |operation: &Operation| match operation {
-            Operation::Acquire(it, _) => {
-                let registration = self.server.registration.as_ref();
-                registration
-                    .is_some_and(|registration| registration.may_delete(&it.args.request, sent))
-            }
-            Operation::Release(it, _) => matches!(it.record, Record::AsGranted(_)),
-            Operation::Script(..) => false,
+        let mostly_leaves_nothing = || {
+            let deletes =
+                self.server.registration.as_ref().is_some_and(|it| it.deletes_records(sent));
+            let leaves_nothing = |operation: &&Operation| match operation {
+                Operation::Acquire(it, _) => deletes && it.args.needs_no_record(),
+                Operation::Release(it, _) => matches!(it.record, Record::AsGranted(_)),
+                Operation::Script(..) => false,
+            };
+            operations.iter().filter(leaves_nothing).count() * 2 > operations.len()
         };
-        let in_bulk = self.allows_bulk
-            && operations.len() > 1
-            && operations.iter().filter(|it| leaves_nothing(it)).count() * 2 > operations.len();
+        let in_bulk = self.allows_bulk && operations.len() > 1 && mostly_leaves_nothing();
         self.server.wrote_in_bulk.fetch_or(in_bulk, Ordering::Relaxed);
         let op = if in_bulk { Op::GroupInBulk } else { Op::Group };
         let first = [head, &self.server.process.channel];
@@ -238,7 +237,7 @@ impl Sender {
         };
         // If the connection does not answer, those that still wait learn of it now.
         if is_no_answer(&error) {
-            self.backlog.take_all().for_each(|entry| entry.operation.fail(unsent()));
+            self.backlog.take_all().for_each(|entry| entry.operation.fail(Again::Unsent.error()));
         }
         operations.into_iter().for_each(|operation| operation.fail(error.clone()));
     }

@@ -54,6 +54,10 @@ impl Machine for ClientMachine {
     fn process(&self) -> Holder {
         self.process.clone()
     }
+
+    fn report_broken(&self, invariant: &str) {
+        panic!("the Redis backend of client {} has broken its invariant {invariant}", self.client);
+    }
 }
 
 /// The client's end of a connection.

@@ -1,0 +1,41 @@
+//! The timers of recovery, which ring between the heartbeats.
+
+use std::sync::Weak;
+
+use leasehold::{observe, timeout_at};
+
+use super::server::Node;
+use crate::recovery::{Duty, Round, Timer};
+
+impl Node {
+    /// Writes the manifest of this process now. If that fails, its timer tries again in a moment.
+    pub(crate) async fn update_manifest(&self) {
+        if self.registration().is_some_and(|it| it.publishes_manifest())
+            && let Err(error) = self.recover(Round::publish()).await
+        {
+            observe::debug!(%error, "the manifest was not updated");
+        }
+    }
+}
+
+/// Ends when nothing else uses the node.
+pub(super) async fn keep_ringing(weak: Weak<Node>, timer: Timer) -> Option<()> {
+    let runtime = weak.upgrade()?.connector.runtime().clone();
+    loop {
+        let node = weak.upgrade()?;
+        let (duty, next, mut change) = node.registration()?.ring(timer);
+        match duty {
+            Some(Duty::Publish) => node.update_manifest().await,
+            Some(Duty::AskMajority(until)) => {
+                timeout_at(runtime.clock(), until, node.registration()?.ask_majority()).await;
+            }
+            None => {}
+        }
+        drop(node);
+        if next.is_none() {
+            change.changed().await.ok()?;
+        }
+        let tick = runtime.now() + Timer::TICK;
+        runtime.sleep_until(next.map_or(tick, |next| next.min(tick))).await;
+    }
+}

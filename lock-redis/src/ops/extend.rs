@@ -1,0 +1,116 @@
+//! Extends leases that use the same connection, in one script.
+
+use std::pin::pin;
+
+use futures::future::{pending, select};
+use leasehold::{Extension, LeaseId, LockKey, Result, Timestamp, Ttl, backend::ExtendRequest};
+
+use super::core::Core;
+use crate::{
+    error::Again,
+    node::{Link, Resend},
+    recovery::{Intent, Outcome, SHORT_QUARANTINE, Verdict},
+    reply,
+    scripts::Op,
+};
+
+impl Core {
+    pub(crate) async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
+        self.check_ttl(ttl)?;
+        let leases = [ExtendRequest { key: key.clone(), id, ttl }];
+        let extended = self.extend_all(&leases, Resend::UntilTimeout).await?;
+        extended.into_iter().next().unwrap_or(Ok(Extension::Lost))
+    }
+
+    /// Returns the results in the order of the leases.
+    pub(crate) async fn extend_all(
+        &self,
+        leases: &[ExtendRequest],
+        resend: Resend,
+    ) -> Result<Vec<Result<Extension>>> {
+        let Some(first) = leases.first() else {
+            return Ok(Vec::new());
+        };
+        let records: &Vec<_> =
+            &leases.iter().map(|lease| self.keyspace.record(&lease.key)).collect();
+        let until = match resend {
+            Resend::Until(until) => until,
+            // Long enough for the usual grace period after a restart.
+            _ => self.runtime.now() + self.response_timeout.max(SHORT_QUARANTINE),
+        };
+        loop {
+            let extending = self.nodes.call(&first.key, &records[0], resend, |link| async move {
+                self.extend_on(&link, leases, records, resend).await
+            });
+            match extending.await {
+                Err(error)
+                    if Again::TooEarly.is_cause_of(&error)
+                        && self.wait_to_extend(&records[0], until).await => {}
+                extended => return extended.map(|it| it.answer),
+            }
+        }
+    }
+
+    /// Waits until the server of this record extends leases. False if that is not before `until`.
+    async fn wait_to_extend(&self, record: &str, until: Timestamp) -> bool {
+        let registration = self.nodes.of(record).and_then(|node| node.registration().cloned());
+        let Some(registration) = registration else { return false };
+        registration.wait_to_extend(until).await
+    }
+
+    /// One call of `extend.lua`.
+    async fn extend_on(
+        &self,
+        link: &Link,
+        leases: &[ExtendRequest],
+        records: &[String],
+        resend: Resend,
+    ) -> Result<Vec<Result<Extension>>> {
+        let extending = link.perform(Intent::Extend, |_epoch| async move {
+            let args = leases
+                .iter()
+                .flat_map(|lease| [lease.id.expose_hex(), lease.ttl.as_micros().to_string()]);
+            let args: Vec<_> = args.collect();
+            let args: Vec<_> = args.iter().map(String::as_bytes).collect();
+            let sent = self.runtime.now();
+            let extending = pin!(link.queue().script(Op::Extend, records, &args));
+            let answer = select(extending, pin!(self.hurry(link, resend))).await.factor_first().0?;
+            let (now, answers) = reply::extended(&answer, records.len())?;
+            link.compare_clocks(sent, now);
+            let outcome = outcome(leases, &answers, sent);
+            Ok((answers, outcome))
+        });
+        let (mut answers, verdict) = extending.await?;
+        if let Verdict::Lost(lost) = verdict {
+            let each = answers.iter_mut().zip(leases).filter(|(_, it)| lost.contains(&it.id));
+            each.for_each(|(answer, _)| *answer = Ok(Extension::Lost));
+        }
+        Ok(answers)
+    }
+
+    /// A short lease can't wait until a silent connection counts as dead. So this gives the
+    /// connection up after a third of a renewal's time, unless the server is known to be slow.
+    async fn hurry<T>(&self, link: &Link, resend: Resend) -> T {
+        if let Resend::Until(until) = resend {
+            let sent = self.runtime.now();
+            let gives_up = sent + (until.since(sent) / 3).max(self.response_timeout * 2);
+            link.commands().overdue(|| gives_up.since(self.runtime.now())).await;
+            if !link.commands().is_slow() {
+                link.abandon();
+            }
+        }
+        pending().await
+    }
+}
+
+fn outcome(leases: &[ExtendRequest], answers: &[Result<Extension>], sent: Timestamp) -> Outcome {
+    let (mut extended, mut missing) = (Vec::new(), Vec::new());
+    for (lease, answer) in leases.iter().zip(answers) {
+        match answer {
+            Ok(Extension::Extended) => extended.push((lease.id, lease.ttl)),
+            Ok(Extension::Lost) => missing.push(lease.id),
+            Err(_) => {}
+        }
+    }
+    Outcome::Extended { sent, extended, missing }
+}

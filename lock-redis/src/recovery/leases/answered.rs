@@ -1,0 +1,174 @@
+//! The latest releases that were answered, which are reclaimed on a server that may have lost them.
+
+use std::{collections::HashMap, ops::Range, time::Duration};
+
+use foldhash::fast::RandomState;
+use leasehold::{Mode, Timestamp};
+
+use super::{
+    claim::Claim,
+    lease::{Keys, Lease},
+};
+use crate::args::mode;
+
+/// How many are reclaimed at most.
+const MOST: usize = 4096;
+
+/// It keeps copies. So what a lease has allocated is freed by its holder, whose next lease gets the
+/// same memory from the allocator's cache.
+#[derive(Debug, Default)]
+pub(super) struct Answered {
+    /// The latest last.
+    releases: Vec<Release>,
+    text: String,
+}
+
+/// The release of one key.
+#[derive(Debug)]
+struct Release {
+    /// Where the name of its record is in the text.
+    record: Range<usize>,
+    claim: Range<usize>,
+    shard: usize,
+    token: u64,
+    share: (Mode, u32),
+    since: Timestamp,
+    recorded: Option<Timestamp>,
+    hold_ends: Timestamp,
+    until: Timestamp,
+}
+
+impl Answered {
+    /// Adds the release of these keys of a lease, which keeps them for its minimum `hold`.
+    pub(super) fn push(&mut self, lease: &Lease, keys: Keys, hold: Duration) {
+        if self.releases.len() >= 2 * MOST {
+            // No clock is read on this path: the time of the grant is recent enough.
+            self.compact(lease.since);
+        }
+        let claim = append(&mut self.text, lease.args.claim());
+        for record in lease.records(keys) {
+            self.releases.push(Release {
+                record: append(&mut self.text, record),
+                claim: claim.clone(),
+                shard: lease.shard,
+                token: lease.token.get(),
+                share: lease.share(),
+                since: lease.since,
+                recorded: lease.recorded,
+                hold_ends: lease.since + hold,
+                until: lease.until.max(lease.since + hold),
+            });
+        }
+    }
+
+    /// What to reclaim on this server, except for minimum holds that go on.
+    pub(super) fn claims(&mut self, shard: usize, now: Timestamp) -> Vec<Claim> {
+        self.compact(now);
+        let over = self.releases.iter().filter(|it| it.shard == shard && it.hold_ends <= now);
+        over.map(|release| Claim {
+            key: self.text[release.record.clone()].to_owned(),
+            holder: self.text[release.claim.clone()].to_owned(),
+            token: release.token,
+            left: Duration::ZERO,
+            age: now.since(release.since),
+            mode: mode(release.share.0, release.share.1),
+        })
+        .collect()
+    }
+
+    /// Forgets those of leases that this server has first granted after `counted`.
+    pub(super) fn forget(&mut self, shard: usize, counted: Timestamp) {
+        self.releases.retain(|it| !(it.shard == shard && it.recorded > Some(counted)));
+    }
+
+    /// Forgets those of leases that were requested from this server after `instant`.
+    pub(super) fn forget_since(&mut self, shard: usize, instant: Timestamp) {
+        self.releases.retain(|it| !(it.shard == shard && it.since > instant));
+    }
+
+    /// Forgets all of them once none matters.
+    pub(super) fn expire(&mut self, now: Timestamp) {
+        if self.releases.iter().rev().all(|release| release.until <= now) {
+            *self = Self::default();
+        }
+    }
+
+    /// Keeps those that still matter: the latest ones of leases that would not have ended yet. An
+    /// exclusive one covers the earlier ones of its key that would have ended no later.
+    fn compact(&mut self, now: Timestamp) {
+        let mut covered = HashMap::with_capacity_and_hasher(MOST, RandomState::default());
+        let is_uncovered = |release: &&Release| {
+            let until = covered.entry(&self.text[release.record.clone()]).or_default();
+            let is_uncovered = release.until > *until;
+            if is_uncovered && release.share.0.is_exclusive() {
+                *until = release.until;
+            }
+            is_uncovered
+        };
+        let live = self.releases.iter().rev().filter(|release| release.until > now);
+        let kept: Vec<_> = live.filter(is_uncovered).take(MOST).collect();
+        let mut text = String::with_capacity(self.text.capacity());
+        let mut releases = Vec::with_capacity(self.releases.capacity());
+        releases.extend(kept.into_iter().rev().map(|release| Release {
+            record: append(&mut text, &self.text[release.record.clone()]),
+            claim: append(&mut text, &self.text[release.claim.clone()]),
+            ..*release
+        }));
+        *self = Self { releases, text };
+    }
+}
+
+/// Returns where the part is in the text.
+fn append(text: &mut String, part: &str) -> Range<usize> {
+    text.push_str(part);
+    text.len() - part.len()..text.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold::FencingToken;
+
+    use super::{super::lease::tests::lease, *};
+
+    fn claims(lease: &Lease) -> impl Iterator<Item = Claim> {
+        lease.claims(lease.keys, Timestamp::ORIGIN, Timestamp::ORIGIN)
+    }
+
+    fn push(answered: &mut Answered, lease: &Lease) {
+        answered.push(lease, lease.keys, Duration::ZERO);
+    }
+
+    #[test]
+    fn a_busy_key_displaces_no_other_and_a_shared_release_stands_for_none() {
+        let (mut answered, both) = (Answered::default(), lease(&["a", "busy"], 1));
+        let read = |token| Lease { permits: Some(1), ..lease(&["read"], token) };
+        let (reads, mut busy) = ([read(2), read(3)], lease(&["busy"], 4));
+        [&both, &reads[0], &reads[1]].into_iter().for_each(|lease| push(&mut answered, lease));
+        for _ in 0..5 * MOST {
+            busy.token = FencingToken::new(busy.token.get() + 1).unwrap();
+            push(&mut answered, &busy);
+        }
+        let kept = claims(&both).take(1).chain(reads.iter().flat_map(claims)).chain(claims(&busy));
+        assert_eq!(answered.claims(0, Timestamp::ORIGIN), kept.collect::<Vec<_>>());
+        assert_eq!(answered.claims(0, busy.until), []);
+    }
+
+    #[test]
+    fn a_release_stands_for_no_lease_that_would_last_longer() {
+        let (mut answered, long) = (Answered::default(), lease(&["k"], 1));
+        let short = Lease { until: Timestamp::ORIGIN + long.ttl / 2, ..lease(&["k"], 2) };
+        [&long, &short].into_iter().for_each(|lease| push(&mut answered, lease));
+        assert_eq!(answered.claims(0, Timestamp::ORIGIN).len(), 2);
+        assert_eq!(answered.claims(0, short.until)[0].token, 1);
+    }
+
+    #[test]
+    fn of_too_many_keys_the_latest_are_kept() {
+        let all: Vec<_> = (1..3 * MOST).map(|it| lease(&[&it.to_string()], it)).collect();
+        let mut answered = Answered::default();
+        all.iter().for_each(|lease| push(&mut answered, lease));
+        assert!(answered.releases.len() <= 2 * MOST);
+        let latest: Vec<_> = all[all.len() - MOST..].iter().flat_map(claims).collect();
+        assert!(answered.claims(0, Timestamp::ORIGIN) == latest);
+    }
+}

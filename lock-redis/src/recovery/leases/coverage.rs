@@ -1,0 +1,124 @@
+//! How far manifests cover the leases of this process.
+
+use leasehold::{LeaseId, Timestamp};
+
+use super::{
+    lease::{Coverage, Lease, Loss},
+    table::Leases,
+};
+
+/// A lease in some revision, and its end in a manifest.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Covered {
+    pub(crate) id: LeaseId,
+    pub(crate) revision: u32,
+    pub(crate) until: Timestamp,
+}
+
+/// What the manifest at a server lacks, the least urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lack {
+    Nothing,
+    /// A lease that is too young to tell whether it needs a manifest.
+    NewLease,
+    /// The replicas may not have it yet.
+    Replication,
+    /// A grant, a change or a release.
+    Change,
+}
+
+impl Leases {
+    /// Begins a whole manifest for this server. Returns the leases that belong in it.
+    pub(crate) fn begin_manifest(
+        &mut self,
+        shard: usize,
+        now: Timestamp,
+    ) -> impl Iterator<Item = (&LeaseId, &mut Lease)> {
+        if self.outdated.remove(&shard) {
+            self.correcting.insert(shard);
+        }
+        self.all.iter_mut().filter(move |(_, lease)| lease.needs_manifest(shard, now))
+    }
+
+    /// Called when the manifest at this server must be written again, though no lease has changed.
+    pub(crate) fn outdate_manifest(&mut self, shard: usize) {
+        self.has_changed = true;
+        self.outdated.insert(shard);
+    }
+
+    /// Records that the server has stored a manifest. `is_whole`: all leases were looked at for it.
+    pub(crate) fn published(&mut self, shard: usize, covers: &[Covered], is_whole: bool) {
+        if is_whole {
+            self.correcting.remove(&shard);
+        }
+        self.cover(covers, |coverage, until| coverage.published = until);
+    }
+
+    /// Records that the replicas have received a manifest.
+    pub(crate) fn replicated(&mut self, covers: &[Covered]) {
+        self.cover(covers, |coverage, until| coverage.replicated = until);
+    }
+
+    fn cover(&mut self, covers: &[Covered], set: impl Fn(&mut Coverage, Timestamp)) {
+        self.has_changed = true;
+        for Covered { id, revision, until } in covers {
+            if let Some(lease) = self.change(*id).filter(|it| it.coverage.revision == *revision) {
+                set(&mut lease.coverage, *until);
+            }
+        }
+    }
+
+    /// Whether a stored manifest covers each of these leases to its end.
+    pub(crate) fn are_published(&self, ids: &[LeaseId]) -> bool {
+        ids.iter().filter_map(|id| self.held(*id)).all(|it| it.until <= it.coverage.published)
+    }
+
+    /// Whether a manifest has named this lease, which was granted as exclusive, and may lack a
+    /// change.
+    pub(crate) fn may_be_published_as_exclusive(&self, id: LeaseId) -> bool {
+        self.held(id).is_some_and(|lease| {
+            let is_outdated = lease.coverage.sent && lease.until > lease.coverage.published;
+            is_outdated && lease.args.request.mode().is_exclusive()
+        })
+    }
+
+    /// What the manifest at this server lacks.
+    pub(crate) fn lack(&self, shard: usize, now: Timestamp, has_replicas: bool) -> Lack {
+        if self.outdated.contains(&shard) || self.correcting.contains(&shard) {
+            return Lack::Change;
+        }
+        let each = self.all.values().filter(|lease| lease.is_live(shard, now)).map(|lease| {
+            let Coverage { published, replicated, .. } = lease.coverage;
+            match (lease.until > published, lease.until > replicated) {
+                (true, _) if lease.needs_manifest(shard, now) => Lack::Change,
+                (true, _) => Lack::NewLease,
+                (false, true) if has_replicas => Lack::Replication,
+                (false, _) => Lack::Nothing,
+            }
+        });
+        each.max().unwrap_or(Lack::Nothing)
+    }
+
+    /// A lease can be relied on until `trusted`, or as long as a replicated manifest covers it.
+    /// Returns those that have now passed both, once each, and when the next one will before its
+    /// end.
+    pub(crate) fn doubt(
+        &mut self,
+        shard: usize,
+        now: Timestamp,
+        trusted: Timestamp,
+    ) -> (Vec<LeaseId>, Option<Timestamp>) {
+        let (mut doubted, mut next) = (Vec::new(), None::<Timestamp>);
+        let is_relied_on = |lease: &Lease| lease.is_live(shard, now) && lease.loss.is_none();
+        for (id, lease) in self.all.iter_mut().filter(|(_, lease)| is_relied_on(lease)) {
+            let limit = lease.coverage.replicated.max(trusted);
+            if limit <= now {
+                lease.loss = Some(Loss::Unconfirmed);
+                doubted.push(*id);
+            } else if limit < lease.until {
+                next = Some(next.map_or(limit, |next| next.min(limit)));
+            }
+        }
+        (doubted, next)
+    }
+}

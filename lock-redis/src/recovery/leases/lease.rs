@@ -1,0 +1,265 @@
+//! One lease of this process, and its states.
+//!
+//! ```text
+//! grant ──> Held ──────────────────> Releasing ──> answered, and no minimum hold: removed
+//!            │ └─> PartlyReleased ──────┘
+//!            ├───> SetAside ──> ttl over: removed
+//!            └───> lost, revoked or run out: removed
+//! ```
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold::{FencingToken, Limit, LockKey, Mode, Timestamp, backend::Grant};
+
+use super::claim::Claim;
+use crate::{
+    args::{AcquireArgs, mode},
+    timing::DOUBT,
+};
+
+/// A lease that is held for less than this costs no manifest.
+const SHORT_HOLD: Duration = Duration::from_millis(50);
+
+/// Some of the keys of a lease, a bit for each. They are released one by one.
+pub(super) type Keys = u64;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Lease {
+    pub(super) state: State,
+    /// The server that has the lease.
+    pub(crate) shard: usize,
+    pub(super) args: Arc<AcquireArgs>,
+    /// The keys whose release has not begun.
+    pub(crate) keys: Keys,
+    pub(super) token: FencingToken,
+    pub(crate) ttl: Duration,
+    pub(super) since: Timestamp,
+    /// Its end without a release, as its holder knows it.
+    pub(crate) until: Timestamp,
+    /// The permits that it has kept, if it was downgraded.
+    pub(super) permits: Option<u32>,
+    /// When its first grant was recorded, if that needs a confirmation. `None` once it has moved.
+    pub(super) recorded: Option<Timestamp>,
+    pub(crate) storage: Storage,
+    pub(super) loss: Option<Loss>,
+    /// Whether its record is exactly as it was granted, and nothing needs it after the release.
+    pub(super) may_delete: bool,
+    pub(crate) coverage: Coverage,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum State {
+    Held,
+    /// The release of some of its keys has begun, and the others are held.
+    PartlyReleased(Release),
+    /// Its release has no answer yet, or its minimum hold goes on.
+    Releasing(Release),
+    /// This process must not reclaim it, but it is not over: a repeated acquire may find it, or
+    /// another process resume it. If it is being reclaimed just now, that is not taken back.
+    SetAside,
+}
+
+/// Whether the server has the held keys of a lease in its current epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Storage {
+    Stored,
+    /// The server has begun another epoch, and the lease was not reclaimed yet.
+    Unknown,
+    /// Its slot has moved since a server last had it for certain.
+    Moved,
+}
+
+/// Why the holder of a lease was told to stop. The lease stays until it is released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Loss {
+    /// The primary is out of reach, and no replicated manifest covers the lease.
+    Unconfirmed,
+    /// It came back after the server may have granted its key to another.
+    Missed,
+}
+
+/// A release that has begun.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Release {
+    pub(super) keys: Keys,
+    pub(super) unanswered: Keys,
+    /// When the holder began to release the last of these keys.
+    pub(super) began: Timestamp,
+    /// The server that had the lease when its release began.
+    pub(super) began_at: usize,
+    /// Whether it was reclaimed in the current epoch of the server.
+    pub(super) is_stored: bool,
+    /// Whether it may have taken effect by being reclaimed.
+    pub(super) was_reclaimed: bool,
+    /// Whether the server may have lost the lease while it was used, and has not answered its
+    /// reclaiming. Then a lease that is gone need not have been released.
+    pub(super) may_be_lost: bool,
+}
+
+/// How far the manifests of this process cover a lease.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Coverage {
+    /// Whether it is in a manifest that was sent.
+    pub(crate) sent: bool,
+    /// Counts the changes after which earlier manifests no longer describe it.
+    pub(crate) revision: u32,
+    /// Its end in the last manifest that the server has stored.
+    pub(super) published: Timestamp,
+    /// Until when it can be relied on without contact: its end in the last manifest that the
+    /// server's replicas have received.
+    pub(super) replicated: Timestamp,
+}
+
+impl State {
+    pub(super) const fn release(&self) -> Option<&Release> {
+        match self {
+            Self::PartlyReleased(release) | Self::Releasing(release) => Some(release),
+            Self::Held | Self::SetAside => None,
+        }
+    }
+
+    pub(super) const fn release_mut(&mut self) -> Option<&mut Release> {
+        match self {
+            Self::PartlyReleased(release) | Self::Releasing(release) => Some(release),
+            Self::Held | Self::SetAside => None,
+        }
+    }
+}
+
+impl Lease {
+    /// A lease that this server has just granted. `recorded` and `may_delete`: see these fields.
+    pub(crate) fn granted(
+        shard: usize,
+        args: &Arc<AcquireArgs>,
+        grant: &Grant,
+        recorded: Option<Timestamp>,
+        may_delete: bool,
+    ) -> Self {
+        Self {
+            state: State::Held,
+            shard,
+            args: Arc::clone(args),
+            keys: Keys::MAX >> (64 - args.request.keys().len().clamp(1, 64)),
+            token: grant.token,
+            ttl: grant.ttl.get(),
+            since: grant.since,
+            until: grant.since + grant.ttl.get(),
+            permits: None,
+            recorded,
+            storage: Storage::Stored,
+            loss: None,
+            may_delete,
+            // No caller gets it unless its grant counts as contact.
+            coverage: Coverage { replicated: grant.since + DOUBT, ..Coverage::default() },
+        }
+    }
+
+    pub(super) const fn is_held(&self) -> bool {
+        matches!(self.state, State::Held | State::PartlyReleased(_))
+    }
+
+    pub(super) const fn is_set_aside(&self) -> bool {
+        matches!(self.state, State::SetAside)
+    }
+
+    /// Whether it is held on this server, and has not run out.
+    pub(crate) fn is_live(&self, shard: usize, now: Timestamp) -> bool {
+        self.is_held() && self.shard == shard && self.until > now
+    }
+
+    /// Until when the server may have the lease or its minimum hold.
+    pub(super) fn lasts_until(&self) -> Timestamp {
+        match self.state {
+            State::Held | State::SetAside => self.until,
+            State::Releasing(Release { unanswered: 0, .. }) => self.since + self.hold(),
+            State::PartlyReleased(_) | State::Releasing(_) => {
+                self.until.max(self.since + self.hold())
+            }
+        }
+    }
+
+    /// Its minimum hold. Zero if it has none.
+    pub(super) fn hold(&self) -> Duration {
+        self.args.request.min_hold().unwrap_or_default()
+    }
+
+    /// The end of its minimum hold, if that is still to come.
+    pub(super) fn hold_ends(&self, now: Timestamp) -> Option<Timestamp> {
+        Some(self.since + self.args.request.min_hold()?).filter(|end| *end > now)
+    }
+
+    /// Whether its first grant came from this server after this instant.
+    pub(crate) fn began_after(&self, shard: usize, instant: Timestamp) -> bool {
+        self.shard == shard && self.recorded > Some(instant)
+    }
+
+    /// Whether it belongs in the manifest at this server.
+    pub(crate) fn needs_manifest(&self, shard: usize, now: Timestamp) -> bool {
+        self.is_live(shard, now) && (self.coverage.sent || now.since(self.since) >= SHORT_HOLD)
+    }
+
+    /// Called when neither its grant nor earlier manifests describe it any more. It gets the usual
+    /// time for the next replication.
+    pub(super) fn revise(&mut self, now: Timestamp) {
+        self.may_delete = false;
+        self.coverage.revision = self.coverage.revision.wrapping_add(1);
+        self.coverage.published = Timestamp::ORIGIN;
+        self.coverage.replicated = self.coverage.replicated.min(now + DOUBT);
+    }
+
+    /// The bit of this key. Zero if the lease has no such key.
+    pub(super) fn bit(&self, key: &LockKey) -> Keys {
+        self.args.request.keys().iter().position(|it| it == key).map_or(0, |place| 1 << place)
+    }
+
+    /// The names of the records of these keys.
+    pub(super) fn records(&self, keys: Keys) -> impl Iterator<Item = &str> {
+        let all = self.args.records().enumerate();
+        all.filter(move |(place, _)| keys & (1 << place) != 0).map(|(_, name)| name)
+    }
+
+    /// What to reclaim on these keys, so that the lease lasts until `until`.
+    pub(crate) fn claims(
+        &self,
+        keys: Keys,
+        now: Timestamp,
+        until: Timestamp,
+    ) -> impl Iterator<Item = Claim> {
+        let (its_mode, permits) = self.share();
+        self.records(keys).map(move |key| Claim {
+            key: key.to_owned(),
+            holder: self.args.claim().to_owned(),
+            token: self.token.get(),
+            left: until.since(now),
+            age: now.since(self.since),
+            mode: mode(its_mode, permits),
+        })
+    }
+
+    /// Its current mode and permits.
+    pub(super) fn share(&self) -> (Mode, u32) {
+        let request = &self.args.request;
+        match (request.mode(), self.permits) {
+            (Mode::Exclusive, Some(permits)) => (Mode::Shared { limit: Limit::UNLIMITED }, permits),
+            (asked, permits) => (asked, permits.unwrap_or_else(|| request.permits())),
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use leasehold::{Runtime, Ttl, backend::AcquireRequest};
+
+    use super::*;
+    use crate::key::Keyspace;
+
+    /// An exclusive lease of shard 0, for the first 30 s of the clock.
+    pub(crate) fn lease(keys: &[&str], token: usize) -> Lease {
+        let (ttl, id) = (Ttl::new(Duration::from_secs(30)).unwrap(), Runtime::tokio().lease_id());
+        let names = keys.iter().map(|key| LockKey::new(key).unwrap());
+        let request = AcquireRequest::for_keys(names, id, ttl).unwrap();
+        let args = Arc::new(AcquireArgs::new(&request, &Keyspace::new("lh").unwrap()));
+        let token = FencingToken::new(token as u64).unwrap();
+        Lease::granted(0, &args, &Grant { token, ttl, since: Timestamp::ORIGIN }, None, false)
+    }
+}

@@ -1,0 +1,196 @@
+//! Which leases a server must learn of, because it may have lost them or has got their slots.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold::{LeaseId, Timestamp};
+
+use super::{
+    claim::{Claim, Claimed},
+    lease::{State, Storage},
+    table::Leases,
+};
+
+/// A lease of this process on one key, as it is reclaimed.
+#[derive(Clone, Debug)]
+pub(crate) struct OwnClaim {
+    pub(crate) id: LeaseId,
+    pub(crate) claim: Claim,
+    pub(crate) claimed: Claimed,
+    pub(crate) until: Timestamp,
+}
+
+impl Leases {
+    /// Called when this process turns to another epoch of a server, which knows no lease yet.
+    pub(crate) fn begin_epoch(&mut self, shard: usize) {
+        self.unaware.insert(shard);
+        for lease in self.all.values_mut().filter(|lease| lease.shard == shard) {
+            if lease.storage == Storage::Stored {
+                lease.storage = Storage::Unknown;
+            }
+            lease.state.release_mut().into_iter().for_each(|release| release.is_stored = false);
+        }
+    }
+
+    /// Forgets the leases that this server has first granted after `counted`, and their releases.
+    /// No caller has received them, and their tokens would end leases that the next primary has
+    /// extended.
+    pub(crate) fn forget_unconfirmed(&mut self, shard: usize, counted: Timestamp) {
+        let gone =
+            self.all.extract_if(|_, it| !it.is_set_aside() && it.began_after(shard, counted));
+        let published = gone.filter(|(_, lease)| lease.is_held() && lease.coverage.sent);
+        self.outdated.extend(published.map(|_| shard));
+        self.answered.forget(shard, counted);
+    }
+
+    /// Forgets the answered releases of leases that were requested from this server after `since`.
+    pub(crate) fn forget_releases(&mut self, shard: usize, since: Timestamp) {
+        self.answered.forget_since(shard, since);
+    }
+
+    /// Called when keys have moved to other servers. `owner` says which server has a record now.
+    /// Returns the servers that must learn of a lease.
+    ///
+    /// A grant that came after `counted` of its server stays there, with its release. It moves with
+    /// a later call if it gets a confirmation, and else is forgotten when that epoch is left.
+    pub(crate) fn move_to(
+        &mut self,
+        owner: impl Fn(&str) -> Option<usize>,
+        counted: &BTreeMap<usize, Timestamp>,
+        now: Timestamp,
+    ) -> BTreeSet<usize> {
+        self.has_changed = true;
+        let moved = self.all.values_mut().filter(|it| !it.is_set_aside()).filter_map(|lease| {
+            let next = owner(lease.args.record()).filter(|next| *next != lease.shard)?;
+            let counted = counted.get(&lease.shard).copied().unwrap_or_default();
+            if lease.began_after(lease.shard, counted) {
+                return None;
+            }
+            (lease.shard, lease.storage, lease.recorded) = (next, Storage::Moved, None);
+            lease.state.release_mut().into_iter().for_each(|release| release.is_stored = false);
+            lease.revise(now);
+            Some(next)
+        });
+        let moved: BTreeSet<_> = moved.collect();
+        self.unaware.extend(&moved);
+        moved
+    }
+
+    /// Whether this server must still learn of a lease. A released one does not count, since its
+    /// release is sent anyway.
+    pub(crate) fn has_unreclaimed(&mut self, shard: usize) -> bool {
+        let has_any = self.is_unaware(shard)
+            && self.all_held().any(|it| it.shard == shard && it.storage != Storage::Stored);
+        if !has_any {
+            self.unaware.remove(&shard);
+        }
+        has_any
+    }
+
+    /// Whether [`has_unreclaimed`](Self::has_unreclaimed) will look at the leases of this server.
+    pub(crate) fn is_unaware(&self, shard: usize) -> bool {
+        self.unaware.contains(&shard)
+    }
+
+    /// The held leases that this server must learn of in its current epoch.
+    pub(crate) fn claim_held(&self, shard: usize, now: Timestamp) -> Vec<OwnClaim> {
+        let mut claims = Vec::new();
+        for (id, lease) in self.all.iter().filter(|(_, lease)| lease.is_live(shard, now)) {
+            let claimed = match lease.storage {
+                Storage::Stored => continue,
+                Storage::Unknown => Claimed::Held,
+                Storage::Moved => Claimed::Moved,
+            };
+            let (id, until) = (*id, lease.until);
+            let each = lease.claims(lease.keys, now, until);
+            claims.extend(each.map(|claim| OwnClaim { id, claim, claimed, until }));
+        }
+        claims
+    }
+
+    /// The minimum holds and unanswered releases that a new epoch of this server must learn of.
+    /// `lost_at`: since when it may have granted their keys to others, if at all.
+    pub(crate) fn claim_releasing(
+        &mut self,
+        shard: usize,
+        now: Timestamp,
+        lost_at: Option<Timestamp>,
+    ) -> Vec<OwnClaim> {
+        let mut claims = Vec::new();
+        for (&id, lease) in self.all.iter_mut().filter(|(_, lease)| !lease.is_set_aside()) {
+            let (hold_ends, lasts) = (lease.hold_ends(now), lease.lasts_until() > now);
+            let Some(release) = lease.state.release_mut() else { continue };
+            let is_unanswered = release.unanswered != 0;
+            let was_used = is_unanswered && lost_at.is_some_and(|lost| release.began >= lost);
+            let matters = lasts && (is_unanswered || hold_ends.is_some());
+            let is_claimed = matters && lease.shard == shard && !release.is_stored;
+            // No answer comes from this server if the slot has moved, be that known or not.
+            let has_moved = release.began_at == shard && lease.shard != shard;
+            release.may_be_lost |= was_used && (is_claimed || has_moved);
+            if is_claimed {
+                release.was_reclaimed = true;
+                let (keys, until) = (release.keys, hold_ends.unwrap_or(now));
+                let claimed = match hold_ends {
+                    Some(_) => Claimed::OnHold { was_used },
+                    None => Claimed::Releasing { was_used },
+                };
+                let each = lease.claims(keys, now, until);
+                claims.extend(each.map(|claim| OwnClaim { id, claim, claimed, until }));
+            }
+        }
+        claims
+    }
+
+    /// The answered releases that this server may have lost.
+    pub(crate) fn claim_released(&mut self, shard: usize, now: Timestamp) -> Vec<Claim> {
+        self.answered.claims(shard, now)
+    }
+
+    /// Records that a server has answered these claims, unless their leases have moved on. If an
+    /// attempt to reclaim very many leases is cut off, the next attempt leaves these out.
+    pub(crate) fn reclaimed(&mut self, shard: usize, claims: &[OwnClaim]) {
+        for OwnClaim { id, claimed, .. } in claims {
+            let Some(lease) = self.all.get_mut(id) else { continue };
+            if claimed.is_held() {
+                if lease.is_held() && lease.shard == shard {
+                    lease.storage = Storage::Stored;
+                }
+            } else if let Some(release) = lease.state.release_mut() {
+                release.may_be_lost = false;
+                release.is_stored |= lease.shard == shard;
+            }
+        }
+    }
+
+    /// Whether a lease that was just reclaimed must be released again: its release may have
+    /// arrived first. If that release comes later, it is told that its work was done.
+    pub(crate) fn takes_back(&mut self, id: LeaseId, now: Timestamp) -> bool {
+        let Some(lease) = self.all.get_mut(&id) else { return true };
+        let hold_is_over = lease.hold_ends(now).is_none();
+        match &mut lease.state {
+            State::Releasing(release) if hold_is_over => {
+                release.was_reclaimed = true;
+                true
+            }
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::lease::tests::lease, *};
+
+    #[test]
+    fn the_answer_of_a_server_that_a_lease_has_left_does_not_count_for_the_next() {
+        let (mut leases, now) = (Leases::default(), Timestamp::ORIGIN);
+        leases.granted(lease(&["k"], 1));
+        leases.begin_epoch(0);
+        let claims = leases.claim_held(0, now);
+        assert_eq!(claims.len(), 1);
+        leases.move_to(|_| Some(1), &BTreeMap::new(), now);
+        leases.reclaimed(0, &claims);
+        assert!(leases.has_unreclaimed(1));
+        leases.reclaimed(1, &leases.claim_held(1, now));
+        assert!(!leases.has_unreclaimed(1));
+    }
+}

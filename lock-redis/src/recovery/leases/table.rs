@@ -1,0 +1,200 @@
+//! The table of leases, and what grants, renewals and losses change in it.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    mem,
+    time::Duration,
+};
+
+use foldhash::fast::FixedState;
+use leasehold::{FencingToken, LeaseId, Mode, Timestamp, Ttl};
+
+use super::{
+    answered::Answered,
+    lease::{Lease, Loss, State, Storage},
+};
+
+#[derive(Debug, Default)]
+pub(crate) struct Leases {
+    pub(super) all: HashMap<LeaseId, Lease, FixedState>,
+    pub(super) answered: Answered,
+    /// The servers whose manifest names a lease that is no longer held there.
+    pub(super) outdated: BTreeSet<usize>,
+    /// The servers at which the heartbeat that corrects such a manifest has no answer.
+    pub(super) correcting: BTreeSet<usize>,
+    /// The servers that may not know of a lease.
+    pub(super) unaware: BTreeSet<usize>,
+    /// How many waiters there are. Each may be granted a lease at any moment.
+    waiters: usize,
+    /// The longest ttl ever in use.
+    longest_ever: Duration,
+    /// Whether anything has changed that a manifest may have to follow.
+    pub(super) has_changed: bool,
+}
+
+impl Leases {
+    /// Whether anything has changed since the last call that a manifest may have to follow.
+    pub(crate) fn take_change(&mut self) -> bool {
+        mem::take(&mut self.has_changed)
+    }
+
+    pub(crate) fn held(&self, id: LeaseId) -> Option<&Lease> {
+        self.all.get(&id).filter(|lease| lease.is_held())
+    }
+
+    /// A held lease, for a change that a manifest may have to follow.
+    pub(crate) fn change(&mut self, id: LeaseId) -> Option<&mut Lease> {
+        self.has_changed = true;
+        self.all.get_mut(&id).filter(|lease| lease.is_held())
+    }
+
+    pub(crate) fn all_held(&self) -> impl Iterator<Item = &Lease> {
+        self.all.values().filter(|lease| lease.is_held())
+    }
+
+    /// Whether this process has a lease, a minimum hold or an unanswered release on this server.
+    pub(crate) fn has_any(&self, shard: usize, now: Timestamp) -> bool {
+        let mut own = self.all.values().filter(|lease| !lease.is_set_aside());
+        own.any(|lease| lease.shard == shard && lease.lasts_until() > now)
+    }
+
+    pub(crate) const fn has_waiters(&self) -> bool {
+        self.waiters > 0
+    }
+
+    /// Adds a waiter for a lease with this ttl. Until it has left, this process counts as a holder.
+    pub(crate) fn add_waiter(&mut self, ttl: Ttl) {
+        self.longest_ever = self.longest_ever.max(ttl.get());
+        self.waiters += 1;
+    }
+
+    pub(crate) const fn remove_waiter(&mut self) {
+        self.waiters -= 1;
+    }
+
+    /// Adds a lease that was granted, for the first time or to a repeated acquire.
+    pub(crate) fn granted(&mut self, lease: Lease) {
+        let (id, shard) = (lease.args.request.id(), lease.shard);
+        (self.longest_ever, self.has_changed) = (self.longest_ever.max(lease.ttl), true);
+        if let Some(first) = self.all.insert(id, lease).filter(Lease::is_held) {
+            // A caller may have the first grant only if that has counted.
+            let recorded = first.recorded.filter(|_| first.shard == shard);
+            self.all.entry(id).and_modify(|lease| lease.recorded = recorded);
+            self.outdated.extend(first.coverage.sent.then_some(shard));
+        }
+    }
+
+    /// Records an extension that was sent at `sent`.
+    pub(crate) fn extended(&mut self, id: LeaseId, sent: Timestamp, ttl: Ttl) {
+        if let Some(lease) = self.change(id) {
+            lease.ttl = lease.ttl.max(ttl.get());
+            lease.until = lease.until.max(sent + ttl.get());
+            lease.may_delete = false;
+        }
+    }
+
+    pub(crate) fn raised(&mut self, id: LeaseId, token: FencingToken, now: Timestamp) {
+        if let Some(lease) = self.change(id).filter(|lease| lease.token < token) {
+            lease.token = token;
+            lease.revise(now);
+        }
+    }
+
+    /// The permits that a lease keeps if the server accepts a downgrade, or this number. `None` if
+    /// the server will change nothing.
+    pub(crate) fn narrowed(&self, id: LeaseId, permits: Option<u32>) -> Option<u32> {
+        match (self.held(id)?.share(), permits) {
+            ((Mode::Exclusive, _), None) => Some(1),
+            ((Mode::Shared { .. }, held), Some(kept)) if kept <= held => Some(kept),
+            _ => None,
+        }
+    }
+
+    /// Changes the permits that a lease keeps. Returns the old value.
+    pub(crate) fn set_permits(
+        &mut self,
+        id: LeaseId,
+        permits: Option<u32>,
+        now: Timestamp,
+    ) -> Option<u32> {
+        let lease = self.change(id)?;
+        lease.revise(now);
+        mem::replace(&mut lease.permits, permits)
+    }
+
+    /// Marks a lease whose key may have been granted to another. False if its holder has the
+    /// answer to its release.
+    pub(crate) fn missed(&mut self, id: LeaseId) -> bool {
+        let lease = self.all.get_mut(&id).filter(|lease| !lease.is_set_aside());
+        lease.map(|lease| lease.loss = Some(Loss::Missed)).is_some()
+    }
+
+    /// Whether a lease that is still held was [missed](Self::missed).
+    pub(crate) fn was_missed(&self, id: LeaseId) -> bool {
+        self.held(id).is_some_and(|lease| lease.loss == Some(Loss::Missed))
+    }
+
+    /// Ends a lease that a renewal has not found. Its release may be the reason, and so stays.
+    pub(crate) fn not_extended(&mut self, id: LeaseId) {
+        if let Some(lease) = self.remove(id)
+            && let Some(&release) = lease.state.release()
+        {
+            self.all.insert(id, Lease { state: State::Releasing(release), keys: 0, ..lease });
+        }
+    }
+
+    /// Ends a lease that is over, or that is not this process's to release.
+    pub(crate) fn lost(&mut self, id: LeaseId) {
+        self.remove(id);
+    }
+
+    /// Stops reclaiming a lease that is not over: see [`State::SetAside`].
+    pub(crate) fn set_aside(&mut self, id: LeaseId) {
+        let may_be_reclaimed = |lease: &Lease| lease.is_held() && lease.storage != Storage::Stored;
+        if let Some(lease) = self.remove(id).filter(may_be_reclaimed) {
+            self.all.insert(id, Lease { state: State::SetAside, keys: 0, ..lease });
+        }
+    }
+
+    /// Removes a lease, unless it was set aside.
+    pub(super) fn remove(&mut self, id: LeaseId) -> Option<Lease> {
+        self.has_changed = true;
+        self.all.get(&id).filter(|lease| !lease.is_set_aside())?;
+        let lease = self.all.remove(&id)?;
+        self.outdated.extend((lease.is_held() && lease.coverage.sent).then_some(lease.shard));
+        Some(lease)
+    }
+
+    /// Removes all that has run out.
+    pub(crate) fn expire(&mut self, now: Timestamp) {
+        self.all.retain(|_, lease| lease.lasts_until() > now);
+        self.answered.expire(now);
+    }
+
+    /// The longest ttl of the leases on this server, and of what this process may be waiting for
+    /// on any server. Zero if there is neither.
+    pub(crate) fn longest(&self, shard: usize, now: Timestamp) -> Duration {
+        let held = self.all.values().filter(|it| it.is_live(shard, now)).map(|it| it.ttl).max();
+        held.max(self.has_waiters().then_some(self.longest_ever)).unwrap_or_default()
+    }
+
+    /// The longest ttl that this process ever used.
+    pub(crate) const fn longest_ever(&self) -> Duration {
+        self.longest_ever
+    }
+
+    /// Forgets the longest ttl, since this process is about to end. Returns whether there was one.
+    pub(crate) fn forget_longest(&mut self) -> bool {
+        !mem::take(&mut self.longest_ever).is_zero()
+    }
+
+    /// Whether the state of each lease agrees with its keys.
+    pub(crate) fn are_consistent(&self) -> bool {
+        self.all.values().all(|lease| {
+            lease.is_held() == (lease.keys != 0)
+                && lease.state.release().is_none_or(|release| {
+                    release.keys & lease.keys == 0 && release.unanswered & !release.keys == 0
+                })
+        })
+    }
+}

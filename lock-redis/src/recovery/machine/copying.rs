@@ -1,0 +1,72 @@
+//! Completes what this process remembers of the others: the pieces of their manifests, and what was
+//! revoked.
+
+use leasehold::{LeaseId, Result};
+use redis::Value;
+
+use super::{
+    context::Context,
+    io::{Notice, Request},
+    step::{Call, Step},
+};
+use crate::{reply, scripts::Op};
+
+pub(super) fn read_revocations(cx: &mut Context<'_>) {
+    if cx.server.revoked.has_unread() {
+        read(cx, Vec::new(), Vec::new());
+    }
+}
+
+/// Reads some of what the last heartbeat has shown to be new. If there may be more, `go_on` is
+/// done next.
+pub(super) fn what_is_missing(cx: &mut Context<'_>, go_on: Vec<Step>) {
+    let names = cx.server.copies.incomplete();
+    if !names.is_empty() || cx.server.revoked.has_unread() {
+        read(cx, names, go_on);
+    }
+}
+
+pub(super) fn manifests(cx: &mut Context<'_>, names: Vec<String>) {
+    if !names.is_empty() {
+        read(cx, names.clone(), vec![Step::CopyManifests(names)]);
+    }
+}
+
+fn read(cx: &mut Context<'_>, names: Vec<String>, go_on: Vec<Step>) {
+    cx.send(request(cx, &names), Call::Pieces { names, go_on });
+}
+
+/// One call of `pieces.lua`, for the revocations and for the manifests of these processes.
+pub(super) fn request(cx: &Context<'_>, names: &[String]) -> Request {
+    let (keyspace, mut args) = (cx.around.keyspace, vec![cx.server.revoked.last_read.clone()]);
+    for name in names {
+        args.extend([name.clone(), cx.server.copies.last_piece(name).to_string()]);
+    }
+    Request::Script {
+        op: Op::ReadPieces,
+        keys: vec![keyspace.manifests(), keyspace.lasting()],
+        args,
+    }
+}
+
+/// Records the answer to that call. Returns whether any piece came.
+pub(super) fn answered(cx: &mut Context<'_>, names: &[String], answer: &Value) -> Result<bool> {
+    let read = reply::pieces(answer)?;
+    let any = read.manifests.iter().any(|(_, _, pieces)| !pieces.is_empty());
+    for (name, (manifest, first, pieces)) in names.iter().zip(read.manifests) {
+        cx.server.copies.add(name, manifest, first, pieces);
+    }
+    for (id, ends) in read.revoked {
+        let (lease, until) = (LeaseId::from_hex(&id), cx.server.last.local(ends));
+        // Its holder has missed the message.
+        if cx.server.revoked.add(id, until)
+            && let Some(lease) = lease.filter(|id| cx.leases.held(*id).is_some())
+        {
+            cx.leases.lost(lease);
+            cx.notify(Notice::Lost(lease));
+        }
+    }
+    cx.server.revoked.last_there.clone_from(&read.last_revocation);
+    cx.server.revoked.last_read = read.last_revocation;
+    Ok(any)
+}

@@ -1,0 +1,268 @@
+//! The heartbeat: this process says what it may hold, and learns who is awaited.
+
+use std::{mem, time::Duration};
+
+use leasehold::{Result, Timestamp};
+use redis::Value;
+
+use super::{
+    context::Context,
+    heartbeat_args::{ROOM, args, pieces_after},
+    io::{Log, Notice, Request},
+    step::{Call, Heartbeat, Reason, Statement},
+};
+use crate::{
+    args::micros,
+    error::{is_migrating, unavailable},
+    info::field,
+    recovery::{
+        leases::Covered,
+        manifest::{self, Absent, Drafting},
+        server::{Answer, Grants, LastHeartbeat, Phase, Replication, Setup, Trust},
+    },
+    reply::{self, HeartbeatReply, Registered, RegistrySummary},
+    scripts::Op,
+    timing::{BEAT, GRACE, REGISTERED_LONGER},
+};
+
+/// If the migration of a slot takes longer than this, it was interrupted.
+const INTERRUPTED: Duration = Duration::from_secs(2);
+
+/// Sends a heartbeat, and further ones for as long as the server wants pieces of manifests that
+/// this process has.
+pub(super) fn begin(cx: &mut Context<'_>, reason: Reason) {
+    let [lasts, lasts_beside_replicas] = next_entry(cx, reason);
+    let (head, covers, names_leases) = next_manifest(cx, reason, lasts_beside_replicas);
+    let writer = &cx.server.writer;
+    let stored = writer.stored.max(writer.pieces.first() - 1);
+    let brings = Vec::from_iter(names_leases.then(|| (cx.server.settings.name.clone(), stored)));
+    let is_sequel = false;
+    let statement = Statement {
+        reason,
+        is_sequel,
+        lasts,
+        lasts_beside_replicas,
+        head,
+        covers,
+        names_leases,
+        brings,
+    };
+    send(cx, statement);
+}
+
+/// For how long to register this process: on a server alone, and where an old primary may go on.
+fn next_entry(cx: &mut Context<'_>, reason: Reason) -> [Duration; 2] {
+    let longer = |ttl: Duration, by| if ttl.is_zero() { ttl } else { ttl + by };
+    let lasts = match reason {
+        // It can't shorten the entry, so it need not look at the other leases.
+        Reason::Grant(ttl) if !ttl.is_zero() => ttl + REGISTERED_LONGER,
+        _ => {
+            cx.leases.expire(cx.now);
+            longer(cx.leases.longest(cx.shard(), cx.now), REGISTERED_LONGER)
+        }
+    };
+    let entry = &mut cx.server.entry;
+    entry.is_removed = false;
+    if reason == Reason::Beat {
+        // A lease that is granted while this is on its way must not count on the longer entry.
+        entry.until = entry.until.min(cx.now + lasts);
+    }
+    [lasts, longer(cx.leases.longest_ever(), cx.server.settings.margin).max(lasts)]
+}
+
+/// The head of the next manifest, the leases that it covers, and whether it names them. With
+/// replicas, this process is `registered` for so long.
+fn next_manifest(
+    cx: &mut Context<'_>,
+    reason: Reason,
+    registered: Duration,
+) -> (String, Vec<Covered>, bool) {
+    let (counted, has_replicas) = (cx.server.counted_until(), cx.server.has_replicas());
+    let (settings, writer) = (&cx.server.settings, &mut cx.server.writer);
+    if !settings.publishes_manifest {
+        return Default::default();
+    }
+    let drafting =
+        Drafting { shard: settings.shard, now: cx.now, margin: settings.margin, counted };
+    let covers = match reason {
+        Reason::Grant(_) => {
+            let wanted = mem::take(&mut writer.wanted);
+            writer.add(cx.leases, &wanted, drafting)
+        }
+        // The others have no later piece, in case this process does not get to the end.
+        Reason::Announce => writer.add(cx.leases, &[], drafting),
+        Reason::Beat | Reason::Update => writer.update(cx.leases, drafting),
+    };
+    let (number, rest, pieces) = writer.head(drafting);
+    // A holder that is not notified goes on with a lease that no manifest names. So the next
+    // primary must wait for all that this process may hold.
+    if has_replicas && !cx.around.notifies_holders {
+        let none = pieces.end() + 1..=*pieces.end();
+        return (
+            manifest::head(number, rest.max(registered), settings.stores, &none),
+            covers,
+            false,
+        );
+    }
+    (manifest::head(number, rest, settings.stores, &pieces), covers, true)
+}
+
+fn send(cx: &mut Context<'_>, statement: Statement) {
+    let heartbeat = Heartbeat {
+        reads_registry: statement.is_beat() && cx.server.copies.are_due(cx.now),
+        statement,
+        sent: cx.now,
+        name: cx.around.keyspace.epoch(),
+        failover: cx.around.failover,
+    };
+    let keys = cx.around.keyspace.heartbeat_keys(&cx.server.epoch.id);
+    let request = Request::Script { op: Op::Heartbeat, keys, args: args(cx, &heartbeat) };
+    cx.send(request, Call::Heartbeat(Box::new(heartbeat)));
+}
+
+pub(super) fn answered(
+    cx: &mut Context<'_>,
+    heartbeat: Heartbeat,
+    answer: Result<Value>,
+) -> Result<()> {
+    watch_migration(cx, heartbeat.sent, answer.as_ref().is_err_and(is_migrating));
+    let HeartbeatReply::Registered(mut reply) = reply::heartbeat(&answer?)? else {
+        // The connections are replaced, and the new ones find the next epoch.
+        cx.server.epoch.advance(Phase::Over);
+        return Err(unavailable("the server restarted a moment ago"));
+    };
+    if !cx.server.epoch.has_answer() {
+        meet_epoch(cx, &reply, heartbeat.sent);
+    }
+    record(cx, &heartbeat, &reply);
+    copy_registry(cx, &heartbeat, &mut reply);
+    log_grace(cx);
+    conclude(cx, heartbeat, *reply)
+}
+
+/// The registry can't be used while its slot is being migrated. If that does not end, it moves.
+fn watch_migration(cx: &mut Context<'_>, sent: Timestamp, is_migrating: bool) {
+    let since = cx.server.migrating_since.take().unwrap_or(sent);
+    if is_migrating && sent.since(since) >= INTERRUPTED {
+        cx.server.registry_is_stuck = true;
+        cx.notify(Notice::BeatIsDue);
+    } else if is_migrating {
+        cx.server.migrating_since = Some(since);
+    }
+}
+
+/// Called with the first answer in an epoch.
+fn meet_epoch(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) {
+    cx.server.absent = Absent::default();
+    // This epoch has not waited for this process. Behind one address, nothing has told it when its
+    // old primary was replaced. What that one granted after the first second may follow a lease
+    // that is over there, but was extended here. A release must not end that lease.
+    let is_late = reply.was_open && reply.since != cx.server.settled_since;
+    if is_late && cx.server.settings.setup == Setup::Address {
+        let age = Duration::from_micros(reply.now.saturating_sub(reply.since));
+        cx.leases.forget_releases(cx.shard(), (sent + GRACE).before(age));
+    }
+}
+
+fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
+    let (server, sent) = (&mut *cx.server, heartbeat.sent);
+    server.entry.until = sent + Duration::from_micros(reply.until.saturating_sub(reply.now));
+    server.entry.stored_end = reply.until.to_string();
+    server.entry.is_removed = reply.until == 0 && reply.alone;
+    server.epoch.answer = Answer::of(reply, heartbeat.name.clone(), sent, cx.now);
+    server.epoch_checked = sent;
+    let (grants, flushes) = (server.epoch.answer.grants(), field(&reply.replication, "flushes"));
+    server.last = LastHeartbeat {
+        sent,
+        round_trip: cx.now.since(sent),
+        at: reply.now,
+        epoch_id: server.epoch.id.clone(),
+        since: reply.since,
+        name: heartbeat.name.clone(),
+        grants,
+        failover: heartbeat.failover.unwrap_or_default(),
+        flushes: flushes.and_then(|it| it.parse().ok()).unwrap_or_default(),
+    };
+    server.absent.answered(reply);
+    server.revoked.answered(reply.last_revocation.clone());
+    if !reply.absent.is_empty() && reply.closed == 0 {
+        // Their keys are free until the next beat has reclaimed their leases.
+        cx.notify(Notice::BeatIsDue);
+    }
+    cx.notify(Notice::Answered(grants));
+}
+
+fn copy_registry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &mut Registered) {
+    let server = &mut *cx.server;
+    if let Some(RegistrySummary { ends, needs }) = reply.summary {
+        // Some other process has read the registry within the last heartbeat.
+        let read_from = needs.unwrap_or_else(|| reply.now.saturating_sub(micros(BEAT)));
+        server.copies.summarize(read_from, server.last.local(ends), heartbeat.sent);
+    } else if heartbeat.reads_registry {
+        server.copy_registry(mem::take(&mut reply.others), heartbeat.sent);
+    }
+}
+
+/// The beginning and the end of a grace period are logged once.
+fn log_grace(cx: &mut Context<'_>) {
+    let epoch = &mut cx.server.epoch;
+    let (is_closed, left) = (epoch.answer.grants() != Grants::All, epoch.remaining_grace(cx.now));
+    let log = match (mem::replace(&mut epoch.is_logged_as_closed, is_closed), is_closed) {
+        (false, false) => return,
+        (false, true) => Log::Closed(left),
+        (true, true) => Log::StillClosed(left),
+        (true, false) => Log::Opened { reclaimed: epoch.reclaimed, took: cx.now.since(epoch.met) },
+    };
+    cx.log(log);
+}
+
+/// Brings the pieces that the server still wants. When it wants none, it has the manifest.
+fn conclude(cx: &mut Context<'_>, heartbeat: Heartbeat, mut reply: Registered) -> Result<()> {
+    let (Heartbeat { statement, sent, .. }, server) = (heartbeat, &mut *cx.server);
+    let (reason, shard) = (statement.reason, server.settings.shard);
+    let own = reply.wanted.iter().find(|(name, _)| *name == server.settings.name);
+    let last_stored = own.map_or_else(|| server.writer.pieces.last(), |(_, last)| *last);
+    if statement.names_leases {
+        server.writer.stored = last_stored;
+    }
+    reply.wanted.retain(|(name, last)| pieces_after(server, name, *last).next().is_some());
+    if reason == Reason::Announce || reply.wanted.is_empty() {
+        let is_whole =
+            server.settings.publishes_manifest && matches!(reason, Reason::Beat | Reason::Update);
+        cx.leases.published(shard, &statement.covers, is_whole);
+        judge_primary(cx, &reply, is_whole.then_some(statement.covers), sent);
+        return Ok(());
+    }
+    // Renewals wait for a new connection, so a long manifest follows when that is in use.
+    let lacking = server.writer.pieces.from(last_stored + 1).map(|(_, text)| text.len());
+    if lacking.sum::<usize>() > ROOM
+        && !server.epoch.is_settled()
+        && !matches!(reason, Reason::Grant(_))
+    {
+        cx.leases.outdate_manifest(shard);
+        judge_primary(cx, &reply, None, sent);
+    } else if reply.wanted == statement.brings {
+        return Err(unavailable("the server does not store the pieces of a manifest"));
+    } else {
+        send(cx, Statement { is_sequel: true, brings: reply.wanted, ..statement });
+    }
+    Ok(())
+}
+
+/// Records what an answer says of the replicas. The heartbeat was sent at `sent`, with a manifest
+/// that `covers` all leases, or with none that does.
+fn judge_primary(
+    cx: &mut Context<'_>,
+    reply: &Registered,
+    covers: Option<Vec<Covered>>,
+    sent: Timestamp,
+) {
+    let (epoch, settings, known) = (&cx.server.epoch, &cx.server.settings, &mut cx.server.trust);
+    known.take_if(|trust| trust.epoch_id != epoch.id);
+    let trust =
+        known.get_or_insert_with(|| Trust::new(&epoch.id, cx.around.address, settings.setup, sent));
+    let seen = Replication::read(&reply.replication);
+    let replicated =
+        trust.called(&seen, covers, cx.around.replicas, [sent, cx.now], settings.margin);
+    cx.leases.replicated(&replicated.unwrap_or_default());
+}

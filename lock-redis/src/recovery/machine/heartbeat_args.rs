@@ -1,0 +1,104 @@
+//! The arguments of the heartbeat script, in the order in which `arguments.lua` names them.
+
+use std::mem;
+
+use super::{
+    context::Context,
+    step::{Heartbeat, Reason},
+};
+use crate::{
+    args::micros,
+    recovery::server::{Server, Setup},
+    timing::GRACE,
+};
+
+/// About how many bytes of pieces one heartbeat brings at most.
+pub(super) const ROOM: usize = 512 * 1024;
+
+/// For how many round trips, and a second more, a process that reclaims for the absent keeps its
+/// turn without a report of progress.
+const TURN: u32 = 4;
+
+pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
+    let (Heartbeat { statement, name, reads_registry, .. }, now) = (heartbeat, cx.now);
+    let [setup, setup_with_replicas] = setups(cx.server);
+    let Server { settings, epoch, last, entry, copies, revoked, absent, .. } = &mut *cx.server;
+    // If the registry had a name in another slot until now, or the epoch is new, all that this
+    // process remembers is sent along.
+    let has_moved = last.had_another_name(name);
+    let brings_all = has_moved || !epoch.has_answer();
+    let knows = match has_moved {
+        true if !epoch.has_answer() => "new".to_owned(),
+        true if epoch.is_open() => format!("kept {} after {}", epoch.knows(), last.flushes),
+        true => format!("new after {}", last.flushes),
+        false => epoch.knows(),
+    };
+    let stored_end = mem::take(&mut entry.stored_end);
+    let (reclaimed_for, has_progressed) = absent.take_args();
+    let mut args = vec![
+        epoch.id.clone(),
+        knows,
+        settings.name.clone(),
+        if statement.is_beat() { stored_end } else { String::new() },
+        micros(statement.lasts).to_string(),
+        micros(statement.lasts_beside_replicas).to_string(),
+        micros(settings.grace.max(epoch.least_grace())).to_string(),
+        last.server_time(now).to_string(),
+        micros(settings.older).to_string(),
+        if *reads_registry { copies.draw(cx.around.entropy) } else { String::new() },
+        statement.head.clone(),
+        setup,
+        setup_with_replicas,
+        reclaimed_for,
+        if statement.reason == Reason::Announce { "reclaiming" } else { "" }.to_owned(),
+        revoked.arg(brings_all, now),
+        copies.origin.clone(),
+        if brings_all { copies.fleet_arg(now) } else { String::new() },
+        micros(GRACE + last.round_trip * TURN).to_string(),
+        if has_progressed { "1" } else { "" }.to_owned(),
+    ];
+    let mut pieces = pieces(cx.server, &statement.brings);
+    args.push((pieces.len() / 3).to_string());
+    args.append(&mut pieces);
+    if brings_all {
+        args.extend(cx.server.copies.args(now));
+    }
+    args
+}
+
+/// The setup as `manifests.lua` names it: while the server shows no replica, and if it does.
+fn setups(server: &Server) -> [String; 2] {
+    let settings = &server.settings;
+    let [alone, with_replicas] = match settings.setup {
+        _ if !settings.publishes_manifest => ["alone"; 2].map(str::to_owned),
+        Setup::Sentinels => ["sentinels"; 2].map(str::to_owned),
+        Setup::Cluster => ["cluster"; 2].map(str::to_owned),
+        Setup::Address => ["alone".to_owned(), micros(settings.margin).to_string()],
+    };
+    [if server.has_replicas() { with_replicas.clone() } else { alone }, with_replicas]
+}
+
+/// Three arguments for each piece that there is room for.
+fn pieces(server: &Server, brings: &[(String, u64)]) -> Vec<String> {
+    let (mut args, mut bytes) = (Vec::new(), 0);
+    for (name, last) in brings {
+        for (number, text) in pieces_after(server, name, *last) {
+            if bytes >= ROOM {
+                return args;
+            }
+            bytes += name.len() + text.len();
+            args.extend([name.clone(), number.to_string(), text.to_owned()]);
+        }
+    }
+    args
+}
+
+/// The pieces of a process's manifest that follow the one with the number `last`.
+pub(super) fn pieces_after<'a>(
+    server: &'a Server,
+    name: &str,
+    last: u64,
+) -> impl Iterator<Item = (u64, &'a str)> + use<'a> {
+    let own = (name == server.settings.name).then_some(&server.writer.pieces);
+    own.or_else(|| server.copies.pieces(name)).into_iter().flat_map(move |it| it.from(last + 1))
+}

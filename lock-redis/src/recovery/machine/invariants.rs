@@ -1,0 +1,31 @@
+//! What must hold of a process's state after each event. Only simulated processes check it.
+//!
+//! The numbers are those of `docs/invariants.md`. The search checks the rest of each invariant from
+//! outside, where it sees the servers and all processes.
+
+use std::collections::BTreeMap;
+
+use leasehold::Timestamp;
+
+use crate::recovery::leases::{Lease, Leases, Storage};
+
+/// The first invariant that does not hold. No grant of a server has counted that came after its
+/// instant in `counted`.
+pub(crate) fn broken_invariant(
+    leases: &Leases,
+    counted: &BTreeMap<usize, Timestamp>,
+) -> Option<&'static str> {
+    let is_forgotten = |it: &Lease| it.storage != Storage::Stored && !leases.is_unaware(it.shard);
+    let is_published_too_soon = |it: &Lease| {
+        it.coverage.sent && counted.get(&it.shard).is_some_and(|end| it.began_after(it.shard, *end))
+    };
+    if !leases.are_consistent() {
+        Some("1: a key of a lease is either held or released")
+    } else if leases.all_held().any(is_forgotten) {
+        Some("3: a lease that its server may not know is reclaimed before the next heartbeat")
+    } else if leases.all_held().any(is_published_too_soon) {
+        Some("4: no manifest names a grant without a confirmation")
+    } else {
+        None
+    }
+}

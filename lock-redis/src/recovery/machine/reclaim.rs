@@ -1,0 +1,155 @@
+//! Reclaims the leases and releases of this process: stores them again on a server that may have
+//! lost them, or to which their slots have moved.
+
+use std::iter;
+
+use leasehold::Result;
+use redis::Value;
+
+use super::{
+    context::Context,
+    io::{Log, Notice, Request},
+    step::Call,
+};
+use crate::{
+    error::has_moved,
+    recovery::{
+        leases::{Claim, Claimed, OwnClaim},
+        server::{Phase, Setup},
+    },
+    reply::{self, Restored},
+    scripts::Op,
+};
+
+/// How many claims one script takes, outside of a Cluster.
+pub(super) const PER_SCRIPT: usize = 128;
+/// How many of these scripts are in flight at a time.
+pub(super) const IN_FLIGHT: usize = 32;
+
+pub(super) fn own(cx: &mut Context<'_>) {
+    let (shard, epoch) = (cx.shard(), &cx.server.epoch);
+    let mut claims = cx.leases.claim_held(shard, cx.now);
+    if !epoch.is_settled() {
+        // A first replica or other settings end an epoch only for us: the server has lost nothing.
+        let lost_at = (epoch.answer.since != cx.server.settled_since).then(|| epoch.began());
+        claims.extend(cx.leases.claim_releasing(shard, cx.now, lost_at));
+    }
+    let scripts = whole_leases(&claims, per_script(cx)).map(|some| {
+        let request = request(cx, some.iter().map(|own| (&own.claim, own.claimed)));
+        (request, Call::ReclaimOwn(some.to_vec()))
+    });
+    cx.send_all(scripts.collect(), IN_FLIGHT);
+}
+
+/// Chunks of about this size, each with all keys of its leases: one answer marks a lease as
+/// reclaimed, and the next script may never arrive.
+fn whole_leases(mut rest: &[OwnClaim], size: usize) -> impl Iterator<Item = &[OwnClaim]> {
+    iter::from_fn(move || {
+        let last = rest.get(size - 1).or(rest.last())?.id;
+        let more = rest.iter().skip(size).take_while(|it| it.id == last).count();
+        rest.split_off(..rest.len().min(size + more))
+    })
+}
+
+pub(super) fn own_answered(
+    cx: &mut Context<'_>,
+    claims: &[OwnClaim],
+    answer: Result<Value>,
+) -> Result<()> {
+    let answers = read(answer, claims.len())?;
+    if answers.is_empty() {
+        return Ok(());
+    }
+    for (own, answer) in claims.iter().zip(answers).filter(|(own, _)| own.claimed.was_used()) {
+        // An error means that another lease has taken its place, or that it could not be stored.
+        judge(cx, own, answer.unwrap_or(Restored::No));
+    }
+    if cx.is_current() {
+        cx.leases.reclaimed(cx.shard(), claims);
+    }
+    cx.server.epoch.reclaimed += claims.len();
+    Ok(())
+}
+
+/// Tells the holder of a lease if its key may have been granted to another.
+fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: Restored) {
+    let is_held = own.claimed.is_held();
+    if is_held && restored == Restored::No {
+        cx.leases.lost(own.id);
+        cx.log(Log::NotReclaimed(own.claim.key.clone()));
+        cx.notify(Notice::Lost(own.id));
+        return;
+    }
+    // It stays until it is released, since its holder may still work.
+    if matches!(restored, Restored::No | Restored::Late) && cx.leases.missed(own.id) {
+        cx.log(Log::Missed);
+        cx.notify(Notice::Lost(own.id));
+    }
+    // One that has run out ends by itself, and its id may be granted again.
+    if is_held && own.until > cx.now && cx.leases.takes_back(own.id, cx.now) {
+        cx.notify(Notice::TakeBack(own.id, own.claim.key.clone()));
+    }
+}
+
+/// Exclusion does not depend on releases, so they come after the heartbeat, and leave the server
+/// time for those of other processes.
+pub(super) fn releases(cx: &mut Context<'_>) {
+    if !cx.is_current() || cx.server.epoch.phase() != Phase::Settled {
+        return;
+    }
+    let (claims, size) = (cx.leases.claim_released(cx.shard(), cx.now), per_script(cx));
+    if claims.is_empty() {
+        cx.server.epoch.advance(Phase::Complete);
+    }
+    let scripts = (1..).zip(claims.chunks(size)).map(|(number, some)| {
+        let request = request(cx, some.iter().map(|claim| (claim, Claimed::Released)));
+        (
+            request,
+            Call::ReclaimReleases { count: some.len(), is_last: number * size >= claims.len() },
+        )
+    });
+    cx.send_all(scripts.collect(), (PER_SCRIPT / size).min(IN_FLIGHT));
+}
+
+pub(super) fn releases_answered(
+    cx: &mut Context<'_>,
+    count: usize,
+    is_last: bool,
+    answer: Result<Value>,
+) -> Result<()> {
+    // A release that fails on its key leaves only that key taken.
+    read(answer, count)?;
+    if is_last && cx.is_current() {
+        cx.server.epoch.advance(Phase::Complete);
+    }
+    Ok(())
+}
+
+/// How many claims one script takes. In a Cluster, each key has a slot of its own.
+pub(super) fn per_script(cx: &Context<'_>) -> usize {
+    if cx.server.settings.setup == Setup::Cluster { 1 } else { PER_SCRIPT }
+}
+
+/// One call of `reclaim.lua`.
+pub(super) fn request<'a>(
+    cx: &Context<'_>,
+    claims: impl Iterator<Item = (&'a Claim, Claimed)>,
+) -> Request {
+    let (mut keys, mut args, epoch) = (Vec::new(), Vec::new(), &cx.server.epoch);
+    for (claim, claimed) in claims {
+        keys.push(claim.key.clone());
+        args.extend(claim.args(claimed));
+    }
+    let is_open = if epoch.is_open() { "1" } else { "" };
+    args.extend([epoch.answer.since.to_string(), is_open.to_owned(), epoch.id.clone()]);
+    Request::Script { op: Op::ReclaimLeases, keys, args }
+}
+
+/// The answer to each of so many claims. None if another server has their key now.
+pub(super) fn read(answer: Result<Value>, count: usize) -> Result<Vec<Result<Restored>>> {
+    match answer {
+        Ok(answer) => reply::reclaimed(&answer, count),
+        Err(error) if has_moved(&error) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,94 @@
+//! What is due between two heartbeats: the manifest is kept current, and leases are given up that
+//! the next primary may not know.
+
+use std::time::Duration;
+
+use leasehold::{LeaseId, Timestamp};
+
+use crate::{
+    recovery::{
+        leases::{Lack, Leases},
+        server::{Server, Trust},
+    },
+    timing::DOUBT,
+};
+
+/// For how long the replicas are checked at full rate. A healthy replica takes a second.
+const REPLICATED_WITHIN: Duration = Duration::from_secs(2);
+/// How often they are checked after that.
+const WHILE_UNREPLICATED: Duration = Duration::from_secs(1);
+/// After this long without contact, the majority is asked. So a holder has most of its time left
+/// when it learns of the next primary.
+const OUT_OF_CONTACT: Duration = Duration::from_millis(500);
+
+/// They are two, since the second must be on time while the first waits for the server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Timer {
+    Manifest,
+    Contact,
+}
+
+/// What is due when a timer rings.
+#[derive(Debug, Default)]
+pub(crate) struct Alarm {
+    /// The leases whose holders must stop. They stay in the table until they are released.
+    pub(crate) unconfirmed: Vec<LeaseId>,
+    pub(crate) duty: Option<Duty>,
+    /// When it rings next, at the latest. `None`: one tick after the next change of a lease.
+    pub(crate) next: Option<Timestamp>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Duty {
+    Publish,
+    /// To ask the majority, and to wait for its answer until then.
+    AskMajority(Timestamp),
+}
+
+impl Timer {
+    /// How often a timer rings while it has something to watch. A change reaches the manifest
+    /// within this time.
+    pub(crate) const TICK: Duration = Duration::from_millis(200);
+}
+
+pub(crate) fn ring(
+    timer: Timer,
+    server: &mut Server,
+    leases: &mut Leases,
+    now: Timestamp,
+) -> Alarm {
+    match timer {
+        Timer::Manifest => keep_manifest(server, leases, now),
+        Timer::Contact => keep_contact(server, leases, now),
+    }
+}
+
+fn keep_manifest(server: &mut Server, leases: &Leases, now: Timestamp) -> Alarm {
+    let lack = leases.lack(server.settings.shard, now, server.has_replicas());
+    // If it has lacked nothing so far, a change has woken this timer.
+    let mut changed = server.writer.changed.take().unwrap_or_else(|| now.before(Timer::TICK));
+    let publishes = match lack {
+        Lack::Nothing => return Alarm::default(),
+        Lack::NewLease => false,
+        Lack::Replication => {
+            now.since(changed) < REPLICATED_WITHIN
+                || now.since(server.epoch.answer.sent) >= WHILE_UNREPLICATED
+        }
+        Lack::Change => {
+            changed = now;
+            true
+        }
+    };
+    server.writer.changed = Some(changed);
+    let (duty, next) = (publishes.then_some(Duty::Publish), Some(now + Timer::TICK));
+    Alarm { duty, next, ..Alarm::default() }
+}
+
+fn keep_contact(server: &Server, leases: &mut Leases, now: Timestamp) -> Alarm {
+    let Some(trusted) = server.trust.as_ref().and_then(Trust::until) else {
+        return Alarm::default();
+    };
+    let (unconfirmed, next) = leases.doubt(server.settings.shard, now, trusted);
+    let duty = next.filter(|next| next.since(now) + OUT_OF_CONTACT < DOUBT).map(Duty::AskMajority);
+    Alarm { unconfirmed, duty, next }
+}

@@ -1,0 +1,171 @@
+//! The leases of absent processes that this process has still to reclaim.
+//!
+//! They are reclaimed in slices, and what is done stays done. So the work ends on any server that
+//! answers, however slow it is and however often the connection breaks.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Write as _,
+    mem,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use super::{copies::Copies, revoked::Revoked, text::Manifest};
+use crate::{recovery::leases::Claim, reply::Registered};
+
+/// The work of one epoch, by the names of the processes.
+#[derive(Debug, Default)]
+pub(crate) struct Absent {
+    all: BTreeMap<String, Work>,
+    /// Those for which it is done, as an argument of the next heartbeat.
+    done: String,
+    /// Whether a lease was reclaimed since the last heartbeat.
+    has_progressed: bool,
+    /// Alive while an attempt goes on.
+    attempt: Weak<()>,
+    /// How many attempts in a row have failed.
+    pub(crate) failures: u32,
+}
+
+#[derive(Debug)]
+struct Work {
+    manifest: String,
+    /// Whether the server waits for the process. Otherwise it had opened without knowing of it.
+    is_awaited: bool,
+    /// `None` until the manifest was read.
+    left: Option<Left>,
+}
+
+#[derive(Debug, Default)]
+struct Left {
+    /// The number of the manifest.
+    number: u64,
+    claims: Vec<Claim>,
+    /// How many there were at first.
+    all: usize,
+    /// From when their times count, on the server's clock.
+    at: u64,
+    /// How many of the last claims are in the current slice.
+    in_slice: usize,
+    /// How many of the first claims the server could not store in this attempt.
+    refused: usize,
+}
+
+impl Absent {
+    /// Records the answer to a heartbeat. Nothing more is reclaimed for a process that is back, or
+    /// for which another has finished.
+    pub(crate) fn answered(&mut self, reply: &Registered) {
+        self.all
+            .retain(|name, work| !work.is_awaited || reply.awaited.iter().any(|it| it.0 == *name));
+        for (name, manifest) in &reply.absent {
+            if self.all.get(name).is_none_or(|work| work.manifest != *manifest) {
+                let work =
+                    Work { manifest: manifest.clone(), is_awaited: reply.closed != 0, left: None };
+                self.all.insert(name.clone(), work);
+            }
+        }
+    }
+
+    /// The arguments of the heartbeat script: for whom the work is done, and whether it has gone
+    /// on.
+    pub(crate) fn take_args(&mut self) -> (String, bool) {
+        (mem::take(&mut self.done), mem::take(&mut self.has_progressed))
+    }
+
+    /// Whether the server must be told of progress.
+    pub(crate) const fn has_news(&self) -> bool {
+        self.has_progressed
+    }
+
+    /// Begins an attempt, which also tries the leases that the last one could not store. It lasts
+    /// until the returned value is dropped. `None` if another one goes on.
+    pub(crate) fn begin(&mut self) -> Option<Arc<()>> {
+        let attempt = (self.attempt.strong_count() == 0).then(Arc::default)?;
+        self.attempt = Arc::downgrade(&attempt);
+        self.all.values_mut().filter_map(|it| it.left.as_mut()).for_each(|left| left.refused = 0);
+        Some(attempt)
+    }
+
+    /// The processes whose manifests were not read yet.
+    pub(crate) fn unread(&self) -> Vec<String> {
+        self.all
+            .iter()
+            .filter(|(_, work)| work.left.is_none())
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// The next leases to reclaim, `most` at most. `now` is a time that the server's clock has
+    /// reached, so no lease ends too soon. A process whose leases are not known is left to others.
+    pub(crate) fn next_slice(
+        &mut self,
+        most: usize,
+        copies: &Copies,
+        revoked: &Revoked,
+        now: u64,
+    ) -> Vec<Claim> {
+        let mut slice = Vec::new();
+        self.all.retain(|name, work| {
+            work.left = work.left.take().or_else(|| read(copies, name, &work.manifest, now));
+            let Some(left) = &mut work.left else { return false };
+            left.age_to(now, revoked);
+            left.in_slice = (left.claims.len() - left.refused).min(most - slice.len());
+            slice.extend_from_slice(&left.claims[left.claims.len() - left.in_slice..]);
+            true
+        });
+        slice
+    }
+
+    /// Records the answers to a slice: `refused` are the leases that the server could not store.
+    /// Returns the processes for which nothing is left, with the numbers of their leases.
+    pub(crate) fn reclaimed(&mut self, refused: &[Claim]) -> Vec<(String, usize)> {
+        let mut completed = Vec::new();
+        self.all.retain(|name, work| {
+            let Some(left) = &mut work.left else { return true };
+            let mut slice = left.claims.split_off(left.claims.len() - left.in_slice);
+            slice.retain(|claim| refused.contains(claim));
+            self.has_progressed |= slice.len() < mem::take(&mut left.in_slice);
+            left.refused += slice.len();
+            left.claims.splice(..0, slice);
+            if left.claims.is_empty() {
+                let _infallible = writeln!(self.done, "{} {name}", left.number);
+                self.has_progressed = true;
+                completed.push((name.clone(), left.all));
+            }
+            left.claims.len() > if work.is_awaited { 0 } else { left.refused }
+        });
+        completed
+    }
+}
+
+impl Left {
+    /// Lets the times count from `now`, and drops the leases that are over.
+    fn age_to(&mut self, now: u64, revoked: &Revoked) {
+        let passed = Duration::from_micros(now.saturating_sub(self.at));
+        let (mut place, refused) = (0, mem::take(&mut self.refused));
+        self.claims.retain_mut(|claim| {
+            (claim.left, claim.age) = (claim.left.saturating_sub(passed), claim.age + passed);
+            let lasts = !claim.left.is_zero() && !revoked.contains(claim.id());
+            self.refused += usize::from(lasts && place < refused);
+            place += 1;
+            lasts
+        });
+        self.at = self.at.max(now);
+    }
+}
+
+/// The leases in a manifest at `now` on the server's clock. `None` if they are not known: pieces
+/// are missing, and the leases may still last.
+fn read(copies: &Copies, name: &str, text: &str, now: u64) -> Option<Left> {
+    let (manifest, copy) = (Manifest::read(text)?, copies.pieces(name)?);
+    let claims = match manifest.pieces.clone() {
+        Some(numbers) if copy.has_all(&numbers) => {
+            let pieces = copy.from(*numbers.start()).take_while(|it| numbers.contains(&it.0));
+            manifest.claims(pieces.map(|(_, text)| text), now)?
+        }
+        Some(_) => manifest.is_over(now).then(Vec::new)?,
+        None => manifest.claims(std::iter::empty(), now)?,
+    };
+    Some(Left { number: manifest.number, all: claims.len(), claims, at: now, ..Left::default() })
+}

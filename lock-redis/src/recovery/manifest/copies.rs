@@ -1,0 +1,184 @@
+//! What a process remembers of the others, so that it can restore a registry that the server has lost.
+//!
+//! If all processes of a large fleet read the whole registry, the server's load would grow with the
+//! square of their number. So they draw lots. A process that loses learns only until when others
+//! may hold leases, which is enough to keep a new epoch closed until a winner is back.
+
+use std::{collections::BTreeMap, mem, time::Duration};
+
+use leasehold::{Timestamp, runtime::Entropy};
+
+use super::{pieces::Pieces, text::Manifest};
+use crate::args::micros;
+
+/// About how many processes read the whole registry in each heartbeat.
+const READERS: u32 = 32;
+
+/// How old the remembered registry is at least before it is read again. During a quarantine, heartbeats
+/// come much faster.
+const FRESH: Duration = Duration::from_secs(2);
+
+/// For how long an older version counts as present after it was last in the registry.
+const OLDER_VERSIONS_STAY: Duration = Duration::from_secs(3600);
+
+/// The other processes, by their names.
+#[derive(Debug, Default)]
+pub(crate) struct Copies {
+    all: BTreeMap<String, Copy>,
+    /// When the registry or its summary was read.
+    read: Option<Timestamp>,
+    /// When the registry was read, in µs of the server's clock.
+    read_at: u64,
+    /// The same as an argument of the heartbeat script. Empty unless each process came with its
+    /// manifest.
+    pub(crate) origin: String,
+    /// What a summary has said since.
+    unnamed: Unnamed,
+    /// Until when an older version of this library may use the server.
+    pub(crate) older_versions_until: Timestamp,
+}
+
+/// Processes that may be missing in this copy of the registry.
+#[derive(Debug, Default)]
+struct Unnamed {
+    /// A registry from this time of the server's clock on has them.
+    read_from: u64,
+    /// Until when they may hold leases.
+    until: Timestamp,
+}
+
+#[derive(Debug, Default)]
+struct Copy {
+    /// Until when it may hold leases.
+    until: Timestamp,
+    manifest: String,
+    /// The manifest before that. It stands in while pieces of the later one are on their way.
+    before: String,
+    pieces: Pieces,
+}
+
+impl Copy {
+    fn is_whole(&self, manifest: &str) -> bool {
+        Manifest::read(manifest)
+            .and_then(|manifest| manifest.pieces)
+            .is_none_or(|it| self.pieces.has_all(&it))
+    }
+
+    /// Drops what a whole manifest no longer needs.
+    fn tidy(&mut self) {
+        if self.is_whole(&self.manifest) {
+            let numbers = Manifest::read(&self.manifest).and_then(|manifest| manifest.pieces);
+            let first = numbers.map_or(u64::MAX, |numbers| *numbers.start());
+            while self.pieces.first() < first && self.pieces.pop_first().is_some() {}
+            self.before.clear();
+        }
+    }
+}
+
+impl Copies {
+    /// Whether to read the registry or its summary again.
+    pub(crate) fn are_due(&self, now: Timestamp) -> bool {
+        self.read.is_none_or(|read| now.since(read) >= FRESH)
+    }
+
+    /// How many processes the registry had when it was read.
+    pub(crate) fn count(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Draws the length up to which this process reads the registry, as an argument of the heartbeat
+    /// script.
+    pub(crate) fn draw(&self, entropy: &dyn Entropy) -> String {
+        if self.count() < READERS as usize {
+            return "all".to_owned();
+        }
+        format!("{:.0}", f64::from(READERS) / (1.0 - entropy.unit()))
+    }
+
+    /// Records a summary: others may hold leases `until` then, and are in each registry that is read
+    /// from `read_from` on.
+    pub(crate) fn summarize(&mut self, read_from: u64, until: Timestamp, now: Timestamp) {
+        (self.unnamed, self.read) = (Unnamed { read_from, until }, Some(now));
+    }
+
+    /// How recent this copy is, and what it lacks, as an argument of the heartbeat script.
+    pub(crate) fn fleet_arg(&self, now: Timestamp) -> String {
+        let Unnamed { read_from, until } = self.unnamed;
+        format!("{} {read_from} {}", self.read_at, micros(until.since(now)))
+    }
+
+    /// Replaces the registry: each process, until when it may hold leases, and its manifest. The
+    /// server's clock shows `read_at` now.
+    pub(crate) fn replace(
+        &mut self,
+        entries: impl Iterator<Item = (String, Timestamp, String)>,
+        read_at: u64,
+        now: Timestamp,
+    ) {
+        let mut known = mem::take(&mut self.all);
+        for (name, until, manifest) in entries {
+            if Manifest::read(&manifest).is_none_or(|it| it.pieces.is_none()) {
+                self.older_versions_until = now + OLDER_VERSIONS_STAY;
+            }
+            let mut copy = known.remove(&name).unwrap_or_default();
+            copy.until = until;
+            if copy.manifest != manifest {
+                copy.before = mem::replace(&mut copy.manifest, manifest);
+            }
+            copy.tidy();
+            self.all.insert(name, copy);
+        }
+        (self.read, self.read_at, self.unnamed) = (Some(now), read_at, Unnamed::default());
+    }
+
+    /// Adds a manifest, and pieces of it from the number `first` on.
+    pub(crate) fn add(&mut self, name: &str, manifest: String, first: u64, pieces: Vec<String>) {
+        let copy = self.all.entry(name.to_owned()).or_default();
+        (first..).zip(pieces).for_each(|(number, text)| copy.pieces.push(number, text));
+        let number = |text| Manifest::read(text).map(|manifest| manifest.number);
+        if number(&manifest) > number(&copy.manifest) {
+            copy.before = mem::replace(&mut copy.manifest, manifest);
+        }
+        copy.tidy();
+    }
+
+    /// The processes of whose manifests pieces are missing here.
+    pub(crate) fn incomplete(&self) -> Vec<String> {
+        let incomplete = self.all.iter().filter(|(_, copy)| !copy.is_whole(&copy.manifest));
+        incomplete.map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(crate) fn manifest(&self, name: &str) -> &str {
+        self.all.get(name).map_or("", |copy| &copy.manifest)
+    }
+
+    /// The piece after which the copy of a manifest goes on. Zero if it must be read from its
+    /// beginning.
+    pub(crate) fn last_piece(&self, name: &str) -> u64 {
+        let Some(Copy { manifest, pieces, .. }) = self.all.get(name) else { return 0 };
+        let numbers = Manifest::read(manifest).and_then(|manifest| manifest.pieces);
+        if numbers.is_some_and(|it| *it.start() < pieces.first()) { 0 } else { pieces.last() }
+    }
+
+    pub(crate) fn pieces(&self, name: &str) -> Option<&Pieces> {
+        self.all.get(name).map(|copy| &copy.pieces)
+    }
+
+    /// Each process, followed by the time for which it may hold leases, and its manifest.
+    pub(crate) fn args(&self, now: Timestamp) -> impl Iterator<Item = String> {
+        self.live(now).flat_map(move |(name, copy)| {
+            let stands_in = !copy.before.is_empty() && copy.is_whole(&copy.before);
+            let manifest = if stands_in { &copy.before } else { &copy.manifest };
+            [name.clone(), micros(copy.until.since(now)).to_string(), manifest.clone()]
+        })
+    }
+
+    /// Whether a process that may still hold leases is missing from this registry.
+    pub(crate) fn know_more(&self, entries: &[(String, u64)], now: Timestamp) -> bool {
+        self.live(now).any(|(name, _)| entries.iter().all(|(other, _)| other != name))
+    }
+
+    fn live(&self, now: Timestamp) -> impl Iterator<Item = (&String, &Copy)> {
+        self.all.iter().filter(move |(_, copy)| copy.until > now)
+    }
+}

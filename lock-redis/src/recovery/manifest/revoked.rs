@@ -1,0 +1,60 @@
+//! The revoked leases that manifests may still name. Nobody reclaims them.
+
+use std::{collections::BTreeMap, fmt::Write as _};
+
+use leasehold::Timestamp;
+
+use crate::args::micros;
+
+/// The revocations at one server, as this process remembers them.
+#[derive(Debug, Default)]
+pub(crate) struct Revoked {
+    /// Each id, and until when it is remembered.
+    ids: BTreeMap<String, Timestamp>,
+    /// Those of this process that the server's list still lacks.
+    unsent: Vec<String>,
+    /// When the last one came that was read, and that the server has, in the server's own words.
+    pub(crate) last_read: String,
+    pub(crate) last_there: String,
+}
+
+impl Revoked {
+    /// Remembers what this process has revoked. The next heartbeat brings it.
+    pub(crate) fn add_own(&mut self, id: String, until: Timestamp) {
+        self.unsent.push(id.clone());
+        self.add(id, until);
+    }
+
+    /// Returns whether that is news.
+    pub(crate) fn add(&mut self, id: String, until: Timestamp) -> bool {
+        self.ids.insert(id, until).is_none()
+    }
+
+    pub(crate) fn contains(&self, id: &str) -> bool {
+        self.ids.contains_key(id)
+    }
+
+    pub(crate) const fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    pub(crate) fn has_unread(&self) -> bool {
+        self.last_read != self.last_there
+    }
+
+    /// The argument of the heartbeat script: all of them, or those that were not sent yet.
+    pub(crate) fn arg(&mut self, all: bool, now: Timestamp) -> String {
+        self.ids.retain(|_, until| *until > now);
+        let mut arg = String::new();
+        for (id, until) in self.ids.iter().filter(|(id, _)| all || self.unsent.contains(id)) {
+            let _infallible = writeln!(arg, "{} {id}", micros(until.since(now)));
+        }
+        arg
+    }
+
+    /// Records the answer to a heartbeat.
+    pub(crate) fn answered(&mut self, last_there: String) {
+        self.unsent.clear();
+        self.last_there = last_there;
+    }
+}

@@ -1,0 +1,198 @@
+//! The text of a manifest, in which a process says what it holds.
+//!
+//! A manifest is a head and numbered pieces. The head is one line,
+//! `n1 <written> <setup> <number> <rest> <kind><first>x<last>`, whose first three words the server
+//! writes. `number` is the writer's clock, `rest` is for how long all its leases may last, and
+//! `kind` is `plain` or `records`. Times are µs.
+//!
+//! A piece never changes. It has two lines for each key of a lease: `<token> <until> <ahead>
+//! <since> <mode> <claim>`, and the name of the key. The lease ends at `until` on the writer's
+//! clock, or `ahead` after the head was written if that is later. A line `-<id>` says that a lease
+//! is over. The last piece that names an id says all about it.
+//!
+//! Older versions write no pieces. Their leases follow the head, each as `<token> <left> <age>
+//! <mode> <claim>` and the name of its key, with times that count from `written`. There `rest` is
+//! only for the leases that the manifest has no room for.
+
+use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
+
+use leasehold::{LeaseId, Timestamp};
+
+use crate::{args::micros, config::Stores, recovery::leases::Claim};
+
+/// The lines of a claim in a piece that is written at `now`. Neither keys nor holders contain line
+/// ends.
+pub(crate) fn lines(claim: &Claim, now: Timestamp, ahead: Duration) -> String {
+    let Claim { token, mode, holder, key, left, age } = claim;
+    let [until, since] = [now + *left, now.before(*age)].map(number);
+    format!("{token} {until} {} {since} {mode} {holder}\n{key}\n", micros(ahead))
+}
+
+/// An instant of the writer's clock, as manifests have it.
+pub(crate) const fn number(instant: Timestamp) -> u64 {
+    instant.as_nanos() / 1_000
+}
+
+/// The line in a piece for a lease that is over.
+pub(crate) fn removal(id: LeaseId) -> String {
+    format!("-{}\n", id.expose_hex())
+}
+
+/// A head from its number on.
+pub(crate) fn head(
+    number: u64,
+    rest: Duration,
+    stores: Stores,
+    pieces: &RangeInclusive<u64>,
+) -> String {
+    let kind = if stores == Stores::PlainKeys { "plain" } else { "records" };
+    format!("{number} {} {kind}{}x{}\n", micros(rest), pieces.start(), pieces.end())
+}
+
+/// A manifest that was read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Manifest<'a> {
+    written: u64,
+    pub(crate) number: u64,
+    rest: u64,
+    /// `None` if an older version has written it.
+    pub(crate) pieces: Option<RangeInclusive<u64>>,
+    /// The leases of such a manifest.
+    lines: &'a str,
+}
+
+impl<'a> Manifest<'a> {
+    pub(crate) fn read(text: &'a str) -> Option<Self> {
+        let (head, lines) = text.strip_prefix("n1 ")?.split_once('\n')?;
+        let [written, _setup, number, rest, kind] = head.split(' ').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let pieces = match kind.trim_start_matches(char::is_alphabetic).split_once('x') {
+            Some((first, last)) => Some(first.parse().ok()?..=last.parse().ok()?),
+            None => None,
+        };
+        let (written, number, rest) =
+            (written.parse().ok()?, number.parse().ok()?, rest.parse().ok()?);
+        Some(Self { written, number, rest, pieces, lines })
+    }
+
+    /// Whether the time that `rest` stands for is over at `now` on the server's clock.
+    pub(crate) const fn is_over(&self, now: u64) -> bool {
+        now >= self.written.saturating_add(self.rest)
+    }
+
+    /// The leases that still last at `now` on the server's clock. `pieces` must be all of the
+    /// manifest's.
+    pub(crate) fn claims<'p>(
+        &self,
+        pieces: impl Iterator<Item = &'p str>,
+        now: u64,
+    ) -> Option<Vec<Claim>> {
+        let passed = now.saturating_sub(self.written);
+        let mut claims = Vec::new();
+        let mut lines = self.lines.lines();
+        while let Some(line) = lines.next() {
+            let ([token, left, age], rest) = numbers(line)?;
+            claims.push(claim(token, [left, age], passed, rest, lines.next()?)?);
+        }
+        let mut latest = BTreeMap::new();
+        for piece in pieces {
+            let (mut lines, mut named) = (piece.lines(), BTreeMap::<_, Vec<_>>::new());
+            while let Some(line) = lines.next() {
+                if let Some(id) = line.strip_prefix('-') {
+                    named.entry(id.to_owned()).or_default();
+                    continue;
+                }
+                let ([token, until, ahead, since], rest) = numbers(line)?;
+                let times = [
+                    until.saturating_sub(self.number).max(ahead),
+                    self.number.saturating_sub(since),
+                ];
+                let claim = claim(token, times, passed, rest, lines.next()?)?;
+                named.entry(claim.id().to_owned()).or_default().push(claim);
+            }
+            latest.extend(named);
+        }
+        claims.extend(latest.into_values().flatten());
+        claims.retain(|claim| !claim.left.is_zero());
+        Some(claims)
+    }
+}
+
+/// The numbers with which a line begins, and the rest of it.
+fn numbers<const N: usize>(mut line: &str) -> Option<([u64; N], &str)> {
+    let mut numbers = [0; N];
+    for number in &mut numbers {
+        let (word, rest) = line.split_once(' ')?;
+        (*number, line) = (word.parse().ok()?, rest);
+    }
+    Some((numbers, line))
+}
+
+/// A lease whose manifest was written `passed` ago. `rest` has its mode and its claim.
+fn claim(token: u64, [left, age]: [u64; 2], passed: u64, rest: &str, key: &str) -> Option<Claim> {
+    let (mode, holder) = rest.split_once(' ')?;
+    Some(Claim {
+        key: key.to_owned(),
+        holder: holder.to_owned(),
+        token,
+        left: Duration::from_micros(left.saturating_sub(passed)),
+        age: Duration::from_micros(age.saturating_add(passed)),
+        mode: mode.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parts of the stored format: a manifest as `f339d2c` writes it, and the same in pieces.
+    const WHOLE: &str = "n1 5000000 cluster 7 0 records\n\
+        11 1000000 20 x 0a 0 - a label\thost\t1\nlh:{over}\n\
+        12 9000000 30 s2.3 0b 0 - \t\t\na plain key\n";
+    const HEAD: &str = "n1 5000000 cluster 1000000 9000000 records4x5\n";
+    const PIECES: [&str; 2] = [
+        "10 99000000 0 5 x 0c 0 - \t\t\n-released\n\
+         12 10000000 0 999970 s3.3 0b 0 - \t\t\na plain key\n\
+         11 2000000 1000000 999980 x 0a 0 - a label\thost\t1\nlh:{over}\n",
+        "12 2000000 9000000 999970 s2.3 0b 0 - \t\t\na plain key\n-0c\n",
+    ];
+
+    fn lasting() -> Claim {
+        Claim {
+            key: "a plain key".to_owned(),
+            holder: "0b 0 - \t\t".to_owned(),
+            token: 12,
+            left: Duration::from_secs(7),
+            age: Duration::from_micros(2_000_030),
+            mode: "s2.3".to_owned(),
+        }
+    }
+
+    fn read(text: &str, pieces: &[&str]) -> Option<Vec<Claim>> {
+        Manifest::read(text)?.claims(pieces.iter().copied(), 7_000_000)
+    }
+
+    #[test]
+    fn a_manifest_is_read_as_of_now() {
+        assert_eq!(read(WHOLE, &[]), Some(vec![lasting()]));
+        assert_eq!(read(HEAD, &PIECES), Some(vec![lasting()]));
+    }
+
+    #[test]
+    fn a_manifest_is_written_as_it_is_stored() {
+        let rest = Duration::from_secs(9);
+        let written = head(1_000_000, rest, Stores::Records, &(4..=5));
+        assert_eq!(format!("n1 5000000 cluster {written}"), HEAD);
+        let claim =
+            Claim { left: Duration::from_secs(1), age: Duration::from_micros(30), ..lasting() };
+        let lines = lines(&claim, Timestamp::from_nanos(1_000_000_000), rest);
+        assert_eq!(lines + "-0c\n", PIECES[1]);
+    }
+
+    #[test]
+    fn a_manifest_that_is_cut_off_or_of_another_version_is_not_read() {
+        assert_eq!(read(WHOLE.strip_suffix("a plain key\n").unwrap(), &[]), None);
+        assert_eq!(read(&WHOLE.replace("n1", "n2"), &[]), None);
+    }
+}

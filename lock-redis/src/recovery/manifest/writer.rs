@@ -1,0 +1,172 @@
+//! Writes the manifest of this process at one server: each call adds only what has changed.
+
+use std::{collections::HashMap, mem, ops::RangeInclusive, time::Duration};
+
+use foldhash::fast::FixedState;
+use leasehold::{LeaseId, Timestamp};
+
+use super::{pieces::Pieces, text};
+use crate::{
+    recovery::leases::{Covered, Lease, Leases},
+    timing::PUBLISHED_AHEAD,
+};
+
+/// A piece ends with the lease that makes it longer than this.
+const PIECE: usize = 64 * 1024;
+
+/// A manifest is written again in part when it is this much longer than twice its live leases.
+const SLACK: usize = 4 * 1024;
+
+/// The manifest as it was last drafted.
+#[derive(Debug, Default)]
+pub(crate) struct Writer {
+    pub(crate) pieces: Pieces,
+    /// The last piece that the server has, as far as is known.
+    pub(crate) stored: u64,
+    /// The leases whose holders wait for the next manifest.
+    pub(crate) wanted: Vec<LeaseId>,
+    /// When it last lacked a change. `None` while it lacks nothing.
+    pub(crate) changed: Option<Timestamp>,
+    /// The text of the next piece.
+    open: String,
+    entries: HashMap<LeaseId, Entry, FixedState>,
+    /// The length of all pieces, and of the lines that still count.
+    bytes: usize,
+    live_bytes: usize,
+    /// The latest `until` and the greatest `ahead` of all entries.
+    longest: (Timestamp, Duration),
+    /// The number of the last head.
+    number: u64,
+}
+
+/// What the manifest says of a lease. The margin is not included.
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    piece: u64,
+    bytes: usize,
+    revision: u32,
+    keys: u64,
+    until: Timestamp,
+    ahead: Duration,
+    /// The number of the last head for which the lease was found to be held.
+    seen: u64,
+}
+
+/// The next manifest, for one server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Drafting {
+    pub(crate) shard: usize,
+    pub(crate) now: Timestamp,
+    /// Each lease ends this much later there than it could have with a renewal now.
+    pub(crate) margin: Duration,
+    /// Nobody has confirmed later grants yet. Others would reclaim them on the next primary.
+    pub(crate) counted: Option<Timestamp>,
+}
+
+impl Drafting {
+    fn may_name(&self, held: &Lease) -> bool {
+        self.counted.is_none_or(|counted| !held.began_after(self.shard, counted))
+    }
+}
+
+impl Writer {
+    /// Adds these leases, however young they are. That takes no time for the others.
+    pub(crate) fn add(
+        &mut self,
+        leases: &mut Leases,
+        ids: &[LeaseId],
+        it: Drafting,
+    ) -> Vec<Covered> {
+        self.number = text::number(it.now).max(self.number + 1);
+        let covers = ids.iter().filter_map(|id| {
+            let held = leases.change(*id).filter(|held| held.is_live(it.shard, it.now))?;
+            it.may_name(held).then(|| self.enter(*id, held, it))
+        });
+        let covers = covers.collect();
+        self.cut();
+        covers
+    }
+
+    /// Brings the whole manifest up to date.
+    pub(crate) fn update(&mut self, leases: &mut Leases, it: Drafting) -> Vec<Covered> {
+        self.number = text::number(it.now).max(self.number + 1);
+        // The leases in these pieces are written again below.
+        while self.bytes > 2 * self.live_bytes + SLACK && self.drop_first() {}
+        self.longest = Default::default();
+        let published =
+            leases.begin_manifest(it.shard, it.now).filter(|(_, held)| it.may_name(held));
+        let covers: Vec<_> = published.map(|(id, held)| self.enter(*id, held, it)).collect();
+        let number = self.number;
+        for (id, over) in
+            self.entries.extract_if(|_, entry| entry.seen != number).collect::<Vec<_>>()
+        {
+            self.live_bytes -= over.bytes;
+            self.write(&text::removal(id));
+        }
+        self.cut();
+        let first_live = self.entries.values().map(|entry| entry.piece).min();
+        while self.pieces.first() < first_live.unwrap_or(u64::MAX) && self.drop_first() {}
+        covers
+    }
+
+    /// The number of the head, for how long its leases may last, and its pieces.
+    pub(crate) fn head(&self, it: Drafting) -> (u64, Duration, RangeInclusive<u64>) {
+        let (until, ahead) = self.longest;
+        let rest = match self.entries.is_empty() {
+            true => Duration::ZERO,
+            false => until.since(it.now).max(ahead) + it.margin,
+        };
+        (self.number, rest, self.pieces.first()..=self.pieces.last())
+    }
+
+    /// Writes the lines of a lease, unless the manifest has them. A renewal changes them only if
+    /// the ttl is longer than what is published ahead.
+    fn enter(&mut self, id: LeaseId, held: &mut Lease, it: Drafting) -> Covered {
+        let (first, ahead) = (self.pieces.first(), held.ttl.min(PUBLISHED_AHEAD));
+        let was_sent = mem::replace(&mut held.coverage.sent, true);
+        let is_current = |entry: &Entry| {
+            (entry.revision, entry.keys, entry.ahead) == (held.coverage.revision, held.keys, ahead)
+                && (held.ttl <= PUBLISHED_AHEAD || held.until <= entry.until)
+                && entry.piece >= first
+        };
+        let entry = match self.entries.get_mut(&id).filter(|entry| was_sent && is_current(entry)) {
+            Some(entry) => {
+                entry.seen = self.number;
+                *entry
+            }
+            None => {
+                let claims = held.claims(held.keys, it.now, held.until + it.margin);
+                let lines: String =
+                    claims.map(|claim| text::lines(&claim, it.now, ahead + it.margin)).collect();
+                let (bytes, revision, keys) = (lines.len(), held.coverage.revision, held.keys);
+                let (piece, until, seen) = (self.write(&lines), held.until, self.number);
+                let entry = Entry { piece, bytes, revision, keys, until, ahead, seen };
+                self.live_bytes += bytes;
+                self.live_bytes -= self.entries.insert(id, entry).map_or(0, |before| before.bytes);
+                entry
+            }
+        };
+        self.longest = (self.longest.0.max(entry.until), self.longest.1.max(ahead));
+        Covered { id, revision: entry.revision, until: entry.until.max(it.now + ahead) + it.margin }
+    }
+
+    /// Returns the number of the piece that has these lines.
+    fn write(&mut self, lines: &str) -> u64 {
+        if self.open.len() >= PIECE {
+            self.cut();
+        }
+        self.open.push_str(lines);
+        self.pieces.last() + 1
+    }
+
+    fn cut(&mut self) {
+        if !self.open.is_empty() {
+            self.bytes += self.open.len();
+            self.pieces.push(self.pieces.last() + 1, mem::take(&mut self.open));
+        }
+    }
+
+    fn drop_first(&mut self) -> bool {
+        self.pieces.pop_first().inspect(|piece| self.bytes -= piece.len()).is_some()
+    }
+}

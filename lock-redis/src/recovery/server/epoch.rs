@@ -1,0 +1,204 @@
+//! The epoch of a server that this process is in, and how far its recovery has come.
+
+use std::time::Duration;
+
+use leasehold::{Holder, Timestamp};
+
+use crate::{
+    reply::Registered,
+    timing::{BEAT, GRACE},
+};
+
+/// How many of the awaited processes are named.
+const NAMED: usize = 5;
+
+/// An epoch of a server: one process (`run_id`) with one replication history (`master_replid`). A
+/// restart, a failover or a flush begins the next one, perhaps without some of the data.
+#[derive(Debug)]
+pub(crate) struct Epoch {
+    /// Counts the epochs that this process has turned to. After a flush, the id is the same.
+    pub(crate) number: u64,
+    pub(crate) id: String,
+    origin: Origin,
+    /// When this process first connected in it.
+    pub(crate) met: Timestamp,
+    phase: Phase,
+    /// The answer to the last heartbeat in it.
+    pub(crate) answer: Answer,
+    /// How many leases this process has reclaimed in it.
+    pub(crate) reclaimed: usize,
+    /// Whether the log has last said that it is closed, and whether it has named the awaited.
+    pub(crate) is_logged_as_closed: bool,
+    pub(crate) has_logged_awaited: bool,
+}
+
+/// How far this process has come in an epoch. It never goes back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    /// The server may not know all leases of this process. No lease is asked for or extended.
+    Reclaiming,
+    /// It knows them, and no longer awaits this process.
+    Settled,
+    /// The latest releases were reclaimed too.
+    Complete,
+    /// No answer from this epoch counts any more, and its connections are replaced.
+    Over,
+}
+
+/// How a process comes to an epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    New,
+    /// The server is the same, and may have been flushed.
+    Again,
+    /// From an epoch that began later. Other holders come back from there, too.
+    Back,
+}
+
+/// What a server grants.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Grants {
+    /// All locks.
+    All,
+    /// No new locks for a moment. No process is awaited.
+    #[default]
+    Soon,
+    /// No new locks before the awaited processes are back, or their leases are over.
+    Awaits,
+}
+
+/// What a heartbeat has said of its epoch. Numbers are µs of the server's clock.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Answer {
+    /// The name on the server under which the epoch is recorded.
+    pub(crate) name: String,
+    /// When the epoch was first recorded.
+    pub(crate) since: u64,
+    /// When the server answered. Zero before the first answer.
+    pub(crate) at: u64,
+    pub(crate) sent: Timestamp,
+    /// The latest end of the grace period. Zero if that is over.
+    pub(crate) closed: u64,
+    /// Its earliest end, unless an operator ends it.
+    pub(crate) earliest_end: Timestamp,
+    /// How many processes may hold leases and have not come back, and who some of them are.
+    pub(crate) awaited: usize,
+    pub(crate) some_awaited: Vec<Holder>,
+    /// From when no old primary serves an awaited process any more, if that is known.
+    pub(crate) extends_from: Option<Timestamp>,
+}
+
+impl Answer {
+    /// Reads the answer to a heartbeat that was sent at `sent`, and is answered `now`.
+    pub(crate) fn of(reply: &Registered, name: String, sent: Timestamp, now: Timestamp) -> Self {
+        let from_now = |time: u64| Duration::from_micros(time.saturating_sub(reply.now));
+        let latest = reply.awaited.iter().map(|(_, ends)| *ends).max().unwrap_or_default();
+        let some_awaited = reply.awaited.iter().rev().take(NAMED).map(|(name, _)| who(name));
+        Self {
+            name,
+            since: reply.since,
+            at: reply.now,
+            sent,
+            closed: if reply.closed == 0 { 0 } else { reply.closed.max(latest) },
+            earliest_end: sent + from_now(reply.closed),
+            awaited: reply.awaited.len(),
+            some_awaited: some_awaited.collect(),
+            extends_from: (reply.extends_from != 0).then(|| now + from_now(reply.extends_from)),
+        }
+    }
+
+    pub(crate) const fn grants(&self) -> Grants {
+        match (self.closed, self.awaited) {
+            (0, _) => Grants::All,
+            (_, 0) => Grants::Soon,
+            _ => Grants::Awaits,
+        }
+    }
+
+    /// How old the epoch was when the server answered.
+    pub(crate) const fn age(&self) -> Duration {
+        Duration::from_micros(self.at.saturating_sub(self.since))
+    }
+
+    /// How much longer its grace period could last then.
+    pub(crate) const fn left(&self) -> Duration {
+        Duration::from_micros(self.closed.saturating_sub(self.at))
+    }
+}
+
+/// The process with this name in the registry.
+pub(crate) fn who(name: &str) -> Holder {
+    match name.split_once(' ') {
+        Some((_id, holder)) => Holder::decode(holder),
+        // An entry for older versions, which do not register.
+        None => Holder::new(format!("{name} versions of leasehold-redis")).unwrap_or_default(),
+    }
+}
+
+impl Epoch {
+    pub(crate) fn new(number: u64, id: String, origin: Origin, met: Timestamp) -> Self {
+        Self {
+            number,
+            id,
+            origin,
+            met,
+            phase: Phase::Reclaiming,
+            answer: Answer::default(),
+            reclaimed: 0,
+            is_logged_as_closed: false,
+            has_logged_awaited: false,
+        }
+    }
+
+    pub(crate) const fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    pub(crate) fn advance(&mut self, phase: Phase) {
+        self.phase = self.phase.max(phase);
+    }
+
+    /// Whether the answers from the epoch with this number count.
+    pub(crate) fn counts(&self, number: u64) -> bool {
+        self.number == number && self.phase != Phase::Over
+    }
+
+    pub(crate) const fn is_settled(&self) -> bool {
+        matches!(self.phase, Phase::Settled | Phase::Complete)
+    }
+
+    /// Whether the server has answered a heartbeat of this process in this epoch.
+    pub(crate) const fn has_answer(&self) -> bool {
+        self.answer.at != 0
+    }
+
+    /// Whether the server grants new locks.
+    pub(crate) const fn is_open(&self) -> bool {
+        self.has_answer() && self.answer.closed == 0
+    }
+
+    /// Since when this process knows the epoch, as an argument of the heartbeat script.
+    pub(crate) fn knows(&self) -> String {
+        match self.origin {
+            _ if self.has_answer() => self.answer.since.to_string(),
+            Origin::New | Origin::Again => "new".to_owned(),
+            Origin::Back => "back".to_owned(),
+        }
+    }
+
+    /// How long it must stay closed if it is new to the server too. A flush ends no connection, so
+    /// a holder that does not listen notices it only with its next heartbeat.
+    pub(crate) fn least_grace(&self) -> Duration {
+        if self.origin == Origin::Again { BEAT + GRACE } else { Duration::ZERO }
+    }
+
+    /// When it was first recorded, on our clock. That may have been a round trip later.
+    pub(crate) fn began(&self) -> Timestamp {
+        self.answer.sent.before(self.answer.age())
+    }
+
+    /// How much longer its grace period lasts at most.
+    pub(crate) fn remaining_grace(&self, now: Timestamp) -> Duration {
+        self.answer.left().saturating_sub(now.since(self.answer.sent))
+    }
+}

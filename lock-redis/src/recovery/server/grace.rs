@@ -1,0 +1,68 @@
+//! For how long this process waits for the end of a grace period, and how often it asks.
+
+use std::time::Duration;
+
+use leasehold::Timestamp;
+
+use super::{epoch::Grants, state::Server};
+use crate::timing::{BEAT, CONFIRMED_FOR, GRACE};
+
+/// Processes that come back after a restart usually do so within this time.
+pub(crate) const COME_BACK: Duration = Duration::from_secs(5);
+/// An answer that is newer than this is used instead of asking again.
+const FRESH: Duration = Duration::from_millis(50);
+/// How often a process asks the server again while the server waits for other processes.
+const WHILE_CLOSED: Duration = Duration::from_millis(250);
+/// How many round trips it may take to learn that the server has opened.
+const ROUND_TRIPS_TO_OPEN: u32 = 3;
+
+impl Server {
+    /// Whether it is known without asking again if the server grants new locks.
+    pub(crate) fn knows_whether_open(&self, now: Timestamp) -> bool {
+        let is_fresh = now.since(self.epoch.answer.sent) < FRESH;
+        self.epoch.is_open() || (is_fresh && !self.epoch.remaining_grace(now).is_zero())
+    }
+
+    /// From when leases may be extended. After a failover, the old primary may go on for a while.
+    /// It would not know of an extension, and could grant the key to somebody else.
+    pub(crate) fn extends_from(&self) -> Timestamp {
+        if self.epoch.is_open() {
+            return Timestamp::ORIGIN;
+        }
+        let latest = self.epoch.met + self.settings.margin;
+        self.epoch.answer.extends_from.map_or(latest, |from| from.min(latest))
+    }
+
+    /// Whether the grace period most likely lasts beyond `deadline`. In its first seconds this is
+    /// false, since most processes come back then.
+    pub(crate) fn grace_outlasts(&self, deadline: Timestamp, now: Timestamp) -> bool {
+        !self.epoch.is_open()
+            && now.since(self.epoch.met) > COME_BACK
+            && now + self.epoch.remaining_grace(now) > deadline
+    }
+
+    /// Until when a process that has just connected waits for the end of a grace period in which
+    /// nobody is awaited. On a quick server that has merely restarted, this is `usual`.
+    pub(crate) fn short_grace_ends(&self, mut usual: Timestamp, now: Timestamp) -> Timestamp {
+        // After a failover by Sentinels it is longer.
+        let left = self.epoch.remaining_grace(now);
+        if self.settings.publishes_manifest && left <= GRACE + CONFIRMED_FOR {
+            usual = usual.max(now + left + GRACE);
+        }
+        // The last answer has just come. A slow server takes as long for each further one.
+        usual + now.since(self.epoch.answer.sent) * ROUND_TRIPS_TO_OPEN
+    }
+
+    /// The time until the next heartbeat. During a grace period they come faster.
+    pub(crate) fn pause(&self, now: Timestamp) -> Duration {
+        let left = self.epoch.remaining_grace(now);
+        let usual = match self.last.grants {
+            Grants::All => return BEAT,
+            Grants::Awaits if left.is_zero() => WHILE_CLOSED,
+            Grants::Awaits | Grants::Soon => {
+                (left + Duration::from_millis(5)).mul_f64(1.25).min(WHILE_CLOSED)
+            }
+        };
+        usual.max(self.epoch.answer.earliest_end.since(now).min(GRACE))
+    }
+}

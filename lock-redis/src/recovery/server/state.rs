@@ -1,0 +1,155 @@
+//! All that this process knows of one server, and whether a holder may rely on its answers.
+
+use std::{sync::Arc, time::Duration};
+
+use leasehold::Timestamp;
+use redis::ConnectionAddr;
+
+use super::{
+    epoch::{Epoch, Origin},
+    last_heartbeat::LastHeartbeat,
+    trust::{Confirmation, Setup, Trust},
+};
+use crate::{
+    config::Stores,
+    recovery::manifest::{Absent, Copies, Revoked, Writer},
+    reply,
+    timing::PUBLISHED_AHEAD,
+};
+
+/// What never changes about the registration at a server.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// The number of the server's shard. It is 0 outside of a Cluster.
+    pub(crate) shard: usize,
+    pub(crate) setup: Setup,
+    /// The name of this process in the registry: a random id, and its description as a holder.
+    pub(crate) name: String,
+    /// How long the grace period of a new epoch lasts at least.
+    pub(crate) grace: Duration,
+    /// How long an old primary may go on after a failover.
+    pub(crate) margin: Duration,
+    /// How long a process with an older version of this library, which does not register, may hold
+    /// leases.
+    pub(crate) older: Duration,
+    /// Whether this process writes manifests. It does not under a full quarantine.
+    pub(crate) publishes_manifest: bool,
+    pub(crate) stores: Stores,
+    /// Whether the user wants records to stay after their release.
+    pub(crate) has_retention: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Server {
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) epoch: Epoch,
+    /// When the last epoch was first recorded in which this process has reclaimed all its leases.
+    pub(crate) settled_since: u64,
+    pub(crate) last: LastHeartbeat,
+    pub(crate) entry: Entry,
+    /// What is known of the primary that has answered the last heartbeat.
+    pub(crate) trust: Option<Trust>,
+    /// Whether nobody has confirmed the primary when that was last needed.
+    pub(crate) is_unconfirmed: bool,
+    pub(crate) writer: Writer,
+    pub(crate) copies: Copies,
+    pub(crate) revoked: Revoked,
+    pub(crate) absent: Absent,
+    /// When the server was last seen to be in the epoch, and when it last announced a new one.
+    pub(crate) epoch_checked: Timestamp,
+    pub(crate) epoch_announced: Timestamp,
+    /// Since when heartbeats fail because the slot of the registry is being migrated.
+    pub(crate) migrating_since: Option<Timestamp>,
+    /// Whether the registry needs a name in another slot, because that migration does not end.
+    pub(crate) registry_is_stuck: bool,
+}
+
+/// The entry of this process in the registry.
+#[derive(Debug, Default)]
+pub(crate) struct Entry {
+    /// Until when it certainly lasts.
+    pub(crate) until: Timestamp,
+    /// Its end in the server's own words. Empty while a heartbeat has no answer.
+    pub(crate) stored_end: String,
+    /// Whether the last heartbeat has left no entry, on a server without replicas.
+    pub(crate) is_removed: bool,
+}
+
+impl Server {
+    /// A server that this process has not connected to yet.
+    pub(crate) fn new(settings: Arc<Settings>) -> Self {
+        Self {
+            settings,
+            epoch: Epoch::new(1, String::new(), Origin::New, Timestamp::ORIGIN),
+            settled_since: 0,
+            last: LastHeartbeat::default(),
+            entry: Entry::default(),
+            trust: None,
+            is_unconfirmed: false,
+            writer: Writer::default(),
+            copies: Copies::default(),
+            revoked: Revoked::default(),
+            absent: Absent::default(),
+            epoch_checked: Timestamp::ORIGIN,
+            epoch_announced: Timestamp::ORIGIN,
+            migrating_since: None,
+            registry_is_stuck: false,
+        }
+    }
+
+    /// Replaces the copy of the registry by these entries, which were read at `now`.
+    pub(crate) fn copy_registry(&mut self, entries: Vec<reply::Entry>, now: Timestamp) {
+        let (last, time) = (&self.last, self.last.server_time(now));
+        self.copies.origin = match entries.iter().all(|(_, _, manifest)| !manifest.is_empty()) {
+            true => format!("{}{} {time}", last.epoch_id, last.since),
+            false => String::new(),
+        };
+        let local = |(name, ends, manifest)| (name, last.local(ends), manifest);
+        self.copies.replace(entries.into_iter().map(local), time, now);
+    }
+
+    /// Records that the majority has named this primary.
+    pub(crate) fn confirm(&mut self, primary: &ConnectionAddr, confirmation: Confirmation) {
+        if let Some(trust) = self.trust.as_mut().filter(|trust| trust.primary == *primary) {
+            trust.confirm(confirmation);
+        }
+    }
+
+    /// Whether a replica may take over.
+    pub(crate) fn has_replicas(&self) -> bool {
+        self.trust.as_ref().is_some_and(|trust| trust.has_replicas)
+    }
+
+    /// No grant has counted that came after this. `None` if all count.
+    pub(crate) fn counted_until(&self) -> Option<Timestamp> {
+        self.trust.as_ref().and_then(Trust::grants_until)
+    }
+
+    /// Whether the answer to a write counts that was sent at `sent`. If so, it counts as contact.
+    pub(crate) fn accepts(&mut self, sent: Timestamp, now: Timestamp) -> bool {
+        self.trust.as_mut().is_none_or(|trust| trust.accepted(sent, now))
+    }
+
+    /// Whether this process is in the registry until then.
+    pub(crate) fn is_registered(&self, until: Timestamp) -> bool {
+        self.entry.until >= until
+    }
+
+    /// Whether a heartbeat with the manifest must come before a holder relies on a lease with this
+    /// ttl. Otherwise the manifest follows in a moment.
+    pub(crate) fn needs_manifest_first(&self, now: Timestamp, ttl: Duration) -> bool {
+        !self.is_registered(now + ttl)
+            || (self.settings.publishes_manifest && ttl > PUBLISHED_AHEAD)
+    }
+
+    /// Whether a holder may rely on a lease with this ttl at once. Its call was sent at `sent`.
+    pub(crate) fn covers(&mut self, sent: Timestamp, ttl: Duration, now: Timestamp) -> bool {
+        !self.needs_manifest_first(now, ttl) && self.accepts(sent, now)
+    }
+
+    /// Whether a release may delete its record. Older versions need the record: for its token, or
+    /// to see that a key was granted while the server lacked their lease.
+    pub(crate) fn deletes_records(&self, now: Timestamp) -> bool {
+        !self.settings.has_retention && now >= self.copies.older_versions_until
+    }
+}

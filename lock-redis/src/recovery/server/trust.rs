@@ -1,0 +1,170 @@
+//! How long this process relies on a primary whose replica may have taken over.
+//!
+//! The next primary waits only some seconds for an absent process, and then knows just what the
+//! manifests say. So a process that has lost contact gives up each lease that no replicated
+//! manifest covers.
+
+use std::time::Duration;
+
+use leasehold::Timestamp;
+use redis::ConnectionAddr;
+
+use super::replicas::{Replicas, Replication};
+use crate::{
+    recovery::leases::Covered,
+    timing::{CONFIRMED_FOR, DOUBT},
+};
+
+/// A primary that has stood still reads old reports of its replicas as new ones. So these only
+/// prolong a confirmation, and only one that has ended no longer ago than this.
+const PROLONGED_WITHIN: Duration = Duration::from_millis(500);
+
+/// Who decides which server is the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Setup {
+    /// Somebody whom this process can't ask.
+    Address,
+    Sentinels,
+    Cluster,
+}
+
+/// Evidence that a server was the primary, at most `age` before the instant `asked`. That moment is
+/// no `Timestamp`, since it can lie before the origin of the clock, which begins with the process.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Confirmation {
+    pub(crate) asked: Timestamp,
+    pub(crate) age: Duration,
+}
+
+impl Confirmation {
+    /// Until when it lets the answers of that server count.
+    fn ends(self) -> Timestamp {
+        (self.asked + CONFIRMED_FOR).before(self.age)
+    }
+}
+
+/// What is known of the primary of one epoch.
+#[derive(Debug)]
+pub(crate) struct Trust {
+    pub(crate) epoch_id: String,
+    pub(crate) primary: ConnectionAddr,
+    setup: Setup,
+    /// Whether a replica may take over.
+    pub(crate) has_replicas: bool,
+    /// When a replica was last connected. A backup with `redis-cli --rdb` looks like one.
+    replica_seen: Option<Timestamp>,
+    replicas: Replicas<Vec<Covered>>,
+    /// The answers that come before this count, by a confirmation of all its replicas or of a
+    /// majority.
+    confirmed_until: Option<Timestamp>,
+    /// The same by its replicas alone. A majority also confirms a primary that stands still.
+    reported_until: Option<Timestamp>,
+    /// A heartbeat that not all replicas are known to have: the offset before it, and when it was
+    /// sent. Once they have it, they have followed this primary after that instant.
+    probe: Option<(u64, Timestamp)>,
+    /// When the first heartbeat was sent. Earlier grants are those of another epoch.
+    met: Timestamp,
+    /// The last confirmation, or the last write that it has accepted and that counts.
+    contact: Timestamp,
+}
+
+impl Trust {
+    /// For an epoch whose first heartbeat was sent at `sent`.
+    pub(crate) fn new(
+        epoch_id: &str,
+        primary: &ConnectionAddr,
+        setup: Setup,
+        sent: Timestamp,
+    ) -> Self {
+        Self {
+            epoch_id: epoch_id.to_owned(),
+            primary: primary.clone(),
+            setup,
+            // A primary that is cut off, or has restarted, can't tell that it had replicas.
+            has_replicas: setup != Setup::Address,
+            replica_seen: None,
+            replicas: Replicas::default(),
+            confirmed_until: None,
+            reported_until: None,
+            probe: None,
+            met: sent,
+            contact: sent,
+        }
+    }
+
+    /// Records a write that was sent at `sent` and accepted. Returns whether it counts: an old
+    /// primary may accept writes for long, without knowing that it was replaced.
+    pub(crate) fn accepted(&mut self, sent: Timestamp, now: Timestamp) -> bool {
+        let counts = !self.needs_confirmation() || Some(now) < self.confirmed_until;
+        if counts {
+            self.contact = self.contact.max(sent);
+        }
+        counts
+    }
+
+    pub(crate) fn confirm(&mut self, confirmation: Confirmation) {
+        self.confirmed_until = self.confirmed_until.max(Some(confirmation.ends()));
+        self.contact = self.contact.max(confirmation.asked.before(confirmation.age));
+    }
+
+    fn confirm_by_replicas(&mut self, confirmation: Confirmation) {
+        self.reported_until = self.reported_until.max(Some(confirmation.ends()));
+        self.confirm(confirmation);
+    }
+
+    /// No grant has counted that came after this. `None` if all count.
+    pub(crate) fn grants_until(&self) -> Option<Timestamp> {
+        self.needs_confirmation().then(|| self.confirmed_until.unwrap_or_default().max(self.met))
+    }
+
+    fn needs_confirmation(&self) -> bool {
+        self.setup != Setup::Address
+    }
+
+    /// Until when leases that no replicated manifest covers can be relied on.
+    pub(crate) fn until(&self) -> Option<Timestamp> {
+        self.has_replicas.then(|| self.contact + DOUBT)
+    }
+
+    /// Records a heartbeat. `covers`: the leases in its manifest, if it has looked at all of them.
+    /// `known`: how many replicas the majority knows. Returns what is replicated by now.
+    pub(crate) fn called(
+        &mut self,
+        seen: &Replication,
+        covers: Option<Vec<Covered>>,
+        known: usize,
+        [sent, now]: [Timestamp; 2],
+        margin: Duration,
+    ) -> Option<Vec<Covered>> {
+        self.replicas.record(seen, now, margin);
+        if let Some(age) = self.replicas.reported_within(seen, known) {
+            if let Some((_, asked)) = self.probe.take_if(|(offset, _)| seen.all_have(*offset)) {
+                self.confirm_by_replicas(Confirmation { asked, age: Duration::ZERO });
+            }
+            // The answer must be in time too: the primary may have stood still before it.
+            if self.reported_until.is_some_and(|until| now < until + PROLONGED_WITHIN) {
+                self.confirm_by_replicas(Confirmation { asked: sent, age });
+            }
+        }
+        self.probe.get_or_insert((seen.offset, sent));
+        let counts = self.accepted(sent, now);
+        if !self.has_replicas {
+            // If it has one from now on, the time without contact begins here.
+            self.contact = self.contact.max(sent);
+        }
+        if seen.connected > 0 {
+            self.replica_seen = Some(now);
+        }
+        self.has_replicas = match self.setup {
+            Setup::Address => self.replica_seen.is_some_and(|seen| now.since(seen) <= margin),
+            // They can still say whether a replica that is gone has taken over.
+            Setup::Sentinels => true,
+            Setup::Cluster => self.replica_seen.is_some() || known > 0,
+        };
+        // Without a replica left to receive it, a manifest is as good as the primary that has it.
+        // But a Cluster counts only living replicas, so one that this primary lacks may take over.
+        let lacks_one = self.setup == Setup::Cluster && seen.connected < known;
+        let covers = covers.filter(|_| self.has_replicas && !lacks_one)?;
+        self.replicas.receive(seen, covers).filter(|_| counts)
+    }
+}
