@@ -15,7 +15,7 @@ use leasehold::{
 
 use crate::{
     config::RedisConfig,
-    ops::{self, Core, Dropped, RefusalLog, SentIds},
+    ops::{self, Core, RefusalLog, SentIds},
     queue::Queue,
     recovery::{Process, SHORT_QUARANTINE},
     topology::Nodes,
@@ -75,7 +75,6 @@ impl Startup {
                 process: Arc::clone(&self.process),
                 keyspace: config.keyspace()?,
                 sent_ids: SentIds::new(config.runtime.clone(), max_transit),
-                dropped: Dropped::default(),
                 max_ttl: config.longest_ttl(),
                 ticket_ttl: config.ticket_ttl,
                 response_timeout: config.response_timeout.get(),

@@ -81,6 +81,7 @@ pub struct Capabilities {
     has: BTreeSet<Capability>,
     longest_ttl: Option<Ttl>,
     detects_silence: bool,
+    may_reorder: bool,
 }
 
 impl Capabilities {
@@ -88,7 +89,13 @@ impl Capabilities {
     /// `expiry_resolution` after it ran out.
     #[must_use]
     pub const fn new(expiry_resolution: Duration) -> Self {
-        Self { expiry_resolution, has: BTreeSet::new(), longest_ttl: None, detects_silence: false }
+        Self {
+            expiry_resolution,
+            has: BTreeSet::new(),
+            longest_ttl: None,
+            detects_silence: false,
+            may_reorder: false,
+        }
     }
 
     /// The same capabilities, and this one.
@@ -123,11 +130,24 @@ impl Capabilities {
     /// so that none of its calls hangs.
     ///
     /// A [`Locker`](crate::Locker) then does not give up and repeat the calls that no caller waits
-    /// for, such as renewals. So a slow server costs no lease, and gets no more work.
+    /// for, such as renewals. So a slow server costs no lease, and gets no more work. And if a
+    /// request finds the lease of a dropped guard in its way, the locker waits for the answer to
+    /// that release and asks again. So the backend need not keep calls in order when it reconnects.
     #[must_use]
     pub const fn with_silence_detection(mut self) -> Self {
         self.detects_silence = true;
+        self.reordering(true)
+    }
+
+    /// The same capabilities, for a backend that may, or may not, send a call ahead of an earlier
+    /// one.
+    pub(crate) const fn reordering(mut self, may_reorder: bool) -> Self {
+        self.may_reorder = may_reorder;
         self
+    }
+
+    pub(crate) const fn may_reorder(&self) -> bool {
+        self.may_reorder
     }
 
     /// Whether the backend [notices a silent server](Self::with_silence_detection) by itself.

@@ -78,7 +78,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         keys: Keys<'_>,
         call: BoxFuture<'_, Result<T>>,
     ) -> Result<T> {
-        let call = self.core.reaper.send_after_releases(self.core.runtime(), keys, call);
+        let call = self.core.after_releases(keys, self.core.config().op_timeout(), call);
         self.core.within_op_timeout(operation, call).await
     }
 

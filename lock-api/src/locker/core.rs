@@ -8,7 +8,7 @@ use crate::{
     lease::{
         Background,
         keeper::Keeper,
-        reaper::{Job, Reaper},
+        reaper::{Job, Reaper, Unanswered},
         record::Record,
     },
     observe, time,
@@ -24,6 +24,8 @@ pub(super) struct Core<B: LockBackend + ?Sized> {
     pub(super) keeper: Keeper,
     /// Releases what was dropped, in the background.
     pub(super) reaper: Reaper<B>,
+    /// The reaper's releases without an answer, if a later request can pass them in the backend.
+    pub(super) unanswered: Option<Arc<Unanswered>>,
     pub(super) seen_tokens: SeenTokens,
     pub(super) closing: Closing,
     config: Config,
@@ -41,6 +43,7 @@ impl<B: LockBackend + ?Sized> Core<B> {
         Self {
             keeper: Keeper::default(),
             reaper: Reaper::default(),
+            unanswered: capabilities.may_reorder().then(Arc::default),
             seen_tokens: SeenTokens::default(),
             closing: Closing::default(),
             config,
@@ -84,10 +87,19 @@ impl<B: LockBackend + ?Sized> Core<B> {
         let timeout = if self.detects_silence { ttl + op_timeout } else { op_timeout };
         // A request that was sent may take effect late.
         let until = self.runtime.now() + ttl + op_timeout;
-        let (backend, keys, id) = (Arc::clone(&self.backend), lease.keys().into(), lease.id());
-        let errand = self.runtime.errand();
-        let job =
-            Job { backend, keys, id, timeout, until, valid_until, tried, errand, started: None };
+        let keys = lease.keys().into();
+        let job = Job {
+            backend: Arc::clone(&self.backend),
+            id: lease.id(),
+            timeout,
+            until,
+            valid_until,
+            tried,
+            errand: self.runtime.errand(),
+            _unanswered: self.unanswered.as_ref().map(|all| all.add(&keys)),
+            keys,
+            started: None,
+        };
         self.reaper.hand_over(job, &self.runtime);
         self.resume();
     }

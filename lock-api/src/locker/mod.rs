@@ -15,6 +15,7 @@ mod downgrade;
 mod handover;
 mod lease;
 mod options;
+mod order;
 mod pending;
 mod seen_tokens;
 mod sent;

@@ -12,10 +12,10 @@ use futures::FutureExt as _;
 
 use super::{Guard, contention::Conflict, core::Core, handover};
 use crate::{
-    Backoff, ContentionReason, Effect, Error, ErrorKind, Held, LockBackend, LockKey, Mode, Result,
+    Backoff, ContentionReason, Effect, Error, ErrorKind, Held, LockBackend, LockKey, Result,
     Timestamp,
-    backend::{Acquire, Grant, ResumeRequest, TryAcquire, poll_acquire_with},
-    lease::{End, reaper::Keys, record::Record},
+    backend::{Acquire, Grant, ResumeRequest, TryAcquire},
+    lease::{End, record::Record},
 };
 
 /// The first renewal of a lease comes earlier by a random share of the renewal interval, between 0
@@ -95,27 +95,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         let (core, request) = (self.core, self.record.request());
         let wait = deadline.since(self.started);
         let op_timeout = core.config().op_timeout_for(request.ttl());
-        // Most waits can go ahead of the release of a dropped guard, and get the key from it. But
-        // a short one may be over with its first answer, attempts may run out, and another limit is
-        // refused at once. With a background thread, the release was sent at the drop.
-        let has_limit = matches!(request.mode(), Mode::Shared { limit } if limit.get().is_some());
-        let releases_first = !core.runtime().is_background()
-            && (wait < op_timeout || backoff.is_some() || has_limit);
-        let acquiring = pin!(async {
-            let mut acquiring = match backoff {
-                // Boxed, since it is large and rarely needed.
-                Some(policy) => {
-                    poll_acquire_with(core.backend(), request, deadline, policy).boxed()
-                }
-                None => core.backend().acquire(request, deadline),
-            };
-            if releases_first {
-                let keys = Keys::These(request.keys());
-                acquiring =
-                    core.reaper.send_after_releases(core.runtime(), keys, acquiring).boxed();
-            }
-            acquiring.await
-        });
+        let acquiring = core.wait_in_order(request, [self.started, deadline], backoff);
         let answer = pin!(core.within(wait + op_timeout, "acquire", acquiring));
         receive(&self.record, &mut self.needs_release, answer).await
     }
@@ -164,12 +144,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
     async fn send_try(&mut self, deadline: Option<Timestamp>) -> Result<TryAcquire> {
         let (core, request) = (self.core, self.record.request());
         let timeout = core.try_timeout(request.ttl(), deadline);
-        let trying = core.backend().try_acquire(request);
-        // The reaper sends releases in the background. Those that it has not sent yet go first: one
-        // of them may free the key.
-        let keys = Keys::These(request.keys());
-        let trying = pin!(core.reaper.send_after_releases(core.runtime(), keys, trying));
-        let answer = pin!(core.within(timeout, "acquire", trying));
+        let answer = pin!(core.within(timeout, "acquire", core.try_in_order(request)));
         receive(&self.record, &mut self.needs_release, answer).await
     }
 

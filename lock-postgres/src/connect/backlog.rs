@@ -1,9 +1,6 @@
 //! The operations that wait for the connection, and which of them go next.
 
-use std::{
-    collections::VecDeque,
-    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
-};
+use std::collections::VecDeque;
 
 use leasehold::{Error, LeaseId, Result, Timestamp};
 use tokio::sync::oneshot;
@@ -22,7 +19,7 @@ pub(crate) enum Priority {
     Renewal,
     /// All else, also a waiter that was woken.
     Usual,
-    /// Joining a queue, polling, and leaving it. These pass no earlier release of their key.
+    /// Joining a queue, polling, and leaving it.
     Waiting,
 }
 
@@ -35,8 +32,6 @@ pub(super) struct Job {
     is_patient: bool,
     priority: Priority,
     keys: usize,
-    /// The hash of its keys, if it is a release or has the priority `Waiting`.
-    ordered_by: Option<u64>,
     caller: Option<oneshot::Sender<Result<Answer>>>,
 }
 
@@ -49,11 +44,8 @@ impl Job {
     ) -> Result<Self> {
         let json = serde_json::to_string(op).map_err(|error| unexpected(&error))?;
         let keys = op.page.as_ref().map_or(op.keys.len().max(1), |_| BATCH);
-        let is_ordered = op.op == "release" || matches!(priority, Priority::Waiting);
-        let ordered_by =
-            is_ordered.then(|| BuildHasherDefault::<DefaultHasher>::default().hash_one(&op.keys));
         let &Op { op, id, ttl, is_patient, .. } = op;
-        Ok(Self { json, ttl, came: now, op, id, is_patient, priority, keys, ordered_by, caller })
+        Ok(Self { json, ttl, came: now, op, id, is_patient, priority, keys, caller })
     }
 
     fn is_wanted(&self) -> bool {
@@ -102,7 +94,9 @@ impl Backlog {
             for priority in [Priority::Renewal, Priority::Usual, Priority::Waiting] {
                 let most = if share < BATCH { keys + share } else { BATCH };
                 while keys < most {
-                    let Some((arrival, job)) = self.pop(priority) else { break };
+                    let Some((arrival, job)) = self.queues[priority as usize].pop_front() else {
+                        break;
+                    };
                     if job.is_wanted() {
                         keys += job.keys;
                         batch.push((arrival, job));
@@ -112,19 +106,6 @@ impl Backlog {
         }
         batch.sort_by_key(|(arrival, _)| *arrival);
         batch.into_iter().map(|(_, job)| job).collect()
-    }
-
-    /// The next job of this priority, unless it would pass a release of its key.
-    fn pop(&mut self, priority: Priority) -> Option<(u64, Job)> {
-        if matches!(priority, Priority::Waiting) {
-            let (arrival, waiter) = self.queues[priority as usize].front()?;
-            let usual = self.queues[Priority::Usual as usize].iter();
-            let mut earlier = usual.take_while(|(other, _)| other < arrival);
-            if earlier.any(|(_, job)| job.ordered_by == waiter.ordered_by) {
-                return None;
-            }
-        }
-        self.queues[priority as usize].pop_front()
     }
 
     /// Answers every job with this error.

@@ -120,15 +120,13 @@ fn a_backend_outlives_the_executor_on_which_it_connected() {
 }
 
 #[tokio::test]
-async fn a_waiter_comes_after_an_earlier_release_of_its_key_however_many_others_there_are() {
+async fn a_short_wait_comes_after_the_release_of_a_dropped_guard_however_many_others_there_are() {
     // The backend's task runs on this thread, so it finds all operations at once.
     let backend = patient(Database::new().url()).runtime(Runtime::tokio()).connect().await.unwrap();
-    let held: Vec<_> = (0..200).map(|n| request(&n.to_string(), LONG)).collect();
-    join_all(held.iter().map(|request| granted(&backend, request))).await;
-    let mut releases: Vec<_> = held.iter().map(|it| backend.release(it.key(), it.id())).collect();
-    for release in &mut releases {
-        assert!(futures::poll!(release).is_pending());
-    }
-    let outcome = backend.acquire(&request("199", LONG), backend.runtime().now()).await;
-    assert!(matches!(outcome, Ok(Acquire::Granted(_))), "{outcome:?}");
+    let locker = Locker::new(backend);
+    let guards = join_all((0..200).map(|n| locker.acquire(n.to_string()))).await;
+    guards.into_iter().for_each(|guard| drop(guard.unwrap()));
+    // The locker's task gives the backend all the releases.
+    tokio::task::yield_now().await;
+    drop(locker.lock("199").wait(Duration::from_millis(1)).await.unwrap());
 }

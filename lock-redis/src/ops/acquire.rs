@@ -7,11 +7,11 @@ use leasehold::{
     backend::{AcquireRequest, Grant, TryAcquire},
 };
 
-use super::{core::Core, dropped::About};
+use super::core::Core;
 use crate::{
     args::{AcquireArgs, Ticket},
     connection::Epoch,
-    node::{Acquiring, Called, Class, Decided, Link, Resend, unsure},
+    node::{Acquiring, Called, Class, Decided, Link, Resend},
     recovery::{Intent, Outcome, Verdict},
     reply::AcquireReply,
 };
@@ -24,16 +24,6 @@ pub(crate) struct Answered {
     /// The server's epoch when the call was sent.
     pub(crate) epoch: Arc<Epoch>,
     pub(crate) acquired: AcquireReply,
-}
-
-impl Answered {
-    /// Why it got neither a lease nor a place in the queue.
-    fn held(&self) -> Option<ContentionReason> {
-        match &self.acquired {
-            AcquireReply::Held { held, .. } => Some(held.reason),
-            AcquireReply::Granted { .. } | AcquireReply::Waiting { .. } => None,
-        }
-    }
 }
 
 impl Core {
@@ -70,38 +60,23 @@ impl Core {
             let message = "a Redis Cluster can't lock several keys in one request: lock them one after the other";
             return Err(Error::unsupported(message));
         }
-        // With a ticket it would get the key from such a release anyway, unless that has another
-        // limit.
-        let can_fail = ticket.is_none() || !request.mode().is_exclusive();
-        let mut earlier = can_fail.then(|| self.dropped.on(About::These(request.keys()))).flatten();
-        let mut repeated = false;
-        loop {
-            // In a block, the answer takes no room in the future during the wait.
-            let releases = {
-                let called = self
-                    .nodes
-                    .call(request.key(), args.record(), resend, |link| async move {
-                        let in_flight = self.sent_ids.sending(request.id());
-                        let answered = self.acquire_on(&link, args, ticket, class).await;
-                        let acquired = answered.as_ref().map(|it| &it.acquired);
-                        self.refusal_log.answered(request.key(), acquired);
-                        // Unless the effect is unknown, no copy of it can reach the server later.
-                        if !answered.as_ref().is_err_and(is_unknown) {
-                            in_flight.answered();
-                        }
-                        answered
-                    })
-                    .await;
-                repeated |= called.as_ref().map_or_else(is_unknown, |it| it.repeated);
-                let answered = called.map(|it| it.answer);
-                // What is in its way may be a lease that this process has dropped.
-                match earlier.take().filter(|_| has_lease_in_its_way(&answered)) {
-                    Some(releases) => releases,
-                    None => return conclude(answered, repeated),
-                }
-            };
-            self.wait_for(releases).await;
+        let asking = self.nodes.call(request.key(), args.record(), resend, |link| async move {
+            let in_flight = self.sent_ids.sending(request.id());
+            let answered = self.acquire_on(&link, args, ticket, class).await;
+            self.refusal_log.answered(request.key(), answered.as_ref().map(|it| &it.acquired));
+            // Unless the effect is unknown, no copy of it can reach the server later.
+            if !answered.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
+                in_flight.answered();
+            }
+            answered
+        });
+        let called = asking.await?;
+        // An earlier copy may have been granted. During a grace period that can't be known.
+        if called.repeated && is_closed(&called.answer.acquired) {
+            let message = "the server restarted before the answer came";
+            return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
         }
+        Ok(called)
     }
 
     async fn acquire_on(
@@ -132,10 +107,8 @@ impl Core {
                     let (ttl, is_slow) = (args.request.ttl(), link.commands().is_slow());
                     Outcome::Queued { sent, ttl, is_slow }
                 }
-                AcquireReply::Held { ref held, .. } => match held.reason {
-                    ContentionReason::Quarantine => Outcome::Closed,
-                    _ => Outcome::Other,
-                },
+                AcquireReply::Held { .. } if is_closed(&reply) => Outcome::Closed,
+                AcquireReply::Held { .. } => Outcome::Other,
             };
             Ok((Answered { sent, epoch, acquired: reply }, outcome))
         });
@@ -150,24 +123,7 @@ impl Core {
     }
 }
 
-fn is_unknown(error: &Error) -> bool {
-    error.effect() == Effect::Unknown
-}
-
-fn has_lease_in_its_way(answered: &Result<Answered>) -> bool {
-    match answered {
-        Ok(answer) => answer.held().is_some_and(|reason| reason != ContentionReason::Quarantine),
-        Err(error) => error.kind() == ErrorKind::LimitMismatch,
-    }
-}
-
-/// The result of an acquire. `repeated`: whether an earlier copy of it had no answer.
-fn conclude(answered: Result<Answered>, repeated: bool) -> Result<Called<Answered>> {
-    let answer = answered.map_err(|error| unsure(error, repeated))?;
-    // That copy may have been granted. During a quarantine that can't be known.
-    if repeated && answer.held() == Some(ContentionReason::Quarantine) {
-        let message = "the server restarted before the answer came";
-        return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
-    }
-    Ok(Called { answer, repeated })
+/// Whether the grace period has refused an acquire.
+fn is_closed(reply: &AcquireReply) -> bool {
+    matches!(reply, AcquireReply::Held { held, .. } if held.reason == ContentionReason::Quarantine)
 }

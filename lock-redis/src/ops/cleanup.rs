@@ -29,7 +29,6 @@ pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
 /// themselves.
 async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
     let until = core.runtime.now() + (core.ticket_ttl + ttl.get()).max(core.max_transit);
-    let _unanswered = core.dropped.add(key);
     let mut pauses = PAUSES.delays(core.runtime.entropy());
     while let Err(error) = core.release(key, id, ReleaseKind::Abandon, Resend::InBackground).await {
         if !error.is_retryable() || core.runtime.now() >= until {

@@ -1,18 +1,13 @@
 //! What all operations share, and those that run in the background as a whole.
 
-use std::{fmt, slice, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
 use leasehold::{
     __internal::Opaque, Downgrade, Effect, Error, KeyState, LeaseId, LockKey, Result, Revoked,
-    Runtime, Ttl, timeout_at,
+    Runtime, Ttl,
 };
 
-use super::{
-    dropped::{About, Dropped, Earlier},
-    refusal_log::RefusalLog,
-    sent_ids::SentIds,
-};
+use super::{refusal_log::RefusalLog, sent_ids::SentIds};
 use crate::{
     key::Keyspace,
     node::Resend,
@@ -31,7 +26,6 @@ pub(crate) struct Core {
     /// The names of keys on the server.
     pub(crate) keyspace: Keyspace,
     pub(crate) sent_ids: SentIds,
-    pub(crate) dropped: Dropped,
     pub(crate) runtime: Runtime,
     /// Logs refusals that a person has to fix.
     pub(crate) refusal_log: RefusalLog,
@@ -88,7 +82,6 @@ impl Core {
     }
 
     pub(crate) async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        self.after_dropped(About::These(slice::from_ref(key))).await;
         let record = &[self.keyspace.record(key)];
         let inspecting =
             self.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
@@ -98,7 +91,6 @@ impl Core {
     }
 
     pub(crate) async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
-        self.after_dropped(About::These(slice::from_ref(key))).await;
         let (record, channel) = (&[self.keyspace.record(key)], &self.keyspace.revocations());
         // This is sent only once: a second copy would take the key from the next holder.
         let revoking = self.nodes.call(key, &record[0], Resend::Never, |link| async move {
@@ -115,19 +107,6 @@ impl Core {
             .await
         });
         Ok(revoking.await?.answer.0)
-    }
-
-    /// Waits for the releases of what this process has dropped, which a question must not find.
-    pub(super) async fn after_dropped(&self, keys: About<'_>) {
-        if let Some(earlier) = self.dropped.on(keys) {
-            self.wait_for(earlier).await;
-        }
-    }
-
-    /// Waits for these releases, for one `response_timeout` at the most.
-    pub(super) fn wait_for<'a>(&'a self, earlier: Earlier<'a>) -> BoxFuture<'a, Option<()>> {
-        let until = self.runtime.now() + self.response_timeout;
-        Box::pin(timeout_at(self.runtime.clock(), until, earlier.ended()))
     }
 
     /// Refuses a ttl above `max_ttl`.

@@ -10,7 +10,6 @@ use leasehold::{
 
 use super::{
     core::Core,
-    dropped::About,
     summary::{Totals, look},
 };
 use crate::{error::has_moved, info::field, node::Link, reply, scripts::Op};
@@ -33,7 +32,6 @@ pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> 
         Some(cursor) => place(cursor).ok_or_else(|| cursor.refused())?,
         None => (0, None),
     };
-    core.after_dropped(About::Any).await;
     let mut processes = Vec::new();
     for node in core.nodes.all() {
         let process = process(&*node.pooled_link().await?).await?;

@@ -21,10 +21,7 @@ impl Core {
         kind: ReleaseKind,
         resend: Resend,
     ) -> Result<Release> {
-        let (resend, _unanswered) = match is_unawaited() {
-            true => (Resend::InBackground, Some(self.dropped.add(key))),
-            false => (resend, None),
-        };
+        let resend = if is_unawaited() { Resend::InBackground } else { resend };
         let Releasing { empties_manifest, deletes } = self.process.releasing(id, key, kind);
         let record = match deletes.filter(|_| kind == ReleaseKind::Plain) {
             Some(lease) => Record::AsGranted(lease),

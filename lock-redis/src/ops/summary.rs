@@ -1,12 +1,10 @@
 //! Summaries of keys. The cost for the server does not depend on how many processes hold a key or
 //! wait for it.
 
-use std::slice;
-
 use leasehold::{KeyState, KeySummary, LeaseInfo, Limit, LockKey, Result};
 use redis::Value;
 
-use super::{core::Core, dropped::About};
+use super::core::Core;
 use crate::{
     error::{caught, unexpected_reply},
     node::{Link, Resend},
@@ -16,7 +14,6 @@ use crate::{
 
 /// The summary of one key.
 pub(crate) async fn summary(core: &Core, key: &LockKey) -> Result<KeySummary> {
-    core.after_dropped(About::These(slice::from_ref(key))).await;
     let record = &[core.keyspace.record(key)];
     let looking = core.nodes.call(key, &record[0], Resend::UntilTimeout, |link| async move {
         let looked = each(&link.queue().script(Op::Summary, record, &[]).await?, 1)?.pop();

@@ -3,6 +3,7 @@
 mod bell;
 mod count;
 mod releases;
+mod unanswered;
 
 use std::{
     future::poll_fn,
@@ -22,7 +23,8 @@ use tokio::task::unconstrained;
 
 pub(crate) use self::{
     count::PendingRelease,
-    releases::{Job, Keys},
+    releases::Job,
+    unanswered::{Earlier, Keys, Unanswered},
 };
 
 use self::releases::{Releases, Releasing, Sending};
@@ -82,23 +84,15 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
         }
     }
 
+    /// Whether the backend has every release that was handed over.
+    pub(crate) fn has_sent_all(&self) -> bool {
+        self.releases.all_sent()
+    }
+
     /// Sends `operation` on these keys, but first the releases of dropped leases on them. If the
     /// reaper's task has not sent these releases yet, or has ended with its executor, they are sent
     /// from here.
-    pub(crate) async fn send_after_releases<T>(
-        &self,
-        runtime: &Runtime,
-        keys: Keys<'_>,
-        operation: BoxFuture<'_, T>,
-    ) -> T {
-        if self.releases.all_sent() {
-            return operation.await;
-        }
-        // Boxed, since this case is rare and its future large.
-        Box::pin(self.release_then_send(runtime, keys, operation)).await
-    }
-
-    async fn release_then_send<T>(
+    pub(crate) async fn release_then_send<T>(
         &self,
         runtime: &Runtime,
         keys: Keys<'_>,

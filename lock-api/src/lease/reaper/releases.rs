@@ -12,9 +12,13 @@ use std::{
 
 use futures::future::BoxFuture;
 
-use super::{bell::Bell, count::Count};
+use super::{
+    bell::Bell,
+    count::Count,
+    unanswered::{Entry, Keys},
+};
 use crate::{
-    LeaseId, LockKey, Release, Result, Runtime, Timestamp,
+    LeaseId, Release, Result, Runtime, Timestamp,
     lease::retry::Retries,
     mutex::Mutex,
     observe,
@@ -61,24 +65,10 @@ pub(crate) struct Job<B: ?Sized> {
     pub(crate) tried: bool,
     /// Keeps the process from ending before the first try has.
     pub(crate) errand: Option<Errand>,
+    /// Lets later requests for its keys wait for it, if they could pass it.
+    pub(crate) _unanswered: Option<Entry>,
     /// Its first try, if that was sent when it was handed over.
     pub(crate) started: Option<Exclusive<Releasing>>,
-}
-
-/// The keys that an operation is about.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Keys<'a> {
-    These(&'a [LockKey]),
-    WithPrefix(&'a str),
-}
-
-impl Keys<'_> {
-    fn include_any(self, keys: &[LockKey]) -> bool {
-        keys.iter().any(|key| match self {
-            Self::These(these) => these.contains(key),
-            Self::WithPrefix(prefix) => key.as_str().starts_with(prefix),
-        })
-    }
 }
 
 /// One try of a release. `None` if the backend has panicked.
@@ -112,8 +102,8 @@ impl<B: ?Sized> Releases<B> {
     pub(super) fn take_new(&self, keys: Keys<'_>) -> Vec<Sending<'_, B>> {
         let mut queue = self.queue.lock();
         let new = std::mem::take(&mut queue.jobs).into_iter();
-        let (theirs, others): (Vec<_>, _) =
-            new.partition(|job| job.started.is_none() && keys.include_any(&job.keys));
+        let (theirs, others): (Vec<_>, _) = new
+            .partition(|job| job.started.is_none() && job.keys.iter().any(|key| keys.include(key)));
         queue.jobs = others.into();
         theirs.into_iter().map(|job| self.send(&mut queue, job)).collect()
     }
@@ -143,7 +133,12 @@ impl<B: ?Sized> Releases<B> {
 
     /// Whether another thread is about to send a release for one of these keys.
     pub(super) fn is_starting(&self, keys: Keys<'_>) -> bool {
-        self.queue.lock().starting.iter().any(|(_, theirs)| keys.include_any(theirs))
+        self.queue
+            .lock()
+            .starting
+            .iter()
+            .flat_map(|(_, theirs)| theirs)
+            .any(|key| keys.include(key))
     }
 
     /// Notes that the release of `id` was sent to the backend.

@@ -24,7 +24,7 @@ pub(crate) enum Class {
     Renewal,
     /// Releases, tries, questions, and waiters that are offered their key.
     Holder,
-    /// Requests that may wait, and that the server has not called. They pass no earlier release.
+    /// Requests that may wait, and that the server has not called.
     Waiter,
 }
 
@@ -34,15 +34,6 @@ pub(super) struct Entry {
     pub(super) operation: Operation,
     /// Whether it goes to `group.lua`, and not to a script of its own.
     pub(super) grouped: bool,
-    /// Grows with each one that is added.
-    number: u64,
-}
-
-impl Entry {
-    /// For an operation that was sent before, and goes before all later ones.
-    pub(super) const fn again(operation: Operation, grouped: bool) -> Self {
-        Self { operation, grouped, number: 0 }
-    }
 }
 
 #[derive(Debug)]
@@ -57,7 +48,6 @@ pub(super) struct Backlog {
 #[derive(Debug)]
 struct State {
     classes: [VecDeque<Entry>; 3],
-    added: u64,
     /// Whether an operation waits that gains nothing by waiting for others.
     is_urgent: bool,
     in_flight: usize,
@@ -92,22 +82,10 @@ impl State {
     }
 }
 
-/// How many of these waiters came before the first release among `holders`, which may be of their
-/// key.
-fn before_any_release(waiters: &VecDeque<Entry>, holders: &VecDeque<Entry>) -> usize {
-    let Some(last) = waiters.back() else { return 0 };
-    let mut earlier = holders.iter().take_while(|it| it.number < last.number);
-    match earlier.find(|it| matches!(it.operation, Operation::Release(..))) {
-        Some(release) => waiters.partition_point(|it| it.number < release.number),
-        None => waiters.len(),
-    }
-}
-
 impl Backlog {
     pub(super) fn new(timeout: Duration, script_path: ScriptPath) -> Self {
         let state = State {
             classes: Default::default(),
-            added: 0,
             is_urgent: false,
             in_flight: 0,
             window: 2 * GROUP,
@@ -129,9 +107,7 @@ impl Backlog {
             return;
         }
         state.is_urgent |= !grouped || self.group == 1;
-        state.added += 1;
-        let entry = Entry { operation, grouped, number: state.added };
-        state.classes[class as usize].push_back(entry);
+        state.classes[class as usize].push_back(Entry { operation, grouped });
         if state.executor.is_none() && state.waiting() + state.in_flight >= WORTH_A_TASK {
             state.executor = Handle::try_current().ok();
         }
@@ -144,8 +120,7 @@ impl Backlog {
     pub(super) fn add_alone(&self, operations: Vec<Operation>) {
         let mut state = self.state.lock();
         for operation in operations.into_iter().rev() {
-            let grouped = false;
-            state.classes[Class::Holder as usize].push_front(Entry::again(operation, grouped));
+            state.classes[Class::Holder as usize].push_front(Entry { operation, grouped: false });
             state.is_urgent = true;
         }
     }
@@ -169,7 +144,7 @@ impl Backlog {
             taken.reserve_exact(others + for_waiters);
             taken.extend(renewals.drain(..for_renewals));
             taken.extend(holders.drain(..others - for_renewals));
-            taken.extend(waiters.drain(..for_waiters.min(before_any_release(waiters, holders))));
+            taken.extend(waiters.drain(..for_waiters));
             state.in_flight += taken.len();
             state.is_urgent &= state.waiting() > 0;
         }

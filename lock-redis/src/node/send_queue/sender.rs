@@ -83,7 +83,9 @@ impl Sender {
             }) = in_flight.pop_front()
             {
                 if answer.as_ref().is_err_and(lacks_script) {
-                    refused.extend(operations.into_iter().map(|it| Entry::again(it, grouped)));
+                    refused.extend(
+                        operations.into_iter().map(|operation| Entry { operation, grouped }),
+                    );
                 } else {
                     self.record(operations, grouped, sent, answer);
                 }

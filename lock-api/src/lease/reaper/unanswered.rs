@@ -1,0 +1,124 @@
+//! The releases of dropped leases that have no answer yet, by their keys.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use foldhash::fast::RandomState;
+use smallvec::SmallVec;
+use tokio::sync::Notify;
+
+use crate::{LockKey, mutex::Mutex, request::KeyList};
+
+/// The keys that an operation is about.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Keys<'a> {
+    These(&'a [LockKey]),
+    WithPrefix(&'a str),
+}
+
+impl Keys<'_> {
+    pub(super) fn include(self, key: &LockKey) -> bool {
+        match self {
+            Self::These(these) => these.contains(key),
+            Self::WithPrefix(prefix) => key.as_str().starts_with(prefix),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Unanswered {
+    releases: Mutex<Releases>,
+    /// How many keys have any. Mostly none, and then a request takes no lock.
+    count: AtomicUsize,
+    ended: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Releases {
+    /// For each key the numbers of its releases, which grow.
+    by_key: HashMap<LockKey, SmallVec<[u64; 2]>, RandomState>,
+    next: u64,
+}
+
+/// One of them, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    all: Arc<Unanswered>,
+    keys: KeyList,
+    number: u64,
+}
+
+/// Those on the keys of a request that began before it.
+pub(crate) struct Earlier<'a> {
+    all: &'a Unanswered,
+    keys: Keys<'a>,
+    below: u64,
+}
+
+impl Unanswered {
+    pub(crate) fn add(self: &Arc<Self>, keys: &KeyList) -> Entry {
+        let Releases { by_key, next } = &mut *self.releases.lock();
+        let number = *next;
+        *next += 1;
+        keys.iter().for_each(|key| by_key.entry(key.clone()).or_default().push(number));
+        self.count.store(by_key.len(), Ordering::Relaxed);
+        Entry { all: Arc::clone(self), keys: keys.clone(), number }
+    }
+
+    /// `None` if there is none on these keys.
+    pub(crate) fn on<'a>(&'a self, keys: Keys<'a>) -> Option<Earlier<'a>> {
+        if self.count.load(Ordering::Relaxed) == 0 {
+            return None;
+        }
+        let releases = self.releases.lock();
+        let earlier = Earlier { all: self, keys, below: releases.next };
+        earlier.are_among(&releases).then_some(earlier)
+    }
+}
+
+impl Earlier<'_> {
+    fn are_among(&self, Releases { by_key, .. }: &Releases) -> bool {
+        let is_earlier = |numbers: &[u64]| numbers.iter().any(|number| *number < self.below);
+        match self.keys {
+            Keys::These(keys) => {
+                keys.iter().filter_map(|key| by_key.get(key)).any(|it| is_earlier(it))
+            }
+            Keys::WithPrefix(_) => {
+                by_key.iter().any(|(key, numbers)| self.keys.include(key) && is_earlier(numbers))
+            }
+        }
+    }
+
+    /// Waits until all are answered, or given up.
+    pub(crate) async fn ended(self) {
+        loop {
+            let one_ended = self.all.ended.notified();
+            if !self.are_among(&self.all.releases.lock()) {
+                return;
+            }
+            one_ended.await;
+        }
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        let mut releases = self.all.releases.lock();
+        for key in &self.keys {
+            if let Some((key, mut numbers)) = releases.by_key.remove_entry(key) {
+                numbers.retain(|number| *number != self.number);
+                if !numbers.is_empty() {
+                    releases.by_key.insert(key, numbers);
+                }
+            }
+        }
+        self.all.count.store(releases.by_key.len(), Ordering::Relaxed);
+        drop(releases);
+        self.all.ended.notify_waiters();
+    }
+}

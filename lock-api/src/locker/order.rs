@@ -1,0 +1,103 @@
+//! A request does not pass the release of a guard that its locker has dropped. No backend has to
+//! see to that: it is decided here.
+//!
+//! The release is always given to the backend first. But a backend with a server may still send the
+//! request before it, because the release waits for a new connection, or among many others. There
+//! the request also waits for the answer to that release, for half of its time at most.
+
+use std::time::Duration;
+
+use futures::{FutureExt as _, future::BoxFuture};
+
+use super::core::Core;
+use crate::{
+    Backoff, ContentionReason, Effect, Error, ErrorKind, LockBackend, Mode, Result, Timestamp,
+    backend::{Acquire, AcquireRequest, TryAcquire, poll_acquire_with},
+    lease::reaper::{Earlier, Keys},
+    time::timeout,
+};
+
+impl<B: LockBackend + ?Sized> Core<B> {
+    /// Tries once for a lease, right behind the earlier releases, so that they can share a round
+    /// trip. If a lease is in its way, it tries once more when they have taken effect.
+    pub(super) fn try_in_order<'a>(
+        &'a self,
+        request: &'a AcquireRequest,
+    ) -> BoxFuture<'a, Result<TryAcquire>> {
+        let (keys, try_once) =
+            (Keys::These(request.keys()), || self.backend().try_acquire(request));
+        let Some(earlier) = self.earlier(keys) else { return self.send_behind(keys, try_once()) };
+        let trying = async move {
+            let effect = match try_once().await {
+                Ok(TryAcquire::Held(held)) if held.reason != ContentionReason::Quarantine => {
+                    Effect::None
+                }
+                Err(error) if error.kind() == ErrorKind::LimitMismatch => error.effect(),
+                answer => return answer,
+            };
+            self.wait_for(earlier, self.config().op_timeout_for(request.ttl())).await;
+            // A copy of the first try that had no answer may still take effect.
+            let unsure = |error: Error| match effect {
+                Effect::None => error,
+                Effect::Unknown => error.with_effect(effect),
+            };
+            try_once().await.map_err(unsure)
+        };
+        self.send_behind(keys, trying.boxed())
+    }
+
+    /// Waits for a lease from `began` until `deadline`: in the backend's own way, or by polling
+    /// with `backoff`. A wait is never sent twice, since one that ends gives its id up.
+    pub(super) fn wait_in_order<'a>(
+        &'a self,
+        request: &'a AcquireRequest,
+        [began, deadline]: [Timestamp; 2],
+        backoff: Option<&'a Backoff>,
+    ) -> BoxFuture<'a, Result<Acquire>> {
+        let waiting = match backoff {
+            Some(policy) => poll_acquire_with(self.backend(), request, deadline, policy).boxed(),
+            None => self.backend().acquire(request, deadline),
+        };
+        // Most waits can pass a release, and get the key from it. But a short one may be over with
+        // its first answer, attempts may run out, and another limit is refused at once.
+        let op_timeout = self.config().op_timeout_for(request.ttl());
+        let has_limit = matches!(request.mode(), Mode::Shared { limit } if limit.get().is_some());
+        if deadline.since(began) < op_timeout || backoff.is_some() || has_limit {
+            return self.after_releases(Keys::These(request.keys()), op_timeout, waiting);
+        }
+        waiting
+    }
+
+    /// Sends a call about these keys once their earlier releases have taken effect. The caller
+    /// waits for an answer for `op_timeout`.
+    pub(super) fn after_releases<'a, T: Send + 'a>(
+        &'a self,
+        keys: Keys<'a>,
+        op_timeout: Duration,
+        call: BoxFuture<'a, T>,
+    ) -> BoxFuture<'a, T> {
+        let Some(earlier) = self.earlier(keys) else { return self.send_behind(keys, call) };
+        self.send_behind(keys, self.wait_for(earlier, op_timeout).then(|()| call).boxed())
+    }
+
+    /// Gives the backend the releases of these keys that it does not have yet, and then the call.
+    fn send_behind<'a, T: Send + 'a>(
+        &'a self,
+        keys: Keys<'a>,
+        call: BoxFuture<'a, T>,
+    ) -> BoxFuture<'a, T> {
+        if self.reaper.has_sent_all() {
+            return call;
+        }
+        self.reaper.release_then_send(self.runtime(), keys, call).boxed()
+    }
+
+    /// The releases of these keys that a request could still pass.
+    fn earlier<'a>(&'a self, keys: Keys<'a>) -> Option<Earlier<'a>> {
+        self.unanswered.as_ref()?.on(keys)
+    }
+
+    async fn wait_for(&self, earlier: Earlier<'_>, op_timeout: Duration) {
+        timeout(self.runtime().clock(), op_timeout / 2, earlier.ended()).await;
+    }
+}
