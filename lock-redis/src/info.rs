@@ -55,9 +55,9 @@ impl ServerInfo {
         field(&self.text, "run_id").unwrap_or_default()
     }
 
-    /// The mark of the server's epoch: the first digits of `run_id` and `master_replid`. A restart
+    /// The id of the server's epoch: the first digits of `run_id` and `master_replid`. A restart
     /// or a failover changes it.
-    pub(crate) fn mark(&self) -> Option<String> {
+    pub(crate) fn epoch_id(&self) -> Option<String> {
         let digits = |name| field(&self.text, name)?.get(..12);
         Some([digits("run_id")?, digits("master_replid")?].concat())
     }

@@ -138,12 +138,12 @@ impl Keyspace {
         format!("{}:floor{{{}}}", self.prefix, TAGS[slot(record)])
     }
 
-    /// The name of the epoch's mark, on a server whose `INFO` shows none.
-    pub(crate) fn stored_mark(&self) -> String {
+    /// The name of the epoch id, on a server whose `INFO` shows none.
+    pub(crate) fn stored_epoch_id(&self) -> String {
         self.keyless_name("mark")
     }
 
-    /// The name of the list of processes that may hold leases.
+    /// The name of the registry, which has the processes that may hold leases.
     pub(crate) fn registry(&self) -> String {
         self.keyless_name("here")
     }
@@ -181,12 +181,12 @@ impl Keyspace {
     }
 
     /// The names that the heartbeat script uses in this epoch of the server.
-    pub(crate) fn heartbeat_keys(&self, mark: &str) -> Vec<String> {
+    pub(crate) fn heartbeat_keys(&self, epoch_id: &str) -> Vec<String> {
         let [awaited, ends] = ["awaited", "noted"].map(|name| self.keyless_name(name));
         let mut names =
             vec![self.epoch(), self.registry(), awaited, self.manifests(), ends, self.lasting()];
         if !self.is_on_node() {
-            names.push(self.keyless_name(&["epoch:", mark].concat()));
+            names.push(self.keyless_name(&["epoch:", epoch_id].concat()));
         }
         names
     }

@@ -154,9 +154,9 @@ pub(crate) fn downgraded(answer: &Value) -> Result<(u64, Result<Downgrade>)> {
 pub(crate) enum HeartbeatReply {
     /// The server has restarted or failed over: it is in another epoch than the client thinks.
     Elsewhere,
-    /// The server is in the same epoch, but has lost its list of processes, as by `FLUSHALL`.
+    /// The server is in the same epoch, but has lost its registry, as by `FLUSHALL`.
     RegistryLost,
-    /// The server has listed this process.
+    /// The server has registered this process.
     Registered(Box<Registered>),
 }
 
@@ -168,7 +168,7 @@ pub(crate) struct Registered {
     pub(crate) since: u64,
     /// The earliest end of the quarantine. Zero if there is none.
     pub(crate) closed: u64,
-    /// Until when this process is listed.
+    /// Until when this process is registered.
     pub(crate) until: u64,
     /// Processes that may hold leases and have not reconnected, and until when they are awaited.
     pub(crate) awaited: Vec<(String, u64)>,
@@ -192,16 +192,16 @@ pub(crate) struct Registered {
     pub(crate) summary: Option<RegistrySummary>,
 }
 
-/// What a process learns of a list that it does not get.
+/// What a process learns of a registry that it does not get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RegistrySummary {
     /// Until when other processes may hold leases.
     pub(crate) ends: u64,
-    /// If the server still waits for a recent list itself: from when that must be.
+    /// If the server still waits for a recent registry itself: from when that must be.
     pub(crate) needs: Option<u64>,
 }
 
-/// A listed process: its name, until when it may hold leases, and its manifest or empty text.
+/// A registered process: its name, until when it may hold leases, and its manifest or empty text.
 pub(crate) type Entry = (String, u64, String);
 
 /// Reads the answer of the heartbeat script.

@@ -31,7 +31,7 @@ const CAUSES: usize = 8;
 /// What a backend has before it is connected, and the way to all that it has afterwards.
 pub(crate) struct Startup {
     pub(crate) config: RedisConfig,
-    /// The entry for this process in each server's list of processes that may hold leases.
+    /// The entry for this process in each server's registry.
     process: Arc<Process>,
     connected: OnceLock<Arc<Queue>>,
     /// Why the last attempt in the background failed. The sender is gone while no task makes any.

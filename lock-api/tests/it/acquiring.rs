@@ -37,7 +37,7 @@ async fn a_held_key_is_none_to_a_try_and_a_timeout_to_fail_fast() {
 }
 
 #[tokio::test]
-async fn what_a_caller_did_not_mean_is_said() {
+async fn a_request_with_contradicting_options_is_invalid() {
     let (locker, _, clock) = manual();
     let scope = locker.reentrant();
     let error = scope.lock("k").wait(secs(5)).try_acquire().await.map(drop).unwrap_err();

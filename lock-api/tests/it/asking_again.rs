@@ -73,7 +73,7 @@ async fn a_job_that_must_run_once_waits_for_the_server_but_not_for_the_key() {
 }
 
 #[tokio::test]
-async fn it_waits_for_the_server_for_the_usual_wait_and_half_of_its_hold_at_most() {
+async fn a_job_waits_for_the_server_for_the_usual_wait_and_half_of_its_hold_at_most() {
     for (hold, waits) in [(HOLD, secs(10)), (secs(4), secs(2))] {
         let (locker, faults, clock) = manual();
         faults.refuse(Some("LOADING"));

@@ -73,7 +73,7 @@ fn every_bound_is_refused_naming_field_value_and_bound() {
 }
 
 #[test]
-fn what_is_set_holds_for_every_ttl_that_it_fits() {
+fn a_setting_holds_for_every_ttl_that_it_fits() {
     let set = Config::builder().renew_interval(secs(14)).expiring_before(secs(20));
     let config = set.build().unwrap();
     let ttl = |ttl| Ttl::new(ttl).unwrap();

@@ -68,7 +68,7 @@ async fn a_reader_in_a_readers_way_is_not_named() {
 }
 
 #[tokio::test]
-async fn who_only_waits_is_in_the_way_too() {
+async fn a_waiter_is_reported_as_in_the_way_too() {
     let (locker, backend, clock) = shared();
     bob_takes(&backend, "b", Mode::READ).await;
     let (request, deadline) = (of_bob("b", Mode::Exclusive), clock.now() + secs(9));
@@ -149,7 +149,7 @@ async fn a_minimum_hold_after_the_release_is_no_task_of_this_locker() {
 
 /// The search for the key is a courtesy: it can fail, and the error is the same but for the key.
 #[tokio::test]
-async fn without_an_answer_to_the_look_no_key_is_blamed() {
+async fn no_key_is_blamed_if_the_keys_can_not_be_read() {
     let (memory, clock) = MemoryBackend::manual(1);
     let blind = Faulty::new(memory.clone());
     blind.faults.blind.store(true, Ordering::SeqCst);

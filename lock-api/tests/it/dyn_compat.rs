@@ -61,7 +61,7 @@ fn objects_and_lockers_are_send_and_sync() {
 }
 
 #[tokio::test]
-async fn every_shape_works() {
+async fn a_backend_works_through_generics_and_every_kind_of_pointer() {
     let backend = MemoryBackend::new();
     let erased: Arc<dyn LockBackend> = Arc::new(backend.clone());
     assert_eq!(through_generics(backend).await, Release::Released);

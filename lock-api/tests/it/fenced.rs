@@ -56,7 +56,7 @@ async fn readers_do_not_refuse_each_other_but_a_writer_and_they_do() {
 
 /// The only permit is as good as a lock.
 #[tokio::test]
-async fn who_has_all_permits_is_refused_after_the_next_one() {
+async fn the_fence_of_all_permits_is_refused_after_the_next_holder() {
     let (locker, store) = (Locker::new(MemoryBackend::new()), FencedMemory::new());
     let one = locker.semaphore("n", 1);
     let paused = one.acquire().await.unwrap();

@@ -196,7 +196,7 @@ async fn a_revoked_lease_is_lost_at_once() {
 }
 
 #[tokio::test]
-async fn whoever_asks_only_after_the_loss_is_told_at_once() {
+async fn a_holder_that_asks_only_after_the_loss_is_told_at_once() {
     let (locker, _, _) = manual();
     let guard = locker.acquire("k").await.unwrap();
     assert_eq!(locker.revoke("k").await.unwrap().leases, 1);
@@ -302,7 +302,7 @@ impl Wake for Dropping {
 }
 
 #[tokio::test]
-async fn who_is_woken_by_a_loss_can_let_go_at_once() {
+async fn a_holder_that_is_woken_by_a_loss_can_release_at_once() {
     let (locker, _, clock) = manual();
     let guard = locker.acquire("k").await.unwrap();
     let mut lost = guard.lost();

@@ -68,7 +68,7 @@ fn a_loss_can_be_waited_for_on_one_executor_after_another() {
 }
 
 #[test]
-fn who_waits_for_a_loss_keeps_a_lease_alive_on_a_new_executor() {
+fn waiting_for_a_loss_keeps_a_lease_alive_on_a_new_executor() {
     let (locker, _, clock) = manual();
     let (first, second) = (executor(), executor());
     first.block_on(async { drop(locker.acquire("other").await.unwrap()) });

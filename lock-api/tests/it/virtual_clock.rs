@@ -34,7 +34,7 @@ fn noted(log: &Log) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn it_starts_at_its_origin_and_stands_still() {
+async fn a_virtual_clock_starts_at_its_origin_and_stands_still() {
     let clock = VirtualClock::new();
     assert_eq!(clock.now(), Timestamp::ORIGIN);
     clock.settle().await;
@@ -179,7 +179,7 @@ async fn passed_on(clock: &VirtualClock) -> Timestamp {
 }
 
 #[test]
-fn whoever_was_woken_has_run_before_time_goes_on_whatever_the_threads() {
+fn a_woken_task_has_run_before_time_goes_on_whatever_the_threads() {
     for threads in [1, 2, 4] {
         let executor =
             tokio::runtime::Builder::new_multi_thread().worker_threads(threads).build().unwrap();
@@ -275,7 +275,7 @@ async fn a_result_that_is_ready_at_its_deadline_counts() {
 }
 
 #[test]
-fn it_runs_on_an_executor_that_is_not_tokio() {
+fn a_virtual_clock_runs_on_an_executor_that_is_not_tokio() {
     let (clock, mut pool) = (VirtualClock::new(), LocalPool::new());
     let log = Log::default();
     for (name, seconds) in [("b", 2), ("a", 1)] {

@@ -51,7 +51,7 @@ fn a_signal_ends_the_wait_and_nobody_stays_in_the_queue() {
 }
 
 #[test]
-fn what_nohup_ignores_stays_ignored() {
+fn a_signal_that_nohup_ignores_stays_ignored() {
     let place = Place::new();
     let leasehold = env!("CARGO_BIN_EXE_leasehold");
     let outer = format!("trap '' HUP; exec {leasehold} run k -c 'echo > ready; sleep 1; exit 5'");

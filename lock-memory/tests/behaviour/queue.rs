@@ -95,7 +95,7 @@ fn nobody_passes_those_who_wait() {
 }
 
 #[test]
-fn what_changes_nothing_grants_nobody() {
+fn an_operation_that_changes_nothing_grants_nobody() {
     let quiet = [
         (10, Operation::Inspect, "worker-2 since 10s"),
         (10, extends(1, 10), "lost"),

@@ -234,7 +234,7 @@ async fn several_keys_are_granted_once_all_are_free() {
 }
 
 #[tokio::test]
-async fn it_serves_as_a_shared_trait_object() {
+async fn the_backend_serves_as_a_shared_trait_object() {
     let (runtime, _clock) = Runtime::manual(1);
     let backend: Arc<dyn LockBackend> = Arc::new(MemoryBackend::with_runtime(runtime));
     granted(&backend.try_acquire(&by(1)).await.unwrap());

@@ -24,7 +24,7 @@ fn lease(backend: &MemoryBackend) -> AcquireRequest {
 }
 
 #[tokio::test]
-async fn whoever_has_one_of_both_keys_keeps_out_who_wants_both() {
+async fn a_holder_of_one_key_keeps_out_a_request_for_both() {
     let (old, new, both, _clock) = moving();
     for backend in [&old, &new] {
         let (held, wanted) = (lease(backend), request(&both));
@@ -47,7 +47,7 @@ async fn whoever_has_one_of_both_keys_keeps_out_who_wants_both() {
 }
 
 #[tokio::test]
-async fn who_waits_for_both_keys_keeps_the_first_and_has_a_place_for_the_second() {
+async fn a_waiter_for_both_keys_keeps_the_first_and_has_a_place_for_the_second() {
     let (old, new, both, clock) = moving();
     let (both, newer) = (Locker::new(both), Locker::new(new));
     let holder = newer.lock("k").ttl(secs(10)).keep_alive().await.unwrap();

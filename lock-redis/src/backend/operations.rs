@@ -138,7 +138,7 @@ impl LockBackend for RedisBackend {
         self.startup.connected().is_none().then(|| Box::pin(attempt) as Connecting<'_>)
     }
 
-    /// Removes this process from each server's list of processes that may hold leases.
+    /// Removes this process from each server's registry.
     async fn sign_off(&self) {
         if let Some(signing_off) = self.startup.connected().and_then(|it| ops::sign_off(&it.core)) {
             self.runtime().run(signing_off).await;

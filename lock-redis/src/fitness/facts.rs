@@ -28,7 +28,7 @@ pub(crate) struct Facts {
     pub(crate) scripts_need_replicas: bool,
     /// How long such a replica may be silent; needs `CONFIG GET`.
     pub(crate) max_lag: Option<Duration>,
-    /// Whether Sentinels watch it, and clients let them vouch for it before they rely on a grant.
+    /// Whether Sentinels watch it, and clients let them confirm it before they rely on a grant.
     pub(crate) watched: bool,
     /// For how long it must be silent before its Sentinels or its Cluster replace it.
     pub(crate) failover_timeout: Option<Duration>,
@@ -38,8 +38,8 @@ pub(crate) struct Facts {
     pub(crate) quarantine: Option<Duration>,
     /// What the client keeps on the server.
     pub(crate) stores: Stores,
-    /// Whether the epoch's mark is a stored value, because `INFO` does not show it.
-    pub(crate) stored_mark: bool,
+    /// Whether the epoch id is a stored value, because `INFO` does not show it.
+    pub(crate) stored_epoch_id: bool,
 }
 
 /// What a replica does with writes of its own clients.

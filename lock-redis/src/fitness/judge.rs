@@ -45,7 +45,7 @@ pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
         unread(facts),
         persistence(facts),
         failover(facts),
-        stored_mark(facts),
+        stored_epoch_id(facts),
         lag(facts),
         slow_failover(facts),
         clock(facts),
@@ -195,8 +195,8 @@ fn lag(facts: &Facts) -> Option<Finding> {
 }
 
 /// The limit of a server whose `INFO` does not show its restarts.
-pub(crate) fn stored_mark(facts: &Facts) -> Option<Finding> {
-    facts.stored_mark.then(|| {
+pub(crate) fn stored_epoch_id(facts: &Facts) -> Option<Finding> {
+    facts.stored_epoch_id.then(|| {
         finding(
             Check::Persistence,
             Severity::Warn,

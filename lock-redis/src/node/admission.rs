@@ -80,15 +80,15 @@ impl Admission {
             let dialect = Dialect {
                 flags: knows_flags && !known.tried.no_flags,
                 pinned: facts.needs_pinning(),
-                stored_mark: self.scripts.has_quarantine
-                    && (known.tried.no_info || info.mark().is_none()),
+                stored_epoch_id: self.scripts.has_quarantine
+                    && (known.tried.no_info || info.epoch_id().is_none()),
             };
             self.check(dialect)?;
             let cached = known.scripts.take().filter(|scripts| scripts.dialect == dialect);
             let scripts = cached.unwrap_or_else(|| Arc::new(Scripts::new(&self.scripts, dialect)));
             let connection = with(Arc::clone(known.scripts.insert(scripts)));
-            let noted = fitness::stored_mark(&Facts {
-                stored_mark: dialect.stored_mark,
+            let noted = fitness::stored_epoch_id(&Facts {
+                stored_epoch_id: dialect.stored_epoch_id,
                 ..Facts::default()
             });
             known.log(found.findings().iter().chain(&noted), &connection);
@@ -98,8 +98,9 @@ impl Admission {
             if known.tried.passed {
                 break connection;
             }
-            let mark = info.mark().filter(|_| self.scripts.has_quarantine && !dialect.stored_mark);
-            match trial(&connection, keyspace, &mark.unwrap_or_default()).await? {
+            let epoch_id =
+                info.epoch_id().filter(|_| self.scripts.has_quarantine && !dialect.stored_epoch_id);
+            match trial(&connection, keyspace, &epoch_id.unwrap_or_default()).await? {
                 Trial::Passed { bulk } => (known.tried.passed, known.tried.bulk) = (true, bulk),
                 // Then it is not known that the flags were why it has refused.
                 Trial::NotNow => known.tried.no_flags = false,
@@ -125,7 +126,7 @@ impl Admission {
         let lacks = match dialect {
             _ if !self.scripts.cluster => return Ok(()),
             Dialect { flags: false, .. } => "Redis 7.0 or later, or Valkey",
-            Dialect { stored_mark: true, .. } => {
+            Dialect { stored_epoch_id: true, .. } => {
                 "`INFO` in scripts, with `run_id` and `master_replid`, to notice that it has lost data: allow it, or connect with `without_quarantine()` if that never happens"
             }
             Dialect { .. } => return Ok(()),

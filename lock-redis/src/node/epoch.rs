@@ -18,7 +18,7 @@ impl Link {
 
     /// Turns to the epoch that the server is in, and reclaims the leases of this process there.
     pub(super) async fn enter_epoch(&self, info: &ServerInfo) -> Result<()> {
-        let id = match info.mark().filter(|_| !self.dialect().stored_mark) {
+        let id = match info.epoch_id().filter(|_| !self.dialect().stored_epoch_id) {
             _ if self.registration().is_none() => return Ok(()),
             Some(id) => id,
             None => self.stored_epoch_id().await?,
@@ -43,7 +43,7 @@ impl Link {
     /// process that finds it missing. So the server has another one whenever it has lost its data.
     async fn stored_epoch_id(&self) -> Result<String> {
         let (name, random) =
-            (self.keyspace().stored_mark(), self.runtime().lease_id().expose_hex());
+            (self.keyspace().stored_epoch_id(), self.runtime().lease_id().expose_hex());
         let mut store = redis::cmd("SET");
         store.arg(&name).arg(&random[..NO_STORED_ID.len()]).arg("NX");
         // A server that refuses this refuses new locks too, and says why each time.

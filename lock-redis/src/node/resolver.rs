@@ -45,7 +45,7 @@ pub(crate) trait Resolver: Majority {
         None
     }
 
-    /// Gives the server's list of processes a name in another slot of the Cluster.
+    /// Gives the server's registry a name in another slot of the Cluster.
     fn move_registry(&self) {}
 }
 

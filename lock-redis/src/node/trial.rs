@@ -14,11 +14,11 @@ pub(super) enum Trial {
     NotNow,
     /// Whatever its version says, it lacks the script flags that came with Redis 7.
     NoFlags,
-    /// Its scripts can't read the epoch's mark from `INFO`.
+    /// Its scripts can't read the epoch id from `INFO`.
     NoInfo,
 }
 
-/// Runs the commands that the scripts for locks use, once each. `mark` is that of the server's
+/// Runs the commands that the scripts for locks use, once each. `epoch_id` is that of the server's
 /// epoch, or empty if no script will look for it in `INFO`.
 ///
 /// The error names what scripts may not do, and the setting that helps if there is one. A missing
@@ -27,10 +27,10 @@ pub(super) enum Trial {
 pub(super) async fn trial(
     connection: &Connection,
     keyspace: &Keyspace,
-    mark: &str,
+    epoch_id: &str,
 ) -> Result<Trial> {
     let answer =
-        match connection.run(Op::TryCommands, &[keyspace.probe()], &[mark.as_bytes()]).await {
+        match connection.run(Op::TryCommands, &[keyspace.probe()], &[epoch_id.as_bytes()]).await {
             Ok(answer) => answer,
             Err(error) => {
                 let may_be_the_flags =

@@ -1,5 +1,5 @@
 //! The task that watches a server for as long as it is used: it follows failovers, reconnects at
-//! once after a restart, and keeps this process in the server's list.
+//! once after a restart, and keeps this process in the server's registry.
 
 use std::{
     ops::RangeInclusive,
@@ -59,7 +59,7 @@ impl Node {
         }));
     }
 
-    /// Whether the server's list shows that this process holds nothing there.
+    /// Whether the server's registry shows that this process holds nothing there.
     pub(crate) fn is_idle(&self) -> bool {
         self.registration().is_some_and(|it| it.is_idle())
     }

@@ -1,4 +1,4 @@
-//! One question for a lease. It runs in its caller's future, which holds nothing while it waits.
+//! One request for a lease. It runs in its caller's future, which holds nothing while it waits.
 
 use std::{pin::pin, sync::Arc};
 
@@ -88,7 +88,7 @@ impl Core {
     ) -> Result<Answered> {
         let asking = link.perform(Intent::Acquire, |epoch| async move {
             let now = self.runtime.now();
-            // In a block, the question shares its room in the future with the answer.
+            // In a block, the request shares its room in the future with the answer.
             let Decided { sent, reply } = {
                 let asking = pin!(async {
                     let quarantine = link.quarantine_or_check(&epoch, now);

@@ -39,8 +39,8 @@ async fn until_left(core: &Core, key: &LockKey, id: LeaseId, ttl: Ttl) {
     }
 }
 
-/// Removes this process from each server's list, unless it still holds something there. After a
-/// restart, nobody has to wait for it then. `None` if no server lists it.
+/// Removes this process from each server's registry, unless it still holds something there. After a
+/// restart, nobody has to wait for it then. `None` if no registry has it.
 pub(crate) fn sign_off(core: &Core) -> Option<impl Future<Output = ()> + Send + use<>> {
     // After a fork, the entries are the parent's.
     core.runtime.ready().ok()?;

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_did_not_come_back_for_long_is_news_again() {
+    async fn a_refusal_that_did_not_come_for_long_is_logged_again() {
         let (log, clock, key) = refusal_log();
         let refused = |kind| log.refused(&key, &Error::new(kind, Effect::None, "refused"));
         refused(ErrorKind::Denied);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_comes_and_goes_is_over_once_it_has_stayed_away() {
+    async fn a_refusal_that_comes_and_goes_is_over_once_it_has_stayed_away() {
         let (log, clock, key) = refusal_log();
         let known = || log.known.lock().len();
         let full = Error::new(ErrorKind::Unavailable, Effect::None, "full").with_code("OOM");

@@ -16,7 +16,7 @@ use crate::args::ReleaseKind;
 
 /// The ids of acquires and releases that had no answer, also because their caller dropped them, and
 /// of leases with a minimum hold. If an id is released whose acquire had no answer, the server
-/// keeps a mark of the id, a tombstone. With that it refuses the acquire if it arrives later.
+/// keeps a tombstone of the id. With that it refuses the acquire if it arrives later.
 #[derive(Debug)]
 pub(crate) struct SentIds {
     ids: Mutex<Ids>,

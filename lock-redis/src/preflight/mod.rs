@@ -64,7 +64,7 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     let link = connector.connect(Dialing::Once).await?;
     let mut facts = gather::facts(&link, runtime).await?;
     facts.quarantine = link.registration().map(|it| it.grace());
-    (facts.stores, facts.stored_mark) = (connector.stores(), link.dialect().stored_mark);
+    (facts.stores, facts.stored_epoch_id) = (connector.stores(), link.dialect().stored_epoch_id);
     let of_the_majority = link.registration().and_then(|_| connector.resolver().finding());
     facts.watched = connector.resolver().setup() == Setup::Sentinels
         && of_the_majority.is_none()

@@ -13,7 +13,7 @@ use super::push::Granted;
 pub(crate) struct Anchor {
     pub(crate) sent: Timestamp,
     pub(crate) server: u64,
-    pub(crate) mark: String,
+    pub(crate) epoch_id: String,
 }
 
 impl Anchor {
@@ -27,7 +27,7 @@ impl Anchor {
     /// that lease was over, or the server's clock has stepped back. A grant of another epoch may
     /// have another clock.
     pub(crate) fn since(&self, grant: &Granted, received: Timestamp) -> Option<Timestamp> {
-        if grant.mark != self.mark || grant.at < self.server {
+        if grant.epoch_id != self.epoch_id || grant.at < self.server {
             return None;
         }
         let passed = u128::from(grant.at - self.server) * 1_000;
@@ -44,19 +44,19 @@ mod tests {
     use super::*;
 
     fn anchor() -> Anchor {
-        Anchor { sent: at(1_000), server: 50_000_000, mark: "here".to_owned() }
+        Anchor { sent: at(1_000), server: 50_000_000, epoch_id: "here".to_owned() }
     }
 
     fn at(millis: u64) -> Timestamp {
         Timestamp::from_nanos(millis * 1_000_000)
     }
 
-    fn granted(server: u64, mark: &str) -> Granted {
+    fn granted(server: u64, epoch_id: &str) -> Granted {
         Granted {
             token: FencingToken::new(1).unwrap(),
             ttl: Ttl::MIN,
             at: server,
-            mark: mark.to_owned(),
+            epoch_id: epoch_id.to_owned(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! A single waiter for a key: its questions, and what it may have left on the server.
+//! A single waiter for a key: its requests, and what it may have left on the server.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,7 +24,7 @@ const BETWEEN_WAITERS: Duration = Duration::from_millis(10);
 /// again.
 const UNREAD: Duration = Duration::from_millis(100);
 
-/// The answer to one question for the key.
+/// The answer to one request for the key.
 pub(super) enum Answer {
     Granted(Grant),
     /// With the instant at which to ask again.
@@ -96,7 +96,7 @@ impl Place {
         let called = self.queue.core.acquire(&self.args, ticket.as_ref(), class, resend).await;
         let called = called.map_err(|error| self.failed(error))?;
         self.answered = true;
-        // A copy of the question that had no answer may have joined the queue.
+        // A copy of the request that had no answer may have joined the queue.
         self.maybe_queued |= called.repeated;
         let Answered { sent, epoch, acquired } = called.answer;
         let (held, ahead, standing): (_, _, fn(Held) -> Standing) = match acquired {
@@ -108,7 +108,7 @@ impl Place {
                     observe::backend::queued(usize::try_from(ahead).unwrap_or(usize::MAX));
                 }
                 self.maybe_queued = true;
-                self.anchor = Some(Anchor { sent, server: now, mark: epoch.id().to_owned() });
+                self.anchor = Some(Anchor { sent, server: now, epoch_id: epoch.id().to_owned() });
                 (held, ahead, if is_new { Standing::NewPlace } else { Standing::SamePlace })
             }
             // The call had no ticket, or came during the quarantine, when nobody can join the
@@ -156,7 +156,7 @@ impl Place {
         }
         let registration = self.node.as_ref()?.registration();
         registration
-            .is_none_or(|it| it.accepts_pushed(&message.mark, (&self.args, &grant)))
+            .is_none_or(|it| it.accepts_pushed(&message.epoch_id, (&self.args, &grant)))
             .then_some(grant)
     }
 

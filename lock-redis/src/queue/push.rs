@@ -25,7 +25,7 @@ pub(crate) struct Granted {
     /// When it was granted, in µs of the server's clock.
     pub(crate) at: u64,
     /// The server's epoch in which it was granted.
-    pub(crate) mark: String,
+    pub(crate) epoch_id: String,
 }
 
 impl Push {
@@ -48,9 +48,9 @@ impl Push {
                 let at = words.next()?.parse().ok()?;
                 let micros = words.next()?.parse().ok()?;
                 let ttl = Ttl::new(std::time::Duration::from_micros(micros)).ok()?;
-                let mark = words.next()?.to_owned();
+                let epoch_id = words.next()?.to_owned();
                 let key = keyspace.key(words.next()?)?;
-                Self::Granted { id, key, grant: Granted { token, ttl, at, mark } }
+                Self::Granted { id, key, grant: Granted { token, ttl, at, epoch_id } }
             }
             _ => return None,
         };

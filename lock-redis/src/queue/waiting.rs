@@ -68,7 +68,7 @@ impl Queue {
 async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> {
     let (queue, args) = (Arc::clone(&place.queue), Arc::clone(&place.args));
     let runtime = &queue.core.runtime;
-    // Keeps this process listed, since the waiter may be granted the key at any moment.
+    // Keeps this process registered, since the waiter may be granted the key at any moment.
     let _waiting = queue.core.process.wait(args.request.ttl());
     let mut line = queue.lines.join(args.request.key(), place.deadline);
     loop {
@@ -90,7 +90,7 @@ async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> 
             _ => None,
         };
         line.answered(standing, ask_again);
-        // No message cancels a question. A cancelled one could reach the server after the lease has
+        // No message cancels a request. A cancelled one could reach the server after the lease has
         // ended, and join the queue again.
         answer = match next_event(place, &mut line, quarantine.is_some()).await {
             Event::Over => {

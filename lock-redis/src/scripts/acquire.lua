@@ -1,11 +1,11 @@
--- KEYS: the lock keys. ARGV: 1 claim (id, minimum hold, -, holder), 2 ttl, 3 `lh1 - ` and the epoch mark, as a record
+-- KEYS: the lock keys. ARGV: 1 claim (id, minimum hold, -, holder), 2 ttl, 3 `lh1 - ` and the epoch id, as a record
 -- begins, 4 empty to try once, or `<µs> <channel>` to wait (one key only): the ticket's time, and where the waiter's process
 -- listens; and unless `group.lua` asks: 5 mode (x, or s<permits>.<limit>), 6 trust, 7 if given, for how many µs more all
 -- places of that process last.
 -- Answers: now, or {1, now, token, ttl} granted; {2, now, reason, retry after, holders…} held, reason 1 lease, 2 queue,
 -- 3 quarantine; {3, now, ahead, reason, retry after, holders…} waiting; {4} id reused; {5, limit} limit mismatch; {6}
 -- another epoch than the client thinks; {7, …} as 3, at the place that it had.
-local want = { ttl = tonumber(ARGV[2]), mark = string.sub(ARGV[3], {{first epoch}}) }
+local want = { ttl = tonumber(ARGV[2]), epoch_id = string.sub(ARGV[3], {{first epoch}}) }
 want.id, want.hold, want.holder = string.match(ARGV[1], '^(%x+) (%d+) %- (.*)$')
 local permits, limit = string.match(ARGV[5] or 'x', '^s(%d+)%.(%d+)$')
 want.permits, want.limit = tonumber(permits), tonumber(limit)
@@ -82,15 +82,15 @@ for _, r in ipairs(rs) do
   if other_limit(r) then return finish({5, other_limit(r)}) end
 end
 
-local doubt = distrust(rs, want.mark, ARGV[6] or '')
-if doubt == 'EPOCH' or not (doubt or ensure_floor(want.mark)) then return finish({6}) end
+local doubt = distrust(rs, want.epoch_id, ARGV[6] or '')
+if doubt == 'EPOCH' or not (doubt or ensure_floor(want.epoch_id)) then return finish({6}) end
 if doubt then
   for _, r in ipairs(rs) do
     if not fits(r, want) then return in_the_way(r, {2, now}, 0) end
   end
   return finish({2, now, 3, doubt - at})
 end
-for _, r in ipairs(rs) do enter_epoch(r, want.mark) end
+for _, r in ipairs(rs) do enter_epoch(r, want.epoch_id) end
 
 -- One that waits is judged at its own place, which it keeps.
 local r = rs[1]
@@ -105,7 +105,7 @@ for _, each in ipairs(rs) do
 end
 for _, each in ipairs(rs) do
   if each.count > 0 then
-    local token, ttl = serve(each, want.mark, channel, place and want.id)
+    local token, ttl = serve(each, want.epoch_id, channel, place and want.id)
     if token then return granted(token, ttl) end
   end
 end
@@ -120,7 +120,7 @@ if not place then
     end
   end
   if not open then
-    local token = mint(rs, want.mark)
+    local token = mint(rs, want.epoch_id)
     for _, each in ipairs(rs) do grant(each, want, token) end
     return granted(token, want.ttl)
   end
@@ -128,7 +128,7 @@ if not place then
   place = enqueue(r, want, ticket, channel)
   -- Behind nobody who hears: its own call is heard.
   if fits(r, want) then
-    local token = serve(r, want.mark, channel, want.id)
+    local token = serve(r, want.epoch_id, channel, want.id)
     if token then return granted(token, want.ttl) end
   end
 end

@@ -1,8 +1,8 @@
--- KEYS: one lock key. ARGV: 1 id, 2 epoch mark, 3 trust, 4 permits or nothing, 5 the channel of the calling process.
+-- KEYS: one lock key. ARGV: 1 id, 2 epoch id, 3 trust, 4 permits or nothing, 5 the channel of the calling process.
 -- The exclusive lease of the id becomes a shared one. With 4 a shared one keeps so many of its permits instead. Then those at the
 -- head of the queue that fit now are granted.
 -- Answers {now, 1} if it is so, or was already; {now, 0} lost; {now, 4} shared in another way, with fewer permits, or not at all.
-local id, mark, trust, permits = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4] or '')
+local id, epoch_id, trust, permits = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4] or '')
 local r = load(KEYS[1])
 expire(r)
 local lease = find(r, id)
@@ -16,6 +16,6 @@ elseif not lease.permits then
 elseif lease.permits ~= 1 or lease.limit ~= 0 then
   answer = 4
 end
-if answer == 1 and r.count > 0 and not distrust({r}, mark, trust) then serve(r, mark, ARGV[5]) end
+if answer == 1 and r.count > 0 and not distrust({r}, epoch_id, trust) then serve(r, epoch_id, ARGV[5]) end
 if r.dirty then save(r) end
 return {now, answer}

@@ -1,12 +1,12 @@
 -- Nil if the server may grant these keys; `EPOCH` if it is another one than the client thinks; else until when it grants
 -- nothing, at the most. `trust` is empty where the server grants; else that time in µs, or `v` if the server must be looked at again.
-local function distrust(rs, mark, trust)
-  if mark == BLANK then return nil end
-  local verify = {{stored_mark}} or trust == 'v'
+local function distrust(rs, epoch_id, trust)
+  if epoch_id == BLANK then return nil end
+  local verify = {{stored_epoch_id}} or trust == 'v'
   for _, r in ipairs(rs) do
-    verify = verify or (r.mark ~= mark and r.mark ~= BLANK)
+    verify = verify or (r.epoch_id ~= epoch_id and r.epoch_id ~= BLANK)
   end
-  if verify and not server_is(mark) then return 'EPOCH' end
+  if verify and not server_is(epoch_id) then return 'EPOCH' end
   local ends = tonumber(trust)
   return ends and math.max(ends, at + 1000)
 end
@@ -15,8 +15,8 @@ end
 -- grants nothing before its heartbeat. The first floor is below every token of the epoch. In a Cluster, `LIFE` can't be read while
 -- its slot moves; the next heartbeat gives it another name. Until then the epoch counts as open,
 -- unless the server was ever flushed.
-local function ensure_floor(mark)
-  if mark == BLANK then return true end
+local function ensure_floor(epoch_id)
+  if epoch_id == BLANK then return true end
   known_floor = redis.call('GET', FLOOR)
   if known_floor then return true end
   local life = redis.pcall('GET', LIFE)
@@ -28,11 +28,11 @@ local function ensure_floor(mark)
   return since and redis.call('SET', FLOOR, string.format('%016d', since - 1){{in_use}})
 end
 
--- Gives a record the mark of the open epoch. Another epoch's queue is dropped: its waiters come
+-- Gives a record the id of the open epoch. Another epoch's queue is dropped: its waiters come
 -- again. One that moved here with its slot stays.
-local function enter_epoch(r, mark)
-  if mark == BLANK or r.mark == mark then return end
+local function enter_epoch(r, epoch_id)
+  if epoch_id == BLANK or r.epoch_id == epoch_id then return end
   local last = r.count > 0 and (waiter_at(r, r.tail) or waiter_at(r, r.head))
-  if r.count > 0 and not (last and moved_here(r.mark, last.since)) then drop_queue(r) end
-  r.mark = mark
+  if r.count > 0 and not (last and moved_here(r.epoch_id, last.since)) then drop_queue(r) end
+  r.epoch_id = epoch_id
 end

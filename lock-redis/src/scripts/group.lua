@@ -1,7 +1,7 @@
 -- Operations of several callers, each decided for itself: releases first, then requests for one key each, exclusively, in
 -- a known epoch. Free keys are granted and released here by comparing text: fixed columns (see `record.lua`) make that cheap.
 -- Any other case is left to `decide`, which is put in below: `release_fast.lua` and `acquire_fast.lua`, and behind them `release.lua` and `acquire.lua`.
--- KEYS: a lock key for each. ARGV: 1 `lh1 - `, the epoch mark, and the channel of the calling process; for each release the id and
+-- KEYS: a lock key for each. ARGV: 1 `lh1 - `, the epoch id, and the channel of the calling process; for each release the id and
 -- ` 0 `, or, if the id need not be remembered, the record as this script grants it on a key without one; for each request its ttl,
 -- with a space and its ticket if it may wait (see `acquire.lua`), and then its claim.
 -- Answers now if all were done, each token being now; else now, and by turns the number of each other one and its own answer:
@@ -36,7 +36,7 @@ end
 local head, reply, floor, terms, ttl, granted, decide = string.sub(ARGV[1], 1, {{last epoch}}), now
 
 -- The server has lost its data, behind a proxy that kept the connection.
-if {{stored_mark}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, {{first epoch}}) then
+if {{stored_epoch_id}} and redis.call('GET', '{{prefix}}:mark') ~= string.sub(head, {{first epoch}}) then
   reply = {now}
   for i = 1, count do
     if KEYS[i] then reply[#reply + 1], reply[#reply + 2] = i, false end

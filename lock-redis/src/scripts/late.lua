@@ -1,7 +1,7 @@
 -- Shared by both `reclaim.lua`: whether a lease comes back too late.
 
--- Whether the epoch may be open. In a Cluster its list can get another name: then `LIFE` can't be read, or is no longer written.
--- The next list opens after a grace of its own.
+-- Whether the epoch may be open. In a Cluster its registry can get another name: then `LIFE` can't be read, or is no longer written.
+-- The next registry opens after a grace of its own.
 local function may_be_open()
   local life = redis.pcall('GET', LIFE)
   if type(life) ~= 'string' then return life end

@@ -67,13 +67,13 @@ local function fits(r, want)
 end
 
 -- A record without a token may be that of a key which had one: giving an id up makes such a record.
--- Where the client has an epoch `mark`, any record may have been made by reclaiming a lease, after
+-- Where the client has an `epoch_id`, any record may have been made by reclaiming a lease, after
 -- the records of later ones were gone.
-local function mint(rs, mark)
+local function mint(rs, epoch_id)
   local token = at
   for _, r in ipairs(rs) do
     token = math.max(token, r.last + 1)
-    if r.last == 0 or mark ~= BLANK then
+    if r.last == 0 or epoch_id ~= BLANK then
       known_floor = tonumber(known_floor or '') or floor()
       token = math.max(token, known_floor + 1)
     end
@@ -81,10 +81,10 @@ local function mint(rs, mark)
   return token
 end
 
--- `want`: id, ttl, hold, holder, mark, permits and limit if shared, and when it was granted if that is not now.
+-- `want`: id, ttl, hold, holder, epoch_id, permits and limit if shared, and when it was granted if that is not now.
 local function grant(r, want, token)
   local granted = want.granted or at
-  r.last, r.mark, r.dirty = token, want.mark, true
+  r.last, r.epoch_id, r.dirty = token, want.epoch_id, true
   if not want.permits then
     if r.id ~= NONE and (r.expiry == 0 or r.hold == 'r') then
       forget(r, r.id)

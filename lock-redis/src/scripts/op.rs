@@ -27,7 +27,7 @@ pub(crate) enum Op {
     /// Runs the commands that locks need, to find those that the server forbids in scripts. Changes
     /// nothing.
     TryCommands,
-    /// Updates the server's list of processes that may hold leases. After a restart, the server
+    /// Updates the server's registry. After a restart, the server
     /// waits for them before it grants new leases.
     Heartbeat,
     /// Reads the manifests of other processes, as far as they have changed.

@@ -141,7 +141,7 @@ end
 -- its token and ttl by the answer. The work of one script is bounded; the next in turn goes on.
 -- Only the process that runs this script is known to live, and `caller` is its channel. Any other waiter gets an offer: a short
 -- lease, which it makes whole by asking again.
-local function serve(r, mark, caller, mine)
+local function serve(r, epoch_id, caller, mine)
   local place, steps, granted, passed, deaf, last, token, ttl = r.head, 0, 0, {}, {}
   while r.count > 0 and place <= r.tail and not alone(r) do
     local w = waiter_at(r, place)
@@ -152,12 +152,12 @@ local function serve(r, mark, caller, mine)
       if not over and not fits(r, w) then
         break
       elseif not over and w.id == mine then
-        w.mark = mark
-        token, ttl, last = mint({r}, mark), w.ttl, place
+        w.epoch_id = epoch_id
+        token, ttl, last = mint({r}, epoch_id), w.ttl, place
         dequeue(r, w)
         grant(r, w, token)
       elseif steps >= {{dead}} then
-        -- Whoever came last most likely still waits: its question goes on.
+        -- Whoever came last most likely still waits: its request goes on.
         local last_in = waiter_at(r, r.tail)
         if last_in then tell(last_in.channel, 'look ' .. last_in.id) end
         break
@@ -166,11 +166,11 @@ local function serve(r, mark, caller, mine)
         if granted >= {{grants}} then
           if not deaf[w.channel] and tell(w.channel, 'look ' .. w.id) then break end
         elseif not deaf[w.channel] and listens(w.channel) then
-          w.mark = mark
-          local next_token = mint({r}, mark)
+          w.epoch_id = epoch_id
+          local next_token = mint({r}, epoch_id)
           local offer = w.channel ~= caller
           heard = publish(w.channel, offer and 'look ' .. w.id
-            or string.format('grant %s %d %s %d %s %s', w.id, next_token, now, w.ttl, mark, r.key))
+            or string.format('grant %s %d %s %d %s %s', w.id, next_token, now, w.ttl, epoch_id, r.key))
           if heard then
             if offer then w.ttl = math.min(w.ttl, {{offer}}) end
             granted, last = granted + 1, place

@@ -1,16 +1,16 @@
 -- KEYS: one record per lease. ARGV, three for each: its claim as in `acquire.lua`;
--- `<token> <left> <age> <state> <used>`, in µs; its mode. Last the epoch's `since`, 1 if it is known to be open, and its mark.
+-- `<token> <left> <age> <state> <used>`, in µs; its mode. Last the epoch's `since`, 1 if it is known to be open, and its id.
 -- The state: `-` held, `r` released under its minimum hold, `x` released, `u` its release has no
 -- answer yet. `used` is 1 if its holder has relied on it in this epoch, 2 if also on the server that its slot came from.
 -- Answers {now, …} with 1 done, 2 done, but its key may have been granted while it was used, 0 the lease is over, or the text of
 -- what failed.
-local mark = ARGV[#ARGV]
+local epoch_id = ARGV[#ARGV]
 
 -- Whether a lease that this epoch has granted is live. An old primary may have gone on, and given
--- out a greater token. A stored mark does not tell such a lease from one in a snapshot. Only the first half of a mark
+-- out a greater token. A stored epoch id does not tell such a lease from one in a snapshot. Only the first half of an epoch id
 -- counts, since the second changes within an epoch when a first replica comes.
 local function has_new_lease(r)
-  return not {{stored_mark}} and string.sub(r.mark, 1, 12) == string.sub(mark, 1, 12) and r.last >= since and (alone(r) or r.used > 0)
+  return not {{stored_epoch_id}} and string.sub(r.epoch_id, 1, 12) == string.sub(epoch_id, 1, 12) and r.last >= since and (alone(r) or r.used > 0)
 end
 
 -- Whether a shared lease stands beside the others. The server may still have some that were
@@ -18,7 +18,7 @@ end
 local function stands_beside(r, want, token)
   if not want.permits or alone(r) then return false end
   local same_limit = want.limit == 0 or r.limit == 0 or want.limit == r.limit
-  return fits(r, want) or (same_limit and (r.mark ~= mark or r.last <= token) and not has_new_lease(r))
+  return fits(r, want) or (same_limit and (r.epoch_id ~= epoch_id or r.last <= token) and not has_new_lease(r))
 end
 
 -- Whether the server has lost a downgrade of a lease that it knows.
@@ -75,7 +75,7 @@ local function hold(r, want, token)
     r.used, r.limit, r.finite, r.latest = 0, 0, 0, 0
   end
   local last = math.max(r.last, token)
-  want.mark = r.mark
+  want.epoch_id = r.epoch_id
   -- By this `release_fast.lua` tells it from a lease that was granted here.
   if want.granted == token then want.granted = token - 1 end
   grant(r, want, token)
@@ -84,10 +84,10 @@ local function hold(r, want, token)
 end
 
 -- A release ends its lease, and an exclusive one also the older leases that the server still has from an earlier epoch. Their
--- tokens show that, since a record gets the new mark from whoever asks for its key.
+-- tokens show that, since a record gets the new epoch id from whoever asks for its key.
 -- One without an answer is recorded in any case, so that it finds its lease released.
 local function release(r, want, token, answered)
-  local ends_older = not want.permits and (r.mark ~= mark or r.last < since) and (alone(r) or r.used > 0)
+  local ends_older = not want.permits and (r.epoch_id ~= epoch_id or r.last < since) and (alone(r) or r.used > 0)
     and not has_new_lease(r)
   -- Later ones may stand beside them, and stay.
   if not want.permits and r.used > 0 then

@@ -28,7 +28,7 @@ end
 
 local function load(key)
   if records[key] then return records[key] end
-  local r = { key = key, last = 0, mark = BLANK, gone = NOBODY, id = NONE, expiry = 0, granted = 0,
+  local r = { key = key, last = 0, epoch_id = BLANK, gone = NOBODY, id = NONE, expiry = 0, granted = 0,
     hold = '0', holder = '', tombs = 0, head = 1, tail = 0, count = 0, waiting_limit = 0, waiting_finite = 0, used = 0, limit = 0, finite = 0, latest = 0 }
   local v = try(key, 'GET', key)
   if v then
@@ -36,7 +36,7 @@ local function load(key)
     local extras
     r.hold, extras, r.holder = string.match(v, '^(%w+) (%S+) (.*)$', {{first hold}})
     r.last, r.expiry, r.granted = tonumber(sub(v, {{token}})), tonumber(sub(v, {{expiry}})), tonumber(sub(v, {{granted}}))
-    r.mark, r.gone, r.id = sub(v, {{epoch}}), sub(v, {{released}}), sub(v, {{id}})
+    r.epoch_id, r.gone, r.id = sub(v, {{epoch}}), sub(v, {{released}}), sub(v, {{id}})
     if not (r.hold and r.last and r.expiry and r.granted and string.find(v, '^lh1 [-+] [%x-]+ %d+ %d+ %d+ [%x-]+ %w')) then
       foreign(key)
     end
@@ -95,7 +95,7 @@ local function save(r)
   end
   -- With a time of grant, older versions would write their next lease in place, and keep the short time to live.
   if r.expiry <= at then r.granted = 0 end
-  local text = string.format('lh1 %s %s %016d %016d %016d %s%s %s %s %s', flag, r.mark, r.last, r.expiry,
+  local text = string.format('lh1 %s %s %016d %016d %016d %s%s %s %s %s', flag, r.epoch_id, r.last, r.expiry,
     r.granted, r.gone, r.id, r.hold, extras, r.holder)
   if pinned then redis.call('SET', r.key, text) else redis.call('SET', r.key, text, 'PX', ms) end
   r.dirty = false

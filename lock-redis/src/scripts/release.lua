@@ -1,9 +1,9 @@
 -- KEYS: the lock keys. ARGV: 1 the id and `' 0 '`, as it stands in the record without a minimum hold (`' good '` if it may be on
--- its way still, `' leave '` from a waiter that gives up: what it was just granted ends at once), 2 epoch mark and trust,
+-- its way still, `' leave '` from a waiter that gives up: what it was just granted ends at once), 2 epoch id and trust,
 -- 3 the channel of the calling process.
 -- Answers now, or {1, now} released, {2, now} released before, {3, now} the id is not known, {0, now} revoked, run out or late.
 local id, how = string.match(ARGV[1], '^(%x+) (%w+) $')
-local mark, trust = string.sub(ARGV[2], 1, 24), string.sub(ARGV[2], 26)
+local epoch_id, trust = string.sub(ARGV[2], 1, 24), string.sub(ARGV[2], 26)
 local released = 0
 
 for _, key in ipairs(KEYS) do expire(load(key)) end
@@ -36,7 +36,7 @@ for _, key in ipairs(KEYS) do
       drop(r, id, lease)
     end
   end
-  if freed and r.count > 0 and not distrust({r}, mark, trust) then serve(r, mark, ARGV[3]) end
+  if freed and r.count > 0 and not distrust({r}, epoch_id, trust) then serve(r, epoch_id, ARGV[3]) end
   if r.dirty then save(r) end
 end
 return {released, now}

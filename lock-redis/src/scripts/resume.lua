@@ -14,9 +14,9 @@ local mine = find(r, want.id)
 if mine and (mine.permits or mine.hold == 'r') or not mine and is_gone(r, want.id) then return finish({4}) end
 
 -- In a quarantine the old lease may be one that was resumed before, in writes that the server has lost.
-local mark = string.sub(ARGV[3], {{first epoch}})
-local doubt = distrust({r}, mark, ARGV[6])
-if doubt == 'EPOCH' or not (doubt or ensure_floor(mark)) then return finish({6}) end
+local epoch_id = string.sub(ARGV[3], {{first epoch}})
+local doubt = distrust({r}, epoch_id, ARGV[6])
+if doubt == 'EPOCH' or not (doubt or ensure_floor(epoch_id)) then return finish({6}) end
 if doubt then return finish({2, now, 3, doubt - at}) end
 
 if mine then
@@ -27,10 +27,10 @@ end
 -- Another process may have reclaimed it late, from a manifest that is older than the `detach`.
 local old = not is_buried(r, 'late ' .. from) and find(r, from)
 if not old or old.permits or old.hold == 'r' then return finish({2, now, 1, ''}) end
--- By the mark, reclaiming knows a lease of this epoch.
-enter_epoch(r, mark)
-want.mark = r.mark
-local token = mint({r}, mark)
+-- By the epoch id, reclaiming knows a lease of this epoch.
+enter_epoch(r, epoch_id)
+want.epoch_id = r.epoch_id
+local token = mint({r}, epoch_id)
 bury(r, {from})
 grant(r, want, token)
 if r.count > 0 and r.expiry < old.expiry then nudge(r) end

@@ -1,4 +1,4 @@
--- KEYS: one lock key. ARGV: 1 epoch mark, 2 trust, 3 the channel for revocations; with `:keys` behind it, the one for
+-- KEYS: one lock key. ARGV: 1 epoch id, 2 trust, 3 the channel for revocations; with `:keys` behind it, the one for
 -- revocations with their keys, which comes first. Removes every live lease,
 -- minimum holds included; the next waiters are granted. Answers {for how many µs more they would have lasted, ids…}.
 local r = load(KEYS[1])

@@ -1,18 +1,18 @@
 -- What the server says of its replication; nil if this is not the life of its data that the client thinks.
-local function server_is(mark)
-  -- A stored mark can't show a failover, so replicas don't matter.
-  if {{stored_mark}} then return redis.call('GET', '{{prefix}}:mark') == mark and 'connected_slaves:0' end
+local function server_is(epoch_id)
+  -- A stored epoch id can't show a failover, so replicas don't matter.
+  if {{stored_epoch_id}} then return redis.call('GET', '{{prefix}}:mark') == epoch_id and 'connected_slaves:0' end
   local run = string.match(redis.call('INFO', 'server'), 'run_id:(%x+)')
   local replication = redis.call('INFO', 'replication')
   local id = string.match(replication, 'master_replid:(%x+)')
-  return run and id and string.sub(run, 1, 12) .. string.sub(id, 1, 12) == mark and replication
+  return run and id and string.sub(run, 1, 12) .. string.sub(id, 1, 12) == epoch_id and replication
 end
 
--- In a Cluster: whether something that bears another mark came here with its slot. Then it was written while this process ran, and
+-- In a Cluster: whether something that bears another epoch id came here with its slot. Then it was written while this process ran, and
 -- not by the primary that this one took over from.
-local function moved_here(mark, written)
+local function moved_here(epoch_id, written)
   if not ({{cluster}} and written) then return false end
   local up = string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
   local last = string.match(redis.call('INFO', 'replication'), 'master_replid2:(%x+)')
-  return up and last and string.sub(last, 1, 12) ~= string.sub(mark, 13, 24) and tonumber(written) > now - (up - 2) * 1000000
+  return up and last and string.sub(last, 1, 12) ~= string.sub(epoch_id, 13, 24) and tonumber(written) > now - (up - 2) * 1000000
 end

@@ -63,7 +63,7 @@ impl Text {
                 "if_there" => either(settings.has_quarantine, ", 'XX'", ""),
                 "no_floor" => either(settings.has_quarantine, "'none'", "'below'"),
                 "pinned" => dialect.pinned.to_string(),
-                "stored_mark" => dialect.stored_mark.to_string(),
+                "stored_epoch_id" => dialect.stored_epoch_id.to_string(),
                 "cluster" => settings.cluster.to_string(),
                 "prefix" => settings.prefix.clone(),
                 "linger" => linger.as_micros().div_ceil(1_000).to_string(),
@@ -123,6 +123,6 @@ pub(crate) struct Dialect {
     pub(crate) flags: bool,
     /// Whether names in use get no time to live, because the server may evict those that have one.
     pub(crate) pinned: bool,
-    /// Whether the epoch's mark is a random value on the server, because `INFO` does not show it.
-    pub(crate) stored_mark: bool,
+    /// Whether the epoch id is a random value on the server, because `INFO` does not show it.
+    pub(crate) stored_epoch_id: bool,
 }

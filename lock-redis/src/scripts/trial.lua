@@ -1,5 +1,5 @@
 -- Does once what the scripts of locks do, with names under which nothing stands, and stores nothing.
--- KEYS: as a record's. ARGV: 1 the mark of this life of the server's data, empty if no script is to look for it.
+-- KEYS: as a record's. ARGV: 1 the epoch id, empty if no script is to look for it.
 -- Answers what the server refuses: by turns a command, and why. `BULK` means the commands that only groups in bulk need.
 local refused = {}
 local function try(...)

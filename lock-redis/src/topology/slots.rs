@@ -149,7 +149,7 @@ pub(super) struct Shard {
     pub(super) primary: Member,
     pub(super) replicas: Vec<Member>,
     /// The least number whose slot is on this shard. Names with this number in braces are there
-    /// too, such as that of its list of processes.
+    /// too, such as that of its registry.
     pub(super) tag: usize,
 }
 
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_takes_over_all_slots_of_a_server_that_is_gone_is_the_same_shard() {
+    fn a_server_that_takes_over_all_slots_of_one_that_is_gone_is_the_same_shard() {
         let mut map = map(&[range(0..=8_000, "a", &[]), range(8_001..=16_383, "c", &[])]);
         map.learn(
             &[range(0..=8_000, "b", &[]), range(8_001..=16_383, "c", &[])],

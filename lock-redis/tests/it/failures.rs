@@ -105,7 +105,7 @@ async fn a_server_that_still_loads_is_unavailable() {
 }
 
 #[tokio::test]
-async fn it_reconnects_after_the_server_restarts() {
+async fn the_backend_reconnects_after_the_server_restarts() {
     let mut server = RedisServer::start();
     let backend = defaults(server.url()).connect().await.unwrap();
     granted(&backend, &exclusive("before")).await;

@@ -17,25 +17,25 @@ async fn runs_on(backend: impl LockBackend + 'static) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn on_a_single_server() {
+async fn the_first_program_runs_on_a_single_server() {
     let server = RedisServer::start();
     runs_on(RedisBackend::connect(server.tcp_url()).await.unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_sentinels() {
+async fn the_first_program_runs_with_sentinels() {
     let (_primary, _replica, sentinels) = sentinels::watched();
     runs_on(RedisBackend::connect(sentinels.url()).await.unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn on_a_cluster() {
+async fn the_first_program_runs_on_a_cluster() {
     let cluster = Cluster::shared();
     runs_on(RedisBackend::connect(cluster.url()).await.unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn on_a_quorum() {
+async fn the_first_program_runs_on_a_quorum() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let urls = servers.each_ref().map(RedisServer::tcp_url);
     let nodes = urls.map(|url| move || RedisBackend::connect(url.clone()));

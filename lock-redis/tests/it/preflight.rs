@@ -240,7 +240,7 @@ async fn the_remedy_works_for_a_user_of_all_keys_too() {
 }
 
 #[tokio::test]
-async fn what_locks_do_without_is_a_warning() {
+async fn a_missing_permission_that_locks_do_not_need_is_a_warning() {
     let server = RedisServer::start_with(&FIT);
     for (lacks, reason) in [
         ("-scan", "listing needs: scan"),

@@ -173,7 +173,7 @@ async fn scripts_in_flight_at_a_flush_are_sent_again_together() {
 }
 
 #[tokio::test]
-async fn a_question_does_not_overtake_a_release_after_a_flush() {
+async fn a_read_does_not_overtake_a_release_after_a_flush() {
     let (server, backend) = fixture().await;
     let request = exclusive("k");
     granted(&backend, &request).await;
@@ -260,7 +260,7 @@ async fn a_record_is_kept_for_as_long_as_was_asked_for() {
 
 /// Services differ in their settings, and each remembers what it gave up for its own time.
 #[tokio::test]
-async fn who_remembers_for_longer_is_not_cut_short() {
+async fn a_shorter_tombstone_does_not_cut_a_longer_one_short() {
     let (server, hasty) = fixture().await;
     let patient = builder(&server).tombstone_ttl(Duration::from_secs(600)).connect().await.unwrap();
     let left = || server.command(&["PTTL", "lh:{k}:t"]).int();

@@ -103,7 +103,7 @@ fn a_backend_that_blocks_is_tested_on_several_threads() {
 }
 
 #[test]
-fn it_is_tested_so_in_real_time_and_behind_every_pointer() {
+fn a_fixture_with_its_own_runtime_passes_in_real_time_and_behind_every_pointer() {
     let started = || Started { virtual_time: true, threads: 2 };
     passes(&Started { virtual_time: false, threads: 2 });
     passes(&InArc(started()));

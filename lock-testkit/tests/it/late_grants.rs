@@ -177,7 +177,7 @@ fn a_place_ends_at_the_deadline_though_the_waiter_has_not_said_its_last_word() {
 }
 
 #[test]
-fn who_loses_a_grant_loses_its_place() {
+fn a_waiter_that_loses_a_grant_loses_its_place() {
     let barging = |seen: bool| {
         let mut story = Story::default();
         let holder = Call::TryAcquire(LeaseRequest::exclusive("h", "k", TTL));

@@ -92,7 +92,7 @@ fn what_a_wait_was_granted_unheard_ends_with_it_without_its_hold() {
 }
 
 #[test]
-fn so_does_what_a_dropped_wait_was_granted() {
+fn the_grant_of_a_dropped_wait_may_end_without_its_hold() {
     let mut story = Story::default();
     let wait = story.wait(0);
     story.shown(1);
@@ -169,7 +169,7 @@ fn what_a_dropped_call_was_granted_may_be_released_without_its_hold() {
 }
 
 #[test]
-fn who_asked_again_and_heard_of_the_grant_keeps_its_hold() {
+fn a_caller_that_asked_again_and_got_the_grant_keeps_its_hold() {
     let mut story = Story::default();
     let tries = story.0.invoke(0, "w", Call::TryAcquire(request("w"))).unwrap();
     story.0.returned(0, tries, Outcome::unknown()).unwrap();

@@ -38,7 +38,7 @@ async fn a_request_can_be_spawned_joined_and_traced() {
 }
 
 #[tokio::test]
-async fn so_can_those_for_several_keys_and_in_a_scope() {
+async fn requests_for_several_keys_and_in_a_scope_can_be_spawned() {
     let locker = locker();
     let all: LockRequest<_, Vec<LockKey>> = locker.lock_all(["a", "b"]);
     let set: GuardSet = tokio::spawn(all).await.unwrap().unwrap();

@@ -61,7 +61,7 @@ fn what_is_out_of_bounds_is_refused_where_it_is_read() {
 
 /// As a service answers "who holds this?".
 #[tokio::test]
-async fn what_is_seen_of_a_key_can_be_sent_on() {
+async fn the_state_of_a_key_can_be_serialized() {
     let locker = Locker::new(MemoryBackend::new());
     let guard = locker.lock("order:7").label("worker").await.unwrap();
     let listed = serde_json::to_value(locker.list("order:").await.unwrap()).unwrap();

@@ -97,7 +97,7 @@ async fn resigning_and_dropping_hand_over_at_once() {
 }
 
 #[tokio::test]
-async fn who_leads_is_seen_with_label_term_and_time() {
+async fn the_leader_is_seen_with_label_term_and_time() {
     let (locker, _, clock) = manual();
     let election = locker.election("e").label("node-1").ttl(secs(9));
     assert_eq!(election.leader().await.unwrap(), None);
@@ -316,7 +316,7 @@ async fn two_claims_at_once_by_one_election_are_one_ownership() {
 }
 
 #[tokio::test]
-async fn who_watches_keeps_no_ownership_alive() {
+async fn an_observer_keeps_no_ownership_alive() {
     let (locker, _, clock) = manual();
     let election = locker.election("o");
     let _changes = election.observe();

@@ -39,7 +39,7 @@ async fn the_lease_is_released_by_the_last_guard_whichever_that_is() {
 }
 
 #[tokio::test]
-async fn who_takes_a_key_again_that_is_renewed_no_more_has_its_whole_time() {
+async fn reentering_a_lease_that_is_no_longer_renewed_gives_it_its_whole_time() {
     let (locker, _, clock) = manual();
     let scope = locker.reentrant();
     let long = scope.lock("k").keep_alive().max_lifetime(secs(60));
@@ -106,7 +106,7 @@ async fn two_who_come_at_once_share_one_lease() {
 }
 
 #[tokio::test]
-async fn who_waits_behind_another_of_its_scope_times_out_on_time() {
+async fn a_waiter_behind_another_of_its_scope_times_out_on_time() {
     let (locker, _, clock) = manual();
     let _stranger = locker.lock("k").keep_alive().await.unwrap();
     let scope = locker.reentrant();

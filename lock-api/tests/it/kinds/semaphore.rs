@@ -131,7 +131,7 @@ async fn a_permit_of_a_crashed_holder_comes_back_with_its_ttl() {
 }
 
 #[tokio::test]
-async fn who_waits_for_many_permits_is_not_passed_by_those_who_want_one() {
+async fn a_waiter_for_many_permits_is_not_passed_by_waiters_for_one() {
     let (locker, _, clock) = manual();
     let gpus = locker.semaphore("gpu", 3);
     let first = gpus.acquire().await.unwrap();

@@ -128,7 +128,7 @@ async fn a_wait_longer_than_the_ttl_ends_with_all_keys_held() {
 
 /// Waits that are each shorter than a renewal's interval must not put it off for ever.
 #[tokio::test]
-async fn what_is_held_is_renewed_over_many_short_waits() {
+async fn keys_that_are_taken_already_are_renewed_over_many_short_waits() {
     let (locker, _, clock) = start(How::OneByOne);
     let mut holders = Vec::new();
     for name in ["b", "c", "d", "e"] {
@@ -170,7 +170,7 @@ async fn a_key_lost_while_the_next_is_awaited_gives_the_others_back() {
 }
 
 #[tokio::test]
-async fn what_could_not_be_given_back_may_still_be_held() {
+async fn a_key_whose_release_has_failed_is_reported_as_perhaps_held() {
     let (locker, faults, clock) = start(How::OneByOne);
     let _holder = locker.acquire("b").await.unwrap();
     let waiting = locker.clone();

@@ -223,8 +223,7 @@ async fn a_renewal_that_its_own_release_overtakes_is_not_lost() {
 }
 
 #[tokio::test]
-async fn who_leads_and_what_a_family_of_locks_does_is_shown_under_the_name_that_the_program_gives()
-{
+async fn leaders_and_families_of_locks_are_shown_under_the_name_that_the_program_gives() {
     seen(async |mut seen| {
         let (locker, _, _clock) = manual();
         let order = |number: u32| locker.lock(format!("order:{number}")).family("orders");

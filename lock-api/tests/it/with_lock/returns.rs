@@ -158,7 +158,7 @@ async fn a_function_that_returns_no_result_says_what_a_failed_lock_is() {
 }
 
 #[tokio::test]
-async fn what_a_failed_lock_is_comes_back_and_the_body_does_not_run() {
+async fn a_failed_lock_returns_the_declared_value_and_the_body_does_not_run() {
     let (backend, clock) = MemoryBackend::manual(1);
     let locker = Locker::new(backend);
     let _held = locker.lock("k").keep_alive().await.unwrap();

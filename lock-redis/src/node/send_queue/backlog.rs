@@ -22,7 +22,7 @@ const NEAR: Duration = Duration::from_millis(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     Renewal,
-    /// Releases, tries, questions, and waiters that are offered their key.
+    /// Releases, tries, reads, and waiters that are offered their key.
     Holder,
     /// Requests that may wait, and that the server has not called.
     Waiter,
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_are_in_flight_as_are_answered_in_good_time() {
+    fn the_window_holds_as_many_operations_as_are_answered_in_good_time() {
         let backlog = Backlog::new(TIMEOUT, ScriptPath::Usual);
         add(&backlog, Class::Holder, Op::Release, 10_000);
         let after = |takes: fn(u32) -> Duration| {

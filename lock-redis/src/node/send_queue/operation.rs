@@ -27,7 +27,7 @@ pub(super) enum Operation {
     Script(Script, Sender<Result<Value>>),
 }
 
-/// One question for a lease.
+/// One request for a lease.
 #[derive(Debug)]
 pub(crate) struct Acquiring {
     pub(crate) args: Arc<AcquireArgs>,

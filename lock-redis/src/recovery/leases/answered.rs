@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_key_displaces_no_other_and_a_shared_release_stands_for_none() {
+    fn a_busy_key_displaces_no_other_and_a_shared_release_covers_no_earlier_one() {
         let (mut answered, both) = (Answered::default(), lease(&["a", "busy"], 1));
         let read = |token| Lease { permits: Some(1), ..lease(&["read"], token) };
         let (reads, mut busy) = ([read(2), read(3)], lease(&["busy"], 4));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_stands_for_no_lease_that_would_last_longer() {
+    fn a_release_covers_no_earlier_lease_that_would_last_longer() {
         let (mut answered, long) = (Answered::default(), lease(&["k"], 1));
         let short = Lease { until: Timestamp::ORIGIN + long.ttl / 2, ..lease(&["k"], 2) };
         [&long, &short].into_iter().for_each(|lease| push(&mut answered, lease));

@@ -1,4 +1,5 @@
-//! What a process remembers of the others, so that it can restore a registry that the server has lost.
+//! What a process remembers of the others, so that it can restore a registry that the server has
+//! lost.
 //!
 //! If all processes of a large fleet read the whole registry, the server's load would grow with the
 //! square of their number. So they draw lots. A process that loses learns only until when others
@@ -14,8 +15,8 @@ use crate::args::micros;
 /// About how many processes read the whole registry in each heartbeat.
 const READERS: u32 = 32;
 
-/// How old the remembered registry is at least before it is read again. During a quarantine, heartbeats
-/// come much faster.
+/// How old the remembered registry is at least before it is read again. During a quarantine,
+/// heartbeats come much faster.
 const FRESH: Duration = Duration::from_secs(2);
 
 /// For how long an older version counts as present after it was last in the registry.
@@ -86,8 +87,8 @@ impl Copies {
         self.all.len()
     }
 
-    /// Draws the length up to which this process reads the registry, as an argument of the heartbeat
-    /// script.
+    /// Draws the length up to which this process reads the registry, as an argument of the
+    /// heartbeat script.
     pub(crate) fn draw(&self, entropy: &dyn Entropy) -> String {
         if self.count() < READERS as usize {
             return "all".to_owned();
@@ -95,8 +96,8 @@ impl Copies {
         format!("{:.0}", f64::from(READERS) / (1.0 - entropy.unit()))
     }
 
-    /// Records a summary: others may hold leases `until` then, and are in each registry that is read
-    /// from `read_from` on.
+    /// Records a summary: others may hold leases `until` then, and are in each registry that is
+    /// read from `read_from` on.
     pub(crate) fn summarize(&mut self, read_from: u64, until: Timestamp, now: Timestamp) {
         (self.unnamed, self.read) = (Unnamed { read_from, until }, Some(now));
     }

@@ -11,7 +11,7 @@ use crate::args::micros;
 pub(crate) struct Revoked {
     /// Each id, and until when it is remembered.
     ids: BTreeMap<String, Timestamp>,
-    /// Those of this process that the server's list still lacks.
+    /// Those of this process that the server's registry still lacks.
     unsent: Vec<String>,
     /// When the last one came that was read, and that the server has, in the server's own words.
     pub(crate) last_read: String,

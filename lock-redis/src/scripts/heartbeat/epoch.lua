@@ -9,7 +9,7 @@ end
 -- An epoch begins closed, and awaits every process that was registered.
 local function begin_epoch()
   local registered = entries(here, 0)
-  keep_list(registered)
+  keep_registry(registered)
   for i = 1, #registered, 2 do redis.call('ZADD', awaited, registered[i + 1], registered[i]) end
   clear(here)
   since, closed = now, now
@@ -54,6 +54,6 @@ end
 
 local function store_epoch()
   redis.call('SET', life, caller.epoch_id .. ' ' .. since .. ' ' .. closed .. ({{cluster}} and ' ' .. now or ''){{in_use}})
-  if {{stored_mark}} then redis.call('SET', '{{prefix}}:mark', caller.epoch_id{{in_use}}) end
+  if {{stored_epoch_id}} then redis.call('SET', '{{prefix}}:mark', caller.epoch_id{{in_use}}) end
 end
 

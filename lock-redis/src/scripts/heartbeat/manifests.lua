@@ -50,7 +50,7 @@ local function drop_pieces(id)
   redis.call('ZREM', lasting, id)
 end
 
--- Stores a manifest, unless there is a later one. `ends`: until when its process is listed.
+-- Stores a manifest, unless there is a later one. `ends`: until when its process is registered.
 local function store_manifest(process, manifest, ends)
   local stored = stored_manifest(process)
   if stored and stored.number > manifest.number then return false end

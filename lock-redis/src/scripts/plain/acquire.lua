@@ -22,9 +22,9 @@ end
 if seen[3] then return {4} end
 if value then return held() end
 
-local mark = string.sub(ARGV[3], {{first epoch}})
-local doubt = distrust({}, mark, trust)
-if doubt == 'EPOCH' or not (doubt or ensure_floor(mark)) then return {6} end
+local epoch_id = string.sub(ARGV[3], {{first epoch}})
+local doubt = distrust({}, epoch_id, trust)
+if doubt == 'EPOCH' or not (doubt or ensure_floor(epoch_id)) then return {6} end
 if doubt then return {2, now, 3, doubt - at} end
 token = now
 -- Reclaiming a lease stores its token, also after later ones are gone.

@@ -62,7 +62,7 @@ mod tests {
             has_quarantine: true,
             clock: None,
         };
-        let dialect = Dialect { flags: false, pinned: false, stored_mark: false };
+        let dialect = Dialect { flags: false, pinned: false, stored_epoch_id: false };
         let (scripts, server) = (Scripts::new(&settings, dialect), RedisServer::start());
         let call = ["EVAL", scripts.get(Op::ReclaimLeases).source(), "2", "ending", "lasting"];
         let ending = ["0a 0 - holder", "1 0 5 - 1", "x"];

@@ -11,7 +11,7 @@ for i, key in ipairs(KEYS) do
   local known, its_token, _, _, its_state = string.match(seen[1] or '', LEASE)
   -- As `has_new_lease` for records: an old primary may have given out a greater token.
   local older = known and known ~= id and its_token < token
-    and ({{stored_mark}} or not open or tonumber(its_token) < since)
+    and ({{stored_epoch_id}} or not open or tonumber(its_token) < since)
   if older then redis.call('DEL', key) end
   local free = (older or not seen[1]) and (seen[2] or '') <= token
   local done, late = false, used ~= '0' and (seen[3] == 'l'

@@ -3,7 +3,7 @@
 -- given up (`r`: released), or reclaimed late (`l`).
 local LEASE = '^(%x+) (%d+) (%d+) (%d+) ([r-]) (.*)$'
 local at = tonumber(now)
--- The epoch mark of a client that asks for none.
+-- The epoch id of a client that asks for none.
 local BLANK = string.rep('-', 24)
 
 -- What stands beside a key begins with this, and lies in its Cluster slot.

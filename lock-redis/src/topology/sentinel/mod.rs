@@ -56,7 +56,7 @@ struct Known {
     has_warned: bool,
     /// The `down-after-milliseconds` in the last answer.
     down_after: Option<Duration>,
-    /// The epoch mark of the primary that was connected last.
+    /// The epoch id of the primary that was connected last.
     primary: Option<String>,
 }
 
@@ -81,9 +81,9 @@ impl Resolver for Sentinels {
     }
 
     async fn verify(&self, _socket: &Commands, info: &ServerInfo) -> Result<()> {
-        let (mut known, mark) = (self.known.lock(), Some(info.mark().unwrap_or_default()));
+        let (mut known, epoch_id) = (self.known.lock(), Some(info.epoch_id().unwrap_or_default()));
         if let Some((_, Err(error))) = &known.search
-            && known.primary != mark
+            && known.primary != epoch_id
         {
             return Err(error.clone());
         }
@@ -92,7 +92,7 @@ impl Resolver for Sentinels {
                 "the Sentinels name a server that is still a replica: it is about to take over",
             ));
         }
-        known.primary = mark;
+        known.primary = epoch_id;
         Ok(())
     }
 

@@ -345,7 +345,7 @@ async fn servers_are_reached_where_the_map_says() {
 
 /// It listened to servers that have all been replaced since, one after the other.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_only_holds_a_lease_hears_of_its_end_from_servers_that_came_later() {
+async fn a_holder_hears_of_its_revocation_from_servers_that_came_later() {
     let cluster = Cluster::start(2, false);
     cluster.give([0, 16_383], 0);
     let locker = Locker::new(RedisBackend::connect(cluster.url()).await.unwrap());

@@ -12,7 +12,7 @@ fn listed(server: &RedisServer) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_sends_at_most_15_commands_in_30_s() {
+async fn an_idle_process_sends_at_most_15_commands_in_30_s() {
     let server = RedisServer::start();
     let locker = Locker::new(config(server.url()).connect().await.unwrap());
     locker.acquire("k").await.unwrap().finish().await.unwrap();
@@ -35,7 +35,7 @@ async fn it_sends_at_most_15_commands_in_30_s() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_still_remembers_a_holder_that_the_server_forgets() {
+async fn an_idle_process_still_remembers_a_holder_that_the_server_forgets() {
     let mut server = RedisServer::start();
     let idle = config(server.url()).connect().await.unwrap();
     let silent = config(server.url()).connect().await.unwrap();

@@ -49,7 +49,7 @@ async fn a_wait_for_several_keys_outlasts_a_server_that_is_silent() {
 }
 
 #[tokio::test]
-async fn who_waits_for_several_keys_gets_in_though_some_are_always_in_use() {
+async fn a_waiter_for_several_keys_gets_in_though_some_are_always_in_use() {
     on_both(async |Processes { one, other, .. }| {
         for (busy, keys) in [
             (vec!["busy"], vec!["busy", "quiet"]),

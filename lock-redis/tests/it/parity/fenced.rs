@@ -5,7 +5,7 @@ use leasehold::{ErrorKind, Mode, fenced::FencedAccess};
 use super::{Processes, on_both};
 
 #[tokio::test]
-async fn who_shares_a_key_can_read_but_not_write() {
+async fn the_fence_of_a_shared_lease_can_read_but_not_write() {
     on_both(async |Processes { one, other, store, .. }| {
         let (first, second) = (one.read("n").await.unwrap(), other.read("n").await.unwrap());
         let permit = one.semaphore("s", 2).acquire().await.unwrap();

@@ -46,7 +46,7 @@ async fn a_longer_minimum_hold_than_that_of_the_lease_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_held_is_joined_though_the_server_is_silent() {
+async fn a_scope_reenters_a_held_key_though_the_server_is_silent() {
     on_both(async |processes| {
         let scope = processes.one.reentrant();
         let outer = scope.acquire("k").await.unwrap();

@@ -9,7 +9,7 @@ use super::{Bare, connect, expire};
 use crate::support::{RedisServer, exclusive, granted, held, key, long};
 
 #[tokio::test]
-async fn who_comes_late_releases_nothing_of_the_other_side() {
+async fn a_late_release_ends_no_lock_of_another_library() {
     let server = RedisServer::start();
     let (plain, mut other) = (connect(&server).await, Bare::new(&server));
     assert!(other.try_lock("order:7"));

@@ -45,7 +45,7 @@ fn a_crowd_that_is_gone_delays_nobody() {
 
 /// Tools that watch a server listen to every channel.
 #[test]
-fn who_listens_to_a_pattern_does_not_hear_for_a_process_that_is_gone() {
+fn a_subscriber_to_a_pattern_does_not_keep_the_waiters_of_a_dead_process() {
     let (server, holder, waiter) = two(patient);
     let mut watching = server.client();
     watching.call(&["PSUBSCRIBE", "*"]).unwrap();

@@ -9,7 +9,7 @@ use super::{SOON, hold, listen, listen_for_revocations, patient, release, timed,
 use crate::support::{RedisServer, builder, exclusive, key, process::Process, server::until};
 
 #[test]
-fn it_listens_for_grants_again() {
+fn the_backend_listens_for_grants_again_on_a_new_executor() {
     let (_server, holder, waiter) = two(patient);
     listen(&waiter, &holder);
     let waiter = waiter.on_a_new_executor();
@@ -21,7 +21,7 @@ fn it_listens_for_grants_again() {
 }
 
 #[test]
-fn it_listens_for_revocations_again() {
+fn the_backend_listens_for_revocations_again_on_a_new_executor() {
     let (server, holder, operator) = two(patient);
     let locker = Locker::from_arc(Arc::clone(&holder.backend), Config::default());
     holder.run(async { drop(locker.acquire("before").await.unwrap()) });
@@ -73,7 +73,7 @@ fn connecting() -> (RedisServer, Process) {
 }
 
 #[test]
-fn who_waits_elsewhere_for_an_attempt_that_ends_with_it_makes_another() {
+fn a_caller_connects_again_if_the_attempt_ends_with_another_executor() {
     let (server, process) = connecting();
     let elsewhere = Process::start_with(Arc::clone(&process.backend));
     let backend = Arc::clone(&process.backend);

@@ -140,9 +140,9 @@ fn say_granted(server: &RedisServer, request: &AcquireRequest, ago: Duration) {
     let now: Vec<_> =
         server.command(&["TIME"]).list().into_iter().map(|part| part.text()).collect();
     let now = format!("{}{:0>6}", now[0], now[1]).parse::<u128>().unwrap();
-    let (id, mark) = (request.id().expose_hex(), "-".repeat(24));
+    let (id, epoch_id) = (request.id().expose_hex(), "-".repeat(24));
     let at = now - ago.as_micros();
-    let push = format!("grant {id} 1 {at} 60000000 {mark} lh:{{{}}}", request.key());
+    let push = format!("grant {id} 1 {at} 60000000 {epoch_id} lh:{{{}}}", request.key());
     server.command(&["PUBLISH", &process_channel(server), &push]);
 }
 
@@ -218,7 +218,7 @@ fn a_late_word_of_a_grant_gives_nothing_back_though_the_first_answer_was_lost() 
 }
 
 #[test]
-fn without_any_push_the_waiters_own_look_finds_the_key_free() {
+fn without_any_message_a_waiter_finds_the_key_free_by_polling() {
     let server = RedisServer::start();
     let rule = "ACL SETUSER mute on >pw ~* &* +@all -publish";
     server.command(&rule.split(' ').collect::<Vec<_>>());

@@ -39,7 +39,7 @@ fn waiters_that_are_gone_from_the_server_refuse_no_other_limit() {
 }
 
 #[test]
-fn who_is_told_that_a_key_is_held_has_nothing_extended() {
+fn a_refused_request_extends_no_lease() {
     let (_server, holder, _other) = two(patient);
     let both = vec![key("a"), key("b")];
     let request = AcquireRequest::for_keys(both, exclusive("a").id(), ttl(30_000)).unwrap();

@@ -123,7 +123,7 @@ async fn a_minimum_hold_beyond_the_ttl_hides_no_early_end() {
     assert_eq!(scene.finish(guard, meanwhile).await.unwrap_err().kind(), ErrorKind::LeaseLost);
 }
 
-/// The first replica changes the server's mark, but nothing is lost.
+/// The first replica changes the server's epoch id, but nothing is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_answer_is_no_loss_when_a_first_replica_comes() {
     for is_short in [true, false] {

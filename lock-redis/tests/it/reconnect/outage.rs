@@ -33,7 +33,7 @@ async fn kill_noticeably(server: &mut RedisServer, backend: &RedisBackend) {
 }
 
 #[tokio::test]
-async fn who_waits_is_granted_as_soon_as_a_restarted_server_answers() {
+async fn a_waiter_is_granted_as_soon_as_a_restarted_server_answers() {
     let mut server = RedisServer::start();
     let locker = Locker::new(defaults(server.url()).lanes(4).connect().await.unwrap());
     let timeout = Duration::from_secs(20);
@@ -72,7 +72,7 @@ async fn a_restart_that_is_shorter_than_an_answer_may_take_goes_unseen() {
 }
 
 #[tokio::test]
-async fn who_waits_outlasts_a_server_that_stands_still() {
+async fn a_waiter_outlasts_a_server_that_stands_still() {
     let server = RedisServer::start();
     let short = Duration::from_millis(300);
     let config = defaults(server.url()).response_timeout(short).connection_timeout(short);

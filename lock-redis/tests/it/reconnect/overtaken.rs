@@ -39,7 +39,7 @@ async fn a_short_wait_comes_after_the_release_of_a_dropped_guard_in_a_crowd() {
 
 /// A listing takes another connection than the release in any case.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_question_comes_after_the_release_of_a_dropped_guard() {
+async fn a_read_comes_after_the_release_of_a_dropped_guard() {
     for runtime in [Runtime::background(), Runtime::tokio()] {
         let server = RedisServer::start();
         let relay = Relay::to(&server);

@@ -51,11 +51,11 @@ async fn no_held_plain_key_is_granted_after_a_flush() {
     outlives_a_flush(&holder, &other, || drop(server.command(&["FLUSHALL"]))).await;
 }
 
-/// Each server's list of processes can't be read, and soon gets another name.
+/// Each server's registry can't be read, and soon gets another name.
 fn move_the_lists(cluster: &Cluster, arrives: bool) {
     let lists = [0, 1].map(|node| {
         let names = || cluster.nodes[node].server.command(&["KEYS", "lh:life*"]).list();
-        until("the server has a list", || !names().is_empty());
+        until("the server has a registry", || !names().is_empty());
         (cluster.slot(&names().remove(0).text()), 1 - node)
     });
     for (slot, to) in lists {
@@ -82,18 +82,18 @@ async fn outlives_a_flush_while_the_lists_move(arrives: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_held_key_is_granted_after_a_flush_while_the_slot_of_the_list_moves() {
+async fn no_held_key_is_granted_after_a_flush_while_the_slot_of_the_registry_moves() {
     outlives_a_flush_while_the_lists_move(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_held_key_is_granted_after_a_flush_when_the_slot_of_the_list_has_just_moved() {
+async fn no_held_key_is_granted_after_a_flush_when_the_slot_of_the_registry_has_just_moved() {
     outlives_a_flush_while_the_lists_move(true).await;
 }
 
 /// The holder has reclaimed its lease after a first flush, and stands still in that quarantine.
 #[test]
-fn no_held_key_is_granted_after_a_flush_in_a_quarantine_when_the_slot_of_the_list_has_moved() {
+fn no_held_key_is_granted_after_a_flush_in_a_quarantine_when_the_slot_of_the_registry_has_moved() {
     let cluster = Cluster::start(2, false);
     let holder = Process::start(at(cluster.url()));
     holder.run(granted(&*holder.backend, &lease("{k}", 100)));
@@ -110,18 +110,18 @@ fn no_held_key_is_granted_after_a_flush_in_a_quarantine_when_the_slot_of_the_lis
 }
 
 /// The holder stands still between its first heartbeat and its reclaiming. Meanwhile `rename` gives
-/// the list another name; it gets the old one, and the number of the server.
-fn comes_late_to_another_list(rename: impl Fn(&Cluster, &str, usize)) {
+/// the registry another name; it gets the old one, and the number of the server.
+fn comes_late_to_another_registry(rename: impl Fn(&Cluster, &str, usize)) {
     let cluster = Cluster::start(2, false);
     let (late, request) = (Process::start(at(cluster.url())), lease("k", 100));
     let (key, id) = (request.key(), request.id());
     late.run(granted(&*late.backend, &request));
     let owner = cluster.owner(cluster.slot("k"));
     let server = &cluster.nodes[owner].server;
-    let list = server.command(&["KEYS", "lh:life*"]).list().remove(0).text();
+    let registry = server.command(&["KEYS", "lh:life*"]).list().remove(0).text();
     server.command(&["FLUSHALL"]);
-    step_until_there_is(&list, &late, server);
-    rename(&cluster, &list, owner);
+    step_until_there_is(&registry, &late, server);
+    rename(&cluster, &registry, owner);
     let next = Process::start(at(cluster.url()));
     next.run(opens(&next.backend));
     take_and_release(&next);
@@ -131,14 +131,16 @@ fn comes_late_to_another_list(rename: impl Fn(&Cluster, &str, usize)) {
 }
 
 #[test]
-fn a_late_holder_learns_of_its_loss_after_a_flush_though_the_slot_of_the_list_has_moved() {
-    comes_late_to_another_list(|cluster, list, at| cluster.move_slot(cluster.slot(list), 1 - at));
+fn a_late_holder_learns_of_its_loss_after_a_flush_though_the_slot_of_the_registry_has_moved() {
+    comes_late_to_another_registry(|cluster, registry, at| {
+        cluster.move_slot(cluster.slot(registry), 1 - at);
+    });
 }
 
 /// The old names stay, and say that the epoch is closed.
 #[test]
-fn a_late_holder_learns_of_its_loss_though_the_list_has_got_a_lower_number() {
-    comes_late_to_another_list(|cluster, _, at| cluster.move_slot(cluster.slot("0"), at));
+fn a_late_holder_learns_of_its_loss_though_the_registry_has_got_a_lower_number() {
+    comes_late_to_another_registry(|cluster, _, at| cluster.move_slot(cluster.slot("0"), at));
 }
 
 #[tokio::test(flavor = "multi_thread")]

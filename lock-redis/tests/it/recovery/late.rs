@@ -40,7 +40,7 @@ fn a_late_holder_whose_key_was_granted_has_lost_its_lease_but_keeps_others_out()
     }
 }
 
-/// A waiter gives the reclaimed record the epoch's mark, and leaves. The lease is released after
+/// A waiter gives the reclaimed record the epoch id, and leaves. The lease is released after
 /// the end that it was reclaimed with. Then the clock steps back to between the two grants.
 fn tokens_grow_after_a_late_lease(prolong: impl Fn(&Process, &AcquireRequest)) {
     let (mut server, request) = (RedisServer::start(), lease("k", 60));
@@ -298,7 +298,7 @@ fn a_late_holder_has_lost_its_lease_also_if_its_acquire_was_sent_twice() {
     assert_eq!(late.run(late.backend.release(key, id)).unwrap(), Release::NotHeld);
 }
 
-/// A flush ends no connection, and a new one finds the same mark.
+/// A flush ends no connection, and a new one finds the same epoch id.
 #[test]
 fn a_lost_answer_hides_no_flush() {
     let server = RedisServer::start();

@@ -115,7 +115,7 @@ async fn leases_stand_again_after_a_flush_within_a_beat() {
 }
 
 #[tokio::test]
-async fn a_process_that_holds_nothing_is_not_listed() {
+async fn a_process_that_holds_nothing_is_not_registered() {
     let mut server = RedisServer::start();
     let backend = Arc::new(config(&server).connect().await.unwrap());
     let request = lease("k", 30);
@@ -158,7 +158,7 @@ async fn a_full_quarantine_waits_for_every_lease_there_can_have_been() {
     );
 }
 
-/// Versions that keep no list leave a note when they connect: what they hold is not known to
+/// Versions that do not register leave a sign when they connect: what they hold is not known to
 /// anybody.
 #[tokio::test]
 async fn older_versions_are_waited_for_as_they_do_it_themselves() {
@@ -167,8 +167,8 @@ async fn older_versions_are_waited_for_as_they_do_it_themselves() {
         let config = config(&server).max_ttl(SECOND * 6).quarantine_margin(Duration::ZERO);
         let backend = config.connect().await.unwrap();
         let info = |section, field| server.info(section, field).unwrap()[..12].to_owned();
-        let mark = info("server", "run_id") + &info("replication", "master_replid");
-        server.command(&["SET", &format!("lh:epoch:{mark}"), "1"]);
+        let epoch_id = info("server", "run_id") + &info("replication", "master_replid");
+        server.command(&["SET", &format!("lh:epoch:{epoch_id}"), "1"]);
         // Seen at the next beat.
         pass(&backend, Duration::from_millis(3_200)).await;
         restart(&mut server, with_data);

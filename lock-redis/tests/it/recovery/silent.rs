@@ -100,7 +100,7 @@ async fn short_holds_cost_no_manifests() {
 }
 
 #[test]
-fn who_comes_back_late_has_its_lease_and_ends_the_wait() {
+fn a_holder_that_comes_back_late_keeps_its_lease_and_ends_the_grace_period() {
     for with_data in [true, false] {
         let mut server = RedisServer::start();
         let request = lease("k", 30);

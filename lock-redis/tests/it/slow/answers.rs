@@ -123,7 +123,7 @@ async fn of_1_s_cost_no_handoff() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn that_never_come_fail_a_try_soon_and_a_loss_is_told_on_time() {
+async fn without_answers_a_try_fails_soon_and_a_loss_is_told_on_time() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
     let locker = process(relay.url()).await;

@@ -28,7 +28,7 @@ const FIELDS: [&str; 11] = [
 /// The errors that Redis words itself, in each version differently.
 const WORDED_BY_REDIS: [&str; 3] = ["ERR", "NOSCRIPT", "WRONGTYPE"];
 
-/// How many digits of an id a mark has.
+/// How many digits of an id are part of an epoch id.
 const IN_A_MARK: usize = 12;
 
 /// Turns the random ids of one process into those of another.

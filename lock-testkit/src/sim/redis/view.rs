@@ -141,9 +141,9 @@ impl View<'_> {
     /// Whether a server has recorded that its present epoch is open.
     #[must_use]
     pub fn is_open(&self, server: usize) -> bool {
-        let (data, mark) = (self.data(server), self.ids(server).map(|id| &id[..12]).concat());
+        let (data, epoch_id) = (self.data(server), self.ids(server).map(|id| &id[..12]).concat());
         let mut lives = data.iter(0).map(|(name, _)| name).filter(|name| stored::is_life(name));
-        self.is_up(server) && lives.any(|life| stored::open_epoch(data, life, 0) == Some(&mark))
+        self.is_up(server) && lives.any(|life| stored::open_epoch(data, life, 0) == Some(&epoch_id))
     }
 
     /// The live leases that a server has under the name of a record or of a plain key.

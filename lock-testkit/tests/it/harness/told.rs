@@ -66,7 +66,7 @@ fn failure(mistake: Mistake) -> Failure<(), ()> {
 }
 
 #[test]
-fn who_works_without_a_lock_or_under_another_one_or_carries_over_is_told_so() {
+fn work_without_a_lock_or_under_another_one_or_across_two_is_named_in_the_report() {
     let mistakes = [
         (Mistake::NoLock, "accesses were sent without a lease: `read`, `write`."),
         (Mistake::OwnKey, "used the store at the same time, one under \"count:"),

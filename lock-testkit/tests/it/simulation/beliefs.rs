@@ -50,13 +50,13 @@ fn not_held(run: &Run) -> bool {
 }
 
 #[test]
-fn who_believes_until_the_end_and_no_longer_is_right() {
+fn relying_on_a_lease_exactly_until_its_end_is_no_finding() {
     let run = believing(|node, _| async move { node.runtime().sleep(ms(2_000)).await });
     assert_eq!(run.findings, []);
 }
 
 #[test]
-fn who_prolongs_its_belief_over_and_over_is_found_though_it_never_comes_to_the_end() {
+fn relying_on_a_lease_for_ever_longer_without_a_renewal_is_found() {
     let run = believing(|node, belief| async move {
         for _ in 0..10 {
             node.runtime().sleep(ms(300)).await;
@@ -67,7 +67,7 @@ fn who_prolongs_its_belief_over_and_over_is_found_though_it_never_comes_to_the_e
 }
 
 #[test]
-fn who_believes_again_because_of_an_answer_is_found() {
+fn relying_on_an_ended_lease_again_because_of_an_answer_is_found() {
     let run = believing(|node, belief| async move {
         node.runtime().sleep(ms(1_500)).await;
         let _any = node.backend().inspect(&key()).await;

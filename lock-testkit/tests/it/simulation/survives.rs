@@ -25,6 +25,6 @@ fn a_correct_locker_on_a_correct_backend_survives_every_plan() {
 }
 
 #[test]
-fn it_survives_plans_in_a_storm() {
+fn the_locker_survives_plans_in_a_storm() {
     assert_eq!(failures(Kinds::Survivable, Storm::MIXED), "");
 }

@@ -46,7 +46,7 @@ async fn fleet(relay: &Relay) -> Vec<(Locker, Guard)> {
 
 /// The only process that is back after a restart has an old copy of the list, without the holder of
 /// the key `late`. `holds`: whether it holds a lease itself.
-async fn waits_for_a_recent_list(holds: bool) {
+async fn waits_for_a_recent_registry(holds: bool) {
     let mut server = RedisServer::start();
     let relay = Relay::to(&server);
     let mut fleet = fleet(&relay).await;
@@ -79,18 +79,18 @@ async fn waits_for_a_recent_list(holds: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_with_an_old_list_keeps_the_server_closed_until_a_recent_one_comes() {
-    waits_for_a_recent_list(true).await;
+async fn a_holder_with_an_old_registry_keeps_the_server_closed_until_a_recent_one_comes() {
+    waits_for_a_recent_registry(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_process_with_an_old_list_keeps_the_server_closed_until_a_recent_one_comes() {
-    waits_for_a_recent_list(false).await;
+async fn an_idle_process_with_an_old_registry_keeps_the_server_closed_until_a_recent_one_comes() {
+    waits_for_a_recent_registry(false).await;
 }
 
 /// Nobody else has read the list in the last seconds before the restart.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_process_in_contact_gets_the_list_itself() {
+async fn the_only_process_in_contact_gets_the_registry_itself() {
     let mut server = RedisServer::start();
     let relay = Relay::to(&server);
     let _fleet = fleet(&relay).await;
@@ -105,7 +105,7 @@ async fn the_only_process_in_contact_gets_the_list_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_has_kept_its_list_waits_for_no_other() {
+async fn a_server_that_has_kept_its_registry_waits_for_no_other() {
     let mut server = RedisServer::start();
     let relay = Relay::to(&server);
     let _fleet = fleet(&relay).await;

@@ -223,7 +223,7 @@ async fn several_keys_and_odd_names() {
 }
 
 #[tokio::test]
-async fn who_waits_keeps_the_place() {
+async fn a_waiter_keeps_its_place() {
     for release in RELEASES {
         let opened = opened(release).await;
         let state = opened.backend.inspect(&key("queue")).await.unwrap();

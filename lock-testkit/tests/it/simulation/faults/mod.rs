@@ -68,7 +68,7 @@ fn a_paused_client_stands_still_between_two_points_and_its_clock_goes_on() {
 }
 
 #[test]
-fn who_claims_too_late_is_no_second_holder() {
+fn a_client_that_claims_too_late_is_no_second_holder() {
     let sim = Sim::new(1).clients(2).plan(plan("pause holder for 1500ms after grant 1"));
     let run = sim.run(async |node| {
         node.runtime().sleep(Duration::from_millis(100) * (node.number() - 1)).await;

@@ -127,14 +127,14 @@ fn sentinels_partition(near_replicas: usize) {
 }
 
 #[test]
-fn sentinel_partition_of_the_primary() {
+fn with_sentinels_no_key_has_two_holders_when_the_primary_is_cut_off() {
     sentinels_partition(0);
 }
 
 /// The primary keeps its replica. All other nodes stand still, which it can't tell from a
 /// partition.
 #[test]
-fn cluster_partition_of_a_primary_with_its_replica() {
+fn in_a_cluster_no_grant_counts_of_a_primary_that_is_cut_off_with_its_replica() {
     let cluster = Cluster::start(3, true);
     let mut keys = (0..).map(|number| format!("key-{number}"));
     let key = keys.find(|key| cluster.owner(cluster.slot(key)) == 0).unwrap();
