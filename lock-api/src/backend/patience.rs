@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use tokio::sync::{Notify, futures::Notified};
+use tokio::sync::Notify;
 
 use crate::{
     Clock, Timestamp,
@@ -161,23 +161,12 @@ impl Patience {
     /// Waits until an answer is overdue. That takes no timer, so every caller can afford it.
     pub async fn overdue(&self) {
         loop {
-            let became_overdue = self.becomes_overdue();
-            if self.is_overdue() {
+            let became_overdue = self.became_overdue.notified();
+            if self.overdue.load(SeqCst) > 0 {
                 return;
             }
             became_overdue.await;
         }
-    }
-
-    /// Whether an answer is overdue now.
-    #[must_use]
-    pub fn is_overdue(&self) -> bool {
-        self.overdue.load(SeqCst) > 0
-    }
-
-    /// Is ready when an answer becomes overdue after this call.
-    pub fn becomes_overdue(&self) -> Notified<'_> {
-        self.became_overdue.notified()
     }
 
     /// A number that grows at least once in each timeout while an answer is awaited, unless the

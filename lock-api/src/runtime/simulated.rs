@@ -1,8 +1,11 @@
 //! The background thread of a simulated process.
 
-use futures::{channel::oneshot, future::BoxFuture};
+use std::{future::poll_fn, sync::Arc, task::Poll};
+
+use futures::{FutureExt as _, future::BoxFuture};
 
 use super::Spawn;
+use crate::mutex::Mutex;
 
 /// Stands for the thread of a [`background`](super::Runtime::background) runtime, so that a
 /// simulator can run the code of a backend as it runs in production.
@@ -17,14 +20,13 @@ pub(super) fn call<T: Send + 'static>(
     task: BoxFuture<'static, T>,
     thread: &dyn SimulatedThread,
 ) -> BoxFuture<'static, T> {
-    let (sender, output) = oneshot::channel();
-    let called = thread.call(Box::pin(async move { drop(sender.send(task.await)) }));
-    Box::pin(async move {
-        called.await;
-        match output.await {
-            Ok(output) => output,
-            // The simulated process has crashed.
-            Err(oneshot::Canceled) => std::future::pending().await,
-        }
-    })
+    let output = Arc::new(Mutex::new(None));
+    let slot = Arc::clone(&output);
+    let called = thread.call(Box::pin(task.map(move |it| *slot.lock() = Some(it))));
+    // Without an output, the simulated process has crashed.
+    Box::pin(
+        called.then(move |()| {
+            poll_fn(move |_| output.lock().take().map_or(Poll::Pending, Poll::Ready))
+        }),
+    )
 }

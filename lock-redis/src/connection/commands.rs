@@ -1,11 +1,11 @@
 //! Sends commands on a socket, and waits for their answers until it falls silent.
 
-use std::{fmt, io, pin::pin, sync::Arc, time::Duration};
+use std::{fmt, io, pin::pin, sync::Arc};
 
-use futures::future::{join_all, try_join_all};
+use futures::future::{BoxFuture, join_all, try_join_all};
 use leasehold::{
     __internal::{Patience, Timeout},
-    Result, Runtime,
+    Result, Runtime, Timestamp,
 };
 use redis::{
     Cmd, Msg, PushInfo, RedisResult, Value,
@@ -69,8 +69,8 @@ impl Commands {
 
     /// The first poll adds the command to the socket's queue. A refusal is an error, and so is a
     /// socket that has fallen silent.
-    pub(crate) async fn ask(&self, command: &Cmd) -> RedisResult<Value> {
-        self.ask_unless(command, || false).await
+    pub(crate) fn ask<'a>(&'a self, command: &'a Cmd) -> BoxFuture<'a, RedisResult<Value>> {
+        Box::pin(self.ask_unless(command, || false))
     }
 
     /// As [`ask`](Self::ask), but a late answer is not awaited on a socket that `is_given_up`.
@@ -85,13 +85,19 @@ impl Commands {
         answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
     }
 
-    /// Waits until some answer is overdue, and for at least the time that is `left` once the first
-    /// one is.
-    pub(crate) async fn overdue(&self, left: impl FnOnce() -> Duration + Send) {
-        let Inner { patience, runtime, .. } = &*self.0;
-        patience.overdue().await;
-        runtime.sleep(left()).await;
-        patience.overdue().await;
+    /// Waits until some answer is overdue at `gives_up` or later. That is an instant on the clock
+    /// of `runtime`.
+    pub(crate) fn overdue<'a>(
+        &'a self,
+        gives_up: Timestamp,
+        runtime: &'a Runtime,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Inner { patience, runtime: real_time, .. } = &*self.0;
+            patience.overdue().await;
+            real_time.sleep(gives_up.since(runtime.now())).await;
+            patience.overdue().await;
+        })
     }
 
     pub(crate) fn patience(&self) -> &Patience {
@@ -112,9 +118,11 @@ impl Commands {
 
     /// Reads what the server says of itself. Also gives the connection this name for operators, if
     /// this user may do so.
-    pub(super) async fn server_info(&self, name: Option<&str>) -> Result<ServerInfo> {
+    pub(super) fn server_info(&self, name: Option<&str>) -> BoxFuture<'_, Result<ServerInfo>> {
         let questions = ServerInfo::questions(name);
-        ServerInfo::read(join_all(questions.iter().map(|it| self.ask(it))).await)
+        Box::pin(async move {
+            ServerInfo::read(join_all(questions.iter().map(|it| self.ask(it))).await)
+        })
     }
 
     pub(crate) async fn subscribe(&self, channels: &[String]) -> RedisResult<()> {
@@ -128,8 +136,8 @@ impl Commands {
     /// A command for several channels has an answer for each of them. Before version 1.8, the
     /// `redis` crate takes the further ones for the answers to later commands.
     async fn for_each(&self, command: &str, channels: &[String]) -> RedisResult<()> {
-        let ask = async |channel| self.ask(redis::cmd(command).arg(channel)).await;
-        try_join_all(channels.iter().map(ask)).await.map(drop)
+        let all: Vec<_> = channels.iter().map(|it| redis::cmd(command).arg(it).clone()).collect();
+        try_join_all(all.iter().map(|it| self.ask(it))).await.map(drop)
     }
 }
 
@@ -142,6 +150,8 @@ impl fmt::Debug for Commands {
 /// On a real server.
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures::poll;
     use leasehold_test_servers::RedisServer;
     use redis::{IntoConnectionInfo as _, cmd};

@@ -154,13 +154,13 @@ impl Connection {
     }
 
     /// Runs a script.
-    pub(crate) async fn run<K: AsRef<str> + Sync>(
-        &self,
+    pub(crate) fn run<'a>(
+        &'a self,
         op: Op,
-        keys: &[K],
-        args: &[&[u8]],
-    ) -> Result<Value> {
-        until_known(|| self.start(op, keys, args)).await
+        keys: &'a [String],
+        args: &'a [&[u8]],
+    ) -> BoxFuture<'a, Result<Value>> {
+        Box::pin(until_known(move || self.start(op, keys, args)))
     }
 
     /// Sends a script once. Its first poll adds the call to the socket's queue. If the server
@@ -240,8 +240,8 @@ impl Connection {
     }
 
     /// Runs a command that is no script.
-    pub(crate) async fn command(&self, command: &Cmd) -> Result<Value, Error> {
-        self.send(command).await.map_err(|error| self.failed(error))
+    pub(crate) fn command<'a>(&'a self, command: &'a Cmd) -> BoxFuture<'a, Result<Value>> {
+        Box::pin(async move { self.send(command).await.map_err(|error| self.failed(error)) })
     }
 
     fn send(&self, command: &Cmd) -> impl Future<Output = Result<Value, RedisError>> {
@@ -255,29 +255,23 @@ impl Connection {
         let error =
             if cut { io::Error::new(io::ErrorKind::UnexpectedEof, error).into() } else { error };
         let (is_dead, error) = (error.is_io_error(), error::command(error));
-        if matches!(error.code(), Some("READONLY" | "NOAUTH")) {
-            self.0.refusal.get_or_init(|| error.clone());
-        }
-        if is_dead || self.ends_with(error.code()) {
-            self.abandon();
+        match error.code() {
+            // The server is now a replica, or a proxy has connected to it again without our login.
+            Some("READONLY" | "NOAUTH") => {
+                self.0.refusal.get_or_init(|| error.clone());
+                self.abandon();
+            }
+            // Connecting again may help if this server was cut off while another took over. But its
+            // replicas may only be away for a moment.
+            Some("NOREPLICAS") if self.0.runtime.now().since(self.0.made) >= WITHOUT_REPLICAS => {
+                self.abandon();
+            }
+            _ if is_dead => self.abandon(),
+            _ => {}
         }
         // The server may have changed, so the next script checks its epoch.
         self.0.next_look.store(0, Ordering::Relaxed);
         error
-    }
-
-    /// Whether the connection must be replaced after a refusal with this code.
-    fn ends_with(&self, code: Option<&str>) -> bool {
-        match code {
-            // The server is now a replica. Connecting again may find the primary.
-            Some("READONLY") => true,
-            // A proxy has connected to its server again, without our login.
-            Some("NOAUTH") => true,
-            // Connecting again may help if this server was cut off while another took over. But its
-            // replicas may only be away for a moment.
-            Some("NOREPLICAS") => self.0.runtime.now().since(self.0.made) >= WITHOUT_REPLICAS,
-            _ => false,
-        }
     }
 }
 

@@ -1,11 +1,10 @@
-//! Sends an operation until it is answered. If its connection ends first, it is sent again on the
-//! next one.
+//! The tries of one operation at one server. If its connection ends before the answer, the
+//! operation is sent again on the next one.
 
-use std::pin::{Pin, pin};
+use std::future::pending;
 
-use leasehold::{
-    __internal::SILENCE, Effect, Error, ErrorKind, Result, Runtime, Timestamp, timeout_at,
-};
+use futures::{FutureExt as _, future::BoxFuture};
+use leasehold::{__internal::SILENCE, Effect, Error, ErrorKind, Result, Timestamp};
 use tokio::task::unconstrained;
 
 use super::{link::Link, server::Node};
@@ -41,100 +40,94 @@ pub(crate) struct Called<T> {
     pub(crate) repeated: bool,
 }
 
-impl Node {
-    /// Calls `send` with the connection whose number is `lane`, until the operation is answered or
-    /// its time is up. A refusal is an answer.
-    ///
-    /// The operation must be idempotent, or have [`Resend::Never`].
-    #[expect(clippy::manual_async_fn, reason = "an `async fn` stores its arguments twice")]
-    pub(crate) fn call<T, F: Future<Output = Result<T>>>(
-        &self,
-        lane: usize,
-        resend: Resend,
-        send: impl Fn(Link) -> F,
-    ) -> impl Future<Output = Result<Called<T>>> {
-        async move {
-            self.ensure_watched();
-            let (lane, connector) = (&self.lanes[lane], &self.connector);
-            let runtime = connector.runtime();
-            let now = runtime.now();
-            let (is_waiter, mut until) = match resend {
-                Resend::Until(until) => (false, until),
-                Resend::AsWaiterUntil(until) if until > now => (true, until),
-                // A waiter tries once even after its deadline.
-                Resend::UntilTimeout
-                | Resend::InBackground
-                | Resend::Never
-                | Resend::AsWaiterUntil(_) => (false, now + connector.response_timeout()),
-            };
-            let (mut repeated, mut written, mut lost_login) = (false, now, false);
-            let mut outdated = 0;
-            loop {
-                let link = match lane.try_link() {
-                    Some(link) => link,
-                    // Under a `block_on` within a task, tokio's budget is never refilled.
-                    None => {
-                        let link = unconstrained(lane.link(is_waiter, until)).await;
-                        written = runtime.now();
-                        link.map_err(|error| unsure(error, repeated))?
-                    }
-                };
-                let answer = if repeated {
-                    let answer = within(runtime, until, send(link)).await;
-                    answer.unwrap_or_else(|| Err(silent()))
-                } else if resend == Resend::InBackground
-                    || (is_waiter && until.since(written) > SILENCE * 2)
-                {
-                    // The connection's silence ends this soon enough.
-                    send(link).await
-                } else {
-                    let gives_up = until.max(written + connector.response_timeout());
-                    link.clone().unless_overdue(gives_up, pin!(send(link))).await
-                };
-                match answer {
-                    Ok(answer) => return Ok(Called { answer, repeated }),
-                    Err(error) if is_unsent(&error) && runtime.now() < until => {
-                        written = runtime.now();
-                    }
-                    Err(error) if Again::Outdated.is_cause_of(&error) && outdated < OUTDATED => {
-                        outdated += 1;
-                    }
-                    // The next connection logs in again, or says why it can't.
-                    Err(error) if error.code() == Some("NOAUTH") && !lost_login => {
-                        lost_login = true;
-                    }
-                    Err(error) if !is_no_answer(&error) => {
-                        return Err(unsure(error, repeated));
-                    }
-                    Err(error) => {
-                        if matches!(resend, Resend::UntilTimeout | Resend::InBackground)
-                            && !repeated
-                        {
-                            until = written + connector.response_timeout();
-                        }
-                        let now = runtime.now();
-                        if resend == Resend::Never || now >= until {
-                            return Err(error);
-                        }
-                        (repeated, written) = (true, now);
-                    }
-                }
-            }
-        }
-    }
-}
-
-fn is_unsent(error: &Error) -> bool {
-    error.effect() == Effect::None && Again::Unsent.is_cause_of(error)
-}
-
-/// [`timeout_at`], in a box.
-fn within<F: Future>(
-    runtime: &Runtime,
+/// How far an operation has come. It must be idempotent, or have [`Resend::Never`].
+pub(crate) struct Tries {
+    resend: Resend,
+    is_waiter: bool,
+    /// Until when it is sent again.
     until: Timestamp,
-    future: F,
-) -> Pin<Box<impl Future<Output = Option<F::Output>>>> {
-    Box::pin(timeout_at(runtime.clock(), until, future))
+    /// When its last copy was handed to a connection.
+    written: Timestamp,
+    /// Whether an earlier copy had no answer.
+    pub(crate) repeated: bool,
+    has_lost_login: bool,
+    outdated: u8,
+}
+
+impl Tries {
+    pub(crate) fn begin(node: &Node, resend: Resend) -> Self {
+        node.ensure_watched();
+        let now = node.connector.runtime().now();
+        let (is_waiter, until) = match resend {
+            Resend::Until(until) => (false, until),
+            Resend::AsWaiterUntil(until) if until > now => (true, until),
+            // A waiter tries once even after its deadline.
+            Resend::UntilTimeout
+            | Resend::InBackground
+            | Resend::Never
+            | Resend::AsWaiterUntil(_) => (false, now + node.connector.response_timeout()),
+        };
+        let (repeated, has_lost_login) = (false, false);
+        Self { resend, is_waiter, until, written: now, repeated, has_lost_login, outdated: 0 }
+    }
+
+    /// Waits for the connection with this number.
+    pub(crate) fn link<'a>(
+        &'a mut self,
+        node: &'a Node,
+        lane: usize,
+    ) -> BoxFuture<'a, Result<Link>> {
+        // Under a `block_on` within a task, tokio's budget is never refilled.
+        let link = unconstrained(node.lanes[lane].link(self.is_waiter, self.until));
+        Box::pin(link.map(|link| {
+            self.written = node.connector.runtime().now();
+            link.map_err(|error| unsure(error, self.repeated))
+        }))
+    }
+
+    /// Waits for as long as the caller waits for the answer to the last copy. Returns the error
+    /// that the caller then gets.
+    pub(crate) async fn give_up(&self, node: &Node, link: &Link) -> Error {
+        if self.repeated {
+            link.runtime().sleep_until(self.until).await;
+            let message = "timed out again after reconnecting";
+            return Error::new(ErrorKind::Unavailable, Effect::Unknown, message);
+        }
+        // For these, the connection's silence ends the wait soon enough.
+        if self.resend == Resend::InBackground
+            || (self.is_waiter && self.until.since(self.written) > SILENCE * 2)
+        {
+            return pending().await;
+        }
+        link.overdue(self.until.max(self.written + node.connector.response_timeout())).await
+    }
+
+    /// Called when a copy has failed. An error if no further one is sent. A refusal is an answer.
+    pub(crate) fn failed(&mut self, node: &Node, error: Error) -> Result<()> {
+        let now = node.connector.runtime().now();
+        let did_nothing =
+            |cause: Again| error.effect() == Effect::None && cause.is_cause_of(&error);
+        if did_nothing(Again::Unsent) && now < self.until {
+            self.written = now;
+        } else if did_nothing(Again::Outdated) && self.outdated < OUTDATED {
+            self.outdated += 1;
+        } else if error.code() == Some("NOAUTH") && !self.has_lost_login {
+            // The next connection logs in again, or says why it can't.
+            self.has_lost_login = true;
+        } else if !is_no_answer(&error) {
+            return Err(unsure(error, self.repeated));
+        } else {
+            if matches!(self.resend, Resend::UntilTimeout | Resend::InBackground) && !self.repeated
+            {
+                self.until = self.written + node.connector.response_timeout();
+            }
+            if self.resend == Resend::Never || now >= self.until {
+                return Err(error);
+            }
+            (self.repeated, self.written) = (true, now);
+        }
+        Ok(())
+    }
 }
 
 /// Marks the effect of an error as unknown if an earlier copy had no answer, since that copy may
@@ -144,8 +137,4 @@ pub(crate) fn unsure(error: Error, repeated: bool) -> Error {
         return error.with_effect(Effect::Unknown);
     }
     error
-}
-
-fn silent() -> Error {
-    Error::new(ErrorKind::Unavailable, Effect::Unknown, "timed out again after reconnecting")
 }

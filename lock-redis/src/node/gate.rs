@@ -18,8 +18,8 @@ use crate::{
 };
 
 impl Link {
-    /// Has `send` make one call for an operation, once recovery admits that. It returns the answer
-    /// and what that means for recovery, which then judges whether the caller may have it.
+    /// Has `send` make one call for an operation, once recovery admits that. `send` returns the
+    /// answer and its outcome, by which recovery judges whether the caller may have the answer.
     ///
     /// An error from [`Again`] says that the operation has done nothing, and should be repeated.
     #[expect(clippy::manual_async_fn, reason = "an `async fn` stores its arguments twice")]
@@ -41,7 +41,7 @@ impl Link {
             }
             let (answer, outcome) = match send(Arc::clone(&epoch)).await {
                 Err(error) if Again::Outdated.is_cause_of(&error) => {
-                    self.in_background(|link| async move { link.refresh_epoch().await }).await?;
+                    self.refresh_in_background().await?;
                     return Err(error);
                 }
                 answered => answered?,
@@ -56,6 +56,10 @@ impl Link {
                 Err(error) => Err(error.with_effect(Effect::Unknown)),
             }
         }
+    }
+
+    fn refresh_in_background(&self) -> BoxFuture<'_, Result<()>> {
+        self.in_background(|link| async move { link.refresh_epoch().await })
     }
 
     /// Other rounds may wait for this one, so it runs where no blocked caller can hold it up. All

@@ -21,7 +21,7 @@ mod timers;
 mod trial;
 mod watch;
 
-pub(crate) use call::{Called, Resend, unsure};
+pub(crate) use call::{Called, Resend, Tries, unsure};
 pub(crate) use connector::{Connector, Dialing};
 pub(crate) use link::Link;
 pub(crate) use resolver::{Fixed, Resolver};

@@ -2,7 +2,10 @@
 
 use std::{pin::pin, time::Duration};
 
-use futures::future::join_all;
+use futures::{
+    FutureExt as _,
+    future::{join_all, select},
+};
 use leasehold::Result;
 
 use super::server::Node;
@@ -18,7 +21,7 @@ impl Node {
     pub(crate) async fn probe(&self) -> Result<Duration> {
         // Waits for all answers, also after an error: a connection learns only from its own answer
         // that its server is now a replica.
-        let each = join_all((0..self.count()).map(|lane| self.probe_lane(lane))).await;
+        let each = join_all((0..self.count()).map(|lane| self.probe_lane(lane).boxed())).await;
         each.into_iter().try_fold(Duration::ZERO, |slowest, took| Ok(slowest.max(took?)))
     }
 
@@ -28,7 +31,8 @@ impl Node {
         let name = [link.keyspace().probe()];
         let probing = pin!(link.run(Op::Probe, &name, &[]));
         let probing = pin!(link.run_if_fit(sent, probing));
-        match link.unless_overdue(sent + self.connector.response_timeout(), probing).await {
+        let overdue = pin!(link.overdue(sent + self.connector.response_timeout()).map(Err));
+        match select(probing, overdue).await.factor_first().0 {
             Ok(answer) if reply::number(&answer).is_none() => Err(unexpected_reply(&answer)),
             // If only the slot of the probe's own name is being migrated, the server is healthy.
             Err(error) if !is_migrating(&error) => Err(error),

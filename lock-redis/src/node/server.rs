@@ -102,6 +102,11 @@ impl Node {
         self.lanes.len()
     }
 
+    /// The connection with this number, if it need not be waited for.
+    pub(crate) fn try_nth(&self, lane: usize) -> Option<Link> {
+        self.lanes[lane].try_link()
+    }
+
     /// A connection by its number.
     pub(crate) async fn nth(&self, lane: usize) -> Result<Link> {
         let until = self.connector.runtime().now() + self.connector.response_timeout();

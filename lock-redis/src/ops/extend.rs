@@ -94,7 +94,7 @@ impl Core {
         if let Resend::Until(until) = resend {
             let sent = self.runtime.now();
             let gives_up = sent + (until.since(sent) / 3).max(self.response_timeout * 2);
-            link.commands().overdue(|| gives_up.since(self.runtime.now())).await;
+            link.commands().overdue(gives_up, &self.runtime).await;
             if !link.commands().is_slow() {
                 link.abandon();
             }

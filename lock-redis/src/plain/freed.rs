@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use futures::future::{Either, select};
+use futures::{
+    FutureExt as _,
+    future::{Either, select},
+};
 use leasehold::{ErrorKind, LockKey, Result, Runtime, observe};
 use redis::Msg;
 use tokio::sync::Notify;
@@ -104,7 +107,7 @@ async fn listen(mut watched: watch::Receiver<Watched>, connector: Connector, run
             return;
         }
         let channels = watched.borrow_and_update().keys().cloned().collect();
-        let pause = match listen_once(&mut watched, &connector, channels).await {
+        let pause = match listen_once(&mut watched, &connector, channels).boxed().await {
             Err(error) if error.kind() == ErrorKind::Denied => {
                 observe::debug!(%error, "this user may not listen for keys that become free");
                 WHILE_DENIED

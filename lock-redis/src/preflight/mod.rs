@@ -5,7 +5,10 @@ mod permissions;
 mod quorum;
 mod seen;
 
-use futures::future::{BoxFuture, join_all};
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, join_all},
+};
 use leasehold::{Result, Runtime};
 
 use crate::{
@@ -62,7 +65,7 @@ pub(crate) fn look(backend: &RedisBackend) -> BoxFuture<'_, Result<Vec<Seen>>> {
 async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     // The check needs a connection of its own, since it begins a transaction there.
     let link = connector.connect(Dialing::Once).await?;
-    let mut facts = gather::facts(&link, runtime).await?;
+    let mut facts = gather::facts(&link, runtime).boxed().await?;
     facts.quarantine = link.registration().map(|it| it.grace());
     (facts.stores, facts.stored_epoch_id) = (connector.stores(), link.dialect().stored_epoch_id);
     let of_the_majority = link.registration().and_then(|_| connector.resolver().finding());

@@ -71,7 +71,7 @@ impl Listener {
     async fn run(&self, tell: &watch::Sender<bool>) {
         let (mut failures, mut again, mut told) = (0_u32, false, false);
         while let Some(node) = self.node.upgrade() {
-            match self.listen(node, tell, again).await {
+            match self.listen(node, tell, again).boxed().await {
                 Ok(()) => failures = 0,
                 Err(error) => {
                     observe::backend::reconnected(observe::backend::Link::Subscription, false);
@@ -109,7 +109,7 @@ impl Listener {
             // support a Cluster, where each subscription would receive every message.
             channels.push(keyspace.revocations());
         }
-        let (connection, mut messages, moved) = node.connector().listen(&channels).await?;
+        let (connection, mut messages, moved) = node.connector().listen(&channels).boxed().await?;
         tell.send_replace(true);
         node.subscribed(None);
         drop(node);

@@ -4,31 +4,19 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{Arc, Weak},
-    time::Duration,
 };
 
-use futures::future::join_all;
-use leasehold::{
-    __internal::Mutex, Backoff, Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp,
-};
+use futures::{FutureExt as _, future::join_all};
+use leasehold::{__internal::Mutex, Error, ErrorKind, Result, Runtime, Timestamp};
 use redis::ConnectionAddr;
 
 use super::slots::Map;
 use crate::{
-    config::RedisConfig,
-    connection::Dialer,
-    error::{may_have_another_server, unavailable},
-    key::SLOTS,
-    node::{Called, Link, Node, Resend, unsure},
+    config::RedisConfig, connection::Dialer, error::unavailable, key::SLOTS, node::Node,
     recovery::Process,
 };
 
-/// The pauses before an operation is sent again. It waits while its slot is
-/// being migrated, or while no server has the slot.
-const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(2), Duration::from_millis(50));
-
-/// The primaries of a Cluster, and the slot map. Operations follow a key that moves. The module
-/// `discovery` keeps the map up to date.
+/// The primaries of a Cluster, and the slot map. The module `discovery` keeps the map up to date.
 pub(crate) struct Cluster {
     pub(super) config: RedisConfig,
     pub(super) dialer: Arc<Dialer>,
@@ -87,7 +75,7 @@ impl Cluster {
             searched: tokio::sync::Mutex::default(),
             me: Weak::clone(me),
         });
-        cluster.discover(seed).await?;
+        cluster.discover(seed).boxed().await?;
         let nodes = cluster.nodes();
         let connected = join_all(nodes.iter().map(|node| node.connected())).await;
         let some = connected.iter().any(Result::is_ok);
@@ -133,49 +121,6 @@ impl Cluster {
             None => format!("no server of the Cluster has slot {slot}: look at `CLUSTER INFO`"),
         };
         unavailable(message).with_code("CLUSTERDOWN")
-    }
-
-    /// Like [`Node::call`], on the server that has this slot. If the slot moves, the operation
-    /// follows it.
-    pub(super) async fn call<T: Send, F: Future<Output = Result<T>> + Send>(
-        &self,
-        slot: usize,
-        key: &LockKey,
-        resend: Resend,
-        send: impl Fn(Link) -> F + Send + Sync,
-    ) -> Result<Called<T>> {
-        let (mut repeated, mut tries, mut until) = (false, 0_u32, None);
-        loop {
-            let reads = self.state.lock().reads;
-            let node = self.owner_of(slot).ok_or_else(|| unsure(self.unserved(slot), repeated))?;
-            let error = match node.call(node.lane_of(key), resend, &send).await {
-                Ok(called) => {
-                    return Ok(Called { repeated: called.repeated || repeated, ..called });
-                }
-                Err(error) => error,
-            };
-            let maybe_done = error.effect() != Effect::None;
-            let now = self.runtime().now();
-            let until = *until.get_or_insert(now + self.config.response_timeout.get());
-            let late = now >= until || (maybe_done && resend == Resend::Never);
-            if late || !may_have_another_server(&error) {
-                return Err(unsure(error, repeated));
-            }
-            // `MOVED` means that another server has the slot. Otherwise the slot is being migrated,
-            // and parts of the key are on both servers, or no server has the slot yet.
-            let follows = error.code() == Some("MOVED");
-            if follows && let Some(cluster) = self.me.upgrade() {
-                // It takes a mutex, which a caller that is blocked must not keep.
-                let following =
-                    async move { cluster.follow(node.connector().address(), reads).await };
-                self.runtime().run(following).await;
-            }
-            if !follows || tries > 0 {
-                self.runtime().sleep(PAUSES.delay(tries, self.runtime().entropy())).await;
-            }
-            tries = tries.saturating_add(1);
-            repeated |= maybe_done;
-        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use leasehold::{Error, Result, Timestamp, observe};
 use redis::ConnectionAddr;
 
@@ -60,7 +60,7 @@ impl Cluster {
         let address = moved.get();
         if let Err(error) = self.ask(&address).await.and_then(|it| self.learn(&it)) {
             observe::debug!(%error, "a server of the Cluster does not say who has a key");
-            self.search(&mut searched, &address).await;
+            self.search(&mut searched, &address).boxed().await;
         }
     }
 
@@ -163,7 +163,7 @@ impl Cluster {
     }
 
     async fn ask(&self, at: &ConnectionAddr) -> Result<Report> {
-        Report::ask(&self.dialer, at, &self.config.address_map).await
+        Report::ask(&self.dialer, at, &self.config.address_map).boxed().await
     }
 
     /// The reports of those servers that answer, as they arrive.

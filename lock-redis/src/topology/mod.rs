@@ -5,6 +5,7 @@ mod discovery;
 mod nodes;
 mod report;
 mod round;
+mod route;
 mod sentinel;
 mod shard;
 mod slots;

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::{
-    FutureExt as _,
-    future::{Either, join_all},
-};
+use futures::{FutureExt as _, future::join_all};
 use leasehold::{Error, LockKey, Result};
 use redis::ConnectionAddr;
 
@@ -15,7 +12,7 @@ use crate::{
     connection::Dialer,
     error,
     key::slot,
-    node::{Called, Connector, Fixed, Link, Node, Resend},
+    node::{Connector, Fixed, Node},
     recovery::Process,
 };
 
@@ -60,20 +57,6 @@ impl Nodes {
         match self {
             Self::One(node) => Some(node.lane_of(key)),
             Self::Cluster(_) => None,
-        }
-    }
-
-    /// Like [`Node::call`], on the server that has the key. The key's record has the name `record`.
-    pub(crate) fn call<'a, T: Send + 'a, F: Future<Output = Result<T>> + Send + 'a>(
-        &'a self,
-        key: &'a LockKey,
-        record: &str,
-        resend: Resend,
-        send: impl Fn(Link) -> F + Send + Sync + 'a,
-    ) -> impl Future<Output = Result<Called<T>>> {
-        match self {
-            Self::One(node) => Either::Left(node.call(node.lane_of(key), resend, send)),
-            Self::Cluster(it) => Either::Right(it.call(slot(record), key, resend, send).boxed()),
         }
     }
 
@@ -122,10 +105,10 @@ async fn connect(
     process: &Arc<Process>,
     connector: &Connector,
 ) -> Result<Nodes> {
-    let connected = match Node::connect(connector, config.lanes).await {
+    let connected = match Node::connect(connector, config.lanes).boxed().await {
         Err(error) if error.code() == Some(error::CLUSTER) => {
             let seed = connector.address().get();
-            Cluster::connect(config, dialer, process, &seed).await.map(Nodes::Cluster)
+            Cluster::connect(config, dialer, process, &seed).boxed().await.map(Nodes::Cluster)
         }
         node => node.map(Nodes::One),
     };

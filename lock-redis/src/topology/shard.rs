@@ -3,7 +3,7 @@
 use std::{sync::Weak, time::Duration};
 
 use async_trait::async_trait;
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use leasehold::{Result, Timestamp};
 use redis::ConnectionAddr;
 
@@ -124,7 +124,7 @@ impl Resolver for Shard {
         let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
         let mut searched = cluster.searched.lock().await;
         if cluster.runtime().now().since(cluster.state.lock().updated) >= RECENT {
-            cluster.search(&mut searched, &address.get()).await;
+            cluster.search(&mut searched, &address.get()).boxed().await;
         }
         if cluster.state.lock().primaries.contains_key(&self.number) {
             return Ok(());

@@ -13,7 +13,7 @@ mod sender;
 
 use std::sync::Arc;
 
-use futures::channel::oneshot;
+use futures::{channel::oneshot, future::BoxFuture};
 use leasehold::{__internal::timeout, Effect, Error, ErrorKind, Result, Runtime};
 use redis::Value;
 
@@ -87,11 +87,11 @@ impl SendQueue {
         op: Op,
         keys: &[String],
         args: &[&[u8]],
-    ) -> impl Future<Output = Result<Value>> + use<'_> {
+    ) -> BoxFuture<'_, Result<Value>> {
         let args = args.iter().map(|arg| arg.to_vec()).collect();
         let script = Script { op, keys: keys.to_vec(), args };
         let class = if op == Op::Extend { Class::Renewal } else { Class::Holder };
-        self.add(class, false, |caller| Operation::Script(script, caller))
+        Box::pin(self.add(class, false, |caller| Operation::Script(script, caller)))
     }
 
     fn add<T, F: FnOnce(oneshot::Sender<Result<T>>) -> Operation>(

@@ -66,7 +66,7 @@ impl Contact {
         let connecting = self.connection.lock().get_or_insert_with(|| self.connect()).clone();
         let answer = match connecting.clone().await {
             Ok(socket) => {
-                Answer::ask(&socket.commands, &self.at, &self.name, &self.address_map).await
+                Answer::ask(&socket.commands, &self.at, &self.name, &self.address_map).boxed().await
             }
             Err(error) => Err(error),
         };

@@ -1,0 +1,158 @@
+//! The one loop that sends an operation until it is answered, and follows its key to other servers.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use futures::future::{BoxFuture, Either, select};
+use leasehold::{Backoff, Effect, Error, LockKey, Result, Timestamp};
+
+use super::{cluster::Cluster, nodes::Nodes};
+use crate::{
+    error::may_have_another_server,
+    key::slot,
+    node::{Called, Link, Node, Resend, Tries, unsure},
+};
+
+/// The pauses before an operation is sent again. It waits while its slot is being migrated, or
+/// while no server has the slot.
+const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(2), Duration::from_millis(50));
+
+/// The server that an operation is sent to.
+enum Route<'a> {
+    One(&'a Node),
+    Cluster(Box<InCluster<'a>>),
+}
+
+struct InCluster<'a> {
+    cluster: &'a Arc<Cluster>,
+    slot: usize,
+    node: Arc<Node>,
+    /// How often the map had been read when that server was chosen.
+    reads: u64,
+    /// How often the operation has followed its key, and until when it does.
+    moves: u32,
+    until: Option<Timestamp>,
+    /// Whether a copy that went to an earlier server may have taken effect.
+    repeated: bool,
+}
+
+impl Nodes {
+    /// Calls `send` with the key's connection, until the operation is answered or its time is up.
+    /// The key's record has the name `record`.
+    ///
+    /// This is compiled once for each operation, so all decisions stand in functions of their own.
+    #[expect(clippy::manual_async_fn, reason = "an `async fn` stores its arguments twice")]
+    pub(crate) fn call<T, F: Future<Output = Result<T>>>(
+        &self,
+        key: &LockKey,
+        record: &str,
+        resend: Resend,
+        send: impl Fn(Link) -> F,
+    ) -> impl Future<Output = Result<Called<T>>> {
+        async move {
+            let mut route = Route::to(self, record)?;
+            let mut tries = Tries::begin(route.node(), resend);
+            loop {
+                let (node, lane) = (route.node(), route.node().lane_of(key));
+                let failed = 'sent: {
+                    let link = match node.try_nth(lane) {
+                        Some(link) => link,
+                        None => match tries.link(node, lane).await {
+                            Ok(link) => link,
+                            Err(error) => break 'sent Err(error),
+                        },
+                    };
+                    let error =
+                        match select(pin!(send(link.clone())), pin!(tries.give_up(node, &link)))
+                            .await
+                        {
+                            Either::Left((Ok(answer), _)) => {
+                                return Ok(Called {
+                                    answer,
+                                    repeated: tries.repeated || route.repeated(),
+                                });
+                            }
+                            Either::Left((Err(error), _)) | Either::Right((error, _)) => error,
+                        };
+                    tries.failed(node, error)
+                };
+                if let Err(error) = failed {
+                    let Route::Cluster(in_cluster) = &mut route else { return Err(error) };
+                    in_cluster.follow(error, resend).await?;
+                    tries = Tries::begin(route.node(), resend);
+                }
+            }
+        }
+    }
+}
+
+impl<'a> Route<'a> {
+    fn to(nodes: &'a Nodes, record: &str) -> Result<Self> {
+        let cluster = match nodes {
+            Nodes::One(node) => return Ok(Self::One(node)),
+            Nodes::Cluster(cluster) => cluster,
+        };
+        let slot = slot(record);
+        let (reads, node) = locate(cluster, slot)?;
+        let (moves, until, repeated) = (0, None, false);
+        Ok(Self::Cluster(Box::new(InCluster {
+            cluster,
+            slot,
+            node,
+            reads,
+            moves,
+            until,
+            repeated,
+        })))
+    }
+
+    fn node(&self) -> &Node {
+        match self {
+            Self::One(node) => node,
+            Self::Cluster(it) => &it.node,
+        }
+    }
+
+    fn repeated(&self) -> bool {
+        matches!(self, Self::Cluster(it) if it.repeated)
+    }
+}
+
+impl InCluster<'_> {
+    /// Chooses the server again after this error, or returns the error if that can't help.
+    fn follow(&mut self, error: Error, resend: Resend) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (cluster, runtime) = (self.cluster, self.cluster.runtime());
+            let (maybe_done, now) = (error.effect() != Effect::None, runtime.now());
+            let until = *self.until.get_or_insert(now + cluster.config.response_timeout.get());
+            let is_late = now >= until || (maybe_done && resend == Resend::Never);
+            if is_late || !may_have_another_server(&error) {
+                return Err(unsure(error, self.repeated));
+            }
+            // `MOVED` means that another server has the slot. Otherwise the slot is being migrated,
+            // and parts of the key are on both servers, or no server has the slot yet.
+            let has_moved = error.code() == Some("MOVED");
+            if has_moved {
+                let (cluster, node, reads) =
+                    (Arc::clone(cluster), Arc::clone(&self.node), self.reads);
+                // It takes a mutex, which a caller that is blocked must not keep.
+                runtime
+                    .run(async move { cluster.follow(node.connector().address(), reads).await })
+                    .await;
+            }
+            if !has_moved || self.moves > 0 {
+                runtime.sleep(PAUSES.delay(self.moves, runtime.entropy())).await;
+            }
+            self.moves = self.moves.saturating_add(1);
+            self.repeated |= maybe_done;
+            let located = locate(cluster, self.slot);
+            (self.reads, self.node) = located.map_err(|error| unsure(error, self.repeated))?;
+            Ok(())
+        })
+    }
+}
+
+/// How often the map has been read, and the server that has this slot.
+fn locate(cluster: &Cluster, slot: usize) -> Result<(u64, Arc<Node>)> {
+    let reads = cluster.state.lock().reads;
+    Ok((reads, cluster.owner_of(slot).ok_or_else(|| cluster.unserved(slot))?))
+}
