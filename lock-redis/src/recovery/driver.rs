@@ -90,7 +90,7 @@ impl Registration {
                 notifies_holders: state.notifies_holders(),
                 entropy: runtime.entropy(),
             };
-            let (known, leases) = state.at(self.number, &self.settings);
+            let (known, leases) = state.at(self.number);
             // Read under the lock, the time is later than that of every grant in the table.
             let (now, server) = (runtime.now(), &mut known.server);
             let action =
@@ -137,7 +137,7 @@ impl Registration {
 }
 
 /// Lets the connections see the epoch as the machine has it now, and returns what they see.
-fn show_epoch(Known { server, epoch: shown }: &mut Known) -> Arc<Epoch> {
+fn show_epoch(Known { server, epoch: shown, .. }: &mut Known) -> Arc<Epoch> {
     let epoch = &server.epoch;
     if shown.number() != epoch.number {
         shown.end();

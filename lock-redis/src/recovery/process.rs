@@ -1,7 +1,7 @@
 //! The state of recovery in this process, behind its one mutex, and who is notified of a loss.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
+    collections::{BTreeSet, HashSet},
     fmt, mem,
     sync::{Arc, Weak},
 };
@@ -44,8 +44,8 @@ pub(crate) struct Process {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) leases: Leases,
-    /// By the numbers of their registrations, which grow.
-    servers: BTreeMap<u64, Known>,
+    /// In the order of their numbers.
+    servers: Vec<Known>,
     /// Whether a timer waits for the next change of a lease. So most changes wake nobody.
     pub(super) awaits_change: bool,
     has_listener: bool,
@@ -57,30 +57,28 @@ pub(super) struct State {
 
 /// A server, and its epoch as the connections see it.
 pub(super) struct Known {
+    /// The number of its registration.
+    number: u64,
     pub(super) server: Server,
     pub(super) epoch: Arc<Epoch>,
 }
 
 impl State {
-    /// The server of the registration with this number, and the leases on all servers.
-    pub(super) fn at(
-        &mut self,
-        number: u64,
-        settings: &Arc<Settings>,
-    ) -> (&mut Known, &mut Leases) {
-        let known = self.servers.entry(number).or_insert_with(|| {
-            let server = Server::new(Arc::clone(settings));
-            Known { epoch: Arc::new(Epoch::new(server.epoch.number, &server.epoch.id)), server }
-        });
-        (known, &mut self.leases)
+    /// The server of the registration with this number, and the leases on all servers. A server
+    /// stays for as long as its registration exists.
+    pub(super) fn at(&mut self, number: u64) -> (&mut Known, &mut Leases) {
+        let place = self.servers.partition_point(|known| known.number < number);
+        (&mut self.servers[place], &mut self.leases)
     }
 
     /// Adds a server in place of the earlier ones of its shard that are no longer used. Returns the
     /// number of its registration.
     pub(super) fn add(&mut self, settings: &Arc<Settings>) -> u64 {
-        let number = self.servers.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.servers.retain(|_, it| it.is_used() || it.server.settings.shard != settings.shard);
-        self.at(number, settings);
+        let number = self.servers.last().map_or(0, |last| last.number + 1);
+        self.servers.retain(|it| it.is_used() || it.server.settings.shard != settings.shard);
+        let server = Server::new(Arc::clone(settings));
+        let epoch = Arc::new(Epoch::new(server.epoch.number, &server.epoch.id));
+        self.servers.push(Known { number, server, epoch });
         number
     }
 
@@ -89,20 +87,18 @@ impl State {
         self.has_listener && !self.has_voted
     }
 
-    /// For each shard, until when the grants of its latest server have counted.
-    fn counted(&self) -> BTreeMap<usize, Timestamp> {
-        let servers = self.servers.values().map(|known| &known.server);
-        servers
-            .map(|it| (it.settings.shard, it.counted_until().unwrap_or(Timestamp::MAX)))
-            .collect()
-    }
-
     fn announced(&mut self) -> &mut HashSet<LeaseId> {
         if self.announced.len() >= MOST_ANNOUNCED {
             self.announced.clear();
         }
         &mut self.announced
     }
+}
+
+/// Until when the grants of the latest server of a shard have counted. `None` if none is known.
+fn counted(servers: &[Known], shard: usize) -> Option<Timestamp> {
+    let latest = servers.iter().rfind(|known| known.server.settings.shard == shard)?;
+    Some(latest.server.counted_until().unwrap_or(Timestamp::MAX))
 }
 
 impl Known {
@@ -124,7 +120,7 @@ impl Process {
         })
     }
 
-    /// The only way to the state. `work` must take no other lock, and notify nobody.
+    /// The only way to the state. `work` must not wait, log or call a listener.
     pub(super) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = work(&mut state);
@@ -141,7 +137,7 @@ impl Process {
 
     fn check_invariants(&self, simulator: &dyn Machine) {
         let state = self.state.lock();
-        let broken = broken_invariant(&state.leases, &state.counted());
+        let broken = broken_invariant(&state.leases, |shard| counted(&state.servers, shard));
         drop(state);
         broken.into_iter().for_each(|invariant| simulator.report_broken(invariant));
     }
@@ -226,11 +222,12 @@ impl Process {
     /// Called when keys have moved to other servers. `owner` says which shard has a record now.
     /// Returns the shards that must learn of a lease.
     pub(crate) fn move_to(&self, owner: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
-        self.with(|state| {
-            // A server that is no longer used counts for the last time: its leases move now.
-            let counted = state.counted();
-            state.servers.retain(|_, known| known.is_used());
-            state.leases.move_to(owner, &counted, self.runtime.now())
+        self.with(|State { leases, servers, .. }| {
+            let counted = |shard| counted(servers, shard).unwrap_or_default();
+            let moved = leases.move_to(owner, counted, self.runtime.now());
+            // No further grant of these can come to count.
+            servers.retain(Known::is_used);
+            moved
         })
     }
 

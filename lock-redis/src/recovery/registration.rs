@@ -90,7 +90,7 @@ impl Registration {
     /// Works on this server and the leases: see [`Process::with`].
     pub(super) fn with<T>(&self, work: impl FnOnce(&mut Server, &mut Leases) -> T) -> T {
         self.process.with(|state| {
-            let (known, leases) = state.at(self.number, &self.settings);
+            let (known, leases) = state.at(self.number);
             work(&mut known.server, leases)
         })
     }
@@ -108,7 +108,7 @@ impl Registration {
     pub(crate) fn judge(&self, epoch: &Epoch, outcome: Outcome) -> Option<Box<Round>> {
         self.process.with(|state| {
             state.has_voted |= matches!(outcome, Outcome::Raised(..));
-            let (known, leases) = state.at(self.number, &self.settings);
+            let (known, leases) = state.at(self.number);
             machine::judge(&mut known.server, leases, epoch.number(), outcome, self.now())
         })
     }
@@ -144,7 +144,7 @@ impl Registration {
         let change = self.process.changes();
         let (alarm, notifies_holders) = self.process.with(|state: &mut State| {
             state.awaits_change = true;
-            let (known, leases) = state.at(self.number, &self.settings);
+            let (known, leases) = state.at(self.number);
             (machine::ring(timer, &mut known.server, leases, self.now()), state.notifies_holders())
         });
         if notifies_holders && !alarm.unconfirmed.is_empty() {

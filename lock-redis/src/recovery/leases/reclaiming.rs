@@ -1,6 +1,6 @@
 //! Which leases a server must learn of, because it may have lost them or has got their slots.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use leasehold::{LeaseId, Timestamp};
 
@@ -55,14 +55,13 @@ impl Leases {
     pub(crate) fn move_to(
         &mut self,
         owner: impl Fn(&str) -> Option<usize>,
-        counted: &BTreeMap<usize, Timestamp>,
+        counted: impl Fn(usize) -> Timestamp,
         now: Timestamp,
     ) -> BTreeSet<usize> {
         self.has_changed = true;
         let moved = self.all.values_mut().filter(|it| !it.is_set_aside()).filter_map(|lease| {
             let next = owner(lease.args.record()).filter(|next| *next != lease.shard)?;
-            let counted = counted.get(&lease.shard).copied().unwrap_or_default();
-            if lease.began_after(lease.shard, counted) {
+            if lease.began_after(lease.shard, counted(lease.shard)) {
                 return None;
             }
             (lease.shard, lease.storage, lease.recorded) = (next, Storage::Moved, None);
@@ -187,7 +186,7 @@ mod tests {
         leases.begin_epoch(0);
         let claims = leases.claim_held(0, now);
         assert_eq!(claims.len(), 1);
-        leases.move_to(|_| Some(1), &BTreeMap::new(), now);
+        leases.move_to(|_| Some(1), |_| Timestamp::MAX, now);
         leases.reclaimed(0, &claims);
         assert!(leases.has_unreclaimed(1));
         leases.reclaimed(1, &leases.claim_held(1, now));

@@ -3,8 +3,6 @@
 //! The numbers are those of `docs/invariants.md`. The search checks the rest of each invariant from
 //! outside, where it sees the servers and all processes.
 
-use std::collections::BTreeMap;
-
 use leasehold::Timestamp;
 
 use crate::recovery::leases::{Lease, Leases, Storage};
@@ -13,11 +11,11 @@ use crate::recovery::leases::{Lease, Leases, Storage};
 /// instant in `counted`.
 pub(crate) fn broken_invariant(
     leases: &Leases,
-    counted: &BTreeMap<usize, Timestamp>,
+    counted: impl Fn(usize) -> Option<Timestamp>,
 ) -> Option<&'static str> {
     let is_forgotten = |it: &Lease| it.storage != Storage::Stored && !leases.is_unaware(it.shard);
     let is_published_too_soon = |it: &Lease| {
-        it.coverage.sent && counted.get(&it.shard).is_some_and(|end| it.began_after(it.shard, *end))
+        it.coverage.sent && counted(it.shard).is_some_and(|end| it.began_after(it.shard, end))
     };
     if !leases.are_consistent() {
         Some("1: a key of a lease is either held or released")
