@@ -6,32 +6,13 @@
 
 use std::{iter, sync::Arc, vec};
 
-use futures::channel::oneshot::Sender;
-use leasehold::{__internal::Mutex, Result};
-use redis::Value;
+use leasehold::__internal::Mutex;
 use tokio::runtime::Handle;
 
-use super::operation::{Decided, Released};
+use super::operation::Delivery;
 
 /// How many answers it takes for the help to be worth a task.
 pub(super) const WORTH_A_TASK: usize = 4;
-
-/// An answer that is recorded, with the way to its caller.
-pub(super) enum Delivery {
-    Acquire(Sender<Result<Decided>>, Result<Decided>),
-    Release(Sender<Result<Released>>, Result<Released>),
-    Script(Sender<Result<Value>>, Result<Value>),
-}
-
-impl Delivery {
-    pub(super) fn pass(self) {
-        match self {
-            Self::Acquire(caller, answer) => drop(caller.send(answer)),
-            Self::Release(caller, answer) => drop(caller.send(answer)),
-            Self::Script(caller, answer) => drop(caller.send(answer)),
-        }
-    }
-}
 
 /// The answers of a group that are still to be passed. Only the helping task has a clone.
 #[derive(Clone, Default)]
@@ -65,6 +46,8 @@ mod tests {
         FutureExt as _,
         channel::oneshot::{Receiver, channel},
     };
+    use leasehold::Result;
+    use redis::Value;
     use tokio::runtime::{Builder, Runtime};
 
     use super::*;

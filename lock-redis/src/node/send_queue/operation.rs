@@ -6,7 +6,7 @@ use futures::{channel::oneshot::Sender, future::BoxFuture};
 use leasehold::{Error, Result, Timestamp, backend::Grant};
 use redis::Value;
 
-use super::{super::state::ServerState, delivery::Delivery};
+use super::super::state::ServerState;
 use crate::{
     args::{AcquireArgs, Record, ReleaseArgs, Ticket, micros, mode},
     connection::{Connection, Epoch},
@@ -60,6 +60,23 @@ pub(super) struct Script {
     pub(super) op: Op,
     pub(super) keys: Vec<String>,
     pub(super) args: Vec<Vec<u8>>,
+}
+
+/// An answer that is recorded, with the way to its caller.
+pub(super) enum Delivery {
+    Acquire(Sender<Result<Decided>>, Result<Decided>),
+    Release(Sender<Result<Released>>, Result<Released>),
+    Script(Sender<Result<Value>>, Result<Value>),
+}
+
+impl Delivery {
+    pub(super) fn pass(self) {
+        match self {
+            Self::Acquire(caller, answer) => drop(caller.send(answer)),
+            Self::Release(caller, answer) => drop(caller.send(answer)),
+            Self::Script(caller, answer) => drop(caller.send(answer)),
+        }
+    }
 }
 
 impl Acquiring {
