@@ -44,8 +44,8 @@ impl Registration {
                     answers = stream::empty().boxed();
                 }
                 event = match action {
-                    Action::TakeTurn => {
-                        Event::Turn(self.take_turn().await.map(|it| turn = Some(it)))
+                    Action::TakeTurn { is_urgent } => {
+                        Event::Turn(self.take_turn(is_urgent).await.map(|it| turn = Some(it)))
                     }
                     Action::EndTurn => {
                         drop(turn.take());
@@ -110,11 +110,13 @@ impl Registration {
         action
     }
 
-    async fn take_turn(&self) -> Result<MutexGuard<'_, ()>> {
+    async fn take_turn(&self, is_urgent: bool) -> Result<MutexGuard<'_, ()>> {
         if let Ok(turn) = self.turn.try_lock() {
             return Ok(turn);
         }
-        self.turn_is_wanted.notify_one();
+        if is_urgent {
+            self.turn_is_wanted.notify_one();
+        }
         let (clock, until) = (self.process.runtime.clock(), self.now() + self.patience);
         let turn = timeout_at(clock, until, self.turn.lock()).await;
         turn.ok_or_else(|| unavailable("timed out waiting for lease recovery"))

@@ -38,7 +38,11 @@ pub(crate) fn handle(cx: &mut Context<'_>, event: Event) -> Action {
             return Action::Receive;
         }
         match round.steps.last().and_then(Step::needs_turn) {
-            Some(true) if !round.has_turn => return Action::TakeTurn,
+            Some(true) if !round.has_turn => {
+                // Two idle reads would interrupt each other for ever.
+                let is_urgent = !matches!(round.steps.last(), Some(Step::RenewEntry));
+                return Action::TakeTurn { is_urgent };
+            }
             Some(false) if round.has_turn => {
                 round.has_turn = false;
                 return Action::EndTurn;

@@ -10,11 +10,14 @@ use crate::{recovery::server::Grants, scripts::Op};
 /// What the driver does next for a round. Then it reports an [`Event`].
 #[derive(Debug)]
 pub(crate) enum Action {
-    /// Waits until no other round has the turn at this server, and takes it.
-    TakeTurn,
+    /// Waits until no other round has the turn at this server, and takes it. `is_urgent`: a round
+    /// that only reads [while idle](Self::SendWhileIdle) gives it up.
+    TakeTurn {
+        is_urgent: bool,
+    },
     EndTurn,
     Send(Request),
-    /// Sends a request, but stops waiting for its answer if another round wants the turn.
+    /// Sends a request, but stops waiting for its answer if an urgent round wants the turn.
     SendWhileIdle(Request),
     /// Begins to send these requests, so many at a time.
     SendAll(Vec<Request>, usize),
