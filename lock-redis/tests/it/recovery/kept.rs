@@ -89,7 +89,7 @@ fn a_lease_that_is_asked_for_again_while_it_is_reclaimed_is_not_taken_back() {
     relay.delay(Duration::ZERO);
     // The process stands still for longer than it waits for a recovery.
     let other = Process::start(config(&server));
-    other.live(Duration::from_millis(4_200));
+    other.live(Duration::from_millis(16_200));
     assert!(matches!(process.run(acquiring).unwrap(), Acquire::Granted(_)));
     process.live(SECOND * 2);
     other.run(opens(&other.backend));

@@ -170,6 +170,9 @@ fn a_delayed_grant_ends_no_lease_from_before_the_failover() {
     // Without a locker, the next primary would wait for it as long as its lease lasts.
     let locker = Locker::new(near.clone());
     let _first = block_on(locker.acquire("first")).unwrap();
+    // The server gets both scripts for an acquire, or the delayed one would be refused and
+    // repeated.
+    assert!(is_granted(&near, "second") && is_granted(&near, "third"));
     // Does at once what the end of the ttl does there.
     zones.near[0].command(&["DEL", "lh:{k}"]);
     zones.near[0].command(&["CLIENT", "PAUSE", "60000", "WRITE"]);
