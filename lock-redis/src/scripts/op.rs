@@ -27,8 +27,8 @@ pub(crate) enum Op {
     /// Runs the commands that locks need, to find those that the server forbids in scripts. Changes
     /// nothing.
     TryCommands,
-    /// Updates the server's registry. After a restart, the server
-    /// waits for them before it grants new leases.
+    /// Renews the entry of a process in the registry. After a restart, the server waits for the
+    /// registered processes before it grants new leases.
     Heartbeat,
     /// Reads the manifests of other processes, as far as they have changed.
     ReadPieces,

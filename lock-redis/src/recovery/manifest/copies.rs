@@ -15,7 +15,7 @@ use crate::args::micros;
 /// About how many processes read the whole registry in each heartbeat.
 const READERS: u32 = 32;
 
-/// How old the remembered registry is at least before it is read again. During a quarantine,
+/// How old the remembered registry is at least before it is read again. In a grace period,
 /// heartbeats come much faster.
 const FRESH: Duration = Duration::from_secs(2);
 
@@ -30,8 +30,8 @@ pub(crate) struct Copies {
     read: Option<Timestamp>,
     /// When the registry was read, in µs of the server's clock.
     read_at: u64,
-    /// The same as an argument of the heartbeat script. Empty unless each process came with its
-    /// manifest.
+    /// The epoch and the time of that reading, as an argument of the heartbeat script. Empty unless
+    /// each process came with its manifest.
     pub(crate) origin: String,
     /// What a summary has said since.
     unnamed: Unnamed,
@@ -53,7 +53,7 @@ struct Copy {
     /// Until when it may hold leases.
     until: Timestamp,
     manifest: String,
-    /// The manifest before that. It stands in while pieces of the later one are on their way.
+    /// Its previous manifest, which is used while pieces of the later one are on their way.
     before: String,
     pieces: Pieces,
 }
