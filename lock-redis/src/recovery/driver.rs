@@ -157,7 +157,7 @@ fn show_epoch(Known { server, epoch: shown, .. }: &mut Known) -> Arc<Epoch> {
 fn send(connection: &Connection, request: Request) -> BoxFuture<'_, Result<Value>> {
     Box::pin(async move {
         match request {
-            Request::Command(command) => connection.command(&command).await,
+            Request::Command(name, args) => connection.command(redis::cmd(name).arg(args)).await,
             Request::Script { op, keys, args } => {
                 let args: Vec<_> = args.iter().map(String::as_bytes).collect();
                 connection.run(op, &keys, &args).await

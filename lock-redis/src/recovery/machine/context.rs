@@ -81,9 +81,7 @@ impl Context<'_> {
 
 /// A request for the value under this name.
 pub(super) fn get(name: String) -> Request {
-    let mut get = redis::cmd("GET");
-    get.arg(name);
-    Request::Command(get)
+    Request::Command("GET", vec![name])
 }
 
 /// The error for an answer from an epoch that is over.

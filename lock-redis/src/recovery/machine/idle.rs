@@ -46,10 +46,9 @@ pub(super) fn renew_entry(cx: &mut Context<'_>) {
     {
         beat(cx);
     } else if is_due {
-        let mut entries = redis::cmd("ZRANGEBYSCORE");
-        entries.arg(cx.around.keyspace.registry()).arg(server.last.server_time(now));
-        entries.arg("(inf").arg("WITHSCORES");
-        cx.send(Request::Command(entries), Call::Idle(read, IdleQuestion::Registry));
+        let (registry, from) = (cx.around.keyspace.registry(), server.last.server_time(now));
+        let args = vec![registry, from.to_string(), "(inf".to_owned(), "WITHSCORES".to_owned()];
+        cx.send(Request::Command("ZRANGEBYSCORE", args), Call::Idle(read, IdleQuestion::Registry));
     } else {
         check_epoch(cx, read);
     }

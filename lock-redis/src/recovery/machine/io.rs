@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{Error, Holder, LeaseId, Result};
-use redis::{Cmd, Value};
+use redis::Value;
 
 use crate::{recovery::server::Grants, scripts::Op};
 
@@ -31,8 +31,13 @@ pub(crate) enum Action {
 
 #[derive(Debug)]
 pub(crate) enum Request {
-    Script { op: Op, keys: Vec<String>, args: Vec<String> },
-    Command(Cmd),
+    Script {
+        op: Op,
+        keys: Vec<String>,
+        args: Vec<String>,
+    },
+    /// A command that is no script, and its arguments.
+    Command(&'static str, Vec<String>),
 }
 
 #[derive(Debug)]
