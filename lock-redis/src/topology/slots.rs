@@ -214,17 +214,20 @@ impl Map {
         self.choose_tags();
     }
 
-    /// Finds the shard of a range's primary, or makes a new one. If the last owner of the range is
-    /// no longer a primary, this one has taken over from it, and the shard is the same.
+    /// Finds the shard of a range's primary, or makes a new one. It may have taken over from one
+    /// that is no longer a primary: from its own, or else from the last owner of the range. The
+    /// range may also have come from a third shard since.
     fn shard_of(&mut self, range: &SlotRange, primaries: &BTreeSet<&str>) -> usize {
         let SlotRange { primary, replicas, slots } = range;
         let last = self.owner(*slots.start());
-        let same = self.shards.iter().position(|shard| shard.primary.id == primary.id);
-        let place = same.or_else(|| {
-            self.shards.iter().position(|shard| {
-                Some(shard.number) == last && !primaries.contains(shard.primary.id.as_str())
-            })
-        });
+        let replaced = |is_its: &dyn Fn(&Shard) -> bool| {
+            self.shards
+                .iter()
+                .position(|it| is_its(it) && !primaries.contains(it.primary.id.as_str()))
+        };
+        let place = (self.shards.iter().position(|shard| shard.primary.id == primary.id))
+            .or_else(|| replaced(&|shard| shard.replicas.iter().any(|it| it.id == primary.id)))
+            .or_else(|| replaced(&|shard| Some(shard.number) == last));
         if let Some(shard) = place.and_then(|place| self.shards.get_mut(place)) {
             (shard.primary, shard.replicas) = (primary.clone(), replicas.clone());
             return shard.number;
@@ -295,6 +298,16 @@ mod tests {
         assert_eq!(map.owner(100), before);
         let primaries: Vec<_> = map.shards.iter().map(|shard| &*shard.primary.id).collect();
         assert_eq!(primaries, ["b", "c"]);
+    }
+
+    #[test]
+    fn a_replica_that_takes_over_and_gets_a_lower_slot_is_the_same_shard() {
+        let mut map = map(&[range(0..=8_000, "c", &[]), range(8_001..=16_383, "a", &["b"])]);
+        let before = map.owner(9_000);
+        let ranges =
+            [range(0..=0, "b", &[]), range(1..=8_000, "c", &[]), range(8_001..=16_383, "b", &[])];
+        map.learn(&ranges, Timestamp::ORIGIN);
+        assert_eq!([map.owner(0), map.owner(9_000)], [before; 2]);
     }
 
     #[test]
