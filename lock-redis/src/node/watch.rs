@@ -144,9 +144,9 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
     let runtime = node.connector.runtime().clone();
     let is_due = node.registration().map(|it| it.beat_is_due()).unwrap_or_default();
     let mut ended = node.first_link().await.ok().map(|link| link.ended());
-    let mut failures = None::<Failures>;
+    let (mut failures, mut began) = (None::<Failures>, runtime.now());
     loop {
-        let usual = node.registration().map_or(BEAT, |it| it.pause());
+        let usual = node.registration().map_or(BEAT, |it| it.pause(began));
         let pause = if failures.is_some() { AWAY } else { usual };
         let jitter = if node.is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
         drop(node);
@@ -162,6 +162,7 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
         if node.registration().is_some_and(|it| it.take_registry_is_stuck()) {
             node.connector.resolver().move_registry();
         }
+        began = runtime.now();
         match node.check(&mut ended).await {
             Ok(()) => failures = None,
             Err(error) => failures.get_or_insert_default().note(&node, &error, ended.as_ref()),

@@ -175,9 +175,9 @@ impl Registration {
         Arc::clone(&self.beat_is_due)
     }
 
-    /// The time until the next heartbeat.
-    pub(crate) fn pause(&self) -> Duration {
-        self.with(|server, _| server.pause(self.now()))
+    /// See [`Server::pause`].
+    pub(crate) fn pause(&self, began: Timestamp) -> Duration {
+        self.with(|server, _| server.pause(began, self.now()))
     }
 
     /// Whether the registry needs a name in another slot of the Cluster. True once for each need.

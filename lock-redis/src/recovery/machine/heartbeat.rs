@@ -258,9 +258,10 @@ fn judge_primary(
     sent: Timestamp,
 ) {
     let (epoch, settings, known) = (&cx.server.epoch, &cx.server.settings, &mut cx.server.trust);
-    known.take_if(|trust| trust.epoch_id != epoch.id);
-    let trust =
-        known.get_or_insert_with(|| Trust::new(&epoch.id, cx.around.address, settings.setup, sent));
+    let before = known.take_if(|trust| trust.epoch_id != epoch.id);
+    let trust = known.get_or_insert_with(|| {
+        Trust::new(&epoch.id, cx.around.address, settings.setup, sent, before)
+    });
     let seen = Replication::read(&reply.replication);
     let replicated =
         trust.called(&seen, covers, cx.around.replicas, [sent, cx.now], settings.margin);

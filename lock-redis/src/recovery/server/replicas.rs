@@ -15,7 +15,7 @@ use crate::info::field;
 /// A heartbeat writes more than this to the replicas. A `SELECT` in front of it writes less.
 const WITHIN_THE_CALL: u64 = 64;
 
-/// How many manifests wait for the replicas at most.
+/// How many heartbeats a [`Backlog`] has at most.
 const PENDING: usize = 8;
 
 /// The address of a replica, and how many before it show the same one.
@@ -26,9 +26,9 @@ type Name = (String, usize);
 pub(crate) struct Replication {
     /// How many replicas are connected, also those that still load their first copy.
     pub(crate) connected: usize,
-    pub(crate) offset: u64,
-    /// Of each replica that follows: its offset, and the whole seconds since it has reported that.
-    online: BTreeMap<Name, (u64, u64)>,
+    offset: u64,
+    /// The offset of each replica that follows.
+    online: BTreeMap<Name, u64>,
     /// Those that follow, and those that `INFO` says too little of.
     expected: Vec<Name>,
 }
@@ -45,7 +45,6 @@ impl Replication {
         for replica in 0..connected {
             let line = field(info, &format!("slave{replica}")).unwrap_or_default();
             let part = |name: &str| line.split(',').find_map(|part| part.strip_prefix(name));
-            let number = |name| part(name).and_then(|text| text.parse().ok());
             let state = part("state=");
             if state.is_some_and(|state| state != "online") {
                 continue;
@@ -53,25 +52,44 @@ impl Replication {
             let address = ["ip=", "port="].map(|name| part(name).unwrap_or_default()).join(" ");
             let before = replication.expected.iter().filter(|name| name.0 == address).count();
             let name = (address, before);
-            let reported = state.and(number("offset=").zip(number("lag=")));
-            replication.online.extend(reported.map(|reported| (name.clone(), reported)));
+            let offset = state.and(part("offset=")).and_then(|text| text.parse().ok());
+            replication.online.extend(offset.map(|offset| (name.clone(), offset)));
             replication.expected.push(name);
         }
         replication
     }
 
     /// Whether all replicas that follow have the heartbeat that was made at this offset.
-    pub(crate) fn all_have(&self, call: u64) -> bool {
-        self.online.values().all(|(offset, _)| call + WITHIN_THE_CALL <= *offset)
+    fn all_have(&self, call: u64) -> bool {
+        self.online.values().all(|offset| call + WITHIN_THE_CALL <= *offset)
     }
 }
 
-/// The replicas of a server in one epoch, and the manifests that they have still to receive.
+/// Heartbeats that the replicas have still to receive, each with the offset from before it.
+#[derive(Debug, Default)]
+struct Backlog<T>(VecDeque<(u64, T)>);
+
+impl<T> Backlog<T> {
+    /// Adds the heartbeat that has come right after `seen`.
+    fn push(&mut self, seen: &Replication, heartbeat: T) {
+        self.0.truncate(PENDING - 1);
+        self.0.push_back((seen.offset, heartbeat));
+    }
+
+    /// Removes those that have reached the replicas, and returns the latest of them.
+    fn take_received(&mut self, seen: &Replication) -> Option<T> {
+        let count = self.0.partition_point(|(before, _)| seen.all_have(*before));
+        self.0.drain(..count).next_back().map(|(_, heartbeat)| heartbeat)
+    }
+}
+
+/// The replicas of a server in one epoch, and what they have still to receive.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas<Manifest> {
     last_seen: BTreeMap<Name, Timestamp>,
-    /// Each manifest with the offset from before it was written.
-    pending: VecDeque<(u64, Manifest)>,
+    /// When each heartbeat was sent.
+    heartbeats: Backlog<Timestamp>,
+    manifests: Backlog<Manifest>,
 }
 
 impl<Manifest> Replicas<Manifest> {
@@ -82,12 +100,21 @@ impl<Manifest> Replicas<Manifest> {
         self.last_seen.retain(|_, last| now.since(*last) <= margin);
     }
 
-    /// Within what time all expected replicas have reported. `None` if there is none, if one is
-    /// gone, or if they are fewer than are `known` to exist.
-    pub(crate) fn reported_within(&self, seen: &Replication, known: usize) -> Option<Duration> {
-        let are_all = self.are_all(seen) && seen.online.len() >= known;
-        let lag = seen.online.values().map(|(_, lag)| *lag).max().filter(|_| are_all)?;
-        Some(Duration::from_secs(lag.saturating_add(1)))
+    /// Adds a heartbeat that was `sent` then. Returns when the latest one was sent that all expected
+    /// replicas have, so they have followed this primary after that instant. `None` if there is no
+    /// replica, if one is gone, or if they are fewer than are `known` to exist.
+    ///
+    /// The `lag` in `INFO` would not show that. A primary that has stood still reads old reports as
+    /// if they were new.
+    pub(crate) fn followed_after(
+        &mut self,
+        seen: &Replication,
+        sent: Timestamp,
+        known: usize,
+    ) -> Option<Timestamp> {
+        self.heartbeats.push(seen, sent);
+        let are_all = self.are_all(seen) && seen.online.len() >= known && !seen.online.is_empty();
+        are_all.then(|| self.heartbeats.take_received(seen))?
     }
 
     fn are_all(&self, seen: &Replication) -> bool {
@@ -97,13 +124,8 @@ impl<Manifest> Replicas<Manifest> {
     /// Adds the manifest that was written right after `seen`. Returns the latest one that all
     /// expected replicas have.
     pub(crate) fn receive(&mut self, seen: &Replication, manifest: Manifest) -> Option<Manifest> {
-        self.pending.truncate(PENDING - 1);
-        self.pending.push_back((seen.offset, manifest));
-        if !self.are_all(seen) {
-            return None;
-        }
-        let count = self.pending.partition_point(|(before, _)| seen.all_have(*before));
-        self.pending.drain(..count).next_back().map(|(_, manifest)| manifest)
+        self.manifests.push(seen, manifest);
+        self.are_all(seen).then(|| self.manifests.take_received(seen))?
     }
 }
 

@@ -111,7 +111,7 @@ impl Server {
     /// Records that the majority has named this primary.
     pub(crate) fn confirm(&mut self, primary: &ConnectionAddr, confirmation: Confirmation) {
         if let Some(trust) = self.trust.as_mut().filter(|trust| trust.primary == *primary) {
-            trust.confirm(confirmation);
+            trust.confirm_by_majority(confirmation);
         }
     }
 

@@ -15,10 +15,6 @@ use crate::{
     timing::{CONFIRMED_FOR, DOUBT},
 };
 
-/// A primary that has stood still reads old reports of its replicas as new ones. So these only
-/// prolong a confirmation, and only one that has ended no longer ago than this.
-const PROLONGED_WITHIN: Duration = Duration::from_millis(500);
-
 /// Who decides which server is the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setup {
@@ -57,11 +53,8 @@ pub(crate) struct Trust {
     /// The answers that come before this count, by a confirmation of all its replicas or of a
     /// majority.
     confirmed_until: Option<Timestamp>,
-    /// The same by its replicas alone. A majority also confirms a primary that stands still.
-    reported_until: Option<Timestamp>,
-    /// A heartbeat that not all replicas are known to have: the offset before it, and when it was
-    /// sent. Once they have it, they have followed this primary after that instant.
-    probe: Option<(u64, Timestamp)>,
+    /// The same by a majority alone.
+    named_until: Timestamp,
     /// When the first heartbeat was sent. Earlier grants are those of another epoch.
     met: Timestamp,
     /// The last confirmation, or the last write that it has accepted and that counts.
@@ -69,12 +62,14 @@ pub(crate) struct Trust {
 }
 
 impl Trust {
-    /// For an epoch whose first heartbeat was sent at `sent`.
+    /// For an epoch whose first heartbeat was sent at `sent`. The time without contact goes on from
+    /// the epoch `before`, since this server may be an old primary that has restarted.
     pub(crate) fn new(
         epoch_id: &str,
         primary: &ConnectionAddr,
         setup: Setup,
         sent: Timestamp,
+        before: Option<Self>,
     ) -> Self {
         Self {
             epoch_id: epoch_id.to_owned(),
@@ -85,10 +80,9 @@ impl Trust {
             replica_seen: None,
             replicas: Replicas::default(),
             confirmed_until: None,
-            reported_until: None,
-            probe: None,
+            named_until: Timestamp::ORIGIN,
             met: sent,
-            contact: sent,
+            contact: before.filter(|it| it.has_replicas).map_or(sent, |it| it.contact),
         }
     }
 
@@ -102,14 +96,20 @@ impl Trust {
         counts
     }
 
-    pub(crate) fn confirm(&mut self, confirmation: Confirmation) {
+    pub(crate) fn confirm_by_majority(&mut self, confirmation: Confirmation) {
+        self.named_until = self.named_until.max(confirmation.ends());
+        self.confirm(confirmation);
+    }
+
+    fn confirm(&mut self, confirmation: Confirmation) {
         self.confirmed_until = self.confirmed_until.max(Some(confirmation.ends()));
         self.contact = self.contact.max(confirmation.asked.before(confirmation.age));
     }
 
-    fn confirm_by_replicas(&mut self, confirmation: Confirmation) {
-        self.reported_until = self.reported_until.max(Some(confirmation.ends()));
-        self.confirm(confirmation);
+    /// Whether only its replicas can confirm it, since the Sentinels have not done so from this
+    /// instant on.
+    pub(crate) fn depends_on_replicas(&self, since: Timestamp) -> bool {
+        self.setup == Setup::Sentinels && self.named_until <= since
     }
 
     /// No grant has counted that came after this. `None` if all count.
@@ -137,16 +137,9 @@ impl Trust {
         margin: Duration,
     ) -> Option<Vec<Covered>> {
         self.replicas.record(seen, now, margin);
-        if let Some(age) = self.replicas.reported_within(seen, known) {
-            if let Some((_, asked)) = self.probe.take_if(|(offset, _)| seen.all_have(*offset)) {
-                self.confirm_by_replicas(Confirmation { asked, age: Duration::ZERO });
-            }
-            // The answer must be in time too: the primary may have stood still before it.
-            if self.reported_until.is_some_and(|until| now < until + PROLONGED_WITHIN) {
-                self.confirm_by_replicas(Confirmation { asked: sent, age });
-            }
+        if let Some(asked) = self.replicas.followed_after(seen, sent, known) {
+            self.confirm(Confirmation { asked, age: Duration::ZERO });
         }
-        self.probe.get_or_insert((seen.offset, sent));
         let counts = self.accepted(sent, now);
         if !self.has_replicas {
             // If it has one from now on, the time without contact begins here.
