@@ -18,7 +18,7 @@ use crate::{
     recovery::{
         leases::Covered,
         manifest::{self, Absent, Drafting},
-        server::{Answer, Grants, LastHeartbeat, Phase, Replication, Setup, Trust},
+        server::{Answer, LastHeartbeat, Phase, Replication, Setup, Trust},
     },
     reply::{self, HeartbeatReply, Registered, RegistrySummary},
     scripts::Op,
@@ -206,7 +206,7 @@ fn copy_registry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &mut Regist
 /// The beginning and the end of a grace period are logged once.
 fn log_grace(cx: &mut Context<'_>) {
     let epoch = &mut cx.server.epoch;
-    let (is_closed, left) = (epoch.answer.grants() != Grants::All, epoch.remaining_grace(cx.now));
+    let (is_closed, left) = (!epoch.is_open(), epoch.remaining_grace(cx.now));
     let log = match (mem::replace(&mut epoch.is_logged_as_closed, is_closed), is_closed) {
         (false, false) => return,
         (false, true) => Log::Closed(left),

@@ -18,7 +18,7 @@ use crate::{
 };
 
 pub(super) fn check(cx: &mut Context<'_>, check: Check) -> Result<()> {
-    let (server, now) = (&mut *cx.server, cx.now);
+    let (is_current, server, now) = (cx.is_current(), &mut *cx.server, cx.now);
     match check {
         Check::Reclaimed if !server.epoch.is_settled() => needs(cx, Need::Unsettled),
         Check::Reconfirmed if server.is_unconfirmed => make_reliable(cx, Reliance::default()),
@@ -47,7 +47,7 @@ pub(super) fn check(cx: &mut Context<'_>, check: Check) -> Result<()> {
         Check::NotMissed(id) if cx.leases.was_missed(id) => {
             cx.round.verdict = Verdict::Lost(vec![id]);
         }
-        Check::SameEpoch if !server.epoch.counts(cx.round.epoch) => return Err(epoch_over()),
+        Check::SameEpoch if !is_current => return Err(epoch_over()),
         Check::AskedWhetherOpen if !server.knows_whether_open(now) => needs(cx, Need::MayBeOpen),
         Check::StillClosed if server.epoch.is_open() => cx.round.verdict = Verdict::Outdated,
         Check::StillClosed => {
