@@ -11,12 +11,14 @@ pub type Socket = Pin<Box<dyn AsyncStream + Send + Sync>>;
 
 /// A simulated machine, in place of the operating system.
 pub trait Machine: Send + Sync {
-    /// Opens a TCP connection. It ends when sent data has no acknowledgement for `user_timeout`.
+    /// Opens a TCP connection. Its kernel probes a peer that is silent for `idle`. It ends the
+    /// connection when sent data has no acknowledgement for `unacknowledged` and a round trip.
     fn connect(
         &self,
         host: &str,
         port: u16,
-        user_timeout: Duration,
+        idle: Duration,
+        unacknowledged: Duration,
     ) -> BoxFuture<'static, io::Result<Socket>>;
 
     /// Describes the process, in place of [`Holder::this_process`].

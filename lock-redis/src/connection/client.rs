@@ -105,7 +105,9 @@ impl Transport {
         let settings = info.tcp_settings();
         Ok(Some(match (info.addr(), self) {
             (ConnectionAddr::Tcp(host, port), Self { machine: Some(machine), .. }) => {
-                Stream::new(machine.connect(host, *port, self.user_timeout.get()).await?, false)
+                let (idle, unacknowledged) =
+                    (self.user_timeout.get(), self.unacknowledged(Duration::ZERO));
+                Stream::new(machine.connect(host, *port, idle, unacknowledged).await?, false)
             }
             (ConnectionAddr::Tcp(host, port), _) => {
                 Stream::new(self.open_tcp(host, *port, settings).await?, false)
@@ -144,12 +146,16 @@ impl Transport {
         stream.set_nodelay(settings.nodelay())?;
         let socket = SockRef::from(&stream);
         settings.keepalive().map_or(Ok(()), |probes| socket.set_tcp_keepalive(probes))?;
-        let user_timeout = match self.user_timeout {
-            Timeout::Default(_) => UNACKNOWLEDGED + clock.now().since(began),
-            Timeout::Set(timeout) => timeout,
-        };
-        drop_unacknowledged(&socket, user_timeout)?;
+        drop_unacknowledged(&socket, self.unacknowledged(clock.now().since(began)))?;
         Ok(stream)
+    }
+
+    /// For how long sent data may stay unacknowledged, if `connecting` has taken so long.
+    fn unacknowledged(&self, connecting: Duration) -> Duration {
+        match self.user_timeout {
+            Timeout::Default(_) => UNACKNOWLEDGED + connecting,
+            Timeout::Set(timeout) => timeout,
+        }
     }
 }
 

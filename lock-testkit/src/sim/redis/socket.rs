@@ -29,7 +29,8 @@ impl Machine for ClientMachine {
         &self,
         name: &str,
         _port: u16,
-        user_timeout: Duration,
+        idle: Duration,
+        unacknowledged: Duration,
     ) -> BoxFuture<'static, io::Result<Socket>> {
         let (site, client) = (Arc::clone(&self.site), self.client);
         let (host, clock) = {
@@ -46,7 +47,7 @@ impl Machine for ClientMachine {
             if !site.lock().unit(host).is_up {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            let id = site.lock().open(client, host, user_timeout);
+            let id = site.lock().open(client, host, idle, unacknowledged + round_trip);
             Ok(Box::pin(Stream { site, id }) as Socket)
         })
     }
@@ -56,7 +57,12 @@ impl Machine for ClientMachine {
     }
 
     fn report_broken(&self, invariant: &str) {
-        panic!("the Redis backend of client {} has broken its invariant {invariant}", self.client);
+        // What is dropped in that panic finds the same state, and a second panic would abort.
+        assert!(
+            std::thread::panicking(),
+            "the Redis backend of client {} has broken its invariant {invariant}",
+            self.client
+        );
     }
 }
 

@@ -49,6 +49,7 @@ fn exclusive(record: &str) -> Option<StoredLease<'_>> {
     Some(StoredLease { token, expires, is_released: hold == "r", permits: 0, holder })
 }
 
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the scores are times")]
 fn shared<'a>(data: &'a Data, record: &[u8], now: i64) -> Vec<StoredLease<'a>> {
     let beside = |suffix: &[u8]| data.get(&[record, suffix].concat(), now).map(|it| &it.value);
     let (Some(Value::Hash(details)), Some(Value::Sorted(ends))) = (beside(b":s"), beside(b":x"))
@@ -58,7 +59,7 @@ fn shared<'a>(data: &'a Data, record: &[u8], now: i64) -> Vec<StoredLease<'a>> {
     let each = details.iter().filter_map(|(id, details)| {
         let [permits, _limit, token, _granted, hold, holder] = words(text(details))?;
         let (token, permits) = (token.parse().ok()?, permits.parse().ok()?);
-        let expires = ends.get(id)?.to_string().parse().ok()?;
+        let expires = *ends.get(id)? as u64;
         Some(StoredLease { token, expires, is_released: hold == "r", permits, holder })
     });
     each.collect()

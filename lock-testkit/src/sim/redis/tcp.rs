@@ -15,7 +15,9 @@ use super::{
 pub(super) struct Connection {
     pub(super) client: u32,
     pub(super) host: Host,
-    user_timeout: Duration,
+    /// When the kernel probes a silent peer, and when it gives sent data up.
+    idle: Duration,
+    unacknowledged: Duration,
     /// What is on its way in each [`Direction`].
     in_flight: [VecDeque<Segment>; 2],
     /// What has arrived at the server and has not been run, and whether the end has followed it.
@@ -46,11 +48,18 @@ struct Segment {
 }
 
 impl Site {
-    pub(super) fn open(&mut self, client: u32, host: Host, user_timeout: Duration) -> ConnectionId {
+    pub(super) fn open(
+        &mut self,
+        client: u32,
+        host: Host,
+        idle: Duration,
+        unacknowledged: Duration,
+    ) -> ConnectionId {
         let connection = Connection {
             client,
             host,
-            user_timeout,
+            idle,
+            unacknowledged,
             in_flight: Default::default(),
             requests: Vec::new(),
             is_finished: false,
@@ -129,15 +138,14 @@ impl Site {
             self.deliver(id, Direction::ToClient);
             let Some(it) = self.connections.get_mut(&id) else { continue };
             let first = it.in_flight[Direction::ToServer as usize].front();
-            let is_overdue = first.is_some_and(|first| now.since(first.due) >= it.user_timeout);
+            let is_overdue = first.is_some_and(|first| now.since(first.due) >= it.unacknowledged);
             let silent = now.since(it.heard);
-            if silent >= it.user_timeout && self.network.connects(Host::Client(it.client), it.host)
-            {
+            if silent >= it.idle && self.network.connects(Host::Client(it.client), it.host) {
                 it.heard = now;
                 if !it.is_open_at_server {
                     it.end(ErrorKind::ConnectionReset);
                 }
-            } else if is_overdue || silent >= it.user_timeout * 4 / 3 {
+            } else if is_overdue || silent >= it.idle * 4 / 3 {
                 it.in_flight[Direction::ToServer as usize].clear();
                 it.end(ErrorKind::TimedOut);
             }
