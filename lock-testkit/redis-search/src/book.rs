@@ -2,11 +2,12 @@
 
 use std::{
     cell::Cell,
+    ops::Range,
     sync::{Arc, MutexGuard},
     time::Duration,
 };
 
-use leasehold::{__internal::Mutex, Handover, Lease, Loss};
+use leasehold::{__internal::Mutex, FencingToken, Handover, Lease, Loss, Runtime, Timestamp};
 
 use crate::{case::Site, habits::Habits};
 
@@ -28,7 +29,7 @@ pub(crate) struct Pages {
     pub(crate) keys: Vec<(String, String)>,
     pub(crate) tenures: Vec<Tenure>,
     /// The tenures whose programs have a guard now, with its lease.
-    pub(crate) held: Vec<(usize, Lease)>,
+    pub(crate) held: Vec<(usize, Held)>,
     /// The tenures whose guards were valid at the same time, although they exclude each other.
     pub(crate) overlaps: Vec<(Time, Vec<usize>)>,
     pub(crate) revocations: Vec<Revocation>,
@@ -40,6 +41,20 @@ pub(crate) struct Pages {
     pub(crate) left_by_the_dead: Vec<usize>,
     /// When each process started, and when it crashed.
     pub(crate) processes: Vec<(Process, Time, Time)>,
+    /// The clients that call the backend without a `Locker`.
+    direct: Vec<u32>,
+}
+
+/// A lease, as its program knows it.
+#[derive(Clone, Debug)]
+pub(crate) enum Held {
+    Guarded(Lease),
+    /// Its program relies on it `until` then, on its own clock.
+    Direct {
+        token: FencingToken,
+        until: Timestamp,
+        runtime: Runtime,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +129,8 @@ pub(crate) struct Revocation {
 impl Book {
     pub(crate) fn new(site: &Site, habits: &Habits) -> Self {
         let keys = habits.all_keys().map(|key| (key.clone(), name_of(&key, site))).collect();
-        Self(Arc::new(Mutex::new(Pages { keys, ..Pages::default() })))
+        let direct = (1..=site.clients).filter(|it| !habits.role(*it).has_locker()).collect();
+        Self(Arc::new(Mutex::new(Pages { keys, direct, ..Pages::default() })))
     }
 
     pub(crate) fn open(&self) -> MutexGuard<'_, Pages> {
@@ -125,6 +141,43 @@ impl Book {
 /// The name under which a server has the leases of a key.
 pub(crate) fn name_of(key: &str, site: &Site) -> String {
     if site.plain_keys { key.to_owned() } else { format!("lh:{{{key}}}") }
+}
+
+impl Held {
+    pub(crate) fn token(&self) -> u64 {
+        match self {
+            Self::Guarded(lease) => lease.token().get(),
+            Self::Direct { token, .. } => token.get(),
+        }
+    }
+
+    pub(crate) fn remaining(&self) -> Duration {
+        match self {
+            Self::Guarded(lease) => lease.remaining(),
+            Self::Direct { until, runtime, .. } => until.since(runtime.now()),
+        }
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        match self {
+            Self::Guarded(lease) => lease.is_valid(),
+            Self::Direct { .. } => !self.remaining().is_zero(),
+        }
+    }
+
+    pub(crate) fn loss(&self) -> Option<Loss> {
+        match self {
+            Self::Guarded(lease) => lease.loss(),
+            Self::Direct { .. } => None,
+        }
+    }
+}
+
+impl Terms {
+    /// A lease that is not renewed, and that may be refused.
+    pub(crate) const fn of(share: Share, ttl: Duration, wait: Duration) -> Self {
+        Self { share, ttl, wait, renews: false, may_stay: false, must_get_a_free_key: false }
+    }
 }
 
 impl Share {
@@ -167,21 +220,34 @@ impl Pages {
         request
     }
 
+    pub(crate) fn has_locker(&self, (client, _): Process) -> bool {
+        !self.direct.contains(&client)
+    }
+
+    /// The tenures of the request whose number is the label of this holder.
+    pub(crate) fn tenures_of(&self, holder: &str) -> Range<usize> {
+        let request = holder.split('\t').next().and_then(|label| label.parse().ok());
+        request.map_or(0..0, |request| self.siblings(request))
+    }
+
+    /// The tenures of the request with this number.
+    pub(crate) fn siblings(&self, request: usize) -> Range<usize> {
+        let its = self.tenures[request..].iter().take_while(|it| it.request == request);
+        request..request + its.count()
+    }
+
     /// The tenure that a lease on a server belongs to.
     pub(crate) fn tenure_of(&self, holder: &str, key: usize) -> Option<usize> {
-        let request = holder.split('\t').next()?.parse().ok()?;
-        let mut its =
-            self.tenures.iter().enumerate().skip(request).take_while(|it| it.1.request == request);
-        its.find(|(_, tenure)| tenure.key == key).map(|(number, _)| number)
+        self.tenures_of(holder).find(|number| self.tenures[*number].key == key)
     }
 
     /// Records that a program has got a guard, and who else has one.
-    pub(crate) fn get(&mut self, number: usize, lease: &Lease, now: Time) {
+    pub(crate) fn get(&mut self, number: usize, lease: Held, now: Time) {
         if !lease.is_valid() {
             return;
         }
         let Tenure { key, terms: Terms { share, .. }, .. } = self.tenures[number];
-        let token = lease.token().get();
+        let token = lease.token();
         (self.tenures[number].got, self.tenures[number].changed) = (Some((now, token)), now);
         let (mut parties, mut permits) = (vec![number], share.permits());
         for (other, lease) in self
@@ -203,21 +269,24 @@ impl Pages {
             }
         }
         self.overlaps.extend((permits > LIMIT).then_some((now, parties)));
-        self.held.push((number, lease.clone()));
+        self.held.push((number, lease));
     }
 
     /// Records that a program no longer works or waits under this request.
-    pub(crate) fn end(&mut self, request: usize, how: How, now: Time) -> Vec<Lease> {
+    pub(crate) fn end(&mut self, request: usize, how: How, now: Time) -> Vec<Held> {
         let mut leases = Vec::new();
-        for (number, tenure) in self.tenures.iter_mut().enumerate().skip(request) {
-            if tenure.request != request {
-                break;
-            }
+        for number in self.siblings(request) {
             let lease =
                 self.held.iter().position(|it| it.0 == number).map(|at| self.held.remove(at).1);
-            let valid_until = now + lease.as_ref().map_or(Duration::ZERO, Lease::remaining);
-            let loss = lease.as_ref().and_then(Lease::loss);
-            tenure.end.get_or_insert(End { at: now, how, valid_until, loss, answer: None });
+            let valid_until = now + lease.as_ref().map_or(Duration::ZERO, Held::remaining);
+            let loss = lease.as_ref().and_then(Held::loss);
+            self.tenures[number].end.get_or_insert(End {
+                at: now,
+                how,
+                valid_until,
+                loss,
+                answer: None,
+            });
             leases.extend(lease);
         }
         leases

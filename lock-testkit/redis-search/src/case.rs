@@ -13,11 +13,10 @@ use crate::{
     dice::Dice,
     habits::{Habits, SHORT_TTLS},
     judge::{self, Watcher},
-    storms, work,
+    storms,
+    theme::Theme,
+    work,
 };
-
-/// From this seed on, the servers of a run are only slow, or refuse for a time.
-const FIRST_SLOW_SEED: u64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setup {
@@ -38,6 +37,7 @@ impl Setup {
 /// The servers of a run, and how its clients are set up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Site {
+    pub(crate) theme: Theme,
     pub(crate) setup: Setup,
     pub(crate) clients: u32,
     pub(crate) replicas: u32,
@@ -48,8 +48,6 @@ pub(crate) struct Site {
     needs_replica: bool,
     pub(crate) may_evict: bool,
     pub(crate) latency: Duration,
-    /// Whether it has only faults that must cost nothing but time.
-    pub(crate) is_only_slow: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -65,36 +63,35 @@ pub(crate) struct Case {
 }
 
 impl Site {
-    fn draw(dice: &mut Dice, is_only_slow: bool) -> Self {
-        use Setup::{Address, Cluster, One, Quorum, Sentinels};
-        let setup = dice.pick(&[
-            One, One, One, One, Address, Address, Sentinels, Sentinels, Sentinels, Cluster,
-            Cluster, Cluster, Quorum,
-        ]);
-        let is_fleet = setup == One && dice.percent(3);
-        let replicas = match setup {
-            One | Quorum => 0,
-            Address | Sentinels => dice.pick(&[1, 2]),
-            Cluster => dice.pick(&[0, 1, 1, 1, 1]),
-        };
+    fn draw(dice: &mut Dice, theme: Theme) -> Self {
+        let (setup, is_fleet) = (dice.pick(theme.setups()), theme == Theme::Fleet);
+        let replicas = dice.pick(match (setup, theme) {
+            (Setup::One | Setup::Quorum, _) => &[0][..],
+            (Setup::Address | Setup::Sentinels, _) => &[1, 2],
+            (Setup::Cluster, Theme::OldPrimary | Theme::Lag) => &[1],
+            (Setup::Cluster, _) => &[0, 1, 1, 1, 1],
+        });
         Self {
+            theme,
             setup,
-            clients: if is_fleet { dice.pick(&[64, 80]) } else { dice.pick(&[2, 3, 3, 4, 4, 5]) },
+            clients: dice.pick(if is_fleet {
+                &[40, 100, 120, 120, 120][..]
+            } else {
+                &[2, 3, 3, 4, 4, 5]
+            }),
             replicas,
             plain_keys: dice.percent(12) && !is_fleet,
             full_quarantine: dice.percent(4) && !is_fleet,
-            failover_timeout: dice.pick(&[1_000, 2_000, 4_000]),
+            // A node that restarts in a partition serves for so long, and must open in that time.
+            failover_timeout: match (theme, setup) {
+                (Theme::OldPrimary, Setup::Cluster) => 10_000,
+                _ => dice.pick(&[1_000, 2_000, 4_000]),
+            },
             sentinels_in_url: dice.pick(&[1, 2, 3, 3]),
             needs_replica: replicas > 0 && dice.percent(10),
             may_evict: dice.percent(10),
             latency: Duration::from_micros(dice.pick(&[200, 1_000, 5_000, 20_000])),
-            is_only_slow,
         }
-    }
-
-    /// Whether so many processes run that not all of them read the registry.
-    pub(crate) const fn is_fleet(&self) -> bool {
-        self.clients > 32
     }
 
     /// Whether there are only exclusive locks, and no queues.
@@ -105,13 +102,13 @@ impl Site {
 
 impl Case {
     pub(crate) fn draw(seed: u64) -> Self {
-        let site = Site::draw(&mut Dice::new(seed, 1), seed >= FIRST_SLOW_SEED);
+        let site = Site::draw(&mut Dice::new(seed, 1), Theme::draw(seed));
         let habits = Habits::draw(&mut Dice::new(seed, 2), &site);
         let (plan, storms_end) = storms::draw(&mut Dice::new(seed, 3), &site, &habits);
-        let calm = Duration::from_secs(if site.is_fleet() {
-            0
-        } else {
-            Dice::new(seed, 4).pick(&[1, 10])
+        let calm = Duration::from_secs(match site.theme {
+            Theme::Fleet => 0,
+            Theme::Rewind => 10,
+            _ => Dice::new(seed, 4).pick(&[1, 10]),
         });
         Self { seed, site, habits, plan, storms_end, calm }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{case::Site, dice::Dice};
+use crate::{case::Site, dice::Dice, theme::Theme};
 
 /// The longest ttl under a full quarantine.
 pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
@@ -18,8 +18,8 @@ pub(crate) struct Habits {
     pub(crate) keys: Vec<String>,
     pub(crate) ttls: Vec<u32>,
     pub(crate) holds: &'static [u32],
-    /// The role of each client, from the first on, and again from the beginning.
-    pub(crate) roles: Vec<Role>,
+    /// The role of each client.
+    roles: Vec<Role>,
     pub(crate) revokes: bool,
     pub(crate) is_simple: bool,
 }
@@ -30,45 +30,94 @@ pub(crate) enum Role {
     Busy(u32),
     /// It takes a lock now and then, so the server forgets it in between.
     Sporadic,
+    /// It does that without a `Locker`.
+    Direct,
+    /// It has no `Locker` either, and reads no answer to an acquire. It gives each up later.
+    Hasty,
     /// It asks for keys that nobody holds.
     Probe,
     /// It begins to hold a read lock at some time, and keeps it. So it stays in the registry.
     Reader,
-    /// It never takes a lock.
+    /// It takes one lock at most, when it starts. Only then does it listen to its servers.
     Idle,
+}
+
+impl Role {
+    pub(crate) const fn has_locker(self) -> bool {
+        !matches!(self, Self::Direct | Self::Hasty)
+    }
+
+    fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
+        use Role::{Busy, Direct, Hasty, Idle, Probe, Reader, Sporadic};
+        const ANY: &[Role] = &[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Direct, Probe, Idle];
+        // Little happens, so a fault goes unnoticed for a while.
+        let is_quiet = dice.percent(if site.theme == Theme::Anything { 30 } else { 45 });
+        let choices = |client| -> &[Self] {
+            match (site.theme, client) {
+                (Theme::Fleet, 1) => &[Busy(1)],
+                (Theme::Fleet, _) => &[Reader],
+                (Theme::Lag, 1) if is_quiet => &[Direct],
+                (Theme::Lag, 1) => &[Busy(6)],
+                (Theme::Lag, _) => &[Busy(1), Busy(2), Sporadic, Probe],
+                (Theme::Absence, _) if client == site.clients => &[Busy(2), Probe],
+                (Theme::Absence, 2..) => &[Idle, Sporadic],
+                (Theme::SplitBrain | Theme::OldPrimary, 2) => &[Busy(2)],
+                (Theme::OldPrimary, 3..) => &[Busy(1), Direct, Hasty, Hasty, Probe],
+                (Theme::Rewind, 2..) if is_quiet => &[Probe, Idle],
+                (Theme::Anything | Theme::Slowness, 1) if is_quiet => &[Busy(2)],
+                (Theme::Anything | Theme::Slowness, _) if is_quiet => &[Sporadic, Idle],
+                (_, 1) => &[Busy(3)],
+                _ => ANY,
+            }
+        };
+        (1..=site.clients).map(|client| dice.pick(choices(client))).collect()
+    }
 }
 
 impl Habits {
     pub(crate) fn draw(dice: &mut Dice, site: &Site) -> Self {
-        use Role::{Busy, Idle, Probe, Reader, Sporadic};
-        let kinds: &[_] = if site.is_simple() { &["k"] } else { &["k", "k", "k", "rw", "sem"] };
-        let keys =
-            (0..dice.pick(&[2, 4, 6, 10])).map(|it| format!("{}{it}", dice.pick(kinds))).collect();
-        let ttls: &[_] = if site.full_quarantine { &[3, 10] } else { &[3, 5, 10, 10, 30, 30, 70] };
-        let holds: &[&[_]] =
-            &[&[100, 1_000, 10_000], &[5_000, 25_000], &[30, 300, 2_000, 20_000], &[2, 20_000]];
-        let roles = match site.is_fleet() {
-            true => [Busy(1)].into_iter().chain((1..site.clients).map(|_| Reader)).collect(),
-            // Little happens, so a fault goes unnoticed for a while.
-            false if dice.percent(30) => {
-                let others = (1..site.clients).map(|_| dice.pick(&[Sporadic, Idle]));
-                [Busy(2)].into_iter().chain(others).collect()
-            }
-            false => {
-                let others = (1..site.clients).map(|_| {
-                    dice.pick(&[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Probe, Idle])
-                });
-                [Busy(3)].into_iter().chain(others).collect()
+        let kinds: &[_] = match site.theme {
+            _ if site.is_simple() => &["k"],
+            Theme::Rewind | Theme::SplitBrain => &["k", "rw", "sem"],
+            _ => &["k", "k", "k", "rw", "sem"],
+        };
+        let keys = dice.pick(match site.theme {
+            Theme::Rewind => &[1, 2, 4][..],
+            Theme::OldPrimary => &[6, 16],
+            Theme::Lag => &[16],
+            _ => &[2, 4, 6, 10],
+        });
+        let ttls: &[_] = match site.theme {
+            _ if site.full_quarantine => &[3, 10],
+            Theme::Absence | Theme::Rewind | Theme::Lag => &[10, 30, 30, 30, 70],
+            _ => &[3, 5, 10, 10, 30, 30, 70],
+        };
+        let holds: &[&[_]] = match site.theme {
+            Theme::Rewind => &[&[100, 600], &[30, 300, 2_000], &[300, 6_000]],
+            Theme::OldPrimary => &[&[100, 600], &[30, 300, 2_000]],
+            Theme::Absence => &[&[300, 2_000], &[1_000, 20_000], &[20_000]],
+            Theme::Lag => &[&[300, 4_000], &[4_000, 8_000]],
+            _ => {
+                &[&[100, 1_000, 10_000], &[5_000, 25_000], &[30, 300, 2_000, 20_000], &[2, 20_000]]
             }
         };
         Self {
-            keys,
+            keys: (0..keys).map(|it| format!("{}{it}", dice.pick(kinds))).collect(),
             ttls: (0..2).map(|_| dice.pick(ttls) * 1_000).collect(),
             holds: dice.pick(holds),
-            roles,
-            revokes: dice.percent(20),
+            roles: Role::draw_all(dice, site),
+            revokes: dice.percent(if site.theme == Theme::Anything { 25 } else { 10 }),
             is_simple: site.is_simple(),
         }
+    }
+
+    pub(crate) fn role(&self, client: u32) -> Role {
+        self.roles[client as usize - 1]
+    }
+
+    /// One of the keys that busy programs use.
+    pub(crate) fn draw_key(&self, dice: &mut Dice) -> usize {
+        dice.number(0..self.keys.len().try_into().unwrap_or(1)) as usize
     }
 
     pub(crate) fn all_keys(&self) -> impl Iterator<Item = String> {

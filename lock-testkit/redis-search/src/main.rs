@@ -5,13 +5,13 @@
 mod book;
 mod case;
 mod dice;
-mod entry;
 mod habits;
 mod judge;
 mod mirror;
 mod plans;
 mod repeat;
 mod storms;
+mod theme;
 mod transcript;
 mod work;
 

@@ -9,8 +9,9 @@ use leasehold_testkit::harness::Run;
 
 use super::events::{Grant, Kind, Outage, Seen, Spans};
 use crate::{
-    book::{Pages, Process, Time},
+    book::{Pages, Process, Tenure, Time},
     case::{Setup, Site},
+    theme::Theme,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -24,7 +25,7 @@ const LOST_IN_A_RESTART: Duration = Duration::from_secs(2);
 /// For how long an old primary may go on with a lock that its replica no longer follows.
 const LOST_IN_A_FAILOVER: Duration = Duration::from_secs(8);
 /// The default of `quarantine_margin`.
-const MARGIN: Duration = Duration::from_secs(12);
+pub(super) const MARGIN: Duration = Duration::from_secs(12);
 /// Outages that are closer to each other count as one.
 const APART: Duration = Duration::from_secs(7);
 /// For how long after a failover Sentinels or a Cluster can still confirm the old primary.
@@ -122,12 +123,6 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// The tenures of the same request, with this one. They are lost together.
-    fn siblings(&self, number: usize) -> impl Iterator<Item = usize> {
-        let (tenures, request) = (&self.pages.tenures, self.pages.tenures[number].request);
-        (request..tenures.len()).take_while(move |it| tenures[*it].request == request)
-    }
-
     /// Whether an old primary behind one address has restarted, and goes on at any of this time. No
     /// process can tell it from the next one.
     pub(super) fn has_two_newest_primaries(&self, from: Time, to: Time) -> bool {
@@ -140,9 +135,10 @@ impl<'a> Facts<'a> {
     }
 
     pub(super) fn may_be_revoked(&self, number: usize, until: Time) -> bool {
-        let asked = self.pages.tenures[number].asked;
+        let Tenure { request, asked, .. } = self.pages.tenures[number];
+        // The keys of one request are lost together.
         self.pages.revocations.iter().any(|it| {
-            self.siblings(number).any(|sibling| self.pages.tenures[sibling].key == it.key)
+            self.pages.siblings(request).any(|sibling| self.pages.tenures[sibling].key == it.key)
                 && it.asked <= until
                 && it.answered.is_none_or(|at| at >= asked)
         })
@@ -199,8 +195,8 @@ impl<'a> Facts<'a> {
             Kind::Restart | Kind::Flush => {
                 // The servers of a quorum tell nobody of a flush.
                 let is_told = loss.kind == Kind::Restart || self.site.setup != Setup::Quorum;
-                let reclaims =
-                    self.is_in_contact(tenure.process, begins.saturating_sub(AROUND), ends);
+                let reclaims = self.listens(tenure.process, loss)
+                    && self.is_in_contact(tenure.process, begins.saturating_sub(AROUND), ends);
                 let is_kept = loss.down <= loss.kept_until + LOST_IN_A_RESTART
                     && self.is_published(number, loss.kept_until);
                 let is_known = is_kept || is_told && self.has_witness(number, loss, begins, ends);
@@ -242,6 +238,11 @@ impl<'a> Facts<'a> {
         })
     }
 
+    /// Whether a process can notice this loss at once. Only a `Locker` listens for a flush.
+    fn listens(&self, process: Process, loss: &Outage) -> bool {
+        loss.kind != Kind::Flush || self.pages.has_locker(process)
+    }
+
     /// Whether a process had a lock before this time.
     fn has_locked(&self, process: Process, before: Time) -> bool {
         let mut its = self.pages.tenures.iter().filter(|it| it.process == process);
@@ -249,12 +250,15 @@ impl<'a> Facts<'a> {
     }
 
     fn has_witness(&self, number: usize, loss: &Outage, begins: Time, ends: Time) -> bool {
-        let to_read = if self.site.is_fleet() { TO_READ_IN_A_FLEET } else { TO_READ };
+        let to_read = if self.site.theme == Theme::Fleet { TO_READ_IN_A_FLEET } else { TO_READ };
         let from = begins.saturating_sub(to_read);
         let is_witness = |(process, started, _): &(Process, Time, Time)| {
             // Only a process that has had a lock listens for the news of a flush.
             let is_told = loss.kind != Kind::Flush || self.has_locked(*process, from);
-            *started <= from && is_told && self.is_in_contact(*process, from, ends)
+            *started <= from
+                && is_told
+                && self.listens(*process, loss)
+                && self.is_in_contact(*process, from, ends)
         };
         self.is_published(number, from + SECOND) && self.pages.processes.iter().any(is_witness)
     }

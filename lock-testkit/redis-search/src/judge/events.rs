@@ -73,12 +73,29 @@ pub(super) struct Heartbeat {
     pub(super) at: Time,
     pub(super) client: u32,
     pub(super) server: usize,
+    pub(super) has_replicas: bool,
+    /// Whether its process was in the registry afterwards.
+    pub(super) is_registered: bool,
+}
+
+/// A call in which a process has published or reclaimed a grant of a replaced primary.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Mention {
+    pub(super) at: Time,
+    pub(super) client: u32,
+    pub(super) server: usize,
+    /// For how long that primary had been replaced at the grant.
+    pub(super) replaced_for: Duration,
+    /// Whether the call has reclaimed a release that was answered.
+    pub(super) is_release: bool,
 }
 
 /// A lease that a server has stored for the first time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Grant {
     pub(super) token: u64,
+    /// Zero if it is exclusive.
+    pub(super) permits: u32,
     pub(super) server: usize,
     pub(super) shard: usize,
     pub(super) at: Time,
@@ -96,10 +113,13 @@ pub(super) struct Stored {
     /// Each time at which a rightful primary gave it its whole ttl again, with the shard.
     pub(super) renewed: Vec<(usize, Time)>,
     pub(super) revoked: Option<Time>,
+    pub(super) mentions: Vec<Mention>,
     /// When it was first seen in each of the states that break a rule.
     pub(super) passed_over: Option<Time>,
     pub(super) over_the_limit: Option<Time>,
-    pub(super) reclaimed_unconfirmed: Option<Time>,
+    pub(super) published_as_exclusive: Option<Time>,
+    pub(super) grown: Option<Time>,
+    pub(super) still_queued: Option<Time>,
     pub(super) unregistered: Option<Time>,
     pub(super) granted_whole: Option<Time>,
     pub(super) back_after_revocation: Option<Time>,
@@ -124,6 +144,8 @@ pub(super) struct Seen {
     /// When any slot was migrating, and when that of each key was.
     pub(super) migrations: Spans,
     pub(super) moves: Vec<Spans>,
+    /// When a slot has brought a server its own registry back, which says that it is open.
+    pub(super) registry_returns: Vec<Time>,
     /// When each key had a lease.
     pub(super) taken: Vec<Spans>,
     /// For each tenure.

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     book::{Process, Time},
     case::Setup,
+    theme::Theme,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -87,19 +88,28 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
         it.at <= outage.down
             && it.at + TO_COPY >= outage.kept_until.max(outage.down.saturating_sub(TO_COPY))
     });
-    // In a fleet, the one process may not have read the registry.
-    let knows_all = !outage.has_lost_data() || !(was_copying || site.is_fleet());
+    // In a fleet, only some of those that were in contact have read the registry.
+    let mut readers =
+        seen.heartbeats.iter().filter(|it| (read_from..=outage.down).contains(&it.at));
+    let misses_a_reader = site.theme == Theme::Fleet
+        && readers.any(|it| seen.troubles[it.client as usize].touch(outage.down, grace.ends));
+    let knows_all = !outage.has_lost_data() || !(was_copying || misses_a_reader);
+    // Beside replicas, the manifest of a process without a locker names no lease.
+    let names_leases =
+        site.setup == Setup::One || pages.processes.iter().all(|it| pages.has_locker(it.0));
+    let knows_all = knows_all && names_leases;
     // A process that leaves half way through has a manifest whose last pieces nobody gets.
-    let has_left = |it: &Heartbeat| {
+    let has_left = |it: &Heartbeat, until: Time| {
         let is_there = |(process, started, _): &(Process, Time, Time)| {
             process.0 == it.client
                 && *started <= it.at
                 && facts.is_in_contact(*process, it.at, it.at + SECOND)
         };
-        (grace.begins..grace.ends).contains(&it.at) && !pages.processes.iter().any(is_there)
+        (grace.begins..until).contains(&it.at) && !pages.processes.iter().any(is_there)
     };
-    let knows_all = knows_all && !seen.heartbeats.iter().any(has_left);
+    let knows_all = |until| knows_all && !seen.heartbeats.iter().any(|it| has_left(it, until));
     let is_overdue = outlasts(with_all).is_some_and(|until| in_contact(until).all(|it| it))
-        || outlasts(with_one).is_some_and(|until| knows_all && in_contact(until).any(|it| it));
+        || outlasts(with_one)
+            .is_some_and(|until| knows_all(until) && in_contact(until).any(|it| it));
     is_overdue && !site.full_quarantine && before.has_opened && before.ends <= read_from
 }

@@ -1,17 +1,16 @@
 //! Compares the leases on the servers with those of the programs.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use leasehold::Lease;
-use leasehold_testkit::__internal::{Entry, StoredLease, Value};
+use leasehold_testkit::__internal::{Bytes, Entry, StoredLease, Value};
 
 use super::{
-    assumption::CONFIRMED_FOR,
-    events::{Grant, Kind, Outage},
+    claims::{self, text},
+    events::{Grant, Kind, Mention, Outage},
     watcher::{Look, State},
 };
 use crate::{
-    book::{LIMIT, Share, Tenure, Time},
+    book::{Held, LIMIT, Process, Share, Tenure, Time},
     case::Setup,
 };
 
@@ -20,11 +19,16 @@ const OFFER: Duration = Duration::from_secs(3);
 /// How often it is recorded that a lease is still missing.
 const AGAIN: Duration = Duration::from_millis(200);
 
-impl Look<'_> {
+impl<'a> Look<'a> {
     /// The leases of a key on a server, each with its tenure.
-    fn leases(&self, server: usize, key: usize) -> impl Iterator<Item = (usize, StoredLease<'_>)> {
-        let leases = self.view.leases(server, self.pages.keys[key].1.as_bytes()).into_iter();
-        leases.filter_map(move |lease| Some((self.pages.tenure_of(lease.holder, key)?, lease)))
+    fn leases(
+        &self,
+        server: usize,
+        key: usize,
+    ) -> impl Iterator<Item = (usize, StoredLease<'a>)> + use<'a> {
+        let (view, pages) = (self.view, self.pages);
+        let leases = view.leases(server, pages.keys[key].1.as_bytes()).into_iter();
+        leases.filter_map(move |lease| Some((pages.tenure_of(lease.holder, key)?, lease)))
     }
 
     /// Records what a script of this client has done to a key.
@@ -36,17 +40,19 @@ impl Look<'_> {
         is_revocation: bool,
     ) {
         let (now, shard) = (self.now, self.view.shard(server));
-        let leases: Vec<_> =
-            self.leases(server, key).map(|(number, it)| (number, it.token, it.expires)).collect();
+        let leases: Vec<_> = self
+            .leases(server, key)
+            .map(|(number, it)| (number, it.token, it.expires, it.permits))
+            .collect();
         let new = leases.iter().find(|it| self.state.seen.stored[it.0].grants.is_empty());
-        if new.is_some_and(|(_, token, _)| self.floor(server) >= Some(*token)) {
+        if new.is_some_and(|(_, token, ..)| self.floor(server) >= Some(*token)) {
             self.note_passed_over(server);
         }
         let State { seen, holders, .. } = &mut *self.state;
         let is_replacement =
             |it: &&Outage| it.kind == Kind::Failover { old: server, demoted: Time::MAX };
         let replaced_for = seen.outages.iter().find(is_replacement).map(|it| now - it.back);
-        for &(number, token, expires) in &leases {
+        for &(number, token, expires, permits) in &leases {
             let stored = &mut seen.stored[number];
             let lasts = Duration::from_micros(expires - self.view.wall_time());
             if stored.grants.is_empty()
@@ -55,14 +61,11 @@ impl Look<'_> {
             {
                 stored.granted_whole = Some(now);
             }
-            match stored.grants.iter().find(|grant| grant.token == token) {
-                None => stored.grants.push(Grant { token, server, shard, at: now, replaced_for }),
-                Some(first)
-                    if first.server != server && first.replaced_for > Some(CONFIRMED_FOR) =>
-                {
-                    stored.reclaimed_unconfirmed.get_or_insert(now);
-                }
-                Some(_) => {}
+            if stored.grants.iter().all(|grant| grant.token != token) {
+                stored.grants.push(Grant { token, permits, server, shard, at: now, replaced_for });
+            }
+            if (1..permits).contains(&stored.grants[0].permits) {
+                stored.grown.get_or_insert(now);
             }
             let is_longer = stored.prolonged.last().is_some_and(|(.., end)| *end < expires);
             if is_longer && replaced_for.is_none() && lasts == self.pages.tenures[number].terms.ttl
@@ -83,6 +86,60 @@ impl Look<'_> {
             }
         }
         self.check_limit(server, key);
+        self.check_queue(server, key);
+        for (number, ..) in leases.into_iter().filter(|(.., permits)| *permits > 0) {
+            self.check_manifest(server, number);
+        }
+    }
+
+    /// Records what a call has said of the grants of replaced primaries.
+    pub(super) fn note_mentions(&mut self, server: usize, client: u32, words: &[Bytes]) {
+        if !self.state.seen.outages.iter().any(|it| matches!(it.kind, Kind::Failover { .. })) {
+            return;
+        }
+        for claim in claims::in_call(words) {
+            for number in self.pages.tenures_of(claim.holder) {
+                let (stored, is_release) = (&mut self.state.seen.stored[number], claim.is_release);
+                let grant = stored.grants.iter().find(|it| it.token == claim.token);
+                let mention = |replaced_for| Mention {
+                    at: self.now,
+                    client,
+                    server,
+                    replaced_for,
+                    is_release,
+                };
+                stored.mentions.extend(grant.and_then(|it| it.replaced_for).map(mention));
+            }
+        }
+    }
+
+    /// Looks for holders of a key that also wait for it.
+    fn check_queue(&mut self, server: usize, key: usize) {
+        let name = format!("{}:w", self.pages.keys[key].1);
+        let Some(Entry { value: Value::Hash(places), .. }) =
+            self.view.data(server).get(name.as_bytes(), 0)
+        else {
+            return;
+        };
+        let waiters = places.values().filter_map(|place| text(place).split_once(" - "));
+        for number in waiters.filter_map(|(_, holder)| self.pages.tenure_of(holder, key)) {
+            if self.state.holders[&(server, key)].contains(&number) {
+                self.state.seen.stored[number].still_queued.get_or_insert(self.now);
+            }
+        }
+    }
+
+    /// Checks that the manifest on this server does not name a shared lease as exclusive.
+    fn check_manifest(&mut self, server: usize, number: usize) {
+        let stored = &mut self.state.seen.stored[number];
+        if !stored.grants.iter().all(|it| it.permits == 0) {
+            return;
+        }
+        let its = claims::in_manifests(self.view.data(server))
+            .filter(|(_, claim)| self.pages.tenures_of(claim.holder).contains(&number));
+        if its.max_by_key(|(piece, _)| *piece).is_some_and(|(_, claim)| claim.is_exclusive) {
+            stored.published_as_exclusive.get_or_insert(self.now);
+        }
     }
 
     /// The token floor of a server outside a Cluster.
@@ -151,16 +208,23 @@ impl Look<'_> {
 
     /// Checks that the servers protect the valid guards of these tenures.
     pub(super) fn check_held(&mut self, which: impl Fn(&Tenure) -> bool) {
+        // A fleet has many holders of one key.
+        let mut known = BTreeMap::new();
         for (number, guard) in &self.pages.held {
             let tenure = &self.pages.tenures[*number];
             if !which(tenure) || !guard.is_valid() {
                 continue;
             }
-            let lacking =
-                self.granting(tenure.key).filter(|it| !self.protects(*it, *number, guard));
+            let servers = known.entry(tenure.key).or_insert_with(|| {
+                let on = |server| self.leases(server, tenure.key).collect::<Vec<_>>();
+                self.granting(tenure.key).map(on).collect::<Vec<_>>()
+            });
+            let lacking = servers.iter().filter(|leases| !self.protect(leases, *number, guard));
             let is_missing = lacking.count() >= self.majority();
-            let is_unregistered =
-                self.granting(tenure.key).any(|it| !self.registers(it, tenure, guard));
+            let is_unregistered = self.site.setup != Setup::Quorum
+                && self
+                    .granting(tenure.key)
+                    .any(|it| !self.registers(it, tenure.process, self.valid_until(guard)));
             let stored = &mut self.state.seen.stored[*number];
             if is_missing && stored.missing.last().is_none_or(|last| *last + AGAIN <= self.now) {
                 stored.missing.push(self.now);
@@ -171,27 +235,24 @@ impl Look<'_> {
 
     /// Until when a guard is valid, on the servers' clock. The votes of a quorum end one by one,
     /// and only the present majority counts.
-    fn valid_until(&self, guard: &Lease) -> u64 {
+    fn valid_until(&self, guard: &Held) -> u64 {
         let remaining =
             if self.site.setup == Setup::Quorum { Duration::ZERO } else { guard.remaining() };
         self.view.wall_time() + u64::try_from(remaining.as_micros()).unwrap_or(0)
     }
 
-    fn protects(&self, server: usize, number: usize, guard: &Lease) -> bool {
-        let tenure = &self.pages.tenures[number];
-        let permits = tenure.terms.share.permits();
-        self.leases(server, tenure.key).any(|(of, lease)| {
+    /// Whether one of these leases is that of the tenure with this number, and covers its guard.
+    fn protect(&self, leases: &[(usize, StoredLease<'_>)], number: usize, guard: &Held) -> bool {
+        let permits = self.pages.tenures[number].terms.share.permits();
+        leases.iter().any(|(of, lease)| {
             let is_enough = lease.permits == 0 || (permits > 0 && lease.permits >= permits);
-            of == number && is_enough && lease.expires >= self.valid_until(guard)
+            *of == number && is_enough && lease.expires >= self.valid_until(guard)
         })
     }
 
-    /// Whether the server's registry has the tenure's process for as long as its guard is valid.
-    fn registers(&self, server: usize, tenure: &Tenure, guard: &Lease) -> bool {
-        let (name, end) = (
-            format!("\tclient-{}\t{}", tenure.process.0, tenure.process.1),
-            self.valid_until(guard) as f64,
-        );
+    /// Whether the server's registry has a process until this time of its clock.
+    pub(super) fn registers(&self, server: usize, (client, life): Process, end: u64) -> bool {
+        let (name, end) = (format!("\tclient-{client}\t{life}"), end as f64);
         let lists = self
             .view
             .data(server)
@@ -205,8 +266,7 @@ impl Look<'_> {
             .into_iter()
             .flatten()
         });
-        self.site.setup == Setup::Quorum
-            || entries.any(|(process, until)| process.ends_with(name.as_bytes()) && *until >= end)
+        entries.any(|(process, until)| process.ends_with(name.as_bytes()) && *until >= end)
     }
 
     /// Looks for leases that have more than their programs do.

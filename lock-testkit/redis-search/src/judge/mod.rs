@@ -1,9 +1,11 @@
 //! Judges a run: by what the programs have seen, and by the state of the servers after each step.
 
 mod assumption;
+mod claims;
 mod events;
 mod graces;
 mod leases;
+mod old_primaries;
 mod progress;
 mod safety;
 mod slowness;
@@ -21,7 +23,7 @@ use crate::{
 /// A rule that a tenure can break: its name, and when the tenure with a number broke it.
 type Rule = (&'static str, fn(&Facts<'_>, usize) -> Option<Time>);
 
-const RULES: [Rule; 22] = [
+const RULES: &[Rule] = &[
     ("a valid lease is missing on an open server", safety::is_missing),
     ("a closed server has granted a lease", safety::is_granted_while_closed),
     ("a lease was renewed in the first second after a failover", safety::is_renewed_too_soon),
@@ -30,12 +32,18 @@ const RULES: [Rule; 22] = [
     ("a holder was not told of its loss", safety::is_not_told),
     ("a release has hidden a loss", safety::hides_a_loss),
     ("a holder is not in the registry", safety::is_unregistered),
+    ("a process has left the registry beside replicas", safety::is_unregistered_beside_replicas),
+    ("a manifest names a downgraded lease as exclusive", safety::is_downgraded_before_its_manifest),
+    ("a holder still has a place in the queue", safety::is_still_queued),
+    ("a lease has more permits than it was granted", safety::has_grown),
     ("a token has not grown", safety::has_an_old_token),
     ("a new permit is one of more than the limit", safety::is_over_the_limit),
-    ("a replaced primary was believed", safety::is_of_a_replaced_primary),
-    ("a grant without a confirmation was reclaimed", safety::is_reclaimed_unconfirmed),
-    ("a process has gone back to an old primary", safety::goes_back),
+    ("a replaced primary was believed", old_primaries::is_of_a_replaced_primary),
+    ("a grant without a confirmation was passed on", old_primaries::is_passed_on_unconfirmed),
+    ("a release of an old primary was reclaimed late", old_primaries::is_released_again_too_late),
+    ("a process has gone back to an old primary", old_primaries::goes_back),
     ("a renewed lease has ended without a cause", progress::ends_without_cause),
+    ("a lease was given up without a replica", progress::is_given_up_without_replicas),
     ("a waiter of another process got more than an offer", progress::is_granted_whole),
     ("a key stays taken", progress::is_left_over),
     ("a revoked lease has come back", progress::is_back_after_revocation),

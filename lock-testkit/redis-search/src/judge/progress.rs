@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use leasehold::Loss;
 
-use super::{assumption::Facts, events::Kind};
+use super::{
+    assumption::{Facts, MARGIN, TO_READ},
+    events::Kind,
+};
 use crate::{
     book::{How, Tenure, Time},
     case::Setup,
@@ -35,13 +38,25 @@ pub(super) fn ends_without_cause(facts: &Facts<'_>, number: usize) -> Option<Tim
     (is_calm || has_only_restarted).then_some(at)
 }
 
+/// Behind one address, a replica that has been gone for the margin can't take over.
+pub(super) fn is_given_up_without_replicas(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { process, asked, end, .. } = facts.pages.tenures[number];
+    let at = end.filter(|it| it.loss == Some(Loss::Unconfirmed))?.at;
+    let gone = asked.checked_sub(MARGIN + TO_READ)?;
+    let has_replicas =
+        facts.seen.heartbeats.iter().any(|it| it.has_replicas && (gone..at).contains(&it.at));
+    let is_known =
+        facts.is_in_contact(process, gone, asked) && facts.are_servers_settled(gone, asked);
+    (facts.site.setup == Setup::Address && !has_replicas && is_known).then_some(at)
+}
+
 pub(super) fn is_granted_whole(facts: &Facts<'_>, number: usize) -> Option<Time> {
     facts.seen.stored[number].granted_whole
 }
 
 /// A process in contact frees what it has given up, for as long as that would have lasted.
 pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, process, got, narrowed, end, .. } = facts.pages.tenures[number];
+    let Tenure { key, terms, process, got, narrowed, end, .. } = facts.pages.tenures[number];
     let given_up = narrowed.or(end.map(|end| end.at)).filter(|_| !terms.may_stay)?;
     let lasts_until = match (got, end) {
         (Some(_), Some(end)) => end.valid_until,
@@ -53,6 +68,9 @@ pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
             && end.is_some_and(|end| end.how == How::Refused)
             && facts.losses(number, at).any(|it| matches!(it.kind, Kind::Failover { .. }))
     };
+    // An answered release is reclaimed on the server that has answered it, not where its slot is.
+    let has_left_its_loss =
+        |at| facts.losses(number, at).any(|it| facts.seen.moves[key].touch(it.down, at));
     facts.seen.stored[number].left_over.iter().copied().find(|at| {
         let from = at.saturating_sub(TO_FREE);
         let is_due =
@@ -65,7 +83,9 @@ pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
             && facts.is_in_contact(process, from, *at)
             && !facts.blocked[process.0 as usize].touch(from, *at)
             && facts.are_servers_settled(calm_from, *at)
+            && !facts.seen.refusals.touch(from, *at)
             && !facts.seen.migrations.touch(given_up, *at)
+            && !has_left_its_loss(*at)
             && !is_forgotten(*at)
     })
 }

@@ -6,31 +6,21 @@ use std::time::Duration;
 use leasehold::Loss;
 
 use super::{
-    assumption::{CONFIRMED_FOR, Facts, TO_READ},
+    assumption::{Facts, TO_READ},
     events::{Grace, Heartbeat, Kind, Outage},
 };
 use crate::{
     book::{End, Process, Tenure, Time},
     case::Setup,
+    theme::Theme,
 };
 
 /// How long a process that is in contact again may take to reach its server, and to act.
 const TO_ACT: Duration = Duration::from_secs(6);
-/// For how long a process keeps away from an old primary, at the least.
-const KEEPS_AWAY: Duration = Duration::from_secs(10);
 
 pub(super) fn is_missing(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let missing = facts.seen.stored[number].missing.first().copied();
     missing.filter(|at| facts.must_last(number, *at) && !facts.may_be_displaced(number, *at))
-}
-
-pub(super) fn is_of_a_replaced_primary(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let (at, _) = facts.pages.tenures[number].got.filter(|_| facts.site.setup.has_majority())?;
-    let grant = facts.grant(number)?;
-    // A replica of that primary may take over in turn, and then it answers for the lease.
-    let mut stored = facts.seen.stored[number].prolonged.iter();
-    let has_passed_on = stored.any(|(server, from, _)| *server != grant.server && *from <= at);
-    (grant.replaced_for? > CONFIRMED_FOR && !has_passed_on).then_some(at)
 }
 
 pub(super) fn is_unregistered(facts: &Facts<'_>, number: usize) -> Option<Time> {
@@ -43,9 +33,36 @@ pub(super) fn is_unregistered(facts: &Facts<'_>, number: usize) -> Option<Time> 
         loss.kind == Kind::Flush && loss.back <= at && !facts.seen.heartbeats.iter().any(notices)
     };
     let is_undisturbed = facts.losses(number, at).next().is_none()
+        && !facts.may_be_revoked(number, at)
         && !facts.seen.outages.iter().any(is_unnoticed)
         && !facts.seen.migrations.touch(asked.saturating_sub(TO_ACT), at);
     (is_undisturbed && facts.steps.is_empty()).then_some(at)
+}
+
+/// A process that holds nothing may still take a lock on an old primary.
+pub(super) fn is_unregistered_beside_replicas(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { process, got, .. } = facts.pages.tenures[number];
+    let (got, _) = got?;
+    let mut its = facts.seen.heartbeats.iter().filter(|it| it.client == process.0);
+    let at = its.find(|it| it.has_replicas && !it.is_registered && it.at > got + TO_READ)?.at;
+    facts.is_in_contact(process, got, at).then_some(at)
+}
+
+/// It would be reclaimed as exclusive, and then count as over beside a later reader.
+pub(super) fn is_downgraded_before_its_manifest(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { process, asked, .. } = facts.pages.tenures[number];
+    let at = facts.seen.stored[number].published_as_exclusive?;
+    (facts.is_in_contact(process, asked, at) && facts.are_servers_calm(asked, at)).then_some(at)
+}
+
+/// It would be granted again at that place, and an offer would cut it short.
+pub(super) fn is_still_queued(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let at = facts.seen.stored[number].still_queued?;
+    (!facts.seen.moves[facts.pages.tenures[number].key].touch(Time::ZERO, at)).then_some(at)
+}
+
+pub(super) fn has_grown(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    facts.seen.stored[number].grown
 }
 
 pub(super) fn has_an_old_token(facts: &Facts<'_>, number: usize) -> Option<Time> {
@@ -119,7 +136,7 @@ pub(super) fn is_not_brought_back(facts: &Facts<'_>, number: usize) -> Option<Ti
                 && grants.any(|it| (loss.down..=at).contains(&it.at))
         });
         facts.site.setup == Setup::One
-            && !facts.site.is_fleet()
+            && facts.site.theme != Theme::Fleet
             && !facts.site.full_quarantine
             && facts.steps.is_empty()
             && !is_taken
@@ -137,6 +154,7 @@ pub(super) fn is_not_told(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let (rival, at) = (rival?, end.filter(|it| it.loss.is_none() && it.valid_until > it.at)?.at);
     let from = at.saturating_sub(TO_ACT);
     let is_due = rival <= from
+        && facts.pages.has_locker(process)
         && facts.is_in_contact(process, from, at)
         && !facts.blocked[process.0 as usize].touch(from, at)
         && facts.are_servers_settled(rival, at);
@@ -150,33 +168,6 @@ pub(super) fn is_over_the_limit(facts: &Facts<'_>, number: usize) -> Option<Time
     .then_some(at)
 }
 
-/// Its token is great, so it would end a lease that the next primary has extended.
-pub(super) fn is_reclaimed_unconfirmed(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let at = facts.seen.stored[number].reclaimed_unconfirmed?;
-    // After a second failover, a replica of the old primary can have brought it along.
-    let failovers = facts.losses(number, at).filter(|it| matches!(it.kind, Kind::Failover { .. }));
-    (facts.site.setup.has_majority() && failovers.count() == 1).then_some(at)
-}
-
-/// A process that has met the next primary takes no lock from the old one.
-pub(super) fn goes_back(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let (Tenure { process, asked, got, .. }, grant) =
-        (&facts.pages.tenures[number], facts.grant(number)?);
-    let replaced = grant.at - grant.replaced_for?;
-    let has_met = |it: &Heartbeat| {
-        let answered = it.at + Duration::from_millis(100);
-        it.client == process.0
-            && it.at >= replaced.max(facts.life(*process).0)
-            && (answered..it.at + KEEPS_AWAY).contains(&grant.at)
-            && answered <= *asked
-            && it.server != grant.server
-            && facts.is_in_contact(*process, it.at, answered)
-    };
-    let has_restarted = facts.has_two_newest_primaries(replaced, grant.at);
-    let is_wrong = facts.site.setup == Setup::Address && !has_restarted && facts.steps.is_empty();
-    got.map(|(at, _)| at).filter(|_| is_wrong && facts.seen.heartbeats.iter().any(has_met))
-}
-
 /// A server that may have lost leases grants nothing before an epoch has opened there.
 pub(super) fn is_granted_while_closed(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let grant = facts.seen.stored[number].grants.first().filter(|it| it.replaced_for.is_none())?;
@@ -185,13 +176,17 @@ pub(super) fn is_granted_while_closed(facts: &Facts<'_>, number: usize) -> Optio
     let has_opened = |it: &Grace| {
         it.shard == grant.shard && it.has_opened && (outage.back..=grant.at).contains(&it.ends)
     };
-    (!facts.seen.graces.iter().any(has_opened)).then_some(grant.at)
+    // A slot brings its floor along, and the registry if that had left with it before a flush.
+    let came_with_a_slot = outage.kind == Kind::Flush
+        && (facts.seen.moves[facts.pages.tenures[number].key].touch(outage.back, grant.at)
+            || facts.seen.registry_returns.iter().any(|at| (outage.back..=grant.at).contains(at)));
+    (!came_with_a_slot && !facts.seen.graces.iter().any(has_opened)).then_some(grant.at)
 }
 
 /// An old primary that goes on would not see the renewal, and would grant the key at its old end.
 pub(super) fn is_renewed_too_soon(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let is_too_soon = |(shard, at): &&(usize, Time)| {
-        let outage = facts.seen.outages.iter().rfind(|it| it.shard == *shard && it.back <= *at);
+        let outage = facts.seen.outages.iter().rfind(|it| it.shard == *shard && it.back < *at);
         outage.is_some_and(|it| {
             matches!(it.kind, Kind::Failover { .. }) && *at < it.back + Duration::from_secs(1)
         })

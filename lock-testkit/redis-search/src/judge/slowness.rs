@@ -9,6 +9,7 @@ use super::assumption::Facts;
 use crate::{
     book::{How, Tenure, Time},
     case::Setup,
+    theme::Theme,
 };
 
 /// The defaults of `ttl` and `wait`.
@@ -18,14 +19,14 @@ const WAIT: Duration = Duration::from_secs(10);
 pub(super) fn costs_a_lease(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { terms, end, .. } = facts.pages.tenures[number];
     let end = end.filter(|it| matches!(it.loss, Some(Loss::Expired | Loss::Unconfirmed)))?;
-    let is_promised = facts.site.is_only_slow && terms.renews && terms.ttl >= TTL;
+    let is_promised = facts.site.theme == Theme::Slowness && terms.renews && terms.ttl >= TTL;
     (is_promised && !facts.may_be_revoked(number, end.at)).then_some(end.at)
 }
 
 pub(super) fn costs_a_wait(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { key, terms, asked, .. } = facts.pages.tenures[number];
     let at = refused(facts, number)?;
-    let is_promised = facts.site.is_only_slow && terms.wait >= WAIT && terms.ttl >= TTL;
+    let is_promised = facts.site.theme == Theme::Slowness && terms.wait >= WAIT && terms.ttl >= TTL;
     // A lease that is granted to the request itself ends with it.
     let mut others = facts.pages.tenures.iter().enumerate().filter(|it| it.0 != number);
     let is_wanted = others.any(|(_, other)| {
@@ -41,7 +42,7 @@ pub(super) fn costs_a_connection(facts: &Facts<'_>, number: usize) -> Option<Tim
     let held = asked..end.map_or(Time::MAX, |it| it.at).min(facts.life(process).1);
     // The renewal of a short lease can't wait to learn whether its connection is only slow.
     let hurries = |it: &Tenure| it.process == process && it.terms.renews && it.terms.ttl < TTL / 2;
-    let is_promised = facts.site.is_only_slow
+    let is_promised = facts.site.theme == Theme::Slowness
         && facts.throttled.0.is_empty()
         && (facts.site.setup != Setup::One || !facts.pages.tenures.iter().any(hurries));
     let mut closed = facts.seen.closed.iter().filter(|it| is_promised && it.1 == process.0);

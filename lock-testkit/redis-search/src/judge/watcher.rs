@@ -115,7 +115,12 @@ impl Look<'_> {
                     }
                 }
             }
-            Event::Tick | Event::Migrates => {}
+            Event::Migrates => {
+                let has_opened = |it| self.view.is_open(it) && !self.state.open.contains(&it);
+                let has_returned = self.view.primaries().any(has_opened);
+                self.state.seen.registry_returns.extend(has_returned.then_some(now));
+            }
+            Event::Tick => {}
         }
         self.at_everything();
     }
@@ -141,7 +146,11 @@ impl Look<'_> {
             return;
         }
         let (now, shard, is_open) = (self.now, self.view.shard(server), self.view.is_open(server));
-        self.state.seen.heartbeats.push(Heartbeat { at: now, client, server });
+        let has_replicas = !self.view.info(server, "replication").contains("connected_slaves:0");
+        let life = self.pages.processes.iter().rfind(|it| it.0.0 == client).map_or(0, |it| it.0.1);
+        let is_registered = self.registers(server, (client, life), 0);
+        let heartbeat = Heartbeat { at: now, client, server, has_replicas, is_registered };
+        self.state.seen.heartbeats.push(heartbeat);
         match self.grace_of(shard) {
             Some(grace) if is_open => (grace.ends, grace.has_opened) = (now, true),
             None if !is_open => {
@@ -173,6 +182,7 @@ impl Look<'_> {
                 self.check_held(|tenure| tenure.key == key);
             }
         }
+        self.note_mentions(server, client, words);
         if written.iter().any(|name| name.starts_with(b"lh:life")) {
             self.note_heartbeat(server, client);
             self.note_open();

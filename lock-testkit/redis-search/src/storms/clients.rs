@@ -24,14 +24,13 @@ impl Storm<'_> {
         }
     }
 
-    /// Only one process of a fleet comes back at once.
-    pub(super) fn delay_most_of_the_fleet(&mut self, at: u32, back: u32) {
-        let prompt = self.client();
-        let late =
-            (1..=self.site.clients).map(|it| format!("client {it}")).filter(|it| *it != prompt);
-        let (late, lasts) =
-            (late.collect::<Vec<_>>().join(" + "), back - at + self.dice.number(1_500..12_000));
-        self.add_for(&format!("cut between {late} and servers"), at, lasts);
+    /// A caller that does not come for its grant for a long time.
+    pub(super) fn block_a_caller(&mut self, client: &str, after: u32, lasts: u32) {
+        let from = self.from + after;
+        self.lines.push(format!(
+            "block {client} for {lasts}ms at acquire of {client} from {from}ms plus 50us"
+        ));
+        self.end = self.end.max(after + lasts);
     }
 
     /// All that know anything come back late, and a new process comes before them.

@@ -5,6 +5,8 @@
 //! ms.
 
 mod clients;
+mod failovers;
+mod losses;
 mod servers;
 
 use std::time::Duration;
@@ -15,19 +17,32 @@ use crate::{
     case::{Setup, Site},
     dice::Dice,
     habits::Habits,
+    theme::Theme,
 };
 
 /// How long a storm usually waits for its moment.
 const AIMING: u32 = 1_500;
+
+/// How many of a hundred losses of data are usually flushes.
+const FLUSHES: u32 = 22;
+const MOMENTS: [&str; 7] = [
+    "after grant",
+    "after grant",
+    "on handoff",
+    "at release",
+    "at renewal",
+    "at acquire",
+    "on heartbeat",
+];
 
 struct Storm<'a> {
     dice: &'a mut Dice,
     site: &'a Site,
     habits: &'a Habits,
     lines: Vec<String>,
-    /// From when it waits for its moment, and for which.
+    /// From when it waits for its moment, and for which. Without one it begins at once.
     from: u32,
-    moment: &'static str,
+    moment: Option<&'static str>,
     /// The shard that it strikes.
     shard: u32,
     /// When its last fault is over, counted from its moment.
@@ -38,21 +53,17 @@ struct Storm<'a> {
 pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan, Duration) {
     let (mut lines, mut from, mut end) = (Vec::new(), 6_000 + dice.below(&[6_000]), 0);
     // The readers of a fleet have all begun by then.
-    from = if site.is_fleet() { 12_000 } else { from };
-    let storms = if site.is_fleet() || site.is_only_slow { 1 } else { dice.pick(&[1, 2, 2, 3]) };
+    from = if site.theme == Theme::Fleet { 12_000 } else { from };
+    let storms = if site.theme == Theme::Anything { dice.pick(&[1, 2, 2, 3]) } else { 1 };
     for _ in 0..storms {
-        let moment = dice.pick(&[
-            "after grant",
-            "after grant",
-            "on handoff",
-            "at release",
-            "at renewal",
-            "at acquire",
-            "on heartbeat",
-        ]);
-        let moment = if site.is_fleet() { "on heartbeat" } else { moment };
-        let moment =
-            if site.is_simple() && moment == "on handoff" { "after grant" } else { moment };
+        let moment = match site.theme {
+            Theme::Fleet | Theme::OldPrimary => None,
+            Theme::Absence => dice.pick(&[None, Some("after grant to client 1")]),
+            _ => Some(dice.pick(&MOMENTS)),
+        };
+        // Nothing is handed off without a queue.
+        let moment = moment
+            .map(|it| if site.is_simple() && it == "on handoff" { "after grant" } else { it });
         let shard = if matches!(site.setup, Setup::Cluster | Setup::Quorum) {
             dice.number(1..4)
         } else {
@@ -60,7 +71,7 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
         };
         let mut storm = Storm { dice, site, habits, lines, from, moment, shard, end: 0 };
         storm.draw();
-        end = end.max(from + AIMING + storm.end);
+        end = end.max(storm.from + storm.moment.map_or(0, |_| AIMING) + storm.end);
         let next = if storm.dice.percent(60) { end + 3_000 } else { from };
         (lines, from) = (storm.lines, next + dice.below(&[3_000, 8_000]));
     }
@@ -71,9 +82,19 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
 
 impl Storm<'_> {
     fn draw(&mut self) {
-        if self.site.is_only_slow {
-            return self.slow_down();
+        match self.site.theme {
+            Theme::Anything => self.anything(),
+            Theme::Absence => self.absence(),
+            Theme::Rewind => self.rewind(),
+            Theme::SplitBrain => self.split_brain(),
+            Theme::OldPrimary => self.old_primary(),
+            Theme::Lag => self.lag(),
+            Theme::Fleet => self.fleet(),
+            Theme::Slowness => self.slow_down(),
         }
+    }
+
+    fn anything(&mut self) {
         // When the server is struck, and when it or its successor serves again.
         let at = self.dice.pick(&[0, 1, 30, 300, 1_200, 4_500]);
         let fails_over = self.site.replicas > 0 && self.dice.percent(75);
@@ -93,11 +114,7 @@ impl Storm<'_> {
         if self.habits.revokes && at > 1_000 {
             self.add_for("crash client 1", 0, back);
         }
-        if self.site.is_fleet() {
-            if self.dice.percent(70) {
-                self.delay_most_of_the_fleet(at, back);
-            }
-        } else if !fails_over && self.dice.percent(20) {
+        if !fails_over && self.dice.percent(20) {
             self.delay_everybody(at, back);
         }
         if self.dice.percent(35) {
@@ -120,7 +137,17 @@ impl Storm<'_> {
 
     /// Adds a fault that begins so long after the moment.
     fn add(&mut self, fault: &str, after: u32, lasts: u32) {
-        self.lines.push(format!("{fault} {} from {}ms plus {after}ms", self.moment, self.from));
+        self.lines.push(match self.moment {
+            Some(moment) => format!("{fault} {moment} from {}ms plus {after}ms", self.from),
+            None => format!("{fault} at {}ms", self.from + after),
+        });
+        self.end = self.end.max(after + lasts);
+    }
+
+    /// Adds a fault whose words end with a moment of its own. It waits for that from about so long
+    /// after the storm's.
+    fn add_awaiting(&mut self, fault: &str, after: u32, lasts: u32) {
+        self.lines.push(format!("{fault} from {}ms", self.from + after));
         self.end = self.end.max(after + lasts);
     }
 
@@ -157,10 +184,13 @@ impl Storm<'_> {
             7 => format!("crash holder for {lasts}ms"),
             8 => format!("block holder for {lasts}ms"),
             9 => format!("flush scripts of {}", self.server()),
-            _ => self.loss(&self.server()).0,
+            _ => self.loss(&self.server(), FLUSHES).0,
         };
-        let from = self.from + self.dice.pick(&[at, back]) + self.dice.below(&[1, AIMING]);
-        self.lines.push(format!("{fault} on {step} {nth} from {from}ms"));
-        self.end = self.end.max(back + AIMING + lasts);
+        let after = self.dice.pick(&[at, back]) + self.dice.below(&[1, AIMING]);
+        self.add_awaiting(
+            &format!("{fault} on {step} {nth}"),
+            after,
+            back + AIMING + lasts - after,
+        );
     }
 }

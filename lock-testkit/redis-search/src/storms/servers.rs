@@ -2,7 +2,7 @@
 
 use leasehold_testkit::__internal::slot;
 
-use super::Storm;
+use super::{FLUSHES, Storm};
 use crate::{book::name_of, case::Setup};
 
 /// For each shard of a new Cluster, the number in whose slot it keeps its registry.
@@ -10,14 +10,14 @@ const REGISTRIES: [&str; 3] = ["3", "1", "0"];
 
 impl Storm<'_> {
     /// The replicas of the server.
-    fn replicas(&self) -> Vec<String> {
+    pub(super) fn replicas(&self) -> Vec<String> {
         let first = (self.shard - 1) * self.site.replicas + 1;
         (first..first + self.site.replicas).map(|number| format!("replica {number}")).collect()
     }
 
-    /// A restart or a flush, in words, and how long it takes.
-    pub(super) fn loss(&mut self, server: &str) -> (String, u32) {
-        if self.dice.percent(22) {
+    /// A restart or a flush, in words, and how long it takes. So many in a hundred are `flushes`.
+    pub(super) fn loss(&mut self, server: &str, flushes: u32) -> (String, u32) {
+        if self.dice.percent(flushes) {
             return (format!("flush {server}"), 0);
         }
         let (down, silently) = (
@@ -26,7 +26,6 @@ impl Storm<'_> {
         );
         let keeps = match self.dice.number(0..10) {
             0 => String::new(),
-            1 | 2 if self.site.is_fleet() => String::new(),
             1..5 => format!(" keeping all but {}ms", self.dice.below(&[500, 2_000, 2_000, 10_000])),
             _ => " keeping nothing".to_owned(),
         };
@@ -38,7 +37,7 @@ impl Storm<'_> {
         for shard in 1..=3 {
             // One server of a quorum is not enough.
             if shard == self.shard || (self.site.setup == Setup::Quorum && self.dice.percent(65)) {
-                let (loss, down) = self.loss(&format!("server {shard}"));
+                let (loss, down) = self.loss(&format!("server {shard}"), FLUSHES);
                 self.add(&loss, at, down);
                 back = back.max(at + down);
                 // No connection ends in a flush, so a new process can be the first to find it.
@@ -125,15 +124,11 @@ impl Storm<'_> {
             let after = back + self.dice.below(&[1_000, 5_000]);
             self.add_for(&format!("stop {restarted}"), after, 50);
         }
-        // A caller that does not come for its grant before the partition is over.
         if let Some(client) =
             side.iter().find(|it| it.starts_with("client")).filter(|_| self.dice.percent(50))
         {
-            let from = self.from + back + self.dice.number(3_000..6_000);
-            self.lines.push(format!(
-                "block {client} for {lasts}ms at acquire of {client} from {from}ms plus 50us"
-            ));
-            self.end = self.end.max(begins + lasts + 3_000);
+            let after = back + self.dice.number(3_000..6_000);
+            self.block_a_caller(client, after, lasts);
         }
         // A new process on the side of the old primary.
         if let Some(client) =
@@ -147,17 +142,22 @@ impl Storm<'_> {
     /// Moves the slots of keys, or those in which the servers keep their registries.
     pub(super) fn move_slots(&mut self, at: u32, back: u32) {
         for _ in 0..self.dice.pick(&[1, 2, 3]) {
-            let key = self.dice.number(0..self.habits.keys.len().try_into().unwrap_or(1)) as usize;
+            let key = self.habits.draw_key(self.dice);
             let name = match self.dice.percent(55) {
                 true => name_of(&self.habits.keys[key], self.site),
                 false => REGISTRIES[self.shard as usize - 1].to_owned(),
             };
-            let (slot, to) = (slot(name.as_bytes()), self.dice.number(1..4));
             let after = self.dice.pick(&[0, at.saturating_sub(20), back])
                 + self.dice.below(&[10, 10, 1_000, 6_000]);
-            let lasts = self.dice.below(&[20, 1_000, 4_000]);
-            self.add_for(&format!("move slot {slot} to server {to}"), after, lasts);
+            self.move_slot(&name, after);
         }
+    }
+
+    /// Moves the slot of a name to any server.
+    pub(super) fn move_slot(&mut self, name: &str, after: u32) {
+        let (slot, to) = (slot(name.as_bytes()), self.dice.number(1..4));
+        let lasts = self.dice.below(&[20, 1_000, 4_000]);
+        self.add_for(&format!("move slot {slot} to server {to}"), after, lasts);
     }
 
     /// Makes answers take up to the limit of this setup, or has the server refuse for a time.

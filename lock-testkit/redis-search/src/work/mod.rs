@@ -1,4 +1,7 @@
-//! The programs of a run. They use only the public interface of a `Locker`.
+//! The programs of a run. They use only the public interface.
+
+mod direct;
+mod entry;
 
 use std::time::Duration;
 
@@ -8,23 +11,25 @@ use leasehold::{
 };
 use leasehold_testkit::harness::Node;
 
+use self::entry::Entry;
 use crate::{
-    book::{Book, How, LIMIT, Process, Revocation, Share, Terms, Time},
+    book::{Book, Held, How, LIMIT, Process, Revocation, Share, Terms, Time},
     dice::Dice,
-    entry::Entry,
     habits::{Habits, PROBED, READ, Role},
 };
 
 /// For how long some holders go on after a storm.
 const AFTER_A_STORM: Duration = Duration::from_secs(10);
+/// How long an idle process waits for its only lock.
+const ONCE: Duration = Duration::from_secs(2);
 
 /// One process, until it crashes.
-pub(crate) struct Program {
-    pub(crate) node: Node,
+struct Program {
+    node: Node,
     locker: Locker,
     process: Process,
     habits: Habits,
-    pub(crate) book: Book,
+    book: Book,
     /// When it stops to take locks.
     until: Time,
 }
@@ -32,7 +37,7 @@ pub(crate) struct Program {
 pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, until: Time) {
     let process = (node.number(), node.life());
     let mut dice = Dice::new(seed, 1 << 32 | u64::from(process.0) << 16 | u64::from(process.1));
-    let role = habits.roles[(process.0 as usize - 1) % habits.roles.len()];
+    let role = habits.role(process.0);
     let program =
         Program { locker: node.locker_with(Config::default()), node, process, habits, book, until };
     program.book.open().processes.push((process, program.now(), Time::MAX));
@@ -42,11 +47,14 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
             tasks.extend((0..count).map(|_| program.work(dice.split(), &[5, 300, 1_500]).boxed()));
         }
         Role::Sporadic => tasks.push(program.work(dice.split(), &[4_000, 9_000]).boxed()),
+        Role::Direct => tasks.push(program.work(dice.split(), &[6_000]).boxed()),
+        Role::Hasty => tasks.push(program.work(dice.split(), &[1_000, 4_000]).boxed()),
         Role::Probe => tasks.push(program.probe(dice.split()).boxed()),
-        Role::Reader => tasks.push(program.read(dice.span(&[9_000])).boxed()),
+        Role::Reader => tasks.push(program.read(dice.span(&[2_000, 2_000, 11_000])).boxed()),
+        Role::Idle if dice.percent(60) => _ = program.try_a_free_key(&mut dice, ONCE).await,
         Role::Idle => {}
     }
-    if program.habits.revokes && dice.percent(50) {
+    if program.habits.revokes && role.has_locker() && dice.percent(50) {
         tasks.push(program.revoke(dice.split()).boxed());
     }
     while tasks.next().await.is_some() {}
@@ -57,8 +65,12 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
 }
 
 impl Program {
-    pub(crate) fn now(&self) -> Time {
+    fn now(&self) -> Time {
         Time::from_nanos(self.node.true_time().as_nanos())
+    }
+
+    fn role(&self) -> Role {
+        self.habits.role(self.process.0)
     }
 
     /// Sleeps, but not beyond the end of the work.
@@ -81,13 +93,18 @@ impl Program {
         while self.now() + pause < self.until {
             self.sleep(pause).await;
             // Dice for each round, so that a fault changes no later choice.
-            self.round(&mut dice.split()).await;
+            let dice_of_round = &mut dice.split();
+            if self.role().has_locker() {
+                self.round(dice_of_round).await;
+            } else {
+                let _goes_on = self.direct_round(dice_of_round).await;
+            }
             pause = Duration::from_millis(20) + dice.span(pauses);
         }
     }
 
     async fn round(&self, dice: &mut Dice) {
-        let key = dice.number(0..self.habits.keys.len().try_into().unwrap_or(1)) as usize;
+        let key = self.habits.draw_key(dice);
         let (name, is_simple) = (&self.habits.keys[key], self.habits.is_simple);
         let share = match &name[..1] {
             "r" if dice.percent(55) => Share::Read,
@@ -162,7 +179,7 @@ impl Program {
             if terms.renews { request.keep_alive() } else { request.without_keep_alive() };
         match self.within(patience, request.acquire()).await? {
             Ok(guard) => {
-                entry.get(0, guard.lease());
+                entry.get(0, Held::Guarded(guard.lease().clone()));
                 Some((entry, guard))
             }
             Err(error) => {
@@ -183,7 +200,9 @@ impl Program {
         let request = self.locker.lock_all(keys).label(entry.request.to_string()).ttl(terms.ttl);
         let Ok(set) = request.wait(terms.wait).keep_alive().acquire().await else { return };
         let leases: Vec<_> = keys.iter().filter_map(|key| set.lease(key)).collect();
-        leases.iter().enumerate().for_each(|(place, lease)| entry.get(place, lease));
+        for (place, &lease) in leases.iter().enumerate() {
+            entry.get(place, Held::Guarded(lease.clone()));
+        }
         self.hold(leases[0], dice.span(self.habits.holds), dice.percent(60)).await;
         entry.end(How::Done);
         drop(set.finish().await);
@@ -195,11 +214,14 @@ impl Program {
         if stops { drop(futures::future::select(work, lost).await) } else { work.await }
     }
 
+    fn is_stormy(&self) -> bool {
+        let last = self.book.open().last_storm.get();
+        last.is_some_and(|at| self.now() < self.until.min(at + AFTER_A_STORM))
+    }
+
     /// Most faults can only harm a lease that is still held when the recovery is over.
     async fn hold_through_the_storm(&self, lease: &Lease) {
-        let is_stormy =
-            || self.book.open().last_storm.get().is_some_and(|at| self.now() < at + AFTER_A_STORM);
-        while is_stormy() && lease.is_valid() && self.now() < self.until {
+        while self.is_stormy() && lease.is_valid() {
             self.sleep(Duration::from_secs(1)).await;
         }
     }
@@ -237,14 +259,7 @@ impl Program {
     async fn read(&self, after: Duration) {
         self.sleep(after).await;
         let (key, ttl) = (self.habits.keys.len() + PROBED, Duration::from_secs(30));
-        let terms = Terms {
-            share: Share::Read,
-            ttl,
-            wait: ttl / 3,
-            renews: true,
-            may_stay: false,
-            must_get_a_free_key: false,
-        };
+        let terms = Terms { renews: true, ..Terms::of(Share::Read, ttl, ttl / 3) };
         if let Some((entry, _guard)) = self.acquire(self.locker.read(READ), key, terms, ttl).await {
             self.sleep(self.until).await;
             entry.end(How::Done);
@@ -261,14 +276,7 @@ impl Program {
     async fn try_a_free_key(&self, dice: &mut Dice, wait: Duration) -> bool {
         let key = self.habits.keys.len() + dice.number(0..PROBED.try_into().unwrap_or(1)) as usize;
         let ttl = Duration::from_secs(3);
-        let terms = Terms {
-            share: Share::All,
-            ttl,
-            wait,
-            renews: false,
-            may_stay: false,
-            must_get_a_free_key: true,
-        };
+        let terms = Terms { must_get_a_free_key: true, ..Terms::of(Share::All, ttl, wait) };
         let acquired = self.acquire(self.locker.lock(self.key(key)), key, terms, wait * 10).await;
         let Some((entry, guard)) = acquired else { return false };
         entry.end(How::Done);
@@ -290,7 +298,7 @@ impl Program {
             if self.now() >= self.until {
                 return;
             }
-            let any = dice.number(0..self.habits.keys.len().try_into().unwrap_or(1)) as usize;
+            let any = self.habits.draw_key(&mut dice);
             let stuck = self.book.open().left_by_the_dead.pop();
             let Some(key) = stuck.or(dice.percent(10).then_some(any)) else { continue };
             let number = {

@@ -1,29 +1,27 @@
 //! Writes into the book what comes of one request.
 
-use leasehold::{Lease, Release};
+use leasehold::Release;
 
-use crate::{book::How, work::Program};
+use super::Program;
+use crate::book::{Held, How};
 
 /// A request in the book. It ends when this is dropped, which a crash does too.
-pub(crate) struct Entry<'a> {
-    pub(crate) program: &'a Program,
-    pub(crate) request: usize,
+pub(super) struct Entry<'a> {
+    pub(super) program: &'a Program,
+    pub(super) request: usize,
 }
 
 impl Entry<'_> {
     /// Records the guard for the request's key at this place.
-    pub(crate) fn get(&self, place: usize, lease: &Lease) {
-        let Program { node, book, .. } = self.program;
-        node.say(format!(
-            "request {} holds {} by token {}",
-            self.request,
-            lease.key(),
-            lease.token()
-        ));
-        book.open().get(self.request + place, lease, self.program.now());
+    pub(super) fn get(&self, place: usize, lease: Held) {
+        let (Program { node, book, .. }, number) = (self.program, self.request + place);
+        let key = book.open().tenures[number].key;
+        let key = self.program.key(key);
+        node.say(format!("request {} holds {key} by token {}", self.request, lease.token()));
+        book.open().get(number, lease, self.program.now());
     }
 
-    pub(crate) fn end(&self, how: How) {
+    pub(super) fn end(&self, how: How) {
         let Program { node, book, .. } = self.program;
         let leases = book.open().end(self.request, how, self.program.now());
         if let Some(lease) = leases.first() {
@@ -31,7 +29,7 @@ impl Entry<'_> {
         }
     }
 
-    pub(crate) fn answered(&self, released: leasehold::Result<Release>) {
+    pub(super) fn answered(&self, released: leasehold::Result<Release>) {
         if let Some((end, released)) =
             self.program.book.open().tenures[self.request].end.as_mut().zip(released.ok())
         {

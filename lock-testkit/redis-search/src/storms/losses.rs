@@ -1,0 +1,68 @@
+//! The storms of the themes in which a server loses data.
+
+use super::Storm;
+
+impl Storm<'_> {
+    /// The last client starts anew. The others are away for longer than any process is awaited,
+    /// from the loss on or from a step of their recovery. Some stay, but seldom the busy one.
+    pub(super) fn absence(&mut self) {
+        let (at, new) = (self.dice.pick(&[0, 30, 30, 4_500]), self.site.clients);
+        let (loss, down) = self.loss(&self.server(), 50);
+        self.add(&loss, at, down);
+        for client in 1..new {
+            if self.dice.percent(if client == 1 { 10 } else { 60 }) {
+                continue;
+            }
+            let how = self.dice.pick(&["pause", "pause", "isolate"]);
+            let (fault, lasts) = (
+                format!("{how} client {client}"),
+                down + 5_000 + self.dice.below(&[3_000, 12_000]),
+            );
+            if (self.moment.is_none() || down > 500) && self.dice.percent(60) {
+                let step = self.dice.pick(&["heartbeat", "heartbeat", "heartbeat 2", "reclaim"]);
+                let fault = format!("{fault} for {lasts}ms on {step} of client {client}");
+                self.add_awaiting(&fault, at + down, lasts);
+            } else {
+                self.add_for(&fault, at, lasts);
+            }
+            if self.dice.percent(50) {
+                self.add_awaiting(
+                    &format!("lose reply of release of client {client}"),
+                    at + lasts,
+                    0,
+                );
+            }
+        }
+        let starts = down + 1 + self.dice.below(&[10, 1_000, 5_000]);
+        self.add_for(&format!("crash client {new}"), at, starts);
+    }
+
+    /// Those who must reclaim their releases are often late.
+    pub(super) fn rewind(&mut self) {
+        let (down, lost) = (self.dice.below(&[50, 700]), 300 + self.dice.below(&[2_000, 6_000]));
+        let stop = format!("stop {} for {down}ms keeping all but {lost}ms", self.server());
+        self.add(&stop, 0, down);
+        for client in 1..=self.site.clients {
+            if self.dice.percent(if client == 1 { 60 } else { 20 }) {
+                let lasts = down + self.dice.below(&[3_000, 10_000, 10_000]);
+                self.trouble(&format!("client {client}"), 0, lasts);
+            }
+        }
+        if self.dice.percent(25) {
+            self.disturb_recovery(0, down);
+        }
+    }
+
+    /// All processes but one are cut off, from the restart on or from some seconds before.
+    pub(super) fn fleet(&mut self) {
+        let (at, keeps) =
+            self.dice.pick(&[(0, ""), (0, " keeping nothing"), (6_000, " keeping nothing")]);
+        let down = self.dice.below(&[700]);
+        self.add(&format!("stop server for {down}ms{keeps}"), at, down);
+        let prompt = self.dice.number(1..self.site.clients + 1);
+        let late = (1..=self.site.clients).filter(|it| *it != prompt);
+        let late = late.map(|it| format!("client {it}")).collect::<Vec<_>>().join(" + ");
+        let lasts = at + down + self.dice.pick(&[1_500, 13_000, 13_000, 13_000, 13_000]);
+        self.add_for(&format!("cut between {late} and servers"), 0, lasts);
+    }
+}

@@ -1,0 +1,75 @@
+//! A program that calls the backend without a `Locker`. Nobody renews its leases, notifies it of a
+//! loss, or releases what it has stopped waiting for.
+
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use leasehold::{
+    Holder, Limit, LockKey, Mode, Result, Ttl,
+    backend::{AcquireRequest, Grant, TryAcquire},
+};
+
+use super::Program;
+use crate::{
+    book::{Held, How, LIMIT, Share, Terms},
+    dice::Dice,
+    habits::Role,
+};
+
+impl Program {
+    /// It always uses the same ttl, since the next primary waits only for the longest that it knows.
+    pub(super) async fn direct_round(&self, dice: &mut Dice) -> Result<()> {
+        let (key, runtime) = (self.habits.draw_key(dice), self.node.runtime());
+        let (name, ttl) = (self.key(key), Duration::from_millis(self.habits.ttls[0].into()));
+        let (share, mode) = match name.starts_with('s') {
+            true => (Share::Permits(1), Mode::Shared { limit: Limit::new(LIMIT)? }),
+            false => (Share::All, Mode::Exclusive),
+        };
+        let terms = Terms { may_stay: true, ..Terms::of(share, ttl, Duration::ZERO) };
+        let entry = self.enter(&[key], terms);
+        let request = AcquireRequest::new(LockKey::new(name)?, runtime.lease_id(), Ttl::new(ttl)?)
+            .with_mode(mode, 1)?
+            .with_holder(Holder::new(entry.request.to_string())?);
+        if let Some(Grant { token, ttl, since }) = self.try_twice(&request).await {
+            let until = since + ttl.get() * 98 / 100;
+            let held = Held::Direct { token, until, runtime: runtime.clone() };
+            entry.get(0, held.clone());
+            self.sleep(dice.span(self.habits.holds).min(held.remaining())).await;
+            self.ask_for_more(&request, &held).await;
+            entry.end(How::Done);
+        } else {
+            entry.end(How::Cancelled);
+            self.sleep(dice.span(&[1, 8_000])).await;
+        }
+        self.node.backend().release(request.key(), request.id()).await.map(drop)
+    }
+
+    /// Repeats a try under the same id if it fails, or if the program has not read its answer.
+    async fn try_twice(&self, request: &AcquireRequest) -> Option<Grant> {
+        let backend = self.node.backend();
+        for _ in 0..2 {
+            let mut trying = backend.try_acquire(request);
+            let answer = match self.role() {
+                Role::Hasty => (&mut trying).now_or_never(),
+                _ => Some((&mut trying).await),
+            };
+            match answer {
+                Some(Ok(TryAcquire::Granted(grant))) => return Some(grant),
+                Some(Ok(TryAcquire::Held(_))) => return None,
+                Some(Err(_)) | None => self.sleep(Duration::from_millis(50)).await,
+            }
+        }
+        None
+    }
+
+    /// Asks throughout a storm to keep more permits than the lease has. That must change nothing.
+    async fn ask_for_more(&self, request: &AcquireRequest, held: &Held) {
+        let backend = self.node.backend();
+        while self.is_stormy() && held.is_valid() {
+            if let Some(downgrader) = backend.downgrader() {
+                let _refused = downgrader.keep_permits(request.key(), request.id(), LIMIT).await;
+            }
+            self.sleep(Duration::from_millis(300)).await;
+        }
+    }
+}
