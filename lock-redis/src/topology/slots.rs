@@ -195,9 +195,8 @@ impl Map {
     /// Updates only the slots that a reply names: a node that is cut off from the Cluster may name
     /// only its own.
     pub(super) fn learn(&mut self, ranges: &[SlotRange], now: Timestamp) {
-        let primaries: BTreeSet<_> = ranges.iter().map(|it| it.primary.id.as_str()).collect();
         for range in ranges {
-            let number = self.shard_of(range, &primaries);
+            let number = self.shard_of(range, ranges);
             for owner in &mut self.owners[range.slots.clone()] {
                 *owner = Some(number);
             }
@@ -214,20 +213,17 @@ impl Map {
         self.choose_tags();
     }
 
-    /// Finds the shard of a range's primary, or makes a new one. It may have taken over from one
-    /// that is no longer a primary: from its own, or else from the last owner of the range. The
-    /// range may also have come from a third shard since.
-    fn shard_of(&mut self, range: &SlotRange, primaries: &BTreeSet<&str>) -> usize {
-        let SlotRange { primary, replicas, slots } = range;
-        let last = self.owner(*slots.start());
-        let replaced = |is_its: &dyn Fn(&Shard) -> bool| {
-            self.shards
-                .iter()
-                .position(|it| is_its(it) && !primaries.contains(it.primary.id.as_str()))
+    /// Finds the shard of a range's primary, or makes a new one. If the last owner of any of its
+    /// `ranges` is no longer a primary, this one has taken over from it, and the shard is the same.
+    fn shard_of(&mut self, range: &SlotRange, ranges: &[SlotRange]) -> usize {
+        let SlotRange { primary, replicas, .. } = range;
+        let has_taken_over = |shard: &Shard| {
+            let mut its = ranges.iter().filter(|it| it.primary.id == primary.id);
+            ranges.iter().all(|it| it.primary.id != shard.primary.id)
+                && its.any(|it| self.owner(*it.slots.start()) == Some(shard.number))
         };
-        let place = (self.shards.iter().position(|shard| shard.primary.id == primary.id))
-            .or_else(|| replaced(&|shard| shard.replicas.iter().any(|it| it.id == primary.id)))
-            .or_else(|| replaced(&|shard| Some(shard.number) == last));
+        let same = self.shards.iter().position(|shard| shard.primary.id == primary.id);
+        let place = same.or_else(|| self.shards.iter().position(has_taken_over));
         if let Some(shard) = place.and_then(|place| self.shards.get_mut(place)) {
             (shard.primary, shard.replicas) = (primary.clone(), replicas.clone());
             return shard.number;
@@ -302,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_replica_that_takes_over_and_gets_a_lower_slot_is_the_same_shard() {
-        let mut map = map(&[range(0..=8_000, "c", &[]), range(8_001..=16_383, "a", &["b"])]);
+        let mut map = map(&[range(0..=8_000, "c", &[]), range(8_001..=16_383, "a", &[])]);
         let before = map.owner(9_000);
         let ranges =
             [range(0..=0, "b", &[]), range(1..=8_000, "c", &[]), range(8_001..=16_383, "b", &[])];
