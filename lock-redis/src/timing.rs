@@ -18,6 +18,10 @@ pub(crate) const GRACE: Duration = Duration::from_secs(1);
 /// With Sentinels or in a Cluster: for how long a primary's grants count after it was confirmed.
 pub(crate) const CONFIRMED_FOR: Duration = Duration::from_secs(3);
 
+/// The time between two heartbeats while only the replicas confirm a primary. They report each
+/// within a second, so one of them is always recent enough.
+pub(crate) const FOR_REPLICAS: Duration = Duration::from_millis(1_500);
+
 /// After this long without contact, a process gives up the leases that no replicated manifest
 /// covers.
 pub(crate) const DOUBT: Duration = Duration::from_secs(4);

@@ -5,7 +5,10 @@ use std::sync::Weak;
 use leasehold::{observe, timeout_at};
 
 use super::server::Node;
-use crate::recovery::{Duty, Round, Timer};
+use crate::{
+    recovery::{Duty, Round, Timer},
+    timing::{BEAT, FOR_REPLICAS},
+};
 
 impl Node {
     /// Writes the manifest of this process now. If that fails, its timer tries again in a moment.
@@ -37,5 +40,22 @@ pub(super) async fn keep_ringing(weak: Weak<Node>, timer: Timer) -> Option<()> {
         }
         let tick = runtime.now() + Timer::TICK;
         runtime.sleep_until(next.map_or(tick, |next| next.min(tick))).await;
+    }
+}
+
+/// Lets the replicas confirm the primary while the Sentinels don't. The usual heartbeat would come
+/// too seldom, since it waits for the Sentinels first. Ends when nothing else uses the node.
+pub(super) async fn keep_confirmed(weak: Weak<Node>) -> Option<()> {
+    let runtime = weak.upgrade()?.connector.runtime().clone();
+    loop {
+        let (node, now) = (weak.upgrade()?, runtime.now());
+        let mut due = node.registration()?.replicas_need_heartbeat().unwrap_or(now + BEAT);
+        if due <= now {
+            // The usual heartbeat deals with a failure.
+            let _failed = node.recover(Round::publish()).await;
+            due = now + FOR_REPLICAS;
+        }
+        drop(node);
+        runtime.sleep_until(due).await;
     }
 }

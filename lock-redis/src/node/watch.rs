@@ -17,7 +17,11 @@ use futures::{
 };
 use leasehold::{Error, Result, Timestamp, observe};
 
-use super::{server::Node, sweep::sweep, timers::keep_ringing};
+use super::{
+    server::Node,
+    sweep::sweep,
+    timers::{keep_confirmed, keep_ringing},
+};
 use crate::{
     connection::Ended,
     error::may_have_another_server,
@@ -46,6 +50,8 @@ impl Node {
         }
         let (running, node) = (Running(Arc::clone(&self.is_watched)), Weak::clone(&self.me));
         let publishes_manifest = self.registration().is_some_and(|it| it.publishes_manifest());
+        let has_sentinels = self.connector.resolver().setup() == Setup::Sentinels;
+        let needs_confirmation = has_sentinels && self.registration().is_some();
         self.connector.runtime().spawn(Box::pin(async move {
             let node = || Weak::clone(&node);
             let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
@@ -54,6 +60,7 @@ impl Node {
                     [Timer::Manifest, Timer::Contact].map(|it| keep_ringing(node(), it).boxed()),
                 );
             }
+            duties.extend(needs_confirmation.then(|| keep_confirmed(node()).boxed()));
             select_all(duties).await;
             drop(running);
         }));
@@ -144,9 +151,9 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
     let runtime = node.connector.runtime().clone();
     let is_due = node.registration().map(|it| it.beat_is_due()).unwrap_or_default();
     let mut ended = node.first_link().await.ok().map(|link| link.ended());
-    let (mut failures, mut began) = (None::<Failures>, runtime.now());
+    let mut failures = None::<Failures>;
     loop {
-        let usual = node.registration().map_or(BEAT, |it| it.pause(began));
+        let usual = node.registration().map_or(BEAT, |it| it.pause());
         let pause = if failures.is_some() { AWAY } else { usual };
         let jitter = if node.is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
         drop(node);
@@ -162,7 +169,6 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
         if node.registration().is_some_and(|it| it.take_registry_is_stuck()) {
             node.connector.resolver().move_registry();
         }
-        began = runtime.now();
         match node.check(&mut ended).await {
             Ok(()) => failures = None,
             Err(error) => failures.get_or_insert_default().note(&node, &error, ended.as_ref()),

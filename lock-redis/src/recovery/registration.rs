@@ -175,9 +175,18 @@ impl Registration {
         Arc::clone(&self.beat_is_due)
     }
 
-    /// See [`Server::pause`].
-    pub(crate) fn pause(&self, began: Timestamp) -> Duration {
-        self.with(|server, _| server.pause(began, self.now()))
+    /// The time until the next heartbeat.
+    pub(crate) fn pause(&self) -> Duration {
+        self.with(|server, _| server.pause(self.now()))
+    }
+
+    /// When a heartbeat is due so that the replicas go on confirming the primary. `None` if it has
+    /// none, or if this process has never used a lock.
+    pub(crate) fn replicas_need_heartbeat(&self) -> Option<Timestamp> {
+        self.with(|server, leases| {
+            let trust = server.trust.as_ref().filter(|_| !leases.longest_ever().is_zero())?;
+            trust.replicas_need_heartbeat(server.last.sent)
+        })
     }
 
     /// Whether the registry needs a name in another slot of the Cluster. True once for each need.

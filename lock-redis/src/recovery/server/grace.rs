@@ -13,9 +13,6 @@ pub(crate) const COME_BACK: Duration = Duration::from_secs(5);
 const FRESH: Duration = Duration::from_millis(50);
 /// How often a process asks the server again while the server waits for other processes.
 const WHILE_CLOSED: Duration = Duration::from_millis(250);
-/// Replicas confirm their primary by a heartbeat, which they report within a second. At this
-/// interval, they always have one that is recent enough.
-const FOR_REPLICAS: Duration = Duration::from_millis(1_500);
 /// How many round trips it may take to learn that the server has opened.
 const ROUND_TRIPS_TO_OPEN: u32 = 3;
 
@@ -56,13 +53,10 @@ impl Server {
         usual + now.since(self.epoch.answer.sent) * ROUND_TRIPS_TO_OPEN
     }
 
-    /// The time until the next check of the server, if the last one `began` then. They come faster
-    /// during a grace period, and while only the replicas confirm the primary.
-    pub(crate) fn pause(&self, began: Timestamp, now: Timestamp) -> Duration {
+    /// The time until the next heartbeat. During a grace period they come faster.
+    pub(crate) fn pause(&self, now: Timestamp) -> Duration {
         let left = self.epoch.remaining_grace(now);
-        let needs_replicas = self.trust.as_ref().is_some_and(|it| it.depends_on_replicas(began));
         let usual = match self.last.grants {
-            Grants::All if needs_replicas => return (began + FOR_REPLICAS).since(now),
             Grants::All => return BEAT,
             Grants::Awaits if left.is_zero() => WHILE_CLOSED,
             Grants::Awaits | Grants::Soon => {

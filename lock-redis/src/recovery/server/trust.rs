@@ -12,7 +12,7 @@ use redis::ConnectionAddr;
 use super::replicas::{Replicas, Replication};
 use crate::{
     recovery::leases::Covered,
-    timing::{CONFIRMED_FOR, DOUBT},
+    timing::{CONFIRMED_FOR, DOUBT, FOR_REPLICAS},
 };
 
 /// Who decides which server is the primary.
@@ -63,7 +63,7 @@ pub(crate) struct Trust {
 
 impl Trust {
     /// For an epoch whose first heartbeat was sent at `sent`. The time without contact goes on from
-    /// the epoch `before`, since this server may be an old primary that has restarted.
+    /// the epoch `before` until a write counts, since this may be an old primary that has restarted.
     pub(crate) fn new(
         epoch_id: &str,
         primary: &ConnectionAddr,
@@ -106,10 +106,10 @@ impl Trust {
         self.contact = self.contact.max(confirmation.asked.before(confirmation.age));
     }
 
-    /// Whether only its replicas can confirm it, since the Sentinels have not done so from this
-    /// instant on.
-    pub(crate) fn depends_on_replicas(&self, since: Timestamp) -> bool {
-        self.setup == Setup::Sentinels && self.named_until <= since
+    /// When its replicas need a heartbeat to go on confirming it, if the last one was `sent` then.
+    /// They need none for as long as a majority confirms it.
+    pub(crate) fn replicas_need_heartbeat(&self, sent: Timestamp) -> Option<Timestamp> {
+        self.replica_seen.map(|_| self.named_until.max(sent + FOR_REPLICAS))
     }
 
     /// No grant has counted that came after this. `None` if all count.
