@@ -58,7 +58,9 @@ local function register(own, is_alone)
   local ends = lasts > 0 and at + lasts or 0
   -- A late copy of a call neither removes nor shortens an entry that was written since.
   if before and before ~= caller.registered_until then ends = math.max(ends, tonumber(before)) end
-  if own and store_manifest(caller.name, own, math.max(ends, tonumber(caller.registered_until) or 0)) and own.is_stored then
+  -- Even an empty manifest must outlast the copies that others remember, also those of an earlier epoch.
+  local remembered = caller.knows == 'new' and at + caller.holds_for_elsewhere or tonumber(caller.registered_until) or 0
+  if own and store_manifest(caller.name, own, math.max(ends, remembered)) and own.is_stored then
     complete(caller.name, own)
   end
   ends = string.format('%d', ends)
