@@ -130,3 +130,14 @@ async fn a_shutdown_ends_the_wait_for_the_server() {
     assert!(locker.shutdown(secs(5)).await.is_clean());
     assert_eq!(job.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
 }
+
+/// The backend may have sent it twice, and only one key of the first grant may have been revoked.
+#[tokio::test]
+async fn a_request_for_several_keys_whose_id_is_refused_is_released() {
+    let (locker, faults, clock) = manual();
+    faults.spent.store(true, Ordering::SeqCst);
+    let refused = locker.lock_all(["a", "b"]).wait(Duration::ZERO).await.map(drop).unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::IdReused);
+    clock.advance(ms(1)).await;
+    assert_eq!(Faults::count(&faults.releases), 2);
+}
