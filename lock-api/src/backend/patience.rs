@@ -153,6 +153,12 @@ impl Patience {
         now.as_nanos() < self.slow_until.load(SeqCst)
     }
 
+    /// Records that the connection has broken. Its error may have come late, but was no answer: the
+    /// kernel gives up on a host that is lost, and not on a slow one.
+    pub fn has_broken(&self) {
+        self.slow_until.store(0, SeqCst);
+    }
+
     /// Otherwise no try on a slow server would ever get its answer.
     fn makes_allowance(&self, now: Timestamp) -> bool {
         matches!(self.timeout, Timeout::Default(_)) && self.is_slow(now)

@@ -6,8 +6,8 @@ use leasehold::{Effect, ErrorKind, LockBackend as _, Locker, Release, backend::A
 use leasehold_redis::RedisBackend;
 
 use crate::support::{
-    RedisServer, builder, defaults, eventually, exclusive, granted, granted_after_recovery,
-    process::Process, server::until,
+    RedisServer, Relay, builder, defaults, eventually, exclusive, granted, granted_after_recovery,
+    key, process::Process, server::until,
 };
 
 /// Does this to the server after a while, with everything else going on.
@@ -171,4 +171,21 @@ async fn with_nothing_held_a_shutdown_does_not_wait_for_a_server_that_is_away() 
         assert!(left.taken_away.is_empty());
         assert_eq!(candidate.await.unwrap().unwrap_err().kind(), ErrorKind::Closed);
     }
+}
+
+/// The kernel ends the connection to a lost host with an error, which comes later than an answer
+/// may. That is no sign of a slow server, which would be dialled only once.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_server_is_dialled_each_second_after_its_connection_has_ended() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let backend = defaults(relay.url()).connect().await.unwrap();
+    relay.partition();
+    backend.inspect(&key("k")).await.unwrap_err();
+    backend.runtime().sleep(Duration::from_millis(200)).await;
+    let (before, began) = (relay.connections(), backend.runtime().now());
+    relay.disconnect();
+    eventually("it has dialled three times", async || relay.connections() >= before + 3).await;
+    let took = backend.runtime().now().since(began);
+    assert!(took < Duration::from_secs(4), "{took:?}");
 }

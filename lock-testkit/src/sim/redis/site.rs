@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    task::Waker,
     time::Duration,
 };
 
@@ -39,6 +40,8 @@ pub(super) struct Site {
     /// The shard on which a script has last changed a lock.
     pub(super) last_used: usize,
     pub(super) connections: BTreeMap<ConnectionId, Connection>,
+    /// The attempts to connect whose packets are lost.
+    pub(super) dials: Vec<(u32, Host, Waker)>,
     /// How many connections there have been.
     pub(super) opened: u64,
     /// Until when the messages of a client wait, for each direction.
@@ -113,6 +116,7 @@ impl Site {
             old_primary: None,
             last_used: 0,
             connections: BTreeMap::new(),
+            dials: Vec::new(),
             opened: 0,
             held: BTreeMap::new(),
             lose_reply: BTreeSet::new(),

@@ -1,6 +1,7 @@
 //! The machine of a client, as its backend sees it.
 
 use std::{
+    future::poll_fn,
     io,
     pin::Pin,
     sync::Arc,
@@ -15,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{network::Host, process::ConnectionId, site::Site, tcp::Direction};
 
-/// After this time, a kernel repeats a request to connect.
+/// After this time, a kernel first repeats a request to connect. It then doubles the time.
 const RETRANSMISSION: Duration = Duration::from_secs(1);
 
 pub(super) struct ClientMachine {
@@ -39,8 +40,14 @@ impl Machine for ClientMachine {
         };
         Box::pin(async move {
             let host = host.ok_or(io::ErrorKind::NotFound)?;
+            let (began, mut repeated) = (clock.now(), Duration::ZERO);
             while !site.lock().network.connects(Host::Client(client), host) {
-                clock.sleep_until(clock.now() + RETRANSMISSION).await;
+                // The kernel repeats by itself. A wake-up would count as an answer of the server.
+                poll_fn(|context| site.lock().poll_connects(client, host, context.waker())).await;
+                while began + repeated < clock.now() {
+                    repeated = repeated * 2 + RETRANSMISSION;
+                }
+                clock.sleep_until(began + repeated).await;
             }
             let round_trip = site.lock().network.delay(client) * 2;
             clock.sleep_until(clock.now() + round_trip).await;

@@ -1,6 +1,11 @@
 //! The connections of clients. Their bytes arrive in order, late, or never.
 
-use std::{collections::VecDeque, io::ErrorKind, task::Waker, time::Duration};
+use std::{
+    collections::VecDeque,
+    io::ErrorKind,
+    task::{Poll, Waker},
+    time::Duration,
+};
 
 use leasehold::Timestamp;
 
@@ -77,6 +82,15 @@ impl Site {
         self.opened
     }
 
+    /// Ready when a client can reach a host. Otherwise `waker` is woken once it can.
+    pub(super) fn poll_connects(&mut self, client: u32, host: Host, waker: &Waker) -> Poll<()> {
+        if self.network.connects(Host::Client(client), host) {
+            return Poll::Ready(());
+        }
+        self.dials.push((client, host, waker.clone()));
+        Poll::Pending
+    }
+
     /// Sends bytes, or for `None` the end of the connection.
     pub(super) fn send(&mut self, id: ConnectionId, direction: Direction, bytes: Option<Vec<u8>>) {
         let sent = self.now();
@@ -131,6 +145,10 @@ impl Site {
     /// What the kernels do from time to time: they send again, probe, and give up.
     pub(super) fn keep_connections(&mut self) {
         let now = self.now();
+        let passes = |(client, host, _): &mut (u32, Host, Waker)| {
+            self.network.connects(Host::Client(*client), *host)
+        };
+        self.dials.extract_if(.., passes).for_each(|(.., waker)| waker.wake());
         self.connections
             .retain(|_, it| it.is_open_at_server || it.ended != Some(ErrorKind::NotConnected));
         for id in self.connections.keys().copied().collect::<Vec<_>>() {
