@@ -8,7 +8,7 @@ use crate::{case::Site, dice::Dice, theme::Theme};
 pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
 /// How many keys only probes ask for. In a Cluster they are on all shards.
 pub(crate) const PROBED: usize = 3;
-/// The last key, which only readers ask for.
+/// The last key, on which read locks are kept until the end.
 pub(crate) const READ: &str = "read";
 
 /// What the programs of a run have in common. Times are in ms.
@@ -89,6 +89,7 @@ impl Habits {
         });
         let ttls: &[_] = match site.theme {
             _ if site.full_quarantine => &[3, 10],
+            Theme::Fleet => &[30],
             Theme::Absence | Theme::Rewind | Theme::Lag => &[10, 30, 30, 30, 70],
             _ => &[3, 5, 10, 10, 30, 30, 70],
         };
@@ -109,6 +110,10 @@ impl Habits {
             revokes: dice.percent(if site.theme == Theme::Anything { 25 } else { 10 }),
             is_simple: site.is_simple(),
         }
+    }
+
+    pub(crate) fn longest_ttl(&self) -> Duration {
+        Duration::from_millis(self.ttls.iter().copied().max().unwrap_or_default().into())
     }
 
     pub(crate) fn role(&self, client: u32) -> Role {

@@ -55,7 +55,7 @@ impl Theme {
                 &[One, One, One, One, One, One, One, Address, Sentinels, Cluster]
             }
             Self::SplitBrain => &[Address],
-            Self::OldPrimary => &[Sentinels, Sentinels, Sentinels, Cluster],
+            Self::OldPrimary => &[Sentinels, Sentinels, Cluster],
             Self::Lag => &[Address, Address, Sentinels, Cluster],
             Self::Fleet => &[One],
         }

@@ -1,10 +1,13 @@
 //! Reads what processes say of their leases, in manifests and when they reclaim.
 
+use std::collections::BTreeMap;
+
 use leasehold_testkit::__internal::{Bytes, Data, Value};
 
 /// One lease in a manifest, or in a call that reclaims.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim<'a> {
+    id: &'a str,
     /// Its label, host and process, with tabs between them.
     pub(super) holder: &'a str,
     pub(super) token: u64,
@@ -20,34 +23,44 @@ pub(super) fn text(bytes: &[u8]) -> &str {
 /// The claims among the arguments of a script.
 pub(super) fn in_call(words: &[Bytes]) -> impl Iterator<Item = Claim<'_>> {
     let reclaimed = words.windows(3).filter_map(|three| {
-        let [_id, _hold, "-", holder] = split(text(&three[0]))? else { return None };
+        let [id, _hold, "-", holder] = split(text(&three[0]))? else { return None };
         let [token, _left, _age, state, _used] = split(text(&three[1]))?;
         let (is_exclusive, is_release) = (*three[2] == *b"x", state == "x");
-        Some(Claim { holder, token: token.parse().ok()?, is_exclusive, is_release })
+        Some(Claim { id, holder, token: token.parse().ok()?, is_exclusive, is_release })
     });
-    reclaimed.chain(words.iter().flat_map(|word| in_piece(word)))
+    reclaimed.chain(words.iter().flat_map(|word| text(word).lines()).filter_map(in_line))
 }
 
-/// The claims in the manifests on a server, each with the number of its piece.
-pub(super) fn in_manifests(data: &Data) -> impl Iterator<Item = (u64, Claim<'_>)> {
+/// The claims in the manifests on a server. The last piece that names an id says all about it.
+pub(super) fn in_manifests(data: &Data) -> impl Iterator<Item = Claim<'_>> {
     let hashes = data.iter(0).filter_map(|(name, entry)| match &entry.value {
         Value::Hash(fields) if name.starts_with(b"lh:notes") => Some(fields.iter()),
         _ => None,
     });
     let pieces = hashes.flatten().filter_map(|(field, piece)| {
-        let [_process, number] = split(text(field))?;
-        Some((number.parse().ok()?, piece))
+        let [process, number] = split(text(field))?;
+        Some(((number.parse::<u64>().ok()?, process), text(piece)))
     });
-    pieces.flat_map(|(number, piece)| in_piece(piece).map(move |claim| (number, claim)))
+    let mut latest = BTreeMap::new();
+    for line in pieces.collect::<BTreeMap<_, _>>().into_values().flat_map(str::lines) {
+        match line.strip_prefix('-') {
+            Some(id) => _ = latest.remove(id),
+            None => latest.extend(in_line(line).map(|claim| (claim.id, claim))),
+        }
+    }
+    latest.into_values()
 }
 
-fn in_piece(piece: &[u8]) -> impl Iterator<Item = Claim<'_>> {
-    text(piece).lines().filter_map(|line| {
-        let [token, _until, _ahead, _since, mode, _id, _hold, "-", holder] = split(line)? else {
-            return None;
-        };
-        let token = token.parse().ok()?;
-        Some(Claim { holder, token, is_exclusive: mode == "x", is_release: false })
+fn in_line(line: &str) -> Option<Claim<'_>> {
+    let [token, _until, _ahead, _since, mode, id, _hold, "-", holder] = split(line)? else {
+        return None;
+    };
+    Some(Claim {
+        id,
+        holder,
+        token: token.parse().ok()?,
+        is_exclusive: mode == "x",
+        is_release: false,
     })
 }
 

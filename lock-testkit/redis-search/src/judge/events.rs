@@ -73,6 +73,7 @@ pub(super) struct Heartbeat {
     pub(super) at: Time,
     pub(super) client: u32,
     pub(super) server: usize,
+    pub(super) shard: usize,
     pub(super) has_replicas: bool,
     /// Whether its process was in the registry afterwards.
     pub(super) is_registered: bool,
@@ -125,6 +126,9 @@ pub(super) struct Stored {
     pub(super) back_after_revocation: Option<Time>,
     /// When its guard was valid, and an open server did not have it.
     pub(super) missing: Vec<Time>,
+    /// When no manifest named it although its guard was valid, and when one did after its end.
+    pub(super) unpublished: Vec<Time>,
+    pub(super) published_after_its_end: Vec<Time>,
     /// When it was seen with more than its program still had.
     pub(super) left_over: Vec<Time>,
 }

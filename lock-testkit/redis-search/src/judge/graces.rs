@@ -36,13 +36,29 @@ fn is_measurable(facts: &Facts<'_>, until: Time) -> bool {
 /// Processes that the server does not know get the time to come back.
 pub(super) fn is_too_short(facts: &Facts<'_>, number: usize) -> bool {
     let grace = &facts.seen.graces[number];
-    let has_failed_over =
-        cause(facts, grace).is_some_and(|it| matches!(it.kind, Kind::Failover { .. }));
-    let least =
-        if has_failed_over && facts.site.setup == Setup::Sentinels { SECOND * 4 } else { SECOND };
+    let needs_a_beat = cause(facts, grace).is_some_and(|it| match it.kind {
+        Kind::Failover { .. } => facts.site.setup == Setup::Sentinels,
+        Kind::Flush => is_noticed(facts, number, it.down),
+        Kind::Restart => false,
+    });
+    let least = if needs_a_beat { SECOND * 4 } else { SECOND };
     grace.has_opened
         && grace.ends + Duration::from_millis(1) < grace.begins + least
         && is_measurable(facts, grace.ends)
+}
+
+/// Whether a process that knew the server as open before a flush has come in this grace period.
+fn is_noticed(facts: &Facts<'_>, number: usize, flushed: Time) -> bool {
+    let (grace, from) = (&facts.seen.graces[number], flushed.saturating_sub(TO_READ));
+    let has_known = |heartbeat: &Heartbeat| {
+        let mut its =
+            facts.pages.processes.iter().filter(|it| it.0.0 == heartbeat.client && it.1 <= from);
+        its.any(|(process, ..)| facts.is_in_contact(*process, from, heartbeat.at))
+    };
+    let mut heartbeats = facts.seen.heartbeats.iter().filter(|it| it.shard == grace.shard);
+    before(facts, number).is_some_and(|it| it.has_opened && it.ends <= from)
+        && facts.are_servers_settled(from, flushed.saturating_sub(Duration::from_nanos(1)))
+        && heartbeats.any(|it| (grace.begins..=grace.ends).contains(&it.at) && has_known(it))
 }
 
 /// Only behind one address can a process doubt that an open epoch is the latest.

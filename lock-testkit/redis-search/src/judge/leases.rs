@@ -88,7 +88,7 @@ impl<'a> Look<'a> {
         self.check_limit(server, key);
         self.check_queue(server, key);
         for (number, ..) in leases.into_iter().filter(|(.., permits)| *permits > 0) {
-            self.check_manifest(server, number);
+            self.check_downgrade(server, number);
         }
     }
 
@@ -126,19 +126,6 @@ impl<'a> Look<'a> {
             if self.state.holders[&(server, key)].contains(&number) {
                 self.state.seen.stored[number].still_queued.get_or_insert(self.now);
             }
-        }
-    }
-
-    /// Checks that the manifest on this server does not name a shared lease as exclusive.
-    fn check_manifest(&mut self, server: usize, number: usize) {
-        let stored = &mut self.state.seen.stored[number];
-        if !stored.grants.iter().all(|it| it.permits == 0) {
-            return;
-        }
-        let its = claims::in_manifests(self.view.data(server))
-            .filter(|(_, claim)| self.pages.tenures_of(claim.holder).contains(&number));
-        if its.max_by_key(|(piece, _)| *piece).is_some_and(|(_, claim)| claim.is_exclusive) {
-            stored.published_as_exclusive.get_or_insert(self.now);
         }
     }
 
@@ -196,7 +183,7 @@ impl<'a> Look<'a> {
     }
 
     /// The rightful primaries that would grant this key now, if it were free there.
-    fn granting(&self, key: usize) -> impl Iterator<Item = usize> {
+    pub(super) fn granting(&self, key: usize) -> impl Iterator<Item = usize> {
         let owners = self.view.owners(self.pages.keys[key].1.as_bytes());
         owners.filter(|server| self.state.open.contains(server) && self.view.serves(*server))
     }

@@ -5,6 +5,7 @@ mod claims;
 mod events;
 mod graces;
 mod leases;
+mod manifests;
 mod old_primaries;
 mod progress;
 mod safety;
@@ -33,7 +34,12 @@ const RULES: &[Rule] = &[
     ("a release has hidden a loss", safety::hides_a_loss),
     ("a holder is not in the registry", safety::is_unregistered),
     ("a process has left the registry beside replicas", safety::is_unregistered_beside_replicas),
-    ("a manifest names a downgraded lease as exclusive", safety::is_downgraded_before_its_manifest),
+    (
+        "a manifest names a downgraded lease as exclusive",
+        manifests::is_downgraded_before_its_manifest,
+    ),
+    ("no manifest names a lease", manifests::is_unpublished),
+    ("a manifest names a lease that is over", manifests::is_published_after_its_end),
     ("a holder still has a place in the queue", safety::is_still_queued),
     ("a lease has more permits than it was granted", safety::has_grown),
     ("a token has not grown", safety::has_an_old_token),

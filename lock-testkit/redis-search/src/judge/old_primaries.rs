@@ -29,7 +29,11 @@ pub(super) fn is_of_a_replaced_primary(facts: &Facts<'_>, number: usize) -> Opti
 /// Its token is great, so it would end a lease that the next primary has extended.
 pub(super) fn is_passed_on_unconfirmed(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let mut mentions = facts.seen.stored[number].mentions.iter();
-    let at = mentions.find(|it| it.replaced_for > CONFIRMED_FOR)?.at;
+    // A release harms nobody on the server that has granted its lease.
+    let is_harmless = |it: &Mention| {
+        it.is_release && facts.grant(number).is_some_and(|grant| grant.server == it.server)
+    };
+    let at = mentions.find(|it| it.replaced_for > CONFIRMED_FOR && !is_harmless(it))?.at;
     // After a second failover, a replica of the old primary can have brought it along.
     let failovers = facts.losses(number, at).filter(|it| matches!(it.kind, Kind::Failover { .. }));
     (facts.site.setup.has_majority() && failovers.count() == 1).then_some(at)

@@ -48,13 +48,6 @@ pub(super) fn is_unregistered_beside_replicas(facts: &Facts<'_>, number: usize) 
     facts.is_in_contact(process, got, at).then_some(at)
 }
 
-/// It would be reclaimed as exclusive, and then count as over beside a later reader.
-pub(super) fn is_downgraded_before_its_manifest(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { process, asked, .. } = facts.pages.tenures[number];
-    let at = facts.seen.stored[number].published_as_exclusive?;
-    (facts.is_in_contact(process, asked, at) && facts.are_servers_calm(asked, at)).then_some(at)
-}
-
 /// It would be granted again at that place, and an offer would cut it short.
 pub(super) fn is_still_queued(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let at = facts.seen.stored[number].still_queued?;
@@ -68,8 +61,15 @@ pub(super) fn has_grown(facts: &Facts<'_>, number: usize) -> Option<Time> {
 pub(super) fn has_an_old_token(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let tenure = &facts.pages.tenures[number];
     let (at, token) = tenure.got?;
-    // A server that has lost its data has only its clock to go by.
-    if !facts.steps.is_empty()
+    // A server that has lost its data has only its clock to go by, and those of its clients.
+    let is_set_right = |step: Time| {
+        let [Outage { down, back, .. }] = facts.seen.outages[..] else { return false };
+        let from = down.saturating_sub(TO_READ);
+        let mut earlier = facts.pages.processes.iter().filter(|it| it.1 <= from);
+        (down..back).contains(&step)
+            && earlier.any(|it| facts.is_in_contact(it.0, from, back + TO_READ))
+    };
+    if facts.steps.iter().any(|(step, _)| !is_set_right(*step))
         && facts.seen.outages.iter().any(|it| it.has_lost_data() && it.down <= at)
     {
         return None;

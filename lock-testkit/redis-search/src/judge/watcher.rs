@@ -149,7 +149,7 @@ impl Look<'_> {
         let has_replicas = !self.view.info(server, "replication").contains("connected_slaves:0");
         let life = self.pages.processes.iter().rfind(|it| it.0.0 == client).map_or(0, |it| it.0.1);
         let is_registered = self.registers(server, (client, life), 0);
-        let heartbeat = Heartbeat { at: now, client, server, has_replicas, is_registered };
+        let heartbeat = Heartbeat { at: now, client, server, shard, has_replicas, is_registered };
         self.state.seen.heartbeats.push(heartbeat);
         match self.grace_of(shard) {
             Some(grace) if is_open => (grace.ends, grace.has_opened) = (now, true),
@@ -203,6 +203,10 @@ impl Look<'_> {
         self.state.seen.migrations.note(view.is_migrating(), now);
         self.note_open();
         self.check_held(|_| true);
+        // Once a second, since it takes long to read them.
+        if now.subsec_nanos() == 0 {
+            self.check_manifests();
+        }
         for (key, (_, name)) in self.pages.keys.iter().enumerate() {
             self.state.seen.moves[key].note(view.owners(name.as_bytes()).next().is_none(), now);
             self.check_left_over(key);

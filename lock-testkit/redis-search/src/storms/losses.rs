@@ -3,23 +3,37 @@
 use super::Storm;
 
 impl Storm<'_> {
-    /// The last client starts anew. The others are away for longer than any process is awaited,
-    /// from the loss on or from a step of their recovery. Some stay, but seldom the busy one.
+    /// The last client starts anew. Most others are away, from the loss on or from a step of their
+    /// recovery. The first is busy, and is away for longer than any process is awaited.
     pub(super) fn absence(&mut self) {
+        // Some leases have then been renewed for longer than the margin.
+        self.from += self.dice.pick(&[0, 0, 0, 18_000]);
         let (at, new) = (self.dice.pick(&[0, 30, 30, 4_500]), self.site.clients);
-        let (loss, down) = self.loss(&self.server(), 50);
+        let (loss, down) = match self.dice.percent(35) {
+            true => (format!("stop {} for 700ms keeping nothing", self.server()), 700),
+            false => self.loss(&self.server(), 75),
+        };
         self.add(&loss, at, down);
         for client in 1..new {
-            if self.dice.percent(if client == 1 { 10 } else { 60 }) {
+            if self.dice.percent(if client == 1 { 5 } else { 45 }) {
                 continue;
             }
             let how = self.dice.pick(&["pause", "pause", "isolate"]);
-            let (fault, lasts) = (
-                format!("{how} client {client}"),
-                down + 5_000 + self.dice.below(&[3_000, 12_000]),
-            );
+            // The others often come back before the busy one, and reclaim for it.
+            let away = if client == 1 {
+                6_000 + self.dice.below(&[3_000, 12_000])
+            } else {
+                self.dice.number(2_000..9_000)
+            };
+            let (fault, lasts) = (format!("{how} client {client}"), down + away);
             if (self.moment.is_none() || down > 500) && self.dice.percent(60) {
-                let step = self.dice.pick(&["heartbeat", "heartbeat", "heartbeat 2", "reclaim"]);
+                let step = self.dice.pick(&[
+                    "heartbeat",
+                    "heartbeat",
+                    "heartbeat",
+                    "heartbeat 2",
+                    "reclaim",
+                ]);
                 let fault = format!("{fault} for {lasts}ms on {step} of client {client}");
                 self.add_awaiting(&fault, at + down, lasts);
             } else {
@@ -47,6 +61,10 @@ impl Storm<'_> {
                 let lasts = down + self.dice.below(&[3_000, 10_000, 10_000]);
                 self.trouble(&format!("client {client}"), 0, lasts);
             }
+        }
+        if self.dice.percent(10) {
+            let by = self.dice.below(&[8_000]);
+            self.add(&format!("step clock of server by -{by}ms"), down / 2, 0);
         }
         if self.dice.percent(25) {
             self.disturb_recovery(0, down);

@@ -26,7 +26,10 @@ impl Storm<'_> {
         );
         let keeps = match self.dice.number(0..10) {
             0 => String::new(),
-            1..5 => format!(" keeping all but {}ms", self.dice.below(&[500, 2_000, 2_000, 10_000])),
+            1..5 => format!(
+                " keeping all but {}ms",
+                self.dice.below(&[500, 2_000, 2_000, 12_000, 12_000])
+            ),
             _ => " keeping nothing".to_owned(),
         };
         (format!("stop {server}{silently} for {down}ms{keeps}"), down)

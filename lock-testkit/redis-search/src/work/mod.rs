@@ -54,6 +54,10 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
         Role::Idle if dice.percent(60) => _ = program.try_a_free_key(&mut dice, ONCE).await,
         Role::Idle => {}
     }
+    // As a leader does, it keeps one lease beside its other work.
+    if matches!(role, Role::Busy(_)) && !program.habits.is_simple && dice.percent(40) {
+        tasks.push(program.read(dice.span(&[9_000])).boxed());
+    }
     if program.habits.revokes && role.has_locker() && dice.percent(50) {
         tasks.push(program.revoke(dice.split()).boxed());
     }
@@ -258,7 +262,7 @@ impl Program {
 
     async fn read(&self, after: Duration) {
         self.sleep(after).await;
-        let (key, ttl) = (self.habits.keys.len() + PROBED, Duration::from_secs(30));
+        let (key, ttl) = (self.habits.keys.len() + PROBED, self.habits.longest_ttl());
         let terms = Terms { renews: true, ..Terms::of(Share::Read, ttl, ttl / 3) };
         if let Some((entry, _guard)) = self.acquire(self.locker.read(READ), key, terms, ttl).await {
             self.sleep(self.until).await;
