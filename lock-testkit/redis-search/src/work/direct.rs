@@ -17,7 +17,8 @@ use crate::{
 };
 
 impl Program {
-    /// It always uses the same ttl, since the next primary waits only for the longest that it knows.
+    /// It always uses the same ttl, since the next primary waits only for the longest that it
+    /// knows.
     pub(super) async fn direct_round(&self, dice: &mut Dice) -> Result<()> {
         let (key, runtime) = (self.habits.draw_key(dice), self.node.runtime());
         let (name, ttl) = (self.key(key), Duration::from_millis(self.habits.ttls[0].into()));
