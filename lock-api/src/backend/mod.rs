@@ -123,9 +123,10 @@ pub trait LockBackend: Any + Debug + Send + Sync {
     /// # Errors
     /// [`IdReused`](crate::ErrorKind::IdReused) (effect none) if the id is live with another mode,
     /// limit or permits, or was released or given up before, or holds only some of the request's
-    /// keys, which you must then release; [`LimitMismatch`](crate::ErrorKind::LimitMismatch) (effect none) if a live lease or a
-    /// waiter has another finite limit; [`Unsupported`](crate::ErrorKind::Unsupported) (effect
-    /// none) if the request needs a capability that the backend lacks; or the backend failed.
+    /// keys, which you must then release; [`LimitMismatch`](crate::ErrorKind::LimitMismatch)
+    /// (effect none) if a live lease or a waiter has another finite limit;
+    /// [`Unsupported`](crate::ErrorKind::Unsupported) (effect none) if the request needs a
+    /// capability that the backend lacks; or the backend failed.
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire>;
 
     /// Waits in the key's queue until it is granted or `deadline` comes, on the clock of

@@ -131,7 +131,8 @@ impl Tries {
 }
 
 /// Marks the effect of an error as unknown if an earlier copy had no answer, since that copy may
-/// have taken effect. The exception is `IdReused`, after which a release could end another acquisition.
+/// have taken effect. The exception is `IdReused`, after which a release could end another
+/// acquisition.
 pub(crate) fn unsure(error: Error, repeated: bool) -> Error {
     if repeated && error.kind() != ErrorKind::IdReused {
         return error.with_effect(Effect::Unknown);

@@ -123,7 +123,8 @@ impl Place {
 
     fn failed(&mut self, error: Error) -> Error {
         let server_may_know_id = error.effect() == Effect::Unknown || self.answered;
-        // After `IdReused`, the id may belong to another acquisition, which must not be released here.
+        // After `IdReused`, the id may belong to another acquisition, which must not be released
+        // here.
         self.needs_release = server_may_know_id && error.kind() != ErrorKind::IdReused;
         self.maybe_queued |= error.effect() == Effect::Unknown;
         // Even if this call did nothing, an earlier one may have joined the queue, and that place

@@ -100,9 +100,9 @@ impl<Manifest> Replicas<Manifest> {
         self.last_seen.retain(|_, last| now.since(*last) <= margin);
     }
 
-    /// Adds a heartbeat that was `sent` then. Returns when the latest one was sent that all expected
-    /// replicas have, so they have followed this primary after that instant. `None` if there is no
-    /// replica, if one is gone, or if they are fewer than are `known` to exist.
+    /// Adds a heartbeat that was `sent` then. Returns when the latest one was sent that all
+    /// expected replicas have, so they have followed this primary after that instant. `None` if
+    /// there is no replica, if one is gone, or if they are fewer than are `known` to exist.
     ///
     /// The `lag` in `INFO` would not show that. A primary that has stood still reads old reports as
     /// if they were new.

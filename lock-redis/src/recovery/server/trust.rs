@@ -63,7 +63,8 @@ pub(crate) struct Trust {
 
 impl Trust {
     /// For an epoch whose first heartbeat was sent at `sent`. The time without contact goes on from
-    /// the epoch `before` until a write counts, since this may be an old primary that has restarted.
+    /// the epoch `before` until a write counts, since this may be an old primary that has
+    /// restarted.
     pub(crate) fn new(
         epoch_id: &str,
         primary: &ConnectionAddr,
