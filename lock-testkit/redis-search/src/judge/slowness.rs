@@ -15,12 +15,19 @@ use crate::{
 /// The defaults of `ttl` and `wait`.
 const TTL: Duration = Duration::from_secs(30);
 const WAIT: Duration = Duration::from_secs(10);
+/// How long it takes until a process knows that the replicas have its manifest.
+const TO_REPLICATE: Duration = Duration::from_secs(2);
 
 pub(super) fn costs_a_lease(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, end, .. } = facts.pages.tenures[number];
+    let Tenure { terms, changed, end, .. } = facts.pages.tenures[number];
     let end = end.filter(|it| matches!(it.loss, Some(Loss::Expired | Loss::Unconfirmed)))?;
     let is_promised = facts.site.theme == Theme::Slowness && terms.renews && terms.ttl >= TTL;
-    (is_promised && !facts.may_be_revoked(number, end.at)).then_some(end.at)
+    // Behind one address, a server that refuses everything looks like one that was replaced. So a
+    // holder gives up a lease that it does not yet know to be replicated.
+    let is_unreplicated = facts.site.setup == Setup::Address
+        && end.loss == Some(Loss::Unconfirmed)
+        && facts.throttled.touch(changed, changed + TO_REPLICATE);
+    (is_promised && !is_unreplicated && !facts.may_be_revoked(number, end.at)).then_some(end.at)
 }
 
 pub(super) fn costs_a_wait(facts: &Facts<'_>, number: usize) -> Option<Time> {
