@@ -7,6 +7,7 @@ use proptest::strategy::Just;
 
 pub use crate::sim::redis::{
     Bytes, Data, Effects, Entry, Event, Observer, Reply, StoredLease, Tuning, Value, View, slot,
+    text, words,
 };
 use crate::sim::{self, Attempt, FaultPlan, Run, Sim, SimRedis, Trace};
 

@@ -155,7 +155,7 @@ impl Patience {
 
     /// Records that the connection has broken. Its error may have come late, but was no answer: the
     /// kernel gives up on a host that is lost, and not on a slow one.
-    pub fn has_broken(&self) {
+    pub fn note_broken(&self) {
         self.slow_until.store(0, SeqCst);
     }
 

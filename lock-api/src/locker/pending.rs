@@ -244,7 +244,7 @@ async fn receive<T>(
 ) -> Result<T> {
     *needs_release = true;
     unless_closing(record, answer).await.map_err(|error| {
-        // The backend has repeated the request, and its first grant may have lost only some keys.
+        // If the backend has repeated the request, its first grant may have lost only some keys.
         let may_be_in_part = error.kind() == ErrorKind::IdReused && record.keys().len() > 1;
         *needs_release = error.effect() == Effect::Unknown || may_be_in_part;
         error.with_key_if_missing(record.request().key())

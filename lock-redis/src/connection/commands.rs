@@ -83,7 +83,7 @@ impl Commands {
         let answer = pin!(self.ask_patiently(command));
         let answer = patience.wait(runtime.clock(), answer, is_given_up).await;
         if matches!(&answer, Some(Err(error)) if error.code().is_none()) {
-            patience.has_broken();
+            patience.note_broken();
         }
         answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_testkit::__internal::{Bytes, Data, Value};
+use leasehold_testkit::__internal::{Bytes, Data, Value, text, words};
 
 /// One lease in a manifest, or in a call that reclaims.
 #[derive(Clone, Copy, Debug)]
@@ -16,19 +16,15 @@ pub(super) struct Claim<'a> {
     pub(super) is_release: bool,
 }
 
-pub(super) fn text(bytes: &[u8]) -> &str {
-    str::from_utf8(bytes).unwrap_or_default()
-}
-
 /// The claims among the arguments of a script.
-pub(super) fn in_call(words: &[Bytes]) -> impl Iterator<Item = Claim<'_>> {
-    let reclaimed = words.windows(3).filter_map(|three| {
-        let [id, _hold, "-", holder] = split(text(&three[0]))? else { return None };
-        let [token, _left, _age, state, _used] = split(text(&three[1]))?;
+pub(super) fn in_call(arguments: &[Bytes]) -> impl Iterator<Item = Claim<'_>> {
+    let reclaimed = arguments.windows(3).filter_map(|three| {
+        let [id, _hold, "-", holder] = words(text(&three[0]))? else { return None };
+        let [token, _left, _age, state, _used] = words(text(&three[1]))?;
         let (is_exclusive, is_release) = (*three[2] == *b"x", state == "x");
         Some(Claim { id, holder, token: token.parse().ok()?, is_exclusive, is_release })
     });
-    reclaimed.chain(words.iter().flat_map(|word| text(word).lines()).filter_map(in_line))
+    reclaimed.chain(arguments.iter().flat_map(|word| text(word).lines()).filter_map(in_line))
 }
 
 /// The claims in the manifests on a server. The last piece that names an id says all about it.
@@ -38,7 +34,7 @@ pub(super) fn in_manifests(data: &Data) -> impl Iterator<Item = Claim<'_>> {
         _ => None,
     });
     let pieces = hashes.flatten().filter_map(|(field, piece)| {
-        let [process, number] = split(text(field))?;
+        let [process, number] = words(text(field))?;
         Some(((number.parse::<u64>().ok()?, process), text(piece)))
     });
     let mut latest = BTreeMap::new();
@@ -52,7 +48,7 @@ pub(super) fn in_manifests(data: &Data) -> impl Iterator<Item = Claim<'_>> {
 }
 
 fn in_line(line: &str) -> Option<Claim<'_>> {
-    let [token, _until, _ahead, _since, mode, id, _hold, "-", holder] = split(line)? else {
+    let [token, _until, _ahead, _since, mode, id, _hold, "-", holder] = words(line)? else {
         return None;
     };
     Some(Claim {
@@ -62,13 +58,4 @@ fn in_line(line: &str) -> Option<Claim<'_>> {
         is_exclusive: mode == "x",
         is_release: false,
     })
-}
-
-/// The first words, and then the rest.
-fn split<const N: usize>(text: &str) -> Option<[&str; N]> {
-    let (mut words, mut all) = (text.splitn(N, ' '), [""; N]);
-    for word in &mut all {
-        *word = words.next()?;
-    }
-    Some(all)
 }

@@ -109,11 +109,10 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
         seen.heartbeats.iter().filter(|it| (read_from..=outage.down).contains(&it.at));
     let misses_a_reader = site.theme == Theme::Fleet
         && readers.any(|it| seen.troubles[it.client as usize].touch(outage.down, grace.ends));
-    let knows_all = !outage.has_lost_data() || !(was_copying || misses_a_reader);
+    let has_registry = !outage.has_lost_data() || !(was_copying || misses_a_reader);
     // Beside replicas, the manifest of a process without a locker names no lease.
     let names_leases =
         site.setup == Setup::One || pages.processes.iter().all(|it| pages.has_locker(it.0));
-    let knows_all = knows_all && names_leases;
     // A process that leaves half way through has a manifest whose last pieces nobody gets.
     let has_left = |it: &Heartbeat, until: Time| {
         let is_there = |(process, started, _): &(Process, Time, Time)| {
@@ -123,7 +122,9 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
         };
         (grace.begins..until).contains(&it.at) && !pages.processes.iter().any(is_there)
     };
-    let knows_all = |until| knows_all && !seen.heartbeats.iter().any(|it| has_left(it, until));
+    let knows_all = |until| {
+        has_registry && names_leases && !seen.heartbeats.iter().any(|it| has_left(it, until))
+    };
     let is_overdue = outlasts(with_all).is_some_and(|until| in_contact(until).all(|it| it))
         || outlasts(with_one)
             .is_some_and(|until| knows_all(until) && in_contact(until).any(|it| it));

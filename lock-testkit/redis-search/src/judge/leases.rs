@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use leasehold_testkit::__internal::{Bytes, Entry, StoredLease, Value};
+use leasehold_testkit::__internal::{Bytes, Entry, StoredLease, Value, text};
 
 use super::{
-    claims::{self, text},
+    claims,
     events::{Grant, Kind, Mention, Outage},
     watcher::{Look, State},
 };
@@ -40,19 +40,16 @@ impl<'a> Look<'a> {
         is_revocation: bool,
     ) {
         let (now, shard) = (self.now, self.view.shard(server));
-        let leases: Vec<_> = self
-            .leases(server, key)
-            .map(|(number, it)| (number, it.token, it.expires, it.permits))
-            .collect();
+        let leases: Vec<_> = self.leases(server, key).collect();
         let new = leases.iter().find(|it| self.state.seen.stored[it.0].grants.is_empty());
-        if new.is_some_and(|(_, token, ..)| self.floor(server) >= Some(*token)) {
+        if new.is_some_and(|(_, lease)| self.floor(server) >= Some(lease.token)) {
             self.note_passed_over(server);
         }
         let State { seen, holders, .. } = &mut *self.state;
         let is_replacement =
             |it: &&Outage| it.kind == Kind::Failover { old: server, demoted: Time::MAX };
         let replaced_for = seen.outages.iter().find(is_replacement).map(|it| now - it.back);
-        for &(number, token, expires, permits) in &leases {
+        for &(number, StoredLease { token, expires, permits, .. }) in &leases {
             let stored = &mut seen.stored[number];
             let lasts = Duration::from_micros(expires - self.view.wall_time());
             if stored.grants.is_empty()
@@ -87,7 +84,7 @@ impl<'a> Look<'a> {
         }
         self.check_limit(server, key);
         self.check_queue(server, key);
-        for (number, ..) in leases.into_iter().filter(|(.., permits)| *permits > 0) {
+        for (number, _) in leases.into_iter().filter(|(_, lease)| lease.permits > 0) {
             self.check_downgrade(server, number);
         }
     }
@@ -134,7 +131,7 @@ impl<'a> Look<'a> {
         let Value::Text(floor) = &self.view.data(server).get(b"lh:floor", 0)?.value else {
             return None;
         };
-        str::from_utf8(floor).ok()?.parse().ok()
+        text(floor).parse().ok()
     }
 
     /// Records the valid guards whose leases a server lacks when a grant has raised its floor. It
@@ -154,12 +151,8 @@ impl<'a> Look<'a> {
     fn check_limit(&mut self, server: usize, key: usize) {
         let is_permit =
             |number: usize| matches!(self.pages.tenures[number].terms.share, Share::Permits(_));
-        let permits: Vec<_> = self
-            .leases(server, key)
-            .filter(|it| is_permit(it.0))
-            .map(|(number, it)| (number, it.token, it.permits))
-            .collect();
-        if permits.iter().map(|it| it.2).sum::<u32>() <= LIMIT
+        let permits: Vec<_> = self.leases(server, key).filter(|it| is_permit(it.0)).collect();
+        if permits.iter().map(|(_, lease)| lease.permits).sum::<u32>() <= LIMIT
             || !self.granting(key).any(|it| it == server)
         {
             return;
@@ -170,7 +163,7 @@ impl<'a> Look<'a> {
             .iter()
             .rfind(|it| it.shard == self.view.shard(server))
             .map_or(Time::MAX, |it| it.ends);
-        for (number, token, _) in permits {
+        for (number, StoredLease { token, .. }) in permits {
             let stored = &mut seen.stored[number];
             if stored
                 .grants

@@ -3,7 +3,7 @@
 use super::Storm;
 
 impl Storm<'_> {
-    /// The last client starts anew. Most others are away, from the loss on or from a step of their
+    /// The last client restarts. Most others are away, from the loss on or from a step of their
     /// recovery. The first is busy, and is away for longer than any process is awaited.
     pub(super) fn absence(&mut self) {
         // Some leases have then been renewed for longer than the margin.

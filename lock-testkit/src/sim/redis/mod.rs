@@ -19,7 +19,7 @@ mod stored;
 mod tcp;
 mod view;
 
-pub use process::{Bytes, Data, Effects, Entry, Reply, Value, slot};
+pub use process::{Bytes, Data, Effects, Entry, Reply, Value, slot, text};
 pub use setup::{SimRedis, Tuning};
-pub use stored::StoredLease;
+pub use stored::{StoredLease, words};
 pub use view::{Event, Observer, View};

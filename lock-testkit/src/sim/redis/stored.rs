@@ -73,6 +73,11 @@ fn plain(value: &str, last: i64) -> Option<StoredLease<'_>> {
 }
 
 /// The first words, and then the rest.
-fn words<const N: usize>(text: &str) -> Option<[&str; N]> {
-    text.splitn(N, ' ').collect::<Vec<_>>().try_into().ok()
+#[must_use]
+pub fn words<const N: usize>(text: &str) -> Option<[&str; N]> {
+    let (mut words, mut all) = (text.splitn(N, ' '), [""; N]);
+    for word in &mut all {
+        *word = words.next()?;
+    }
+    Some(all)
 }

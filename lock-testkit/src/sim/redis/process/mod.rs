@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use commands::{Outcome, int, names_in};
 pub use data::{Data, Entry, Value};
-pub use resp::{Bytes, Reply};
-pub(super) use resp::{read_command, text};
+pub(super) use resp::read_command;
+pub use resp::{Bytes, Reply, text};
 pub use slots::slot;
 pub(super) use slots::{Layout, Membership};
 

@@ -72,6 +72,7 @@ pub(crate) fn read_command(bytes: &[u8]) -> Option<(Vec<Bytes>, usize)> {
 }
 
 /// Empty unless the bytes are UTF-8.
-pub(crate) fn text(bytes: &[u8]) -> &str {
+#[must_use]
+pub fn text(bytes: &[u8]) -> &str {
     str::from_utf8(bytes).unwrap_or_default()
 }
