@@ -16,6 +16,6 @@ elseif not lease.permits then
 elseif lease.permits ~= 1 or lease.limit ~= 0 then
   answer = 4
 end
-if answer == 1 and r.count > 0 and not distrust({r}, epoch_id, trust) then serve(r, epoch_id, ARGV[5]) end
+if answer == 1 then hand_on(r, epoch_id, trust, ARGV[5]) end
 if r.dirty then save(r) end
 return {now, answer}

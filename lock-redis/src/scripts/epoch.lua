@@ -36,3 +36,10 @@ local function enter_epoch(r, epoch_id)
   if r.count > 0 and not (last and moved_here(r.epoch_id, last.since)) then drop_queue(r) end
   r.epoch_id = epoch_id
 end
+
+-- Hands what has become free to the waiters, unless the server grants nothing.
+local function hand_on(r, epoch_id, trust, caller)
+  if r.count == 0 or distrust({r}, epoch_id, trust) then return end
+  enter_epoch(r, epoch_id)
+  serve(r, epoch_id, caller)
+end

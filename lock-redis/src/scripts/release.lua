@@ -36,7 +36,7 @@ for _, key in ipairs(KEYS) do
       drop(r, id, lease)
     end
   end
-  if freed and r.count > 0 and not distrust({r}, epoch_id, trust) then serve(r, epoch_id, ARGV[3]) end
+  if freed then hand_on(r, epoch_id, trust, ARGV[3]) end
   if r.dirty then save(r) end
 end
 return {released, now}

@@ -27,7 +27,7 @@ if #reply > 1 then
   -- A holder may miss the message. Nobody must reclaim its lease for as long as it can believe in
   -- it, or its manifest names it.
   bury(r, tombstones, ends + {{ahead}} + {{tombstone}})
-  if r.count > 0 and not distrust({r}, ARGV[1], ARGV[2]) then serve(r, ARGV[1]) end
+  hand_on(r, ARGV[1], ARGV[2])
 end
 if r.dirty then save(r) end
 return reply

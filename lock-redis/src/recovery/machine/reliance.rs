@@ -52,7 +52,7 @@ pub(super) fn check(cx: &mut Context<'_>, check: Check) -> Result<()> {
         Check::StillClosed if server.epoch.is_open() => cx.round.verdict = Verdict::Outdated,
         Check::StillClosed => {
             let awaited = server.epoch.answer.some_awaited.clone();
-            cx.round.verdict = Verdict::Closed(server.epoch.remaining_grace(now), awaited);
+            cx.round.verdict = Verdict::Closed(server.closed_for(now), awaited);
         }
         Check::Reclaimed
         | Check::Reconfirmed

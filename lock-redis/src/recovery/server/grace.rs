@@ -20,7 +20,14 @@ impl Server {
     /// Whether it is known without asking again if the server grants new locks.
     pub(crate) fn knows_whether_open(&self, now: Timestamp) -> bool {
         let is_fresh = now.since(self.epoch.answer.sent) < FRESH;
-        self.epoch.is_open() || (is_fresh && !self.epoch.remaining_grace(now).is_zero())
+        self.epoch.is_open() || (is_fresh && !self.closed_for(now).is_zero())
+    }
+
+    /// For how long to tell a caller that the server stays closed. Nobody knows how long it takes
+    /// to reclaim for an absent process that is due, and a waiter must not ask without a pause.
+    pub(crate) fn closed_for(&self, now: Timestamp) -> Duration {
+        let least = if self.last.grants == Grants::Awaits { FRESH } else { Duration::ZERO };
+        self.epoch.remaining_grace(now).max(least)
     }
 
     /// From when leases may be extended. After a failover, the old primary may go on for a while.

@@ -59,7 +59,7 @@ local function register(own, is_alone)
   -- A late copy of a call neither removes nor shortens an entry that was written since.
   if before and before ~= caller.registered_until then ends = math.max(ends, tonumber(before)) end
   -- Even an empty manifest must outlast the copies that others remember, also those of an earlier epoch.
-  local remembered = caller.knows == 'new' and at + caller.holds_for_elsewhere or tonumber(caller.registered_until) or 0
+  local remembered = math.max(tonumber(caller.registered_until) or 0, caller.knows == 'new' and at + caller.holds_for_elsewhere or 0)
   if own and store_manifest(caller.name, own, math.max(ends, remembered)) and own.is_stored then
     complete(caller.name, own)
   end
