@@ -93,8 +93,10 @@ impl Site {
             self.occasions.push(("on heartbeat", client));
             self.occasions.extend((is_open && !was_open).then_some(("on opening", client)));
         } else if !written.is_empty() {
+            // The script with which a client tries a new server stores nothing.
+            let has_stored = written.iter().any(|name| process.data.get(name, 0).is_some());
             self.last_used = self.servers[server].shard;
-            self.occasions.extend((!was_open).then_some(("on reclaim", client)));
+            self.occasions.extend((has_stored && !was_open).then_some(("on reclaim", client)));
         }
         if !written.is_empty() {
             self.commit(server, words.iter().skip(2).map(|word| word.len()).sum());
