@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_testkit::harness::Run;
 
-use super::events::{Grant, Kind, Outage, Seen, Spans};
+use super::events::{Grant, Heartbeat, Kind, Outage, Seen, Spans};
 use crate::{
     book::{Pages, Process, Tenure, Time},
     case::{Setup, Site},
@@ -83,6 +83,15 @@ impl<'a> Facts<'a> {
         ended >= to
             && !self.seen.troubles[client].touch(from, to)
             && !self.frozen[client].touch(from, to)
+    }
+
+    /// Whether the process that has sent this heartbeat was in contact from then until `to`.
+    pub(super) fn stays_in_contact(&self, heartbeat: &Heartbeat, to: Time) -> bool {
+        self.pages.processes.iter().any(|(process, started, _)| {
+            process.0 == heartbeat.client
+                && *started <= heartbeat.at
+                && self.is_in_contact(*process, heartbeat.at, to)
+        })
     }
 
     /// Whether no server was away at any of this time, and no slot moved.
@@ -225,7 +234,8 @@ impl<'a> Facts<'a> {
                 (begins, ends) = (begins.min(outage.down), ends.max(outage.back));
             }
         }
-        (begins, until.min(ends + AROUND))
+        // An outage lasts until the server serves, which a node of a Cluster does only after 2 s.
+        (begins, until.min(self.seen.refusals.end_from(ends).saturating_add(AROUND)))
     }
 
     /// Whether the holder was in contact for a second with this lease, and that before `before`.

@@ -23,6 +23,11 @@ impl Spans {
         self.0.insert(0, (from, to));
     }
 
+    /// The first time from this one on at which it was not so.
+    pub(super) fn end_from(&self, at: Time) -> Time {
+        self.0.iter().find(|(begins, ends)| (*begins..*ends).contains(&at)).map_or(at, |it| it.1)
+    }
+
     /// Whether it was so at any time from one to the other.
     pub(super) fn touch(&self, from: Time, to: Time) -> bool {
         self.0.iter().any(|(begins, ends)| *begins <= to && *ends >= from)

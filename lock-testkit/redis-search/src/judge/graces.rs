@@ -17,6 +17,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const TO_OPEN: Duration = Duration::from_secs(2);
 /// How long a process may take to copy the pieces of the manifests that a heartbeat has named.
 const TO_COPY: Duration = Duration::from_millis(200);
+/// No process has a reason for so many heartbeats within a quarter of a second.
+const TOO_MANY: usize = 30;
 
 /// The outage that a grace period follows.
 fn cause<'a>(facts: &'a Facts<'_>, grace: &Grace) -> Option<&'a Outage> {
@@ -70,6 +72,20 @@ pub(super) fn is_without_cause(facts: &Facts<'_>, number: usize) -> bool {
     is_again && facts.site.setup != Setup::Address && is_measurable(facts, grace.begins)
 }
 
+/// A server that has just started has little time, so nobody asks it again and again.
+pub(super) fn is_hammered(facts: &Facts<'_>, number: usize) -> bool {
+    let grace = &facts.seen.graces[number];
+    let is_in_it =
+        |it: &&Heartbeat| it.shard == grace.shard && (grace.begins..grace.ends).contains(&it.at);
+    let mut times: Vec<_> =
+        facts.seen.heartbeats.iter().filter(is_in_it).map(|it| (it.client, it.at)).collect();
+    times.sort_unstable();
+    times.windows(TOO_MANY).any(|some| {
+        let [(first, from), .., (last, to)] = some else { return false };
+        first == last && *to < *from + SECOND / 4
+    })
+}
+
 /// One process in contact reclaims for all that are absent, as soon as those have given up the
 /// rest.
 pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
@@ -115,12 +131,7 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
         site.setup == Setup::One || pages.processes.iter().all(|it| pages.has_locker(it.0));
     // A process that leaves half way through has a manifest whose last pieces nobody gets.
     let has_left = |it: &Heartbeat, until: Time| {
-        let is_there = |(process, started, _): &(Process, Time, Time)| {
-            process.0 == it.client
-                && *started <= it.at
-                && facts.is_in_contact(*process, it.at, it.at + SECOND)
-        };
-        (grace.begins..until).contains(&it.at) && !pages.processes.iter().any(is_there)
+        (grace.begins..until).contains(&it.at) && !facts.stays_in_contact(it, it.at + SECOND)
     };
     let knows_all = |until| {
         has_registry && names_leases && !seen.heartbeats.iter().any(|it| has_left(it, until))

@@ -7,6 +7,7 @@ use leasehold_testkit::__internal::{Bytes, Entry, StoredLease, Value, text};
 use super::{
     claims,
     events::{Grant, Kind, Mention, Outage},
+    manifests::PUBLISHED_AHEAD,
     watcher::{Look, State},
 };
 use crate::{
@@ -78,7 +79,9 @@ impl<'a> Look<'a> {
         }
         let before = holders.insert((server, key), leases.iter().map(|it| it.0).collect());
         for number in before.into_iter().flatten().filter(|_| is_revocation) {
-            if leases.iter().all(|it| it.0 != number) {
+            let last = seen.stored[number].prolonged.last();
+            let had_ended = last.is_some_and(|(.., end)| *end <= self.view.wall_time());
+            if !had_ended && leases.iter().all(|it| it.0 != number) {
                 seen.stored[number].revoked.get_or_insert(now);
             }
         }
@@ -118,9 +121,8 @@ impl<'a> Look<'a> {
         else {
             return;
         };
-        let waiters = places.values().filter_map(|place| text(place).split_once(" - "));
-        for number in waiters.filter_map(|(_, holder)| self.pages.tenure_of(holder, key)) {
-            if self.state.holders[&(server, key)].contains(&number) {
+        for (number, lease) in self.leases(server, key) {
+            if places.contains_key(lease.id.as_bytes()) {
                 self.state.seen.stored[number].still_queued.get_or_insert(self.now);
             }
         }
@@ -223,10 +225,15 @@ impl<'a> Look<'a> {
 
     /// Whether one of these leases is that of the tenure with this number, and covers its guard.
     fn protect(&self, leases: &[(usize, StoredLease<'_>)], number: usize, guard: &Held) -> bool {
-        let permits = self.pages.tenures[number].terms.share.permits();
+        let (terms, seen) = (self.pages.tenures[number].terms, &self.state.seen);
+        let (permits, mut end) = (terms.share.permits(), self.valid_until(guard));
+        // No earlier manifest covers the renewal of a long lease, so its old end may come back.
+        if terms.ttl > PUBLISHED_AHEAD && seen.outages.iter().any(Outage::has_lost_data) {
+            end = seen.stored[number].prolonged.first().map_or(end, |first| end.min(first.2));
+        }
         leases.iter().any(|(of, lease)| {
             let is_enough = lease.permits == 0 || (permits > 0 && lease.permits >= permits);
-            *of == number && is_enough && lease.expires >= self.valid_until(guard)
+            *of == number && is_enough && lease.expires >= end
         })
     }
 

@@ -12,7 +12,7 @@ use crate::{
 /// How long a grant or a release may take to reach the manifest.
 const TO_PUBLISH: Duration = Duration::from_secs(1);
 /// A lease with a longer ttl is published before its caller has it.
-const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
+pub(super) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
 /// How long after any fault a manifest may be out of date.
 const TO_SETTLE: Duration = Duration::from_secs(7);
 
@@ -65,7 +65,8 @@ fn undisturbed(facts: &Facts<'_>, number: usize, times: &[Time]) -> Option<Time>
             && facts.is_in_contact(process, from, at)
             && facts.are_servers_settled(from, at)
             && !facts.seen.refusals.touch(from, at)
-            && !facts.seen.migrations.touch(asked, at)
+            // A registry that has got another name leaves its manifests behind.
+            && !facts.seen.migrations.touch(asked.saturating_sub(TO_SETTLE), at)
             && facts.steps.is_empty()
     })
 }

@@ -63,10 +63,11 @@ const RULES: &[Rule] = &[
 /// A rule that a grace period can break: its name, and whether the one with a number broke it.
 type GraceRule = (&'static str, fn(&Facts<'_>, usize) -> bool);
 
-const GRACE_RULES: [GraceRule; 3] = [
+const GRACE_RULES: &[GraceRule] = &[
     ("a grace period was too short", graces::is_too_short),
     ("a grace period was too long", graces::is_too_long),
     ("a grace period had no cause", graces::is_without_cause),
+    ("a process has sent heartbeats without a pause", graces::is_hammered),
 ];
 
 /// Adds to the findings of the run. Each rule gives one at most.

@@ -5,10 +5,7 @@ use std::time::Duration;
 
 use leasehold::Loss;
 
-use super::{
-    assumption::{Facts, MARGIN, TO_READ},
-    events::Kind,
-};
+use super::assumption::{Facts, MARGIN, TO_READ};
 use crate::{
     book::{How, Tenure, Time},
     case::Setup,
@@ -62,15 +59,13 @@ pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
         (Some(_), Some(end)) => end.valid_until,
         _ => facts.grant(number)?.at + terms.ttl / 2,
     };
-    // A grant that no majority has confirmed is forgotten, and so its release is not reclaimed.
-    let is_forgotten = |at| {
-        facts.site.setup.has_majority()
-            && end.is_some_and(|end| end.how == How::Refused)
-            && facts.losses(number, at).any(|it| matches!(it.kind, Kind::Failover { .. }))
-    };
+    // A process reclaims no release of a grant whose answer it has not read, or had to distrust.
+    let is_forgotten = |at| got.is_none() && facts.losses(number, at).next().is_some();
     // An answered release is reclaimed on the server that has answered it, not where its slot is.
     let has_left_its_loss =
         |at| facts.losses(number, at).any(|it| facts.seen.moves[key].touch(it.down, at));
+    // The script knows older leases by their tokens, which are then ahead of its clock.
+    let has_stepped_back = |at| facts.steps.iter().any(|(step, forward)| !forward && *step <= at);
     facts.seen.stored[number].left_over.iter().copied().find(|at| {
         let from = at.saturating_sub(TO_FREE);
         let is_due =
@@ -78,7 +73,8 @@ pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
         // A narrower mode is reclaimed with its lease, and a release only with the next heartbeat.
         let is_held = end.is_none_or(|end| end.at > *at);
         let calm_from = if is_held { at.saturating_sub(TO_NARROW) } else { from };
-        (is_due || is_held && given_up <= calm_from)
+        let is_narrowed = is_held && end.is_none_or(|end| end.loss.is_none());
+        (is_due && !is_held || is_narrowed && given_up <= calm_from)
             && *at < lasts_until
             && facts.is_in_contact(process, from, *at)
             && !facts.blocked[process.0 as usize].touch(from, *at)
@@ -87,6 +83,7 @@ pub(super) fn is_left_over(facts: &Facts<'_>, number: usize) -> Option<Time> {
             && !facts.seen.migrations.touch(given_up, *at)
             && !has_left_its_loss(*at)
             && !is_forgotten(*at)
+            && !(has_stepped_back(*at) && facts.losses(number, *at).next().is_some())
     })
 }
 

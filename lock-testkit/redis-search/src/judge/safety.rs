@@ -135,7 +135,11 @@ pub(super) fn is_not_brought_back(facts: &Facts<'_>, number: usize) -> Option<Ti
             facts.pages.tenures[other].key == tenure.key
                 && grants.any(|it| (loss.down..=at).contains(&it.at))
         });
-        facts.site.setup == Setup::One
+        // In an open epoch, that is left to the first process that comes.
+        let opened = facts.seen.graces.iter().rfind(|it| it.ends <= at).map_or(at, |it| it.ends);
+        let mut late = facts.seen.heartbeats.iter().filter(|it| (opened..at).contains(&it.at));
+        late.all(|it| facts.stays_in_contact(it, at))
+            && facts.site.setup == Setup::One
             && facts.site.theme != Theme::Fleet
             && !facts.site.full_quarantine
             && facts.steps.is_empty()

@@ -5,6 +5,8 @@ use super::process::{Data, Entry, Value, text};
 /// A live lease on a server.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredLease<'a> {
+    /// Its id, in hex digits.
+    pub id: &'a str,
     /// Its fencing token.
     pub token: u64,
     /// Its end, in µs of the server's clock.
@@ -46,7 +48,8 @@ pub(super) fn leases<'a>(data: &'a Data, name: &[u8], time: u64) -> Vec<StoredLe
 fn exclusive(record: &str) -> Option<StoredLease<'_>> {
     let [hold, _extras, holder] = words(record.get(163..)?)?;
     let (token, expires) = (record.get(31..47)?.parse().ok()?, record.get(48..64)?.parse().ok()?);
-    Some(StoredLease { token, expires, is_released: hold == "r", permits: 0, holder })
+    let id = record.get(130..162)?;
+    Some(StoredLease { id, token, expires, is_released: hold == "r", permits: 0, holder })
 }
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the scores are times")]
@@ -60,16 +63,23 @@ fn shared<'a>(data: &'a Data, record: &[u8], now: i64) -> Vec<StoredLease<'a>> {
         let [permits, _limit, token, _granted, hold, holder] = words(text(details))?;
         let (token, permits) = (token.parse().ok()?, permits.parse().ok()?);
         let expires = *ends.get(id)? as u64;
-        Some(StoredLease { token, expires, is_released: hold == "r", permits, holder })
+        Some(StoredLease {
+            id: text(id),
+            token,
+            expires,
+            is_released: hold == "r",
+            permits,
+            holder,
+        })
     });
     each.collect()
 }
 
 /// `last`: the last millisecond of the key's life.
 fn plain(value: &str, last: i64) -> Option<StoredLease<'_>> {
-    let [_id, token, _granted, _hold, state, holder] = words(value)?;
+    let [id, token, _granted, _hold, state, holder] = words(value)?;
     let (token, expires) = (token.parse().ok()?, u64::try_from(last + 1).ok()? * 1_000);
-    Some(StoredLease { token, expires, is_released: state == "r", permits: 0, holder })
+    Some(StoredLease { id, token, expires, is_released: state == "r", permits: 0, holder })
 }
 
 /// The first words, and then the rest.
