@@ -13,10 +13,14 @@ use crate::{
     dice::Dice,
     habits::{Habits, SHORT_TTLS},
     judge::{self, Watcher},
+    plans::Request,
     storms,
     theme::Theme,
     work,
 };
+
+/// How long the faults of a plan may take that was written by hand.
+const PLANNED: Duration = Duration::from_secs(45);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setup {
@@ -94,6 +98,23 @@ impl Site {
         }
     }
 
+    /// What a fixed plan has unless it says otherwise.
+    pub(crate) const fn usual(setup: Setup, clients: u32) -> Self {
+        Self {
+            theme: if clients > 32 { Theme::Fleet } else { Theme::Anything },
+            setup,
+            clients,
+            replicas: if matches!(setup, Setup::One | Setup::Quorum) { 0 } else { 1 },
+            plain_keys: false,
+            full_quarantine: false,
+            failover_timeout: 2_000,
+            sentinels_in_url: 3,
+            needs_replica: false,
+            may_evict: false,
+            latency: Duration::from_millis(1),
+        }
+    }
+
     /// Whether there are only exclusive locks, and no queues.
     pub(crate) fn is_simple(&self) -> bool {
         self.plain_keys || self.setup == Setup::Quorum
@@ -113,9 +134,15 @@ impl Case {
         Self { seed, site, habits, plan, storms_end, calm }
     }
 
-    /// The same servers and programs under another plan, which has 45 s for its faults.
+    /// One run of a fixed plan.
+    pub(crate) fn planned(seed: u64, site: Site, requests: &[Request], plan: FaultPlan) -> Self {
+        let habits = Habits::planned(requests, &site);
+        Self { seed, site, habits, plan, storms_end: PLANNED, calm: Duration::ZERO }
+    }
+
+    /// The same servers and programs under another plan.
     pub(crate) fn under(self, plan: FaultPlan) -> Self {
-        Self { plan, storms_end: Duration::from_secs(45), ..self }
+        Self { plan, storms_end: PLANNED, ..self }
     }
 
     /// Whether these words are in its description, or in a line of its plan.

@@ -1,8 +1,13 @@
 //! Which keys the programs of a run lock, how often, and for how long.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use crate::{case::Site, dice::Dice, theme::Theme};
+use crate::{
+    case::Site,
+    dice::Dice,
+    plans::{Manner, Request},
+    theme::Theme,
+};
 
 /// The longest ttl under a full quarantine.
 pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
@@ -22,6 +27,8 @@ pub(crate) struct Habits {
     roles: Vec<Role>,
     pub(crate) revokes: bool,
     pub(crate) is_simple: bool,
+    /// The requests of a fixed plan. The programs then draw none.
+    pub(crate) requests: Vec<Request>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +116,28 @@ impl Habits {
             roles: Role::draw_all(dice, site),
             revokes: dice.percent(if site.theme == Theme::Anything { 25 } else { 10 }),
             is_simple: site.is_simple(),
+            requests: Vec::new(),
+        }
+    }
+
+    pub(crate) fn planned(requests: &[Request], site: &Site) -> Self {
+        let role = |client| {
+            let its = requests.iter().find(|it| it.clients.contains(&client));
+            match its.map(|it| it.manner) {
+                Some(Manner::Directly) => Role::Direct,
+                Some(Manner::Hastily) => Role::Hasty,
+                _ => Role::Idle,
+            }
+        };
+        let keys: BTreeSet<_> = requests.iter().map(|it| it.key.clone()).collect();
+        Self {
+            keys: keys.into_iter().collect(),
+            ttls: Vec::new(),
+            holds: &[],
+            roles: (1..=site.clients).map(role).collect(),
+            revokes: false,
+            is_simple: site.is_simple(),
+            requests: requests.to_vec(),
         }
     }
 

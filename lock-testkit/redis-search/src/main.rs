@@ -17,20 +17,14 @@ mod work;
 
 use std::{
     process::ExitCode,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     thread,
 };
 
 use clap::{Parser, Subcommand};
-use leasehold_testkit::{
-    __internal::shrink,
-    harness::{FaultPlan, Run},
-};
+use leasehold_testkit::{__internal::shrink, harness::FaultPlan};
 
-use crate::{case::Case, transcript::Transcript};
+use crate::case::Case;
 
 /// The system's allocator takes a fifth of the time of a run.
 #[global_allocator]
@@ -64,7 +58,7 @@ enum Command {
         failures: u64,
     },
     /// Runs the fixed plans, and prints a line for each that fails.
-    Plans,
+    Plans(plans::Selection),
     /// Runs one seed, and prints what happened. If it fails, its plan is made small first.
     Replay {
         seed: u64,
@@ -90,7 +84,13 @@ fn main() -> ExitCode {
         Command::Hunt { seeds, first, with, plan, failures } => {
             hunt(first..first.saturating_add(seeds), &with, plan.as_ref(), failures)
         }
-        Command::Plans => plans::pass(),
+        Command::Plans(selection) => match plans::pass(&selection) {
+            Ok(passed) => passed,
+            Err(error) => {
+                println!("{error}");
+                return ExitCode::from(2);
+            }
+        },
         Command::Replay { seed, plan, whole, commands } => replay(seed, plan, whole, commands),
         Command::Mirror(seeds) => return mirror::run(seeds.range()),
         Command::Repeat(seeds) => repeat::run(seeds.range()),
@@ -138,22 +138,10 @@ fn replay(seed: u64, plan: Option<FaultPlan>, whole: bool, commands: bool) -> bo
     if shrinks && !run.is_ok() {
         run = shrink(run, |attempt| case.run(attempt, None));
     }
-    let mut attempt = case.attempt();
-    (attempt.plan, attempt.choices) = (run.replay.plan.clone(), Some(run.replay.choices.clone()));
-    let transcript = Arc::<Transcript>::default();
-    let again = case.run(&attempt, commands.then(|| Arc::<Transcript>::clone(&transcript) as _));
-    print_trace(&again, transcript.take());
+    transcript::print(&case, &run, commands);
     println!("\n{case}\n\nplan:");
     run.replay.plan.faults.iter().for_each(|fault| println!("  {fault}"));
     println!("\nreplay: {}", run.replay);
     run.findings.iter().for_each(|finding| println!("finding: {finding}"));
     run.is_ok()
-}
-
-/// Prints the trace of a run and the lines of its transcript, in the order of their times.
-fn print_trace(run: &Run, mut lines: Vec<(u64, String)>) {
-    let steps = leasehold_testkit::__internal::steps(&run.trace);
-    lines.extend(steps);
-    lines.sort_by_key(|(at, _)| *at);
-    lines.iter().for_each(|(_, line)| println!("{line}"));
 }

@@ -1,9 +1,14 @@
 //! Writes down all that the servers of a run do.
 
-use std::{fmt::Write as _, mem, time::Duration};
+use std::{fmt::Write as _, mem, sync::Arc, time::Duration};
 
 use leasehold::__internal::Mutex;
-use leasehold_testkit::__internal::{Event, Observer, View};
+use leasehold_testkit::{
+    __internal::{Event, Observer, View, steps},
+    harness::Run,
+};
+
+use crate::case::Case;
 
 /// The lines, each with its time in ns.
 #[derive(Debug, Default)]
@@ -37,4 +42,16 @@ impl Observer for Transcript {
         };
         self.0.lock().push((view.now().as_nanos(), line));
     }
+}
+
+/// Repeats a run, and prints its trace. With `commands`, each command stands at its time in that.
+pub(crate) fn print(case: &Case, run: &Run, commands: bool) {
+    let mut attempt = case.attempt();
+    (attempt.plan, attempt.choices) = (run.replay.plan.clone(), Some(run.replay.choices.clone()));
+    let transcript = Arc::<Transcript>::default();
+    let again = case.run(&attempt, commands.then(|| Arc::<Transcript>::clone(&transcript) as _));
+    let mut lines = transcript.take();
+    lines.extend(steps(&again.trace));
+    lines.sort_by_key(|(at, _)| *at);
+    lines.iter().for_each(|(_, line)| println!("{line}"));
 }

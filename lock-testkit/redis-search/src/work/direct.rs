@@ -9,7 +9,7 @@ use leasehold::{
     backend::{AcquireRequest, Grant, TryAcquire},
 };
 
-use super::Program;
+use super::{Program, entry::Entry};
 use crate::{
     book::{Held, How, LIMIT, Share, Terms},
     dice::Dice,
@@ -20,29 +20,48 @@ impl Program {
     /// It always uses the same ttl, since the next primary waits only for the longest that it
     /// knows.
     pub(super) async fn direct_round(&self, dice: &mut Dice) -> Result<()> {
-        let (key, runtime) = (self.habits.draw_key(dice), self.node.runtime());
-        let (name, ttl) = (self.key(key), Duration::from_millis(self.habits.ttls[0].into()));
-        let (share, mode) = match name.starts_with('s') {
-            true => (Share::Permits(1), Mode::Shared { limit: Limit::new(LIMIT)? }),
-            false => (Share::All, Mode::Exclusive),
-        };
-        let terms = Terms { may_stay: true, ..Terms::of(share, ttl, Duration::ZERO) };
-        let entry = self.enter(&[key], terms);
-        let request = AcquireRequest::new(LockKey::new(name)?, runtime.lease_id(), Ttl::new(ttl)?)
-            .with_mode(mode, 1)?
-            .with_holder(Holder::new(entry.request.to_string())?);
-        if let Some(Grant { token, ttl, since }) = self.try_twice(&request).await {
-            let until = since + ttl.get() * 98 / 100;
-            let held = Held::Direct { token, until, runtime: runtime.clone() };
-            entry.get(0, held.clone());
+        let key = self.habits.draw_key(dice);
+        let share = if self.key(key).starts_with('s') { Share::Permits(1) } else { Share::All };
+        let ttl = Duration::from_millis(self.habits.ttls[0].into());
+        let (entry, request, held) = self.ask_directly(key, share, ttl).await?;
+        if let Some(held) = held {
             self.sleep(dice.span(self.habits.holds).min(held.remaining())).await;
             self.ask_for_more(&request, &held).await;
             entry.end(How::Done);
         } else {
-            entry.end(How::Cancelled);
             self.sleep(dice.span(&[1, 8_000])).await;
         }
         self.node.backend().release(request.key(), request.id()).await.map(drop)
+    }
+
+    /// Tries for a key. Returns the lease too, if it gets one.
+    pub(super) async fn ask_directly(
+        &self,
+        key: usize,
+        share: Share,
+        ttl: Duration,
+    ) -> Result<(Entry<'_>, AcquireRequest, Option<Held>)> {
+        let runtime = self.node.runtime();
+        let mode = match share {
+            Share::All => Mode::Exclusive,
+            Share::Read => Mode::READ,
+            Share::Permits(_) => Mode::Shared { limit: Limit::new(LIMIT)? },
+        };
+        let terms = Terms { may_stay: true, ..Terms::of(share, ttl, Duration::ZERO) };
+        let (entry, name) = (self.enter(&[key], terms), LockKey::new(self.key(key))?);
+        let request = AcquireRequest::new(name, runtime.lease_id(), Ttl::new(ttl)?)
+            .with_mode(mode, share.permits().max(1))?
+            .with_holder(Holder::new(entry.request.to_string())?);
+        let held = self.try_twice(&request).await.map(|Grant { token, ttl, since }| Held::Direct {
+            token,
+            until: since + ttl.get() * 98 / 100,
+            runtime: runtime.clone(),
+        });
+        match &held {
+            Some(held) => entry.get(0, held.clone()),
+            None => entry.end(How::Cancelled),
+        }
+        Ok((entry, request, held))
     }
 
     /// Repeats a try under the same id if it fails, or if the program has not read its answer.

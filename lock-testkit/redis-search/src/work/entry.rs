@@ -3,7 +3,7 @@
 use leasehold::Release;
 
 use super::Program;
-use crate::book::{Held, How};
+use crate::book::{Held, How, Share};
 
 /// A request in the book. It ends when this is dropped, which a crash does too.
 pub(super) struct Entry<'a> {
@@ -19,6 +19,12 @@ impl Entry<'_> {
         let key = self.program.key(key);
         node.say(format!("request {} holds {key} by token {}", self.request, lease.token()));
         book.open().get(number, lease, self.program.now());
+    }
+
+    /// Records that the program changes the mode or the ttl of its lease.
+    pub(super) fn change(&self, share: Share) {
+        let tenure = &mut self.program.book.open().tenures[self.request];
+        (tenure.terms.share, tenure.changed) = (share, self.program.now());
     }
 
     pub(super) fn end(&self, how: How) {

@@ -2,6 +2,7 @@
 
 mod direct;
 mod entry;
+mod planned;
 
 use std::time::Duration;
 
@@ -43,6 +44,13 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
     program.book.open().processes.push((process, program.now(), Time::MAX));
     let mut tasks = FuturesUnordered::new();
     match role {
+        _ if !program.habits.requests.is_empty() => {
+            // A process that starts again does not repeat the requests of the last one.
+            let its = program.habits.requests.iter().filter(|it| {
+                it.clients.contains(&process.0) && (process.1 == 0 || it.at >= program.now())
+            });
+            tasks.extend(its.map(|request| program.follow(request).boxed()));
+        }
         Role::Busy(count) => {
             tasks.extend((0..count).map(|_| program.work(dice.split(), &[5, 300, 1_500]).boxed()));
         }
@@ -138,11 +146,9 @@ impl Program {
             (is_plain_lock(name) && dice.percent(5), !is_simple && dice.percent(4));
         terms.may_stay = hands_over || min_hold;
         terms.must_get_a_free_key &= handed.is_none();
-        let request = match (share, handed) {
-            (_, Some((_, handover))) => self.locker.resume(handover),
-            (Share::All, None) => self.locker.lock(name),
-            (Share::Read, None) => self.locker.read(name),
-            (Share::Permits(permits), None) => self.locker.semaphore(name, LIMIT).permits(permits),
+        let request = match handed {
+            Some((_, handover)) => self.locker.resume(handover),
+            None => self.request(name, share),
         };
         let request = if min_hold { request.min_hold(Duration::from_secs(1)) } else { request };
         let patience = if dice.percent(8) { dice.span(&[3, 50, 2_000]) } else { self.until * 2 };
@@ -160,14 +166,25 @@ impl Program {
         }
         entry.end(How::Done);
         match dice.number(0..10) {
-            _ if hands_over => {
-                let handover = guard.detach().await.ok();
-                self.book.open().handovers.extend(handover.map(|handover| (key, handover)));
-            }
+            _ if hands_over => _ = self.hand_over(key, guard).await,
             0..2 => drop(guard),
             2 => drop(guard.finish().await),
             _ => entry.answered(guard.release().await),
         }
+    }
+
+    fn request(&self, name: &str, share: Share) -> LockRequest {
+        match share {
+            Share::All => self.locker.lock(name),
+            Share::Read => self.locker.read(name),
+            Share::Permits(permits) => self.locker.semaphore(name, LIMIT).permits(permits),
+        }
+    }
+
+    /// Leaves a lease to its next holder. Returns whether that has worked.
+    async fn hand_over(&self, key: usize, guard: Guard) -> bool {
+        let handover = guard.detach().await;
+        handover.map(|handover| self.book.open().handovers.push((key, handover))).is_ok()
     }
 
     async fn acquire(
@@ -233,27 +250,25 @@ impl Program {
     /// Narrows or extends a lease.
     async fn change(&self, entry: &Entry<'_>, guard: &mut Guard, dice: &mut Dice) {
         let Terms { share, renews, .. } = self.book.open().tenures[entry.request].terms;
-        let begin = |share| {
-            let tenure = &mut self.book.open().tenures[entry.request];
-            (tenure.terms.share, tenure.changed) = (share, self.now());
-        };
-        let narrowed = match share {
-            Share::All if guard.lease().key().as_str().starts_with('r') => {
-                begin(Share::Read);
-                guard.downgrade().await
-            }
-            Share::Permits(2) => {
-                begin(Share::Permits(1));
-                guard.keep_permits(1).await
-            }
-            _ if renews => return,
-            _ => {
-                begin(share);
-                drop(
-                    guard.extend(Duration::from_millis(dice.pick(&self.habits.ttls).into())).await,
-                );
-                return begin(share);
-            }
+        let is_writer = share == Share::All && guard.lease().key().as_str().starts_with('r');
+        if is_writer || share == Share::Permits(2) {
+            self.narrow(entry, guard).await;
+        } else if !renews {
+            entry.change(share);
+            drop(guard.extend(Duration::from_millis(dice.pick(&self.habits.ttls).into())).await);
+            entry.change(share);
+        }
+    }
+
+    /// Downgrades an exclusive lease, or keeps one permit.
+    async fn narrow(&self, entry: &Entry<'_>, guard: &mut Guard) {
+        let share = self.book.open().tenures[entry.request].terms.share;
+        let narrowed = if share == Share::All {
+            entry.change(Share::Read);
+            guard.downgrade().await
+        } else {
+            entry.change(Share::Permits(1));
+            guard.keep_permits(1).await
         };
         if matches!(narrowed, Ok(Downgrade::Downgraded)) {
             self.book.open().tenures[entry.request].narrowed = Some(self.now());
@@ -305,19 +320,16 @@ impl Program {
             let any = self.habits.draw_key(&mut dice);
             let stuck = self.book.open().left_by_the_dead.pop();
             let Some(key) = stuck.or(dice.percent(10).then_some(any)) else { continue };
-            let number = {
-                let revocations = &mut self.book.open().revocations;
-                revocations.push(Revocation {
-                    key,
-                    by: self.process,
-                    asked: self.now(),
-                    answered: None,
-                });
-                revocations.len() - 1
-            };
-            if self.locker.revoke(self.key(key)).await.is_ok() {
-                self.book.open().revocations[number].answered = Some(self.now());
-            }
+            self.revoke_key(key).await;
+        }
+    }
+
+    async fn revoke_key(&self, key: usize) {
+        let revocation = Revocation { key, by: self.process, asked: self.now(), answered: None };
+        let number = self.book.open().revocations.len();
+        self.book.open().revocations.push(revocation);
+        if self.locker.revoke(self.key(key)).await.is_ok() {
+            self.book.open().revocations[number].answered = Some(self.now());
         }
     }
 
