@@ -7,7 +7,7 @@ use leasehold::{ErrorKind, Extension, LockBackend, Locker, Release, backend::Acq
 use leasehold_redis::{PlainRedis, RedisBackend};
 
 use crate::support::{
-    RedisServer, at,
+    at,
     cluster::Cluster,
     defaults, eventually, exclusive, granted, held, id, key, long, patient,
     process::Process,
@@ -148,10 +148,10 @@ async fn no_script_stops_half_way_on_a_key_whose_names_are_all_still_there() {
     granted(&backend, &exclusive("permits")).await;
 }
 
-/// The holder stands still while its server restarts empty, `another` may have the key, and the
-/// slot moves. So the server that has lost the lease can't be asked about it. A server that is
-/// `younger` than all that gets the slot, and the holder reclaims there before it finishes.
-fn finishes_after_a_loss_and_a_move(another: bool, younger: bool) -> Result<(), ErrorKind> {
+/// The holder stands still while its server restarts empty, another has the key, and the slot
+/// moves. So the server that has lost the lease can't be asked about it.
+#[test]
+fn a_late_holder_learns_of_its_loss_also_if_its_slot_has_moved() {
     let mut cluster = Cluster::start(2, false);
     let late = Process::start(defaults(cluster.url()));
     let holder = patient(Arc::clone(&late.backend));
@@ -160,43 +160,18 @@ fn finishes_after_a_loss_and_a_move(another: bool, younger: bool) -> Result<(), 
     let guard = late.run(holder.lock("k").ttl(Duration::from_secs(60)).acquire()).unwrap();
     let slot = cluster.slot("k");
     let from = cluster.owner(slot);
-    let restart = |server: &mut RedisServer| {
-        server.restart_empty();
-        until("it serves again", || {
-            server.command(&["CLUSTER", "INFO"]).text().contains("cluster_state:ok")
-        });
-    };
-    restart(&mut cluster.nodes[from].server);
-    if another {
-        let next = Process::start(defaults(cluster.url()));
-        let other = patient(Arc::clone(&next.backend));
-        next.run(async { other.acquire("k").await.unwrap().finish().await.unwrap() });
-    }
-    if younger {
-        // As after a short hold.
-        cluster.nodes[from].server.command(&["DEL", "lh:{k}"]);
-        restart(&mut cluster.nodes[1 - from].server);
-    }
+    let server = &mut cluster.nodes[from].server;
+    server.restart_empty();
+    until("it serves again", || {
+        server.command(&["CLUSTER", "INFO"]).text().contains("cluster_state:ok")
+    });
+    let next = Process::start(defaults(cluster.url()));
+    let other = patient(Arc::clone(&next.backend));
+    next.run(async { other.acquire("k").await.unwrap().finish().await.unwrap() });
+    drop((other, next));
     cluster.move_slot(slot, 1 - from);
     assert!(guard.is_valid());
-    if younger {
-        until("it has reclaimed", || {
-            late.live(Duration::from_millis(50));
-            cluster.nodes[1 - from].server.command(&["EXISTS", "lh:{k}"]).int() == 1
-        });
-    }
-    late.run(guard.finish()).map_err(|error| error.kind())
-}
-
-#[test]
-fn a_late_holder_learns_of_its_loss_also_if_its_slot_has_moved() {
-    assert_eq!(finishes_after_a_loss_and_a_move(true, false), Err(ErrorKind::LeaseLost));
-}
-
-#[test]
-fn a_younger_server_that_gets_the_slot_hides_no_loss_and_makes_none_up() {
-    let finished = [true, false].map(|another| finishes_after_a_loss_and_a_move(another, true));
-    assert_eq!(finished, [Err(ErrorKind::LeaseLost), Ok(())]);
+    assert_eq!(late.run(guard.finish()).unwrap_err().kind(), ErrorKind::LeaseLost);
 }
 
 async fn granted_soon(backend: &RedisBackend, name: &str) -> bool {

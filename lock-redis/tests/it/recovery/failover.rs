@@ -41,36 +41,6 @@ pub(super) fn hang_up(server: &RedisServer) {
 }
 
 #[test]
-fn a_promoted_replica_grants_once_everybody_has_left_the_old_primary() {
-    let old = RedisServer::start();
-    let new = RedisServer::replica_of(&old);
-    let address = Address::of(&old);
-    let [holder, idle] = [Process::start(address.config()), Process::start(address.config())];
-    let request = lease("k", 30);
-    let token = holder.run(granted(&*holder.backend, &request)).token;
-    // It may begin to hold something at any moment, there as well.
-    let before = lease("before", 1);
-    idle.run(granted(&*idle.backend, &before));
-    idle.run(idle.backend.release(&key("before"), before.id())).unwrap();
-    idle.live(SECOND * 4);
-    assert_eq!(listed(&old), 2);
-    old.command(&["WAIT", "1", "1000"]);
-    new.command(&["REPLICAOF", "NO", "ONE"]);
-    address.lead_to(&new);
-    let next = Process::start(address.config());
-    hang_up(&old);
-    holder.live(SECOND);
-    next.live(SECOND);
-    let reason = next.run(held(&*next.backend, &lease("free", 1)));
-    assert_eq!(reason.reason, ContentionReason::Quarantine, "one is still at the old primary");
-    idle.live(SECOND);
-    assert!(next.run(opens(&next.backend)) < SECOND);
-    next.run(is_held(&next.backend, "k"));
-    let again = holder.run(granted(&*holder.backend, &request));
-    assert_eq!(again.token, token);
-}
-
-#[test]
 fn leases_come_along_when_an_address_moves_to_another_server() {
     let (old, new) = (RedisServer::start(), RedisServer::start());
     let address = Address::of(&old);

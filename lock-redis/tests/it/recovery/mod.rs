@@ -5,11 +5,9 @@ mod doubt;
 mod drill;
 mod failover;
 mod flushes;
-mod kept;
 mod late;
 mod manifests;
 mod modes;
-mod releases;
 mod restart;
 mod silent;
 

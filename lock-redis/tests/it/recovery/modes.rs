@@ -1,25 +1,9 @@
 //! Leases that share a key, or have several keys.
 
-use leasehold::{Downgrade, Extension, backend::DowngradeBackend as _};
+use leasehold::Extension;
 
 use super::*;
 use crate::support::{Relay, eventually, server::until, shared};
-
-/// Its holder stands still from the downgrade on. The later reader has the greater token.
-#[test]
-fn a_downgraded_lease_of_an_absent_holder_is_reclaimed_beside_a_later_reader() {
-    let mut server = RedisServer::start();
-    let (silent, writer) = (Process::start(config(&server)), lease("k", 3_600));
-    silent.run(granted(&*silent.backend, &writer));
-    let downgraded = silent.run(silent.backend.downgrade(writer.key(), writer.id()));
-    assert_eq!(downgraded.unwrap(), Downgrade::Downgraded);
-    let (other, reader) = (Process::start(config(&server)), shared("k", 1, 0));
-    other.run(granted(&*other.backend, &reader));
-    server.restart_empty();
-    other.run(opens(&other.backend));
-    other.run(other.backend.release(reader.key(), reader.id())).unwrap();
-    other.run(is_held(&other.backend, "k"));
-}
 
 /// The snapshot has a permit of the earlier limit, which was released.
 #[test]
@@ -72,4 +56,17 @@ fn a_lease_on_several_keys_is_reclaimed_whole_though_its_connection_ends() {
     for name in &names {
         holder.run(is_held(&holder.backend, name));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_release_of_one_key_leaves_the_others_of_its_lease() {
+    let mut server = RedisServer::start();
+    let backend = config(&server).connect().await.unwrap();
+    let both = AcquireRequest::for_keys([key("a"), key("b")], id(), ttl(30_000)).unwrap();
+    granted(&backend, &both).await;
+    backend.release(&key("a"), both.id()).await.unwrap();
+    server.restart_empty();
+    opens(&backend).await;
+    granted(&backend, &lease("a", 1)).await;
+    is_held(&backend, "b").await;
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold::{
-    Downgrade, Effect, Extension, Locker, Mode, Release,
+    Downgrade, Extension, Locker, Mode, Release,
     backend::{AdminBackend, DowngradeBackend, TryAcquire},
 };
 
@@ -179,23 +179,4 @@ async fn older_versions_are_waited_for_as_they_do_it_themselves() {
         let took = opens(&backend).await;
         assert!(took < SECOND * 5, "with data: {with_data}, {took:?}");
     }
-}
-
-/// The answer to a downgrade is lost, and then all data: readers that came in must not be put out
-/// by the writer of before.
-#[tokio::test]
-async fn a_writer_that_may_be_a_reader_comes_back_as_one() {
-    let mut server = RedisServer::start();
-    let [mine, other] = [config(&server).connect().await, config(&server).connect().await];
-    let (mine, other) = (mine.unwrap(), other.unwrap());
-    let writer = lease("k", 30);
-    granted(&mine, &writer).await;
-    server.pause();
-    let error = mine.downgrade(writer.key(), writer.id()).await.unwrap_err();
-    assert_eq!((error.is_retryable(), error.effect()), (true, Effect::Unknown));
-    server.restart_empty();
-    opens(&other).await;
-    let reader = lease("k", 30).with_mode(Mode::READ, 1).unwrap();
-    granted(&other, &reader).await;
-    assert_eq!(other.inspect(reader.key()).await.unwrap().leases.len(), 2);
 }

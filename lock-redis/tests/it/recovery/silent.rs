@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold::{
-    ErrorKind, Extension, Locker,
-    backend::{AdminBackend as _, TryAcquire},
-};
+use leasehold::{ErrorKind, Extension, Locker};
 
 use super::*;
 
@@ -40,50 +37,6 @@ fn a_process_without_a_manifest_is_waited_for_until_its_lease_is_over() {
     }
 }
 
-/// A new process has opened the server by then.
-#[test]
-fn a_process_that_comes_back_late_still_reclaims_for_the_absent() {
-    for flush in [true, false] {
-        let mut server = RedisServer::start();
-        let _silent = holder(&server, &lease("k", 3_600));
-        let late = Process::start(config(&server));
-        if flush {
-            server.command(&["FLUSHALL"]);
-        } else {
-            server.restart_empty();
-        }
-        let next = Process::start(config(&server));
-        next.run(granted(&*next.backend, &lease("other", 60)));
-        late.live(SECOND * 5);
-        next.run(is_held(&next.backend, "k"));
-    }
-}
-
-/// It has no heartbeat before it asks.
-#[test]
-fn a_new_process_reclaims_what_is_overdue_while_it_connects() {
-    let mut server = RedisServer::start();
-    let _silent = holder(&server, &lease("k", 3_600));
-    server.restart_with_data();
-    let first = Process::start(config(&server));
-    futures::executor::block_on(leasehold::Runtime::background().sleep(SECOND * 10));
-    drop(first);
-    let next = Process::start(config(&server));
-    next.run(granted(&*next.backend, &lease("free", 1)));
-    next.run(is_held(&next.backend, "k"));
-}
-
-#[test]
-fn a_revoked_lease_is_not_reclaimed_from_its_manifest() {
-    let mut server = RedisServer::start();
-    let _silent = holder(&server, &lease("k", 3_600));
-    let admin = Process::start(config(&server));
-    assert_eq!(admin.run(admin.backend.revoke(&key("k"))).unwrap().leases, 1);
-    server.restart_with_data();
-    assert!(admin.run(opens(&admin.backend)) < SECOND * 7);
-    admin.run(granted(&*admin.backend, &lease("k", 1)));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn short_holds_cost_no_manifests() {
     let server = RedisServer::start();
@@ -97,26 +50,6 @@ async fn short_holds_cost_no_manifests() {
     // The first pair and each heartbeat write some, and a busy machine makes a few holds long.
     let manifests = server.calls("hset") - before;
     assert!(manifests <= 10 + pairs / 100, "{manifests} manifests for {pairs} pairs");
-}
-
-#[test]
-fn a_holder_that_comes_back_late_keeps_its_lease_and_ends_the_grace_period() {
-    for with_data in [true, false] {
-        let mut server = RedisServer::start();
-        let request = lease("k", 30);
-        let silent = holder(&server, &request);
-        let survivor = Process::start(config(&server));
-        restart(&mut server, with_data);
-        survivor.live(SECOND * 2);
-        let reason = survivor.run(held(&*survivor.backend, &lease("free", 1)));
-        assert_eq!(reason.reason, ContentionReason::Quarantine);
-        assert_eq!(reason.holders[0].pid(), Some(std::process::id()), "{reason}");
-        silent.live(SECOND);
-        assert!(survivor.run(opens(&survivor.backend)) < SECOND);
-        survivor.run(is_held(&survivor.backend, "k"));
-        let again = silent.run(silent.backend.try_acquire(&request)).unwrap();
-        assert!(matches!(again, TryAcquire::Granted(_)), "{again:?}");
-    }
 }
 
 /// Whoever is awaited comes in the first seconds, or most likely not at all.

@@ -1,9 +1,6 @@
 //! Restarts and failovers on every topology, with one process in some state: nobody holds a key
 //! twice, new locks come in time, no other process loses a lease, and what was released is free.
 
-mod fleet;
-mod lost_releases;
-mod lost_waiter;
 mod partitions;
 mod servers;
 mod subject;

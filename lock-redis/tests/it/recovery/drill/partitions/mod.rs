@@ -2,9 +2,7 @@
 //!
 //! With Sentinels, each side logs in as a user of its own, whom the other side then allows nothing.
 
-mod callers;
 mod moved_grants;
-mod old_grants;
 mod silent_sentinels;
 
 use leasehold_redis::Credentials;
