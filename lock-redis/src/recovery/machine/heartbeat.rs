@@ -172,10 +172,13 @@ fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
     server.epoch.answer = Answer::of(reply, heartbeat.name.clone(), sent, cx.now);
     server.epoch_checked = sent;
     let (grants, flushes) = (server.epoch.answer.grants(), field(&reply.replication, "flushes"));
+    // The server may lose this too before its clock has caught up. Any epoch waits for a second.
+    let awaited_time = server.last.latest_time(sent).min(reply.closed);
     server.last = LastHeartbeat {
         sent,
         round_trip: cx.now.since(sent),
         at: reply.now,
+        awaited_time: if awaited_time > reply.now + micros(GRACE) { awaited_time } else { 0 },
         epoch_id: server.epoch.id.clone(),
         since: reply.since,
         name: heartbeat.name.clone(),

@@ -43,7 +43,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         micros(statement.lasts).to_string(),
         micros(statement.lasts_beside_replicas).to_string(),
         micros(settings.grace.max(epoch.least_grace())).to_string(),
-        last.server_time(now).to_string(),
+        last.latest_time(now).to_string(),
         micros(settings.older).to_string(),
         if *reads_registry { copies.draw(cx.around.entropy) } else { String::new() },
         statement.head.clone(),

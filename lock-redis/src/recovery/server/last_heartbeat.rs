@@ -14,6 +14,8 @@ pub(crate) struct LastHeartbeat {
     pub(crate) round_trip: Duration,
     /// When the server answered. Zero if it never has.
     pub(crate) at: u64,
+    /// The time of an earlier clock, if the epoch stays closed until the server's has reached that.
+    pub(crate) awaited_time: u64,
     /// The id of its epoch, and when that epoch was first recorded.
     pub(crate) epoch_id: String,
     pub(crate) since: u64,
@@ -27,6 +29,11 @@ pub(crate) struct LastHeartbeat {
 }
 
 impl LastHeartbeat {
+    /// The time after which new tokens are greater than all earlier ones.
+    pub(crate) fn latest_time(&self, now: Timestamp) -> u64 {
+        self.server_time(now).max(self.awaited_time)
+    }
+
     /// The time that the server's clock should show now. Zero if it was never seen.
     pub(crate) fn server_time(&self, now: Timestamp) -> u64 {
         if self.at == 0 { 0 } else { self.at + micros(now.since(self.sent)) }
