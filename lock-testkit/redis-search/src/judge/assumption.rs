@@ -103,13 +103,13 @@ impl<'a> Facts<'a> {
     /// The same, and no process can still have been with an old primary, or have refused the new
     /// one.
     pub(super) fn are_servers_settled(&self, from: Time, to: Time) -> bool {
-        let lingers = |it: &Outage| match it.kind {
-            Kind::Failover { demoted, .. } if self.site.setup == Setup::Address => {
-                it.down <= to && demoted.saturating_add(MARGIN) >= from
-            }
-            _ => false,
-        };
-        self.are_servers_calm(from, to) && !self.seen.outages.iter().any(lingers)
+        self.are_servers_calm(from, to) && !self.has_old_primary(from.saturating_sub(MARGIN), to)
+    }
+
+    /// Whether an old primary behind one address has gone on at any of this time.
+    fn has_old_primary(&self, from: Time, to: Time) -> bool {
+        let goes_on = |it: &Outage| matches!(it.kind, Kind::Failover { demoted, .. } if it.down <= to && demoted >= from);
+        self.site.setup == Setup::Address && self.seen.outages.iter().any(goes_on)
     }
 
     /// The grant behind a tenure's guard, or else its last one.
@@ -143,6 +143,18 @@ impl<'a> Facts<'a> {
         self.site.setup == Setup::Address && self.seen.outages.iter().any(has_restarted)
     }
 
+    /// Whether an old primary goes on at any of this time, and the next one has lost data beside
+    /// it. Nothing tells the processes of the old one, and the next no longer waits for them.
+    fn has_forgotten_an_old_primary(&self, from: Time, to: Time) -> bool {
+        let is_beside_it = |it: &Outage| {
+            matches!(it.kind, Kind::Restart | Kind::Flush)
+                && it.has_lost_data()
+                && it.down <= to
+                && self.has_old_primary(it.down, it.back)
+        };
+        self.has_old_primary(from, to) && self.seen.outages.iter().any(is_beside_it)
+    }
+
     pub(super) fn may_be_revoked(&self, number: usize, until: Time) -> bool {
         let Tenure { request, asked, .. } = self.pages.tenures[number];
         // The keys of one request are lost together.
@@ -161,6 +173,7 @@ impl<'a> Facts<'a> {
         !self.may_be_revoked(number, until)
             && !is_cut_short
             && !self.has_two_newest_primaries(tenure.asked, until)
+            && !self.has_forgotten_an_old_primary(tenure.asked, until)
             && self.losses(number, until).all(|it| self.survives(number, it, until))
     }
 

@@ -3,6 +3,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use leasehold::Loss;
+
 use super::{assumption::Facts, claims, watcher::Look};
 use crate::{
     book::{Tenure, Time},
@@ -32,7 +34,10 @@ impl Look<'_> {
                 }
             }
             for number in named {
-                if self.pages.tenures[number].end.is_some_and(|it| it.at + TO_PUBLISH <= self.now) {
+                // A lease that has run out may stay until the next heartbeat.
+                let end =
+                    self.pages.tenures[number].end.filter(|it| it.loss != Some(Loss::Expired));
+                if end.is_some_and(|it| it.at + TO_PUBLISH <= self.now) {
                     self.state.seen.stored[number].published_after_its_end.push(self.now);
                 }
             }

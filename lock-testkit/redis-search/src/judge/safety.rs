@@ -81,7 +81,7 @@ pub(super) fn has_an_old_token(facts: &Facts<'_>, number: usize) -> Option<Time>
 
 /// A holder learns that another may have had its key, unless yet another epoch has begun since.
 pub(super) fn hides_a_loss(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { rival, end, terms, .. } = facts.pages.tenures[number];
+    let Tenure { asked, rival, end, terms, .. } = facts.pages.tenures[number];
     let rival = rival.or(facts.seen.stored[number].passed_over);
     let (rival, end) = (rival?, end.filter(|it| it.loss.is_none() && !terms.may_stay)?);
     let (_, at) = end.answer.filter(|(was_held, _)| *was_held)?;
@@ -89,6 +89,8 @@ pub(super) fn hides_a_loss(facts: &Facts<'_>, number: usize) -> Option<Time> {
         let goes_on = matches!(it.kind, Kind::Failover { demoted, .. } if demoted >= rival);
         it.down <= at && (it.back >= rival || goes_on)
     });
+    // A process that comes back from such a primary begins another epoch too.
+    let is_forgotten = is_forgotten || facts.has_two_newest_primaries(asked, at);
     (!is_forgotten && facts.site.setup != Setup::Quorum && facts.steps.is_empty()).then_some(at)
 }
 
