@@ -1,16 +1,22 @@
 //! Starts, runs and ends the tokio runtimes of the clients.
 
-use std::sync::Arc;
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use leasehold::Timestamp;
 use smallvec::SmallVec;
 
 use super::Driver;
-use crate::sim::{
-    machine::{Machine, Turn},
-    outcome::Finding,
-    thread::thread_of,
-    trace::Step,
+use crate::{
+    execute::panic_words,
+    sim::{
+        machine::{Machine, Turn},
+        outcome::Finding,
+        thread::thread_of,
+        trace::Step,
+    },
 };
 
 impl Driver<'_> {
@@ -42,8 +48,13 @@ impl Driver<'_> {
         let machine = self.machines.remove(&owner);
         let host = machine.as_ref().map(|machine| Arc::clone(machine.host()));
         let _current = host.as_ref().map(|host| host.enter());
-        self.executor.drop_all_of(owner);
-        self.executor.drop_all_of(thread_of(owner));
+        for of in [owner, thread_of(owner)] {
+            // A task whose destructor panics is gone too, so each round has fewer.
+            while let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.executor.drop_all_of(of)))
+            {
+                self.report(Finding::Panicked { client: owner, message: panic_words(&*panic) });
+            }
+        }
         for message in machine.iter().flat_map(|machine| machine.take_panics()) {
             self.report(Finding::Panicked { client: owner, message });
         }

@@ -52,3 +52,25 @@ fn a_panic_of_a_task_is_that_of_the_client_that_started_it() {
     let message = "out of stock".to_owned();
     assert_eq!(run.findings, [Finding::Panicked { client: 1, message }]);
 }
+
+#[test]
+fn a_panic_of_a_destructor_in_a_crash_is_a_finding() {
+    struct Stock;
+    impl Drop for Stock {
+        fn drop(&mut self) {
+            panic!("out of stock");
+        }
+    }
+    let (run, _) = alone("crash client 1 at 1s", |node, _| async move {
+        for _ in 0..2 {
+            let stock = Stock;
+            node.runtime().spawn(Box::pin(async move {
+                let _stock = stock;
+                std::future::pending::<()>().await;
+            }));
+        }
+        node.runtime().sleep(Duration::from_secs(2)).await;
+    });
+    let panicked = Finding::Panicked { client: 1, message: "out of stock".to_owned() };
+    assert_eq!(run.findings, [panicked.clone(), panicked]);
+}
