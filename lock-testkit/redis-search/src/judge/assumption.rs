@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use leasehold_testkit::harness::Run;
 
-use super::events::{Grant, Heartbeat, Kind, Outage, Seen, Spans};
+use super::{
+    events::{Grant, Heartbeat, Kind, Outage, Seen, Spans},
+    manifests::PUBLISHED_AHEAD,
+};
 use crate::{
     book::{Pages, Process, Tenure, Time},
     case::{Setup, Site},
@@ -108,7 +111,9 @@ impl<'a> Facts<'a> {
 
     /// Whether an old primary behind one address has gone on at any of this time.
     fn has_old_primary(&self, from: Time, to: Time) -> bool {
-        let goes_on = |it: &Outage| matches!(it.kind, Kind::Failover { demoted, .. } if it.down <= to && demoted >= from);
+        let goes_on = |it: &Outage| {
+            it.down <= to && matches!(it.kind, Kind::Failover { demoted, .. } if demoted >= from)
+        };
         self.site.setup == Setup::Address && self.seen.outages.iter().any(goes_on)
     }
 
@@ -125,10 +130,11 @@ impl<'a> Facts<'a> {
         let is_anywhere = self.site.setup == Setup::Quorum
             || self.seen.moves[tenure.key].touch(tenure.asked, until);
         self.seen.outages.iter().filter(move |loss| {
-            let Some(grant) = grant.filter(|it| is_anywhere || it.shard == loss.shard) else { return false };
-            let is_by_old_primary =
-                matches!(loss.kind, Kind::Failover { old, demoted } if old == grant.server && grant.at <= demoted);
-            loss.has_lost_data() && loss.down <= until && (grant.at <= loss.back || is_by_old_primary)
+            let Some(grant) = grant.filter(|it| is_anywhere || it.shard == loss.shard) else {
+                return false;
+            };
+            let is_before = grant.at <= loss.back || loss.leaves_behind(grant.server, grant.at);
+            loss.has_lost_data() && loss.down <= until && is_before
         })
     }
 
@@ -208,7 +214,7 @@ impl<'a> Facts<'a> {
             Kind::Failover { old, .. } => {
                 let is_close =
                     self.last_prolonged(number, old, loss) <= loss.kept_until + LOST_IN_A_FAILOVER;
-                let is_known = self.is_published(number, loss.kept_until)
+                let is_known = self.is_published(number, loss, loss.kept_until)
                     || self.gives_up(number, loss, until);
                 let is_known = is_known && !has_moved && !self.has_new_replica(loss);
                 is_close && (is_known || (self.site.full_quarantine && !key_has_moved))
@@ -220,7 +226,7 @@ impl<'a> Facts<'a> {
                 let reclaims = self.listens(tenure.process, loss)
                     && self.is_in_contact(tenure.process, begins.saturating_sub(AROUND), ends);
                 let is_kept = loss.down <= loss.kept_until + LOST_IN_A_RESTART
-                    && self.is_published(number, loss.kept_until);
+                    && self.is_published(number, loss, loss.kept_until);
                 let is_known = is_kept || is_told && self.has_witness(number, loss, begins, ends);
                 (is_told && reclaims && !key_has_moved) || (is_known && !has_moved)
             }
@@ -239,26 +245,40 @@ impl<'a> Facts<'a> {
 
     /// From when until when a process must be in contact for this loss and the outages around it.
     fn incident(&self, loss: &Outage, until: Time) -> (Time, Time) {
-        let (mut begins, mut ends) = (loss.down, loss.back);
+        let (mut begins, mut ends) = (loss.down, loss.serves.min(until));
         let outages =
             self.seen.outages.iter().filter(|it| it.shard == loss.shard && it.down <= until);
         for outage in outages.clone().chain(outages.rev()) {
-            if outage.down < ends + APART && begins < outage.back + APART {
-                (begins, ends) = (begins.min(outage.down), ends.max(outage.back));
+            let serves = outage.serves.min(until);
+            if outage.down < ends + APART && begins < serves + APART {
+                (begins, ends) = (begins.min(outage.down), ends.max(serves));
             }
         }
-        // An outage lasts until the server serves, which a node of a Cluster does only after 2 s.
-        (begins, until.min(self.seen.refusals.end_from(ends).saturating_add(AROUND)))
+        (begins, until.min(ends + AROUND))
     }
 
-    /// Whether the holder was in contact for a second with this lease, and that before `before`.
-    pub(super) fn is_published(&self, number: usize, before: Time) -> bool {
-        let tenure = &self.pages.tenures[number];
-        let seconds = (0..).map(|quarter| tenure.changed + SECOND * quarter / 4);
+    /// Whether the holder was in contact for a second with the lease as this loss has found it, and
+    /// that before `before`.
+    pub(super) fn is_published(&self, number: usize, loss: &Outage, before: Time) -> bool {
+        let (process, changed) = (self.pages.tenures[number].process, self.changed(number, loss));
+        let seconds = (0..).map(|quarter| changed + SECOND * quarter / 4);
         seconds.take_while(|from| *from + SECOND <= before).any(|from| {
-            self.is_in_contact(tenure.process, from, from + SECOND)
+            self.is_in_contact(process, from, from + SECOND)
                 && self.are_servers_calm(from.saturating_sub(AROUND), from + SECOND)
         })
+    }
+
+    /// The last change of a lease that this loss can take, and that no earlier manifest covers.
+    fn changed(&self, number: usize, loss: &Outage) -> Time {
+        let tenure = &self.pages.tenures[number];
+        if tenure.terms.ttl <= PUBLISHED_AHEAD {
+            return tenure.changed;
+        }
+        let renewals = self.seen.stored[number]
+            .prolonged
+            .iter()
+            .filter(|(server, at, _)| *at <= loss.down || loss.leaves_behind(*server, *at));
+        renewals.map(|(_, at, _)| *at).fold(tenure.changed, Time::max)
     }
 
     /// Whether a process can notice this loss at once. Only a `Locker` listens for a flush.
@@ -283,7 +303,8 @@ impl<'a> Facts<'a> {
                 && self.listens(*process, loss)
                 && self.is_in_contact(*process, from, ends)
         };
-        self.is_published(number, from + SECOND) && self.pages.processes.iter().any(is_witness)
+        self.is_published(number, loss, from + SECOND)
+            && self.pages.processes.iter().any(is_witness)
     }
 
     /// Whether the holder gives its lease up in time by itself, and the next primary waits for

@@ -23,11 +23,6 @@ impl Spans {
         self.0.insert(0, (from, to));
     }
 
-    /// The first time from this one on at which it was not so.
-    pub(super) fn end_from(&self, at: Time) -> Time {
-        self.0.iter().find(|(begins, ends)| (*begins..*ends).contains(&at)).map_or(at, |it| it.1)
-    }
-
     /// Whether it was so at any time from one to the other.
     pub(super) fn touch(&self, from: Time, to: Time) -> bool {
         self.0.iter().any(|(begins, ends)| *begins <= to && *ends >= from)
@@ -40,6 +35,8 @@ pub(super) struct Outage {
     pub(super) shard: usize,
     pub(super) down: Time,
     pub(super) back: Time,
+    /// When the shard served again, which a node of a Cluster does only 2 s after its start.
+    pub(super) serves: Time,
     /// The shard went on with its data of this time.
     pub(super) kept_until: Time,
     pub(super) kind: Kind,
@@ -59,6 +56,11 @@ pub(super) enum Kind {
 impl Outage {
     pub(super) fn has_lost_data(&self) -> bool {
         self.kind != Kind::Restart || self.kept_until < self.down
+    }
+
+    /// Whether this is a failover, and the server is its old primary at this time.
+    pub(super) fn leaves_behind(&self, server: usize, at: Time) -> bool {
+        matches!(self.kind, Kind::Failover { old, demoted } if old == server && at <= demoted)
     }
 }
 

@@ -7,7 +7,6 @@ use leasehold_testkit::__internal::{Bytes, Entry, StoredLease, Value, text};
 use super::{
     claims,
     events::{Grant, Kind, Mention, Outage},
-    manifests::PUBLISHED_AHEAD,
     watcher::{Look, State},
 };
 use crate::{
@@ -225,12 +224,8 @@ impl<'a> Look<'a> {
 
     /// Whether one of these leases is that of the tenure with this number, and covers its guard.
     fn protect(&self, leases: &[(usize, StoredLease<'_>)], number: usize, guard: &Held) -> bool {
-        let (terms, seen) = (self.pages.tenures[number].terms, &self.state.seen);
-        let (permits, mut end) = (terms.share.permits(), self.valid_until(guard));
-        // No earlier manifest covers the renewal of a long lease, so its old end may come back.
-        if terms.ttl > PUBLISHED_AHEAD && seen.outages.iter().any(Outage::has_lost_data) {
-            end = seen.stored[number].prolonged.first().map_or(end, |first| end.min(first.2));
-        }
+        let permits = self.pages.tenures[number].terms.share.permits();
+        let end = self.valid_until(guard);
         leases.iter().any(|(of, lease)| {
             let is_enough = lease.permits == 0 || (permits > 0 && lease.permits >= permits);
             *of == number && is_enough && lease.expires >= end

@@ -148,7 +148,7 @@ pub(super) fn is_not_brought_back(facts: &Facts<'_>, number: usize) -> Option<Ti
             && !is_taken
             && !facts.may_be_revoked(number, at)
             && facts.are_servers_calm(loss.back + Duration::from_nanos(1), at)
-            && facts.is_published(number, read_from + Duration::from_secs(1))
+            && facts.is_published(number, loss, read_from + Duration::from_secs(1))
             && facts.pages.processes.iter().any(is_witness)
     })
 }

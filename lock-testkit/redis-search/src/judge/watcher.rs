@@ -129,7 +129,8 @@ impl Look<'_> {
         if self.view.primaries().any(|primary| primary == server) {
             let shard = self.view.shard(server);
             self.pages.last_storm.set(Some(self.now));
-            self.state.seen.outages.push(Outage { shard, down, back: self.now, kept_until, kind });
+            let (back, serves) = (self.now, Time::MAX);
+            self.state.seen.outages.push(Outage { shard, down, back, serves, kept_until, kind });
             self.grace_of(shard).into_iter().for_each(|grace| grace.ends = down.max(grace.begins));
         } else {
             self.state.seen.other_starts.push(self.now);
@@ -200,6 +201,11 @@ impl Look<'_> {
         }
         let refuses = |server| view.is_up(server) && !view.serves(server);
         self.state.seen.refusals.note(view.primaries().any(refuses), now);
+        for outage in self.state.seen.outages.iter_mut().filter(|it| it.serves == Time::MAX) {
+            if !view.primaries().any(|it| view.shard(it) == outage.shard && refuses(it)) {
+                outage.serves = now;
+            }
+        }
         self.state.seen.migrations.note(view.is_migrating(), now);
         self.note_open();
         self.check_held(|_| true);
