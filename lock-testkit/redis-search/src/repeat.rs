@@ -3,12 +3,9 @@
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
     ops::Range,
-    sync::Arc,
 };
 
-use leasehold_testkit::__internal::steps;
-
-use crate::{case::Case, transcript::Transcript};
+use crate::{case::Case, transcript};
 
 /// Which seeds to run.
 #[derive(clap::Args)]
@@ -31,7 +28,8 @@ impl Seeds {
 pub(crate) fn run(seeds: Range<u64>) -> bool {
     let (mut digest, mut differing) = (DefaultHasher::new(), 0);
     for case in seeds.clone().map(Case::draw) {
-        let (first, second) = (lines(&case), lines(&case));
+        let lines = || transcript::lines(&case, &case.attempt(), true);
+        let (first, second) = (lines(), lines());
         first.hash(&mut digest);
         if first != second {
             differing += 1;
@@ -45,15 +43,4 @@ pub(crate) fn run(seeds: Range<u64>) -> bool {
     let (count, digest) = (seeds.end - seeds.start, digest.finish());
     println!("{differing} of {count} seeds have two traces; the digest is {digest:016x}");
     differing == 0
-}
-
-/// The commands, the trace and the findings of one run, in the order of their times.
-fn lines(case: &Case) -> Vec<(u64, String)> {
-    let transcript = Arc::<Transcript>::default();
-    let run = case.run(&case.attempt(), Some(Arc::<Transcript>::clone(&transcript)));
-    let mut lines = transcript.take();
-    lines.extend(steps(&run.trace));
-    lines.extend(run.findings.iter().map(|finding| (run.ended_ns, finding.to_string())));
-    lines.sort_by_key(|(at, _)| *at);
-    lines
 }

@@ -6,19 +6,16 @@ use leasehold::__internal::Mutex;
 use leasehold_testkit::{
     __internal::{Event, Observer, View, steps},
     harness::Run,
+    sim::Attempt,
 };
 
 use crate::case::Case;
 
-/// The lines, each with its time in ns.
-#[derive(Debug, Default)]
-pub(crate) struct Transcript(Mutex<Vec<(u64, String)>>);
+/// Lines, each with its time in ns.
+type Lines = Vec<(u64, String)>;
 
-impl Transcript {
-    pub(crate) fn take(&self) -> Vec<(u64, String)> {
-        mem::take(&mut self.0.lock())
-    }
-}
+#[derive(Debug, Default)]
+struct Transcript(Mutex<Lines>);
 
 impl Observer for Transcript {
     fn observe(&self, event: &Event<'_>, view: &View<'_>) {
@@ -44,14 +41,21 @@ impl Observer for Transcript {
     }
 }
 
-/// Repeats a run, and prints its trace. With `commands`, each command stands at its time in that.
+/// The trace and the findings of a run, in the order of their times. `commands` adds all that the
+/// servers do.
+pub(crate) fn lines(case: &Case, attempt: &Attempt, commands: bool) -> Lines {
+    let transcript = Arc::<Transcript>::default();
+    let run = case.run(attempt, commands.then(|| Arc::<Transcript>::clone(&transcript) as _));
+    let mut lines = mem::take(&mut *transcript.0.lock());
+    lines.extend(steps(&run.trace));
+    lines.extend(run.findings.iter().map(|it| (run.ended_ns, format!("finding: {it}"))));
+    lines.sort_by_key(|(at, _)| *at);
+    lines
+}
+
+/// Repeats a run, and prints its [`lines`].
 pub(crate) fn print(case: &Case, run: &Run, commands: bool) {
     let mut attempt = case.attempt();
     (attempt.plan, attempt.choices) = (run.replay.plan.clone(), Some(run.replay.choices.clone()));
-    let transcript = Arc::<Transcript>::default();
-    let again = case.run(&attempt, commands.then(|| Arc::<Transcript>::clone(&transcript) as _));
-    let mut lines = transcript.take();
-    lines.extend(steps(&again.trace));
-    lines.sort_by_key(|(at, _)| *at);
-    lines.iter().for_each(|(_, line)| println!("{line}"));
+    lines(case, &attempt, commands).iter().for_each(|(_, line)| println!("{line}"));
 }
