@@ -19,8 +19,8 @@ use crate::{
     work,
 };
 
-/// How long the faults of a plan may take that was written by hand.
-const PLANNED: Duration = Duration::from_secs(45);
+/// How long the requests and faults of a plan may take that was written by hand.
+pub(crate) const PLANNED: Duration = Duration::from_secs(45);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Setup {

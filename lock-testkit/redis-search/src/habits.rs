@@ -2,12 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::{
-    case::Site,
-    dice::Dice,
-    plans::{Manner, Request},
-    theme::Theme,
-};
+use crate::{case::Site, dice::Dice, plans::Request, theme::Theme};
 
 /// The longest ttl under a full quarantine.
 pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
@@ -47,11 +42,13 @@ pub(crate) enum Role {
     Reader,
     /// It takes one lock at most, when it starts. Only then does it listen to its servers.
     Idle,
+    /// It makes the requests of a fixed plan.
+    Planned { has_locker: bool },
 }
 
 impl Role {
     pub(crate) const fn has_locker(self) -> bool {
-        !matches!(self, Self::Direct | Self::Hasty)
+        !matches!(self, Self::Direct | Self::Hasty | Self::Planned { has_locker: false })
     }
 
     fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
@@ -122,12 +119,8 @@ impl Habits {
 
     pub(crate) fn planned(requests: &[Request], site: &Site) -> Self {
         let role = |client| {
-            let its = requests.iter().find(|it| it.clients.contains(&client));
-            match its.map(|it| it.manner) {
-                Some(Manner::Directly) => Role::Direct,
-                Some(Manner::Hastily) => Role::Hasty,
-                _ => Role::Idle,
-            }
+            let mut its = requests.iter().filter(|it| it.clients.contains(&client));
+            Role::Planned { has_locker: its.all(Request::has_locker) }
         };
         let keys: BTreeSet<_> = requests.iter().map(|it| it.key.clone()).collect();
         Self {

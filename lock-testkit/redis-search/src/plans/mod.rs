@@ -85,7 +85,11 @@ fn read(name: &str, lines: &str) -> Result<Vec<(String, Case)>> {
         match line.split_once(' ') {
             Some(("on", all)) => setups.extend(all.split(", ")),
             Some(("client" | "clients", _)) => {
-                requests.push(line.parse().map_err(|error| format!("`{line}`: {error}"))?);
+                let request: Request = line.parse().map_err(|it| format!("`{line}`: {it}"))?;
+                if requests.iter().any(|earlier| earlier.contradicts(&request)) {
+                    return Err(format!("`{line}`: a client has a `Locker`, or has none").into());
+                }
+                requests.push(request);
             }
             _ => faults.push(line),
         }

@@ -5,7 +5,10 @@ use std::{error::Error, ops::RangeInclusive, str::FromStr, time::Duration};
 use humantime::parse_duration;
 
 use super::Result;
-use crate::book::{Share, Time};
+use crate::{
+    book::{Share, Time},
+    case::PLANNED,
+};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
@@ -51,6 +54,32 @@ pub(crate) enum Outcome {
     /// Its holder was notified that it is unconfirmed.
     GivenUp,
     Refused,
+}
+
+impl Request {
+    pub(crate) const fn has_locker(&self) -> bool {
+        matches!(self.manner, Manner::Renewing | Manner::Detaching)
+    }
+
+    /// Whether some client makes both requests, and has a `Locker` for only one of them.
+    pub(super) fn contradicts(&self, other: &Self) -> bool {
+        self.has_locker() != other.has_locker()
+            && self.clients.clone().any(|client| other.clients.contains(&client))
+    }
+
+    /// Refuses what a program could only ignore.
+    fn checked(self) -> Result<Self> {
+        let last = self.at.max(self.until).max(self.narrows.unwrap_or_default());
+        if last > PLANNED {
+            return Err(format!("{last:?} is after the end of a plan, at {PLANNED:?}").into());
+        }
+        let is_bare = matches!(self.action, Action::Take(_))
+            && (self.wait, self.min_hold, self.narrows) == (Duration::ZERO, None, None);
+        if !self.has_locker() && !is_bare {
+            return Err("without a `Locker`, it can only try for a key and release it".into());
+        }
+        Ok(self)
+    }
 }
 
 impl FromStr for Request {
@@ -99,7 +128,7 @@ impl FromStr for Request {
                 other => return Err(format!("`{other}` is no word of a request").into()),
             }
         }
-        Ok(request)
+        request.checked()
     }
 }
 

@@ -23,7 +23,8 @@ impl Program {
         let key = self.habits.draw_key(dice);
         let share = if self.key(key).starts_with('s') { Share::Permits(1) } else { Share::All };
         let ttl = Duration::from_millis(self.habits.ttls[0].into());
-        let (entry, request, held) = self.ask_directly(key, share, ttl).await?;
+        let is_hasty = self.role() == Role::Hasty;
+        let (entry, request, held) = self.ask_directly(key, share, ttl, is_hasty).await?;
         if let Some(held) = held {
             self.sleep(dice.span(self.habits.holds).min(held.remaining())).await;
             self.ask_for_more(&request, &held).await;
@@ -34,12 +35,13 @@ impl Program {
         self.node.backend().release(request.key(), request.id()).await.map(drop)
     }
 
-    /// Tries for a key. Returns the lease too, if it gets one.
+    /// Tries for a key. Returns the lease too, if it gets one. A hasty try reads no answer.
     pub(super) async fn ask_directly(
         &self,
         key: usize,
         share: Share,
         ttl: Duration,
+        is_hasty: bool,
     ) -> Result<(Entry<'_>, AcquireRequest, Option<Held>)> {
         let runtime = self.node.runtime();
         let mode = match share {
@@ -52,7 +54,8 @@ impl Program {
         let request = AcquireRequest::new(name, runtime.lease_id(), Ttl::new(ttl)?)
             .with_mode(mode, share.permits().max(1))?
             .with_holder(Holder::new(entry.request.to_string())?);
-        let held = self.try_twice(&request).await.map(|Grant { token, ttl, since }| Held::Direct {
+        let granted = self.try_twice(&request, is_hasty).await;
+        let held = granted.map(|Grant { token, ttl, since }| Held::Direct {
             token,
             until: since + ttl.get() * 98 / 100,
             runtime: runtime.clone(),
@@ -65,14 +68,12 @@ impl Program {
     }
 
     /// Repeats a try under the same id if it fails, or if the program has not read its answer.
-    async fn try_twice(&self, request: &AcquireRequest) -> Option<Grant> {
+    async fn try_twice(&self, request: &AcquireRequest, is_hasty: bool) -> Option<Grant> {
         let backend = self.node.backend();
         for _ in 0..2 {
             let mut trying = backend.try_acquire(request);
-            let answer = match self.role() {
-                Role::Hasty => (&mut trying).now_or_never(),
-                _ => Some((&mut trying).await),
-            };
+            let answer =
+                if is_hasty { (&mut trying).now_or_never() } else { Some((&mut trying).await) };
             match answer {
                 Some(Ok(TryAcquire::Granted(grant))) => return Some(grant),
                 Some(Ok(TryAcquire::Held(_))) => return None,

@@ -44,7 +44,7 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
     program.book.open().processes.push((process, program.now(), Time::MAX));
     let mut tasks = FuturesUnordered::new();
     match role {
-        _ if !program.habits.requests.is_empty() => {
+        Role::Planned { .. } => {
             // A process that starts again does not repeat the requests of the last one.
             let its = program.habits.requests.iter().filter(|it| {
                 it.clients.contains(&process.0) && (process.1 == 0 || it.at >= program.now())

@@ -18,9 +18,10 @@ impl Program {
             Action::Revoke => return self.revoke_key(key).await,
         };
         let terms = Terms::of(share, request.ttl, request.wait);
-        let outcome = match request.manner {
-            Manner::Renewing | Manner::Detaching => self.with_a_locker(request, key, terms).await,
-            Manner::Directly | Manner::Hastily => self.directly(request, key, terms).await.ok(),
+        let outcome = if request.has_locker() {
+            self.with_a_locker(request, key, terms).await
+        } else {
+            self.directly(request, key, terms).await.ok()
         };
         if outcome.is_none() || request.expected.is_some_and(|it| Some(it) != outcome) {
             let Request { key, at, expected, .. } = request;
@@ -66,7 +67,9 @@ impl Program {
 
     /// It repeats its release until that is answered.
     async fn directly(&self, planned: &Request, key: usize, terms: Terms) -> Result<Outcome> {
-        let (entry, request, held) = self.ask_directly(key, terms.share, terms.ttl).await?;
+        let is_hasty = planned.manner == Manner::Hastily;
+        let (entry, request, held) =
+            self.ask_directly(key, terms.share, terms.ttl, is_hasty).await?;
         self.sleep_until(planned.until).await;
         entry.end(How::Done);
         loop {
