@@ -84,6 +84,8 @@ pub(crate) struct Tenure {
     pub(crate) end: Option<End>,
     /// Whether the request may have failed because its server was closed.
     pub(crate) met_grace: bool,
+    /// When its acquire or its release failed, other than by contention.
+    pub(crate) failed: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -216,6 +218,7 @@ impl Pages {
             rival: None,
             end: None,
             met_grace: false,
+            failed: None,
         }));
         request
     }

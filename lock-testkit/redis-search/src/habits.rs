@@ -20,6 +20,8 @@ pub(crate) struct Habits {
     pub(crate) holds: &'static [u32],
     /// The role of each client.
     roles: Vec<Role>,
+    /// How many of a hundred requests have a minimum hold, and how long that is.
+    pub(crate) min_holds: (u32, u32),
     pub(crate) revokes: bool,
     pub(crate) is_simple: bool,
     /// The requests of a fixed plan. The programs then draw none.
@@ -60,6 +62,8 @@ impl Role {
             match (site.theme, client) {
                 (Theme::Fleet, 1) => &[Busy(1)],
                 (Theme::Fleet, _) => &[Reader],
+                (Theme::Resets, _) if is_quiet => &[Busy(1)],
+                (Theme::Resets, _) => &[Busy(1), Busy(2), Busy(4)],
                 (Theme::Lag, 1) if is_quiet => &[Direct],
                 (Theme::Lag, 1) => &[Busy(6)],
                 (Theme::Lag, _) => &[Busy(1), Busy(2), Sporadic, Probe],
@@ -87,6 +91,7 @@ impl Habits {
         };
         let keys = dice.pick(match site.theme {
             Theme::Rewind => &[1, 2, 4][..],
+            Theme::Resets => &[1, 2],
             Theme::OldPrimary => &[6, 16],
             Theme::Lag => &[16],
             _ => &[2, 4, 6, 10],
@@ -99,6 +104,7 @@ impl Habits {
         };
         let holds: &[&[_]] = match site.theme {
             Theme::Rewind => &[&[100, 600], &[30, 300, 2_000], &[300, 6_000]],
+            Theme::Resets => &[&[5, 30], &[30, 300], &[600, 2_000]],
             Theme::OldPrimary => &[&[100, 600], &[30, 300, 2_000]],
             Theme::Absence => &[&[300, 2_000], &[1_000, 20_000], &[20_000]],
             Theme::Lag => &[&[300, 4_000], &[4_000, 8_000]],
@@ -111,6 +117,10 @@ impl Habits {
             ttls: (0..2).map(|_| dice.pick(ttls) * 1_000).collect(),
             holds: dice.pick(holds),
             roles: Role::draw_all(dice, site),
+            min_holds: match site.theme {
+                Theme::Resets => dice.pick(&[(4, 1_000), (40, 400)]),
+                _ => (4, 1_000),
+            },
             revokes: dice.percent(if site.theme == Theme::Anything { 25 } else { 10 }),
             is_simple: site.is_simple(),
             requests: Vec::new(),
@@ -128,6 +138,7 @@ impl Habits {
             ttls: Vec::new(),
             holds: &[],
             roles: (1..=site.clients).map(role).collect(),
+            min_holds: (0, 0),
             revokes: false,
             is_simple: site.is_simple(),
             requests: requests.to_vec(),

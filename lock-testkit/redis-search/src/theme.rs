@@ -25,6 +25,8 @@ pub(crate) enum Theme {
     Lag,
     /// So many processes run that not all of them read the registry.
     Fleet,
+    /// The servers stay well. Connections break again and again while few keys change hands often.
+    Resets,
     /// The servers are only slow, or refuse for a time. That must cost nothing but time.
     Slowness,
 }
@@ -39,6 +41,7 @@ impl Theme {
             51..61 => Self::SplitBrain,
             61..85 => Self::OldPrimary,
             85..103 => Self::Lag,
+            103..115 => Self::Resets,
             _ => Self::Anything,
         }
     }
@@ -47,7 +50,7 @@ impl Theme {
     pub(crate) const fn setups(self) -> &'static [Setup] {
         use Setup::{Address, Cluster, One, Quorum, Sentinels};
         match self {
-            Self::Anything | Self::Slowness => &[
+            Self::Anything | Self::Resets | Self::Slowness => &[
                 One, One, One, One, Address, Address, Sentinels, Sentinels, Sentinels, Cluster,
                 Cluster, Cluster, Quorum,
             ],

@@ -45,6 +45,7 @@ impl<'a> Look<'a> {
         if new.is_some_and(|(_, lease)| self.floor(server) >= Some(lease.token)) {
             self.note_passed_over(server);
         }
+        let is_only_owner = self.view.owners(self.pages.keys[key].1.as_bytes()).eq([server]);
         let State { seen, holders, .. } = &mut *self.state;
         let is_replacement =
             |it: &&Outage| it.kind == Kind::Failover { old: server, demoted: Time::MAX };
@@ -73,8 +74,8 @@ impl<'a> Look<'a> {
                 stored.prolonged.push((server, now, expires));
             }
         }
-        if !leases.is_empty() {
-            seen.taken[key].note(true, now);
+        if is_only_owner || !leases.is_empty() {
+            seen.taken[key].note(!leases.is_empty(), now);
         }
         let before = holders.insert((server, key), leases.iter().map(|it| it.0).collect());
         for number in before.into_iter().flatten().filter(|_| is_revocation) {

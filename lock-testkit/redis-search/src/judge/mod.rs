@@ -8,6 +8,7 @@ mod leases;
 mod manifests;
 mod old_primaries;
 mod progress;
+mod promptness;
 mod safety;
 mod slowness;
 mod watcher;
@@ -54,6 +55,8 @@ const RULES: &[Rule] = &[
     ("a key stays taken", progress::is_left_over),
     ("a revoked lease has come back", progress::is_back_after_revocation),
     ("a free key was refused", progress::is_refused_without_cause),
+    ("a waiter has not noticed that its key is free", promptness::waits_for_a_free_key),
+    ("a call has failed without a cause", promptness::fails_without_cause),
     ("a slow server has cost a lease", slowness::costs_a_lease),
     ("a slow server has cost a wait", slowness::costs_a_wait),
     ("a slow server has cost a connection", slowness::costs_a_connection),

@@ -24,6 +24,31 @@ impl Storm<'_> {
         }
     }
 
+    /// Breaks one connection after the other, each with a call or a message on its way.
+    pub(super) fn resets(&mut self) {
+        let mut after = 0;
+        while after < 10_000 {
+            let call = self.dice.pick(&["acquire", "release", "release", "renewal"]);
+            match self.dice.number(0..10) {
+                0 | 1 => self.add_awaiting("unsubscribe all clients at release", after, 0),
+                2 => self.add_awaiting("unsubscribe holder on handoff", after, 0),
+                3 => self.add_awaiting(&format!("lose request of {call}"), after, 0),
+                4 | 5 => self.add_awaiting(&format!("lose reply of {call}"), after, 0),
+                6 => self.add_awaiting("disconnect holder on command", after, 0),
+                _ => self.lose_an_answer_late(call, after),
+            }
+            after += 300 + self.dice.below(&[2_000]);
+        }
+    }
+
+    /// Others go on with the key before the call is sent again.
+    fn lose_an_answer_late(&mut self, call: &str, after: u32) {
+        let (client, lasts) = (self.client(), 50 + self.dice.below(&[400]));
+        let moment = format!("at {call} of {client} from {}ms", self.from + after);
+        self.lines.push(format!("cut from servers to {client} for {lasts}ms {moment}"));
+        self.lines.push(format!("disconnect {client} {moment} plus {lasts}ms"));
+    }
+
     /// A caller that does not come for its grant for a long time.
     pub(super) fn block_a_caller(&mut self, client: &str, after: u32, lasts: u32) {
         let from = self.from + after;

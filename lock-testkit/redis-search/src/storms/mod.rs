@@ -57,7 +57,7 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
     let storms = if site.theme == Theme::Anything { dice.pick(&[1, 2, 2, 3]) } else { 1 };
     for _ in 0..storms {
         let moment = match site.theme {
-            Theme::Fleet | Theme::OldPrimary => None,
+            Theme::Fleet | Theme::OldPrimary | Theme::Resets => None,
             Theme::Absence => dice.pick(&[None, Some("after grant to client 1")]),
             _ => Some(dice.pick(&MOMENTS)),
         };
@@ -90,6 +90,7 @@ impl Storm<'_> {
             Theme::OldPrimary => self.old_primary(),
             Theme::Lag => self.lag(),
             Theme::Fleet => self.fleet(),
+            Theme::Resets => self.resets(),
             Theme::Slowness => self.slow_down(),
         }
     }

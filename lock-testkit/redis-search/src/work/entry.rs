@@ -1,6 +1,6 @@
 //! Writes into the book what comes of one request.
 
-use leasehold::Release;
+use leasehold::{ContentionReason, Error, ErrorKind, Release, Result};
 
 use super::Program;
 use crate::book::{Held, How, Share};
@@ -35,11 +35,23 @@ impl Entry<'_> {
         }
     }
 
-    pub(super) fn answered(&self, released: leasehold::Result<Release>) {
-        if let Some((end, released)) =
-            self.program.book.open().tenures[self.request].end.as_mut().zip(released.ok())
-        {
-            end.answer = Some((released == Release::Released, self.program.now()));
+    /// Records why the request has got no lease.
+    pub(super) fn refused(&self, error: &Error) {
+        self.program.node.say(format!("request {} fails: {error}", self.request));
+        self.end(How::Refused);
+        let tenure = &mut self.program.book.open().tenures[self.request];
+        // The second is the error if the request then can't take its id back.
+        tenure.met_grace = error.held().is_some_and(|it| it.reason == ContentionReason::Quarantine)
+            || error.to_string().starts_with("the wait is over");
+        tenure.failed = (error.kind() == ErrorKind::Unavailable).then(|| self.program.now());
+    }
+
+    pub(super) fn answered(&self, released: &Result<Release>) {
+        let (tenure, now) =
+            (&mut self.program.book.open().tenures[self.request], self.program.now());
+        match (released, &mut tenure.end) {
+            (Ok(released), Some(end)) => end.answer = Some((*released == Release::Released, now)),
+            _ => tenure.failed = Some(now),
         }
     }
 }

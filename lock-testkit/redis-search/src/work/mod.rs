@@ -7,9 +7,7 @@ mod planned;
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
-use leasehold::{
-    Config, ContentionReason, Downgrade, Guard, Lease, LockRequest, Locker, timeout_at,
-};
+use leasehold::{Config, Downgrade, Guard, Lease, LockRequest, Locker, timeout_at};
 use leasehold_testkit::harness::Node;
 
 use self::entry::Entry;
@@ -142,15 +140,17 @@ impl Program {
                 .await;
         }
         let handed = self.book.open().handovers.pop_if(|(of, _)| *of == key);
+        let (min_holds, least) = self.habits.min_holds;
         let (hands_over, min_hold) =
-            (is_plain_lock(name) && dice.percent(5), !is_simple && dice.percent(4));
+            (is_plain_lock(name) && dice.percent(5), !is_simple && dice.percent(min_holds));
         terms.may_stay = hands_over || min_hold;
         terms.must_get_a_free_key &= handed.is_none();
         let request = match handed {
             Some((_, handover)) => self.locker.resume(handover),
             None => self.request(name, share),
         };
-        let request = if min_hold { request.min_hold(Duration::from_secs(1)) } else { request };
+        let least = Duration::from_millis(least.into());
+        let request = if min_hold { request.min_hold(least) } else { request };
         let patience = if dice.percent(8) { dice.span(&[3, 50, 2_000]) } else { self.until * 2 };
         let Some((entry, mut guard)) = self.acquire(request, key, terms, patience).await else {
             return;
@@ -169,7 +169,7 @@ impl Program {
             _ if hands_over => _ = self.hand_over(key, guard).await,
             0..2 => drop(guard),
             2 => drop(guard.finish().await),
-            _ => entry.answered(guard.release().await),
+            _ => entry.answered(&guard.release().await),
         }
     }
 
@@ -204,12 +204,7 @@ impl Program {
                 Some((entry, guard))
             }
             Err(error) => {
-                self.node.say(format!("request {} fails: {error}", entry.request));
-                // The second is the error if the request then can't take its id back.
-                self.book.open().tenures[entry.request].met_grace =
-                    error.held().is_some_and(|it| it.reason == ContentionReason::Quarantine)
-                        || error.to_string().starts_with("the wait is over");
-                entry.end(How::Refused);
+                entry.refused(&error);
                 None
             }
         }
@@ -299,7 +294,7 @@ impl Program {
         let acquired = self.acquire(self.locker.lock(self.key(key)), key, terms, wait * 10).await;
         let Some((entry, guard)) = acquired else { return false };
         entry.end(How::Done);
-        entry.answered(guard.release().await);
+        entry.answered(&guard.release().await);
         true
     }
 

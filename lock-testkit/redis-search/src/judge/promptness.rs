@@ -1,0 +1,57 @@
+//! The rules by which a process that is hardly disturbed loses no time. Each says when the tenure
+//! with a number broke it.
+
+use std::time::Duration;
+
+use super::assumption::Facts;
+use crate::{
+    book::{Process, Tenure, Time},
+    theme::Theme,
+};
+
+/// How long a waiter may take to learn that its key is free, beside its round trips. Its polls are
+/// a second apart.
+const TO_NOTICE: Duration = Duration::from_millis(300);
+/// For how long a fault can hold a process back. It connects more slowly if it has to do so often.
+const AFTER_A_RESET: Duration = Duration::from_secs(4);
+const AFTER_A_STORM: Duration = Duration::from_secs(8);
+
+/// A waiter in a queue learns of a free key by a message, and so does not wait for its next poll.
+pub(super) fn waits_for_a_free_key(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { key, terms, process, asked, got, end, .. } = facts.pages.tenures[number];
+    let is_queued = !facts.site.is_simple() && terms.must_get_a_free_key;
+    let until = got.map(|(at, _)| at).or(end.map(|it| it.at)).filter(|_| is_queued)?;
+    let to_notice = TO_NOTICE + facts.site.latency * 10;
+    let beginnings = (0..).map(|step| asked + TO_NOTICE * step / 4);
+    let mut spans = beginnings.map(|from| (from, from + to_notice)).take_while(|it| it.1 <= until);
+    let (_, at) = spans.find(|&(from, to)| {
+        !facts.seen.taken[key].touch(from, to)
+            && facts.is_in_contact(process, from, to)
+            && is_hardly_disturbed(facts, process, to)
+    })?;
+    Some(at)
+}
+
+/// A call is sent again if its connection breaks, and there is time for that once.
+pub(super) fn fails_without_cause(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { process, failed, met_grace, .. } = facts.pages.tenures[number];
+    failed.filter(|at| !met_grace && is_hardly_disturbed(facts, process, *at))
+}
+
+/// Whether the servers have been well for some time, and nothing worse than one reset has happened
+/// to this process.
+fn is_hardly_disturbed(facts: &Facts<'_>, process: Process, at: Time) -> bool {
+    let Facts { site, seen, .. } = facts;
+    let has_only_resets = site.theme == Theme::Resets;
+    let from = at.saturating_sub(if has_only_resets { AFTER_A_RESET } else { AFTER_A_STORM });
+    let troubles = seen.troubles[process.0 as usize].0.iter();
+    let recent = troubles.filter(|(begins, ends)| *begins <= at && *ends >= from);
+    let mut instants = recent.flat_map(|(begins, ends)| [begins, ends]);
+    let first = instants.next();
+    instants.all(|it| Some(it) == first)
+        && (has_only_resets || !facts.faults.touch(from, at))
+        && facts.steps.is_empty()
+        && facts.are_servers_settled(from, at)
+        && !seen.refusals.touch(from, at)
+        && seen.graces.iter().all(|it| it.begins > at || it.ends < from)
+}
