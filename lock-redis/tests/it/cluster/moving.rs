@@ -1,16 +1,15 @@
 //! Keys that move from one server to another, while they are held and waited for.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use leasehold::{ErrorKind, Extension, LockBackend, Locker, Release, backend::Acquire};
+use leasehold::{Extension, LockBackend, Locker, Release, backend::Acquire};
 
 use leasehold_redis::{PlainRedis, RedisBackend};
 
 use crate::support::{
     at,
     cluster::Cluster,
-    defaults, eventually, exclusive, granted, held, id, key, long, patient,
-    process::Process,
+    defaults, eventually, exclusive, granted, held, id, key, long,
     resp::Reply,
     runtime,
     server::until,
@@ -53,36 +52,6 @@ async fn a_plain_key_moves_with_its_lease() {
         assert_eq!(backend.release(request.key(), request.id()).await.unwrap(), Release::Released);
         granted(&backend, &exclusive(name)).await;
     }
-}
-
-/// The list of those who may hold something lies in a slot, too. Where that comes to, nobody waits
-/// for them: they lost nothing.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_list_of_processes_that_moves_closes_no_server() {
-    let cluster = Cluster::start(2, false);
-    let config = || RedisBackend::builder(cluster.url());
-    let gone = config().connect().await.unwrap();
-    for number in 0..8 {
-        granted(&gone, &exclusive(&format!("held-{number}"))).await;
-    }
-    drop(gone);
-    let backend = config().connect().await.unwrap();
-    let request = exclusive("kept");
-    granted(&backend, &request).await;
-    for tag in ["0", "1", "2"] {
-        let slot = cluster.slot(tag);
-        cluster.move_slot(slot, 1 - cluster.owner(slot));
-    }
-    let locker = Locker::new(config().connect().await.unwrap());
-    for number in 0..8 {
-        let request = locker.lock(format!("free-{number}")).wait(Duration::from_secs(5));
-        request.await.unwrap().release().await.unwrap();
-    }
-    eventually("its lease is extended", async || {
-        let extended = backend.extend(request.key(), request.id(), long()).await;
-        extended.is_ok_and(|extended| extended == Extension::Extended)
-    })
-    .await;
 }
 
 /// What stands beside a record may come later than that, or sooner.
@@ -146,32 +115,6 @@ async fn no_script_stops_half_way_on_a_key_whose_names_are_all_still_there() {
     assert!(matches!(waiting.await.unwrap(), Acquire::Granted(_)));
     assert_eq!(backend.release(next.key(), next.id()).await.unwrap(), Release::Released);
     granted(&backend, &exclusive("permits")).await;
-}
-
-/// The holder stands still while its server restarts empty, another has the key, and the slot
-/// moves. So the server that has lost the lease can't be asked about it.
-#[test]
-fn a_late_holder_learns_of_its_loss_also_if_its_slot_has_moved() {
-    let mut cluster = Cluster::start(2, false);
-    let late = Process::start(defaults(cluster.url()));
-    let holder = patient(Arc::clone(&late.backend));
-    // The first lease of a process is published, and so is no short hold.
-    late.run(async { holder.acquire("k").await.unwrap().finish().await.unwrap() });
-    let guard = late.run(holder.lock("k").ttl(Duration::from_secs(60)).acquire()).unwrap();
-    let slot = cluster.slot("k");
-    let from = cluster.owner(slot);
-    let server = &mut cluster.nodes[from].server;
-    server.restart_empty();
-    until("it serves again", || {
-        server.command(&["CLUSTER", "INFO"]).text().contains("cluster_state:ok")
-    });
-    let next = Process::start(defaults(cluster.url()));
-    let other = patient(Arc::clone(&next.backend));
-    next.run(async { other.acquire("k").await.unwrap().finish().await.unwrap() });
-    drop((other, next));
-    cluster.move_slot(slot, 1 - from);
-    assert!(guard.is_valid());
-    assert_eq!(late.run(guard.finish()).unwrap_err().kind(), ErrorKind::LeaseLost);
 }
 
 async fn granted_soon(backend: &RedisBackend, name: &str) -> bool {

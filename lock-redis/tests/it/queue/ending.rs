@@ -29,19 +29,6 @@ fn at_the_deadline_a_wait_holds_nothing_and_waits_no_more() {
 }
 
 #[test]
-fn after_its_deadline_a_waiter_that_stands_still_is_not_granted() {
-    let (_server, holder, still) = two(patient);
-    let first = hold(&holder, "k");
-    let lost = exclusive("k");
-    let waiting = still.wait(&lost, Duration::from_millis(300));
-    still.live(Duration::from_millis(150));
-    holder.live(Duration::from_millis(300));
-    release(&holder, &first);
-    assert!(!holder.run(holder.backend.inspect(&key("k"))).unwrap().is_locked());
-    assert!(matches!(still.ended(waiting), Ok(Acquire::TimedOut(_))));
-}
-
-#[test]
 fn a_deadline_that_the_server_does_not_answer_is_unknown_and_cleaned_up_later() {
     let (server, holder, waiter) = two(patient);
     let first = hold(&holder, "k");

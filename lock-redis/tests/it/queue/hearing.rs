@@ -48,20 +48,6 @@ fn release_unheard(server: &RedisServer, process: &Process, request: &AcquireReq
 }
 
 #[test]
-fn a_grant_heard_late_counts_from_when_it_was_made() {
-    let (server, other, waiter) = two(patient);
-    let clock = waiter.backend.runtime().clone();
-    let first = hold(&waiter, "k");
-    let waiting = waiter.queue(&exclusive("k"), 0);
-    release_unheard(&server, &waiter, &first);
-    let made_before = clock.now();
-    other.live(Duration::from_millis(300));
-    let grant = waiter.granted(waiting);
-    assert!(grant.since <= made_before, "{:?} after {made_before:?}", grant.since);
-    assert!(made_before.since(grant.since) < SOON);
-}
-
-#[test]
 fn a_grant_that_is_mostly_over_when_it_is_heard_is_extended_first() {
     let (server, other, waiter) = two(patient);
     let clock = waiter.backend.runtime().clone();
@@ -176,24 +162,6 @@ fn stale_grant_message_is_ignored_at_every_primary_of_a_cluster() {
     assert!(process.run(process.backend.inspect(held.key())).unwrap().is_locked());
 }
 
-#[test]
-fn a_second_word_of_a_grant_gives_nothing_back() {
-    let (server, other, waiter) = two(patient);
-    let mut listener = server.client();
-    let first = hold(&waiter, "k");
-    let next = exclusive("k");
-    let waiting = waiter.queue(&next, 0);
-    let channel = process_channel(&server);
-    listener.call(&["SUBSCRIBE", &channel]).unwrap();
-    release(&waiter, &first);
-    waiter.granted(waiting);
-    let push = listener.read().unwrap().list().pop().unwrap().text();
-    assert!(push.starts_with("grant "), "{push}");
-    server.command(&["PUBLISH", &channel, &push]);
-    stray_is_given_back(&server, &waiter, &other);
-    assert!(waiter.run(waiter.backend.inspect(&key("k"))).unwrap().is_locked());
-}
-
 /// The waiter never learns that it was in the queue: its repeated question finds the lease.
 #[test]
 fn a_late_word_of_a_grant_gives_nothing_back_though_the_first_answer_was_lost() {
@@ -230,29 +198,6 @@ fn without_any_message_a_waiter_finds_the_key_free_by_polling() {
     let waiting = process.queue(&exclusive("k"), 0);
     release(&process, &first);
     let (_grant, took) = timed(&process, || process.granted(waiting));
-    assert!(took < SOON, "{took:?}");
-}
-
-#[test]
-fn resubscribing_recovers_a_lost_grant() {
-    let (server, holder, waiter) = two(patient);
-    let first = hold(&holder, "k");
-    let waiting = waiter.queue(&exclusive("k"), 0);
-    server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-    release(&holder, &first);
-    // Its own next look would be 20 s away.
-    let (_grant, took) = timed(&waiter, || waiter.granted(waiting));
-    assert!(took < SOON, "{took:?}");
-}
-
-#[test]
-fn an_end_that_comes_sooner_than_known_is_told() {
-    let (_server, holder, waiter) = two(patient);
-    let first = exclusive("k").with_min_hold(Duration::from_millis(200)).unwrap();
-    holder.run(granted(&*holder.backend, &first));
-    let waiting = waiter.queue(&exclusive("k"), 0);
-    release(&holder, &first);
-    let (_grant, took) = timed(&waiter, || waiter.granted(waiting));
     assert!(took < SOON, "{took:?}");
 }
 

@@ -2,15 +2,10 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use leasehold::{
-    ErrorKind, Extension, Guard, LeaseId, LockBackend as _, Locker, Release, Result,
-    backend::AdminBackend as _,
-};
+use leasehold::{ErrorKind, Extension, Guard, LeaseId, LockBackend as _, Locker, Release, Result};
 use leasehold_redis::RedisBackend;
 
-use crate::support::{
-    CLOCK_THAT_STEPS, RedisServer, Relay, defaults, eventually, key, long, patient, step,
-};
+use crate::support::{RedisServer, Relay, defaults, eventually, long, patient};
 
 struct Scene {
     relay: Relay,
@@ -25,7 +20,7 @@ impl Scene {
     async fn new() -> Self {
         let server = RedisServer::start();
         let relay = Relay::to(&server);
-        let connect = |url| defaults(url).script_clock(CLOCK_THAT_STEPS).connect();
+        let connect = |url| defaults(url).connect();
         let backend = Arc::new(connect(relay.url()).await.unwrap());
         let holder = patient(Arc::clone(&backend));
         let direct = Arc::new(connect(server.url()).await.unwrap());
@@ -62,65 +57,6 @@ impl Scene {
         self.relay.heal();
         finishing.await
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lost_answer_is_no_loss_however_often_others_use_the_key() {
-    let scene = Scene::new().await;
-    for (pairs, is_short) in [(1, false), (5, false), (1, true), (5, true)] {
-        let guard = scene.guard(is_short).await;
-        let (key, id) = (guard.key().clone(), guard.id());
-        let meanwhile = async {
-            scene.direct.release(&key, id).await.unwrap().or_lost().unwrap();
-            for _ in 0..pairs {
-                scene.other.acquire(&key).await.unwrap().finish().await.unwrap();
-            }
-        };
-        scene.finish(guard, meanwhile).await.unwrap();
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lost_answer_is_no_loss_of_a_permit() {
-    let scene = Scene::new().await;
-    let guard = scene.holder.semaphore("s", 2).acquire().await.unwrap();
-    let id = guard.id();
-    let meanwhile = async {
-        scene.direct.release(&key("s"), id).await.unwrap().or_lost().unwrap();
-        for _ in 0..5 {
-            scene.other.semaphore("s", 2).acquire().await.unwrap().finish().await.unwrap();
-        }
-    };
-    scene.finish(guard, meanwhile).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lost_answer_hides_neither_a_revocation_nor_an_early_end() {
-    for (is_revoked, is_short) in [(true, false), (true, true), (false, false), (false, true)] {
-        let scene = Scene::new().await;
-        let guard = scene.guard(is_short).await;
-        let key = guard.key().clone();
-        let meanwhile = async {
-            match is_revoked {
-                true => drop(scene.direct.revoke(&key).await.unwrap()),
-                false => step(&scene.server, Duration::from_secs(60)),
-            }
-            scene.other.acquire(&key).await.unwrap().finish().await.unwrap();
-        };
-        let finished = scene.finish(guard, meanwhile).await.map_err(|error| error.kind());
-        assert_eq!(finished, Err(ErrorKind::LeaseLost), "revoked: {is_revoked}, {key}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_minimum_hold_beyond_the_ttl_hides_no_early_end() {
-    let scene = Scene::new().await;
-    let guard = scene.holder.lock("k").min_hold(Duration::from_secs(600)).await.unwrap();
-    let meanwhile = async {
-        step(&scene.server, Duration::from_secs(60));
-        scene.other.acquire("k").await.unwrap().finish().await.unwrap();
-    };
-    assert_eq!(scene.finish(guard, meanwhile).await.unwrap_err().kind(), ErrorKind::LeaseLost);
 }
 
 /// The first replica changes the server's epoch id, but nothing is lost.

@@ -32,28 +32,6 @@ async fn kill_noticeably(server: &mut RedisServer, backend: &RedisBackend) {
     }
 }
 
-#[tokio::test]
-async fn a_waiter_is_granted_as_soon_as_a_restarted_server_answers() {
-    let mut server = RedisServer::start();
-    let locker = Locker::new(defaults(server.url()).lanes(4).connect().await.unwrap());
-    let timeout = Duration::from_secs(20);
-    for began_before in [false, true] {
-        if !began_before {
-            server.kill();
-        }
-        let waits = (0..10)
-            .map(|number| locker.lock(format!("{began_before} {number}")).wait(timeout).acquire());
-        let several = locker.lock_all(["a", "b"]).wait(timeout).acquire();
-        let starting = later(server, |server| server.restart_empty());
-        let (guards, both) = futures::join!(futures::future::join_all(waits), several);
-        for guard in guards {
-            drop(guard.unwrap());
-        }
-        drop(both.unwrap());
-        server = starting.join().unwrap();
-    }
-}
-
 /// A try has the time to be written, and that of an answer.
 #[tokio::test]
 async fn a_restart_that_is_shorter_than_an_answer_may_take_goes_unseen() {

@@ -35,7 +35,7 @@ impl Address {
 }
 
 /// Every connection to the server ends, as when it steps down.
-pub(super) fn hang_up(server: &RedisServer) {
+fn hang_up(server: &RedisServer) {
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]);
     server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
 }

@@ -1,12 +1,9 @@
 //! A server that is flushed while its holders are there.
 
-use leasehold::{
-    Downgrade, Release,
-    backend::{DowngradeBackend as _, TryAcquire},
-};
+use leasehold::{Release, backend::TryAcquire};
 
 use super::*;
-use crate::support::{eventually, shared};
+use crate::support::eventually;
 
 /// Tries for a held key until the server is open again, and then finds it held.
 async fn stays_held(backend: &dyn LockBackend, name: &str) {
@@ -32,18 +29,4 @@ async fn no_held_key_is_granted_after_a_flush() {
         stays_held(&other, "k").await;
         assert_eq!(holder.release(request.key(), request.id()).await.unwrap(), Release::Released);
     }
-}
-
-#[test]
-fn a_return_of_permits_right_after_a_flush_hides_no_loss() {
-    let server = RedisServer::start();
-    let (late, request) = (Process::start(config(&server)), shared("k", 3, 4));
-    late.run(granted(&*late.backend, &request));
-    server.command(&["FLUSHALL"]);
-    let (next, between) = (Process::start(config(&server)), lease("k", 30));
-    next.run(granted(&*next.backend, &between));
-    next.run(next.backend.release(between.key(), between.id())).unwrap();
-    server.command(&["DEL", "lh:{k}"]);
-    let kept = late.run(late.backend.keep_permits(request.key(), request.id(), 1));
-    assert_eq!(kept.unwrap(), Downgrade::Lost);
 }

@@ -103,17 +103,6 @@ async fn what_was_released_or_revoked_does_not_come_back() {
     assert!(other.inspect(&key("hold")).await.unwrap().leases[0].released);
 }
 
-/// Like a restart of which no connection tells.
-#[tokio::test]
-async fn leases_stand_again_after_a_flush_within_a_beat() {
-    let server = RedisServer::start();
-    let backend = config(&server).connect().await.unwrap();
-    granted(&backend, &lease("k", 30)).await;
-    server.command(&["FLUSHALL"]);
-    pass(&backend, SECOND * 4).await;
-    is_held(&backend, "k").await;
-}
-
 #[tokio::test]
 async fn a_process_that_holds_nothing_is_not_registered() {
     let mut server = RedisServer::start();

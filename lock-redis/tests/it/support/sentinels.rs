@@ -31,14 +31,14 @@ struct Sentinel {
 }
 
 impl Sentinels {
-    /// Watches the primary that listens on this port, and waits until they know each other and so
-    /// many replicas.
-    pub fn watch(port: u16, replicas: usize) -> Self {
+    /// Watches the primary that listens on this port, and waits until they know each other and its
+    /// replica.
+    pub fn watch(port: u16) -> Self {
         let all = Self((0..3).map(|_| Sentinel::start(port)).collect());
         until("the Sentinels know each other", || {
             all.0.iter().all(|sentinel| {
                 let known = sentinel.primary();
-                known("num-slaves") == replicas.to_string() && known("num-other-sentinels") == "2"
+                known("num-slaves") == "1" && known("num-other-sentinels") == "2"
             })
         });
         all
@@ -178,6 +178,6 @@ pub fn watched() -> (RedisServer, RedisServer, Sentinels) {
     let primary = RedisServer::start();
     let replica = RedisServer::replica_of(&primary);
     let port = primary.command(&["CONFIG", "GET", "port"]).list().remove(1).text();
-    let sentinels = Sentinels::watch(port.parse().unwrap(), 1);
+    let sentinels = Sentinels::watch(port.parse().unwrap());
     (primary, replica, sentinels)
 }

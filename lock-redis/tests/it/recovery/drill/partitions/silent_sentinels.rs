@@ -55,13 +55,13 @@ fn is_safe(zones: &Zones, url: &str, noticed: Duration) {
 
 #[test]
 fn a_sentinel_that_is_named_three_times_is_no_majority() {
-    let zones = Zones::start(0);
+    let zones = Zones::start();
     is_safe(&zones, &zones.sentinels.url_of([0, 0, 0]), Duration::ZERO);
 }
 
 #[test]
 fn a_sentinel_that_does_not_list_the_others_confirms_only_while_it_reaches_them() {
-    let zones = Zones::start(0);
+    let zones = Zones::start();
     zones.forbid(&["sentinels"]);
     zones.sentinels.command(0, &["SENTINEL", "SET", NAME, "down-after-milliseconds", "3000"]);
     is_safe(&zones, &zones.sentinels.url_of([0]), SECOND * 4);
@@ -70,11 +70,11 @@ fn a_sentinel_that_does_not_list_the_others_confirms_only_while_it_reaches_them(
 /// It takes the Sentinels in its file for alive.
 #[test]
 fn a_sentinel_that_restarts_in_a_partition_confirms_nothing() {
-    let mut zones = Zones::start(0);
+    let mut zones = Zones::start();
     let url = zones.sentinels.url_of([0]);
     block_on(opens(&block_on(near(&url).connect()).unwrap()));
     zones.silence_far_side();
-    zones.near[0].command(&["CLIENT", "KILL", "USER", "far"]);
+    zones.near.command(&["CLIENT", "KILL", "USER", "far"]);
     zones.sentinels.restart(0);
     let new = block_on(RedisBackend::connect(url)).unwrap();
     assert!(!is_granted(&new, "job"));
@@ -83,22 +83,22 @@ fn a_sentinel_that_restarts_in_a_partition_confirms_nothing() {
 /// The reports of its replica and the hellos of the far Sentinels have lain unread in its sockets.
 #[test]
 fn a_primary_that_has_stood_still_with_its_sentinel_takes_old_messages_for_no_confirmation() {
-    let zones = Zones::start(0);
+    let zones = Zones::start();
     let (url, clock) = (zones.sentinels.url_of([0]), leasehold::Runtime::background());
     block_on(opens(&block_on(near(&url).connect()).unwrap()));
-    zones.near[0].pause();
+    zones.near.pause();
     zones.sentinels.pause(0);
     block_on(clock.sleep(CONFIRMED_FOR));
     zones.silence_far_side();
     block_on(clock.sleep(CONFIRMED_FOR + SECOND / 2));
-    zones.near[0].resume();
+    zones.near.resume();
     zones.sentinels.resume(0);
     assert!(!is_granted(&block_on(near(&url).connect()).unwrap(), "job"));
 }
 
 #[test]
 fn replicas_confirm_the_primary_to_a_new_process_while_most_sentinels_are_silent() {
-    let zones = Zones::start(0);
+    let zones = Zones::start();
     let url = zones.sentinels.url();
     let running = block_on(near(&url).connect()).unwrap();
     block_on(opens(&running));
@@ -112,7 +112,7 @@ fn replicas_confirm_the_primary_to_a_new_process_while_most_sentinels_are_silent
 /// No replica can confirm the primary here, and the Sentinels remember one that is dead.
 #[test]
 fn one_sentinel_in_the_url_is_enough_while_it_hears_most_of_the_others() {
-    let mut zones = Zones::start(0);
+    let mut zones = Zones::start();
     zones.far.kill();
     zones.sentinels.pause(2);
     let locker = Locker::new(block_on(near(&zones.sentinels.url_of([0])).connect()).unwrap());
@@ -127,7 +127,7 @@ fn one_sentinel_in_the_url_is_enough_while_it_hears_most_of_the_others() {
 
 #[tokio::test]
 async fn a_sentinel_that_may_not_be_asked_about_the_others_is_believed_with_a_warning() {
-    let (mut zones, log) = (Zones::start(0), Log::start());
+    let (mut zones, log) = (Zones::start(), Log::start());
     zones.far.kill();
     let connect =
         || near(&zones.sentinels.url_of([0])).runtime(leasehold::Runtime::tokio()).connect();
