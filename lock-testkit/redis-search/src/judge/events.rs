@@ -165,3 +165,9 @@ pub(super) struct Seen {
     pub(super) closed: Vec<(Time, u32)>,
     pub(super) failed_scripts: Vec<String>,
 }
+
+impl Seen {
+    pub(super) fn has_failed_over(&self) -> bool {
+        self.outages.iter().any(|it| matches!(it.kind, Kind::Failover { .. }))
+    }
+}

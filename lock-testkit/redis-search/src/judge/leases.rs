@@ -7,6 +7,7 @@ use leasehold_testkit::__internal::{Bytes, Entry, StoredLease, Value, text};
 use super::{
     claims,
     events::{Grant, Kind, Mention, Outage},
+    manifests::PUBLISHED_AHEAD,
     watcher::{Look, State},
 };
 use crate::{
@@ -94,7 +95,7 @@ impl<'a> Look<'a> {
 
     /// Records what a call has said of the grants of replaced primaries.
     pub(super) fn note_mentions(&mut self, server: usize, client: u32, words: &[Bytes]) {
-        if !self.state.seen.outages.iter().any(|it| matches!(it.kind, Kind::Failover { .. })) {
+        if !self.state.seen.has_failed_over() {
             return;
         }
         for claim in claims::in_call(words) {
@@ -225,8 +226,13 @@ impl<'a> Look<'a> {
 
     /// Whether one of these leases is that of the tenure with this number, and covers its guard.
     fn protect(&self, leases: &[(usize, StoredLease<'_>)], number: usize, guard: &Held) -> bool {
-        let permits = self.pages.tenures[number].terms.share.permits();
-        let end = self.valid_until(guard);
+        let (terms, seen) = (self.pages.tenures[number].terms, &self.state.seen);
+        let (permits, mut end) = (terms.share.permits(), self.valid_until(guard));
+        // A replica may lack the renewal of a long lease. Its holder then gives it up at the end
+        // that the replica has, which the guard does not show before.
+        if terms.ttl > PUBLISHED_AHEAD && seen.has_failed_over() {
+            end = seen.stored[number].prolonged.first().map_or(end, |first| end.min(first.2));
+        }
         leases.iter().any(|(of, lease)| {
             let is_enough = lease.permits == 0 || (permits > 0 && lease.permits >= permits);
             *of == number && is_enough && lease.expires >= end

@@ -5,22 +5,24 @@ use std::time::Duration;
 
 use super::assumption::Facts;
 use crate::{
-    book::{Process, Tenure, Time},
+    book::{How, Process, Tenure, Time},
     theme::Theme,
 };
 
-/// How long a waiter may take to learn that its key is free, beside its round trips. Its polls are
-/// a second apart.
+/// How long a waiter may take to learn that its key is free, beside its round trips.
 const TO_NOTICE: Duration = Duration::from_millis(300);
+/// The longest time between two polls of a waiter.
+const POLL: Duration = Duration::from_millis(1_100);
 /// For how long a fault can hold a process back. It connects more slowly if it has to do so often.
 const AFTER_A_RESET: Duration = Duration::from_secs(4);
 const AFTER_A_STORM: Duration = Duration::from_secs(8);
 
 /// A waiter in a queue learns of a free key by a message, and so does not wait for its next poll.
 pub(super) fn waits_for_a_free_key(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { key, terms, process, asked, got, end, .. } = facts.pages.tenures[number];
+    let Tenure { key, terms, process, asked, end, .. } = facts.pages.tenures[number];
     let is_queued = !facts.site.is_simple() && terms.must_get_a_free_key;
-    let until = got.map(|(at, _)| at).or(end.map(|it| it.at)).filter(|_| is_queued)?;
+    let granted = facts.seen.stored[number].grants.first().map(|it| it.at);
+    let until = granted.into_iter().chain(end.map(|it| it.at)).min().filter(|_| is_queued)?;
     let to_notice = TO_NOTICE + facts.site.latency * 10;
     let beginnings = (0..).map(|step| asked + TO_NOTICE * step / 4);
     let mut spans = beginnings.map(|from| (from, from + to_notice)).take_while(|it| it.1 <= until);
@@ -28,8 +30,22 @@ pub(super) fn waits_for_a_free_key(facts: &Facts<'_>, number: usize) -> Option<T
         !facts.seen.taken[key].touch(from, to)
             && facts.is_in_contact(process, from, to)
             && is_hardly_disturbed(facts, process, to)
+            && !may_get_no_message(facts, key, from, to)
     })?;
     Some(at)
+}
+
+/// Whether the waiters for a key may rightly be left to their polls in this time.
+fn may_get_no_message(facts: &Facts<'_>, key: usize, from: Time, to: Time) -> bool {
+    // Only the first waiter learns that a lease ends sooner, and it may leave before that.
+    let has_left = |it: &Tenure| {
+        let left = it.end.filter(|end| end.how != How::Done && !it.terms.wait.is_zero());
+        it.key == key && left.is_some_and(|end| end.at <= to && from <= end.at + POLL)
+    };
+    // A first replica changes the epoch id. A process that has the earlier one hands nothing on.
+    let may_get_a_first_replica =
+        facts.site.replicas > 0 && facts.seen.outages.iter().any(|it| it.down <= to);
+    may_get_a_first_replica || facts.pages.tenures.iter().any(has_left)
 }
 
 /// A call is sent again if its connection breaks, and there is time for that once.
