@@ -53,7 +53,8 @@ impl Deployment for Deployed {
     fn backend(&self, client: u32, life: u32, runtime: &Runtime) -> Arc<dyn LockBackend> {
         let process = Holder::anonymous().with_host(Host::Client(client).name());
         let process = process.unwrap_or_default().with_pid(life);
-        let machine = Arc::new(ClientMachine { site: Arc::clone(&self.0), client, process });
+        let (site, is_broken) = (Arc::clone(&self.0), false.into());
+        let machine = Arc::new(ClientMachine { site, client, process, is_broken });
         let setup = self.0.lock().setup.clone();
         let made = setup.backend(|config| {
             on_machine(config.runtime(runtime.clone()), Arc::<ClientMachine>::clone(&machine))

@@ -4,7 +4,10 @@ use std::{
     future::poll_fn,
     io,
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -23,6 +26,8 @@ pub(super) struct ClientMachine {
     pub(super) site: Arc<Mutex<Site>>,
     pub(super) client: u32,
     pub(super) process: Holder,
+    /// Whether its backend has reported a broken invariant.
+    pub(super) is_broken: AtomicBool,
 }
 
 impl Machine for ClientMachine {
@@ -64,9 +69,9 @@ impl Machine for ClientMachine {
     }
 
     fn report_broken(&self, invariant: &str) {
-        // What is dropped in that panic finds the same state, and a second panic would abort.
+        // Each later step finds the same state. During a panic, a second one would abort.
         assert!(
-            std::thread::panicking(),
+            self.is_broken.swap(true, Relaxed) || std::thread::panicking(),
             "the Redis backend of client {} has broken its invariant {invariant}",
             self.client
         );
