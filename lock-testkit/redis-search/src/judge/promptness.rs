@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::assumption::Facts;
 use crate::{
-    book::{How, Process, Tenure, Time},
+    book::{Process, Tenure, Time},
     theme::Theme,
 };
 
@@ -37,15 +37,17 @@ pub(super) fn waits_for_a_free_key(facts: &Facts<'_>, number: usize) -> Option<T
 
 /// Whether the waiters for a key may rightly be left to their polls in this time.
 fn may_get_no_message(facts: &Facts<'_>, key: usize, from: Time, to: Time) -> bool {
-    // Only the first waiter learns that a lease ends sooner, and it may leave before that.
-    let has_left = |it: &Tenure| {
-        let left = it.end.filter(|end| end.how != How::Done && !it.terms.wait.is_zero());
-        it.key == key && left.is_some_and(|end| end.at <= to && from <= end.at + POLL)
+    let has_ended = |is_one: fn(&Tenure) -> bool| {
+        let its = facts.pages.tenures.iter().filter(|it| it.key == key && is_one(it));
+        its.filter_map(|it| it.end).any(|end| end.at <= to && from <= end.at + POLL)
     };
+    // Only the first waiter learns when a minimum hold ends, and it may leave before that.
+    let first_may_have_left = has_ended(|it| it.terms.may_stay && it.got.is_some())
+        && has_ended(|it| it.got.is_none() && !it.terms.wait.is_zero());
     // A first replica changes the epoch id. A process that has the earlier one hands nothing on.
     let may_get_a_first_replica =
         facts.site.replicas > 0 && facts.seen.outages.iter().any(|it| it.down <= to);
-    may_get_a_first_replica || facts.pages.tenures.iter().any(has_left)
+    may_get_a_first_replica || first_may_have_left
 }
 
 /// A call is sent again if its connection breaks, and there is time for that once.
