@@ -16,7 +16,7 @@ const TO_FREE: Duration = Duration::from_secs(6);
 /// The same after an outage, for the part of a lease that it has given back.
 const TO_NARROW: Duration = Duration::from_secs(2);
 /// How long after the last fault a free key may be refused, if no process has died.
-const TO_RECOVER: Duration = Duration::from_secs(8);
+pub(super) const TO_RECOVER: Duration = Duration::from_secs(8);
 /// How long a waiter may wait for a key that is free.
 const TO_HAND_OVER: Duration = Duration::from_secs(5);
 

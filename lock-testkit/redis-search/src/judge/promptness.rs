@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::assumption::Facts;
+use super::{assumption::Facts, progress::TO_RECOVER};
 use crate::{
     book::{Process, Tenure, Time},
     theme::Theme,
@@ -13,9 +13,8 @@ use crate::{
 const TO_NOTICE: Duration = Duration::from_millis(300);
 /// The longest time between two polls of a waiter.
 const POLL: Duration = Duration::from_millis(1_100);
-/// For how long a fault can hold a process back. It connects more slowly if it has to do so often.
+/// For how long a reset can hold a process back. It connects more slowly if it has to do so often.
 const AFTER_A_RESET: Duration = Duration::from_secs(4);
-const AFTER_A_STORM: Duration = Duration::from_secs(8);
 
 /// A waiter in a queue learns of a free key by a message, and so does not wait for its next poll.
 pub(super) fn waits_for_a_free_key(facts: &Facts<'_>, number: usize) -> Option<Time> {
@@ -61,7 +60,7 @@ pub(super) fn fails_without_cause(facts: &Facts<'_>, number: usize) -> Option<Ti
 fn is_hardly_disturbed(facts: &Facts<'_>, process: Process, at: Time) -> bool {
     let Facts { site, seen, .. } = facts;
     let has_only_resets = site.theme == Theme::Resets;
-    let from = at.saturating_sub(if has_only_resets { AFTER_A_RESET } else { AFTER_A_STORM });
+    let from = at.saturating_sub(if has_only_resets { AFTER_A_RESET } else { TO_RECOVER });
     let troubles = seen.troubles[process.0 as usize].0.iter();
     let recent = troubles.filter(|(begins, ends)| *begins <= at && *ends >= from);
     let mut instants = recent.flat_map(|(begins, ends)| [begins, ends]);
