@@ -8,16 +8,20 @@ use leasehold::{Config, Guard};
 use super::*;
 use crate::support::{process::Process, sentinels::watched};
 
+/// Any of these processes may be the first to need a script. For example, one confirms its lease
+/// only if it has the lease before its subscription begins.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_brings_no_script_that_the_server_has() {
     let server = RedisServer::start();
     let mut sent = Vec::new();
-    for _ in 0..3 {
+    for _ in 0..10 {
         let before = stat(&server, "total_net_input_bytes");
         process(server.url()).await.lock("k").await.unwrap().finish().await.unwrap();
         sent.push(stat(&server, "total_net_input_bytes") - before);
     }
-    assert!(sent[0] > 20_000 && sent[2] < 5_000, "{sent:?}");
+    let (brought, lacked) = (server.calls("eval"), server.refusals("NOSCRIPT"));
+    assert!(brought <= lacked, "{brought} scripts were brought, and {lacked} were lacked");
+    assert!(sent[0] > 20_000 && sent.iter().any(|bytes| *bytes < 5_000), "{sent:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
