@@ -226,8 +226,7 @@ async fn a_primary_that_is_reached_later_is_looked_at_as_well() {
     let connecting = connect().response_timeout(Duration::from_millis(500)).connect().await;
     late.resume();
     let backend = connecting.unwrap();
-    let mut names = (0..).map(|number| format!("key-{number}"));
-    let name = names.find(|name| cluster.owner(cluster.slot(name)) == 1).unwrap();
+    let name = cluster.keys_of(1).next().unwrap();
     eventually("its keys are refused", async || {
         let refused = backend.try_acquire(&exclusive(&name)).await.unwrap_err();
         refused.kind() == ErrorKind::Unsupported && refused.to_string().contains("allkeys-lru")

@@ -188,6 +188,12 @@ impl Cluster {
         owner.unwrap()
     }
 
+    /// Any number of lock keys whose slots this primary has.
+    pub fn keys_of(&self, primary: usize) -> impl Iterator<Item = String> {
+        let keys = (0..).map(|number| format!("key-{number}"));
+        keys.filter(move |key| self.owner(self.slot(key)) == primary)
+    }
+
     /// From now on this primary has all slots from the first to the last. What lies in them stays
     /// where it is.
     pub fn give(&self, [first, last]: [usize; 2], to: usize) {

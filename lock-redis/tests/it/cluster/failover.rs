@@ -12,8 +12,7 @@ use crate::support::{cluster::Cluster, defaults, exclusive, granted, server::unt
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_that_fails_twice_serves_those_who_wait() {
     let mut cluster = Cluster::start(3, true);
-    let mut keys = (0..).map(|number| format!("key-{number}"));
-    let here = keys.find(|key| cluster.owner(cluster.slot(key)) == 0).unwrap();
+    let here = cluster.keys_of(0).next().unwrap();
     let backend = RedisBackend::connect(cluster.nodes[1].url()).await.unwrap();
     let locker = Locker::new(backend);
     for (dies, takes_over) in [(0, 3), (3, 0)] {

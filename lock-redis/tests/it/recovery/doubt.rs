@@ -63,8 +63,7 @@ async fn sentinels_confirm_a_primary_whose_replica_hangs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_confirms_a_primary_whose_replica_hangs() {
     let cluster = Cluster::start(3, true);
-    let mut keys = (0..).map(|number| format!("key-{number}"));
-    let key = keys.find(|key| cluster.owner(cluster.slot(key)) == 0).unwrap();
+    let key = cluster.keys_of(0).next().unwrap();
     let [primary, replica] = [0, 3].map(|node| &cluster.nodes[node].server);
     outlives_its_replica(cluster.nodes[1].url(), &key, primary, replica).await;
 }

@@ -54,11 +54,10 @@ impl Servers {
 
     /// Keys on the primary that is lost.
     pub(super) fn keys<const N: usize>(&self) -> [String; N] {
-        let mut keys = (0..).map(|number| format!("key-{number}")).filter(|key| match self {
-            Self::Cluster(cluster) => cluster.owner(cluster.slot(key)) == 0,
-            _ => true,
-        });
-        [(); N].map(|()| keys.next().unwrap())
+        std::array::from_fn(|number| match self {
+            Self::Cluster(cluster) => cluster.keys_of(0).nth(number).unwrap(),
+            _ => format!("key-{number}"),
+        })
     }
 
     /// The primary that is lost, and the next one.

@@ -55,24 +55,12 @@ fn is_granted(backend: &dyn LockBackend, name: &str) -> bool {
     matches!(block_on(backend.try_acquire(&lease(name, 1))), Ok(TryAcquire::Granted(_)))
 }
 
-/// For longer than every margin, neither a running process nor a new one gets one of these keys.
-fn grants_nothing(running: &RedisBackend, start: impl Fn() -> Option<RedisBackend>, key: &str) {
-    let began = running.runtime().now();
-    while running.runtime().now().since(began) < LONG {
-        let after = running.runtime().now().since(began);
-        assert!(!is_granted(running, key), "granted after {after:?}");
-        assert!(start().is_none_or(|new| !is_granted(&new, key)), "a new one after {after:?}");
-        block_on(pass(running, SECOND / 2));
-    }
-}
-
 /// The primary keeps its replica. All other nodes stand still, which it can't tell from a
 /// partition.
 #[test]
 fn in_a_cluster_no_grant_counts_of_a_primary_that_is_cut_off_with_its_replica() {
     let cluster = Cluster::start(3, true);
-    let mut keys = (0..).map(|number| format!("key-{number}"));
-    let key = keys.find(|key| cluster.owner(cluster.slot(key)) == 0).unwrap();
+    let key = cluster.keys_of(0).next().unwrap();
     let config = || at(cluster.nodes[0].url()).connection_timeout(SECOND).response_timeout(SECOND);
     let running = block_on(config().connect()).unwrap();
     assert!(is_granted(&running, &key));
@@ -80,7 +68,14 @@ fn in_a_cluster_no_grant_counts_of_a_primary_that_is_cut_off_with_its_replica() 
     let others = [1, 2, 4, 5].map(|node| &cluster.nodes[node].server);
     others.iter().for_each(|server| server.pause());
     block_on(pass(&running, SECOND * 3));
-    grants_nothing(&running, || block_on(config().connect()).ok(), &key);
+    let began = running.runtime().now();
+    while running.runtime().now().since(began) < LONG {
+        let after = running.runtime().now().since(began);
+        assert!(!is_granted(&running, &key), "granted after {after:?}");
+        let new = block_on(config().connect());
+        assert!(!new.is_ok_and(|new| is_granted(&new, &key)), "a new one after {after:?}");
+        block_on(pass(&running, SECOND / 2));
+    }
     others.iter().for_each(|server| server.resume());
     until("locks go on", || is_granted(&running, &key));
 }
