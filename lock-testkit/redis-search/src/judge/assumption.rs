@@ -109,6 +109,11 @@ impl<'a> Facts<'a> {
         self.are_servers_calm(from, to) && !self.has_old_primary(from.saturating_sub(MARGIN), to)
     }
 
+    /// The same, and no primary has refused writes.
+    pub(super) fn are_servers_serving(&self, from: Time, to: Time) -> bool {
+        self.are_servers_settled(from, to) && !self.seen.refusals.touch(from, to)
+    }
+
     /// Whether an old primary behind one address has gone on at any of this time.
     fn has_old_primary(&self, from: Time, to: Time) -> bool {
         let goes_on = |it: &Outage| {

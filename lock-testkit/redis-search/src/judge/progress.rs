@@ -121,7 +121,6 @@ pub(super) fn is_refused_without_cause(facts: &Facts<'_>, number: usize) -> Opti
     let waits_for_the_dead =
         (has_died && facts.seen.outages.iter().any(|it| it.down < at)) || !facts.steps.is_empty();
     let is_calm =
-        from > Time::ZERO && !facts.faults.touch(from, at) && facts.are_servers_settled(from, at);
-    let is_calm = is_calm && !facts.seen.refusals.touch(from, at);
+        from > Time::ZERO && !facts.faults.touch(from, at) && facts.are_servers_serving(from, at);
     (is_free && is_calm && !waits_for_the_dead).then_some(at)
 }

@@ -68,7 +68,6 @@ fn is_hardly_disturbed(facts: &Facts<'_>, process: Process, at: Time) -> bool {
     instants.all(|it| Some(it) == first)
         && (has_only_resets || !facts.faults.touch(from, at))
         && facts.steps.is_empty()
-        && facts.are_servers_settled(from, at)
-        && !seen.refusals.touch(from, at)
+        && facts.are_servers_serving(from, at)
         && seen.graces.iter().all(|it| it.begins > at || it.ends < from)
 }
