@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold::{LockBackend as _, Locker, backend::TryAcquire};
-use leasehold_redis::RedisConfig;
+use leasehold::{LockBackend as _, Locker};
+use leasehold_redis::{RedisBackend, RedisConfig};
 
 use crate::support::{RedisServer, builder, exclusive, granted, runtime};
 
@@ -28,16 +28,23 @@ async fn a_crowd_that_asks_for_free_keys_gets_in() {
     }
 }
 
+/// Takes so many free keys. It runs on the backend's thread, so all have asked before anything is
+/// sent, and the size of the groups does not depend on which thread is faster.
+async fn ask_at_once(backend: &RedisBackend, crowd: usize) {
+    let clone = backend.clone();
+    let asking = backend.runtime().run(async move {
+        let requests: Vec<_> = (0..crowd).map(|it| exclusive(&format!("{crowd}:{it}"))).collect();
+        futures::future::join_all(requests.iter().map(|it| granted(&clone, it))).await
+    });
+    asking.await;
+}
+
 #[tokio::test]
 async fn a_new_server_gets_each_script_once_for_a_connection() {
     let server = RedisServer::start();
     let backend = builder(&server).lanes(2).connect().await.unwrap();
     let before = server.calls("eval");
-    let requests: Vec<_> = (0..300).map(|number| exclusive(&format!("{number}"))).collect();
-    let tries = requests.iter().map(|request| backend.try_acquire(request));
-    for tried in futures::future::join_all(tries).await {
-        assert!(matches!(tried, Ok(TryAcquire::Granted(_))), "{tried:?}");
-    }
+    ask_at_once(&backend, 300).await;
     // One connection may bring it before the other has asked.
     let with_text = server.calls("eval") - before;
     assert!((1..=2).contains(&with_text), "{with_text}");
@@ -54,14 +61,8 @@ async fn a_crowd_at_an_idle_server_goes_in_two_halves() {
     let backend = builder(&server).connect().await.unwrap();
     granted(&backend, &exclusive("first")).await;
     for (crowd, scripts) in [(47, 1), (48, 2), (64, 2)] {
-        let (clone, before) = (backend.clone(), server.calls("evalsha"));
-        // On the backend's thread, all have asked before anything is sent.
-        let asking = backend.runtime().run(async move {
-            let requests: Vec<_> =
-                (0..crowd).map(|it| exclusive(&format!("{crowd}:{it}"))).collect();
-            futures::future::join_all(requests.iter().map(|it| granted(&clone, it))).await
-        });
-        asking.await;
+        let before = server.calls("evalsha");
+        ask_at_once(&backend, crowd).await;
         assert_eq!(server.calls("evalsha") - before, scripts, "{crowd}");
     }
 }
