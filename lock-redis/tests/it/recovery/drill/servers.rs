@@ -1,5 +1,7 @@
 //! The servers of a drill, and what happens to them.
 
+use std::array::from_fn;
+
 use leasehold_redis::RedisConfig;
 
 use crate::{
@@ -54,10 +56,11 @@ impl Servers {
 
     /// Keys on the primary that is lost.
     pub(super) fn keys<const N: usize>(&self) -> [String; N] {
-        std::array::from_fn(|number| match self {
-            Self::Cluster(cluster) => cluster.keys_of(0).nth(number).unwrap(),
-            _ => format!("key-{number}"),
-        })
+        let Self::Cluster(cluster) = self else {
+            return from_fn(|number| format!("key-{number}"));
+        };
+        let mut keys = cluster.keys_of(0);
+        from_fn(|_| keys.next().unwrap())
     }
 
     /// The primary that is lost, and the next one.
