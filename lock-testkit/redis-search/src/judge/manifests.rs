@@ -68,8 +68,7 @@ fn undisturbed(facts: &Facts<'_>, number: usize, times: &[Time]) -> Option<Time>
         let from = at.saturating_sub(TO_SETTLE);
         !facts.faults.touch(from, at)
             && facts.is_in_contact(process, from, at)
-            && facts.are_servers_settled(from, at)
-            && !facts.seen.refusals.touch(from, at)
+            && facts.are_servers_serving(from, at)
             // A registry that has got another name leaves its manifests behind.
             && !facts.seen.migrations.touch(asked.saturating_sub(TO_SETTLE), at)
             && facts.steps.is_empty()
