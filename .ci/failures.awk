@@ -14,7 +14,7 @@ BEGIN { most = 80 }
 }
 
 /^ *(Checking|Compiling|Downloaded|Downloading|Finished|Running|Doc-tests) / { next }
-/^(running [0-9]+ tests?|test .* \.\.\. (ok|ignored.*)|test result: ok\..*| *[0-9]+ s  .* passed|)$/ { next }
+/^(running [0-9]+ tests?|test .* \.\.\. (ok|ignored.*)|test result: ok\..*| *[0-9]+ s  .* passed)?$/ { next }
 /not applicable: g[0-9]+_/ { next }
 
 { lines[count++] = $0 }
