@@ -2,18 +2,18 @@
 
 use std::{pin::pin, sync::Arc};
 
+use futures::future::BoxFuture;
 use tracing::Instrument as _;
 
 use super::{
     Guard,
     contention::{add_key_at_fault, quarantine_error},
-    core::Core,
     options::wait_for_server,
     pending::{Decision, PendingAcquisition},
     request::CheckedRequest,
 };
 use crate::{
-    ContentionReason, LockBackend, Result,
+    ContentionReason, Result,
     observe::{AcquisitionReport, Outcome},
 };
 
@@ -25,17 +25,19 @@ enum IfHeld {
     ReturnAtOnce,
 }
 
-impl<B: LockBackend + ?Sized> CheckedRequest<B> {
-    pub(super) fn acquire(self) -> impl Future<Output = Result<Guard<B>>> {
-        let waits = self.waits();
-        self.ask_backend(IfHeld::FindKey, move |decision, core| {
-            decision.map_err(|conflict| conflict.into_error(core, waits))
+impl CheckedRequest {
+    /// In a box, this is compiled here, and not again in each crate that takes a lock.
+    pub(super) fn acquire(self) -> BoxFuture<'static, Result<Guard>> {
+        Box::pin(async move {
+            let (waits, core) = (self.waits(), Arc::clone(&self.core));
+            let decision = self.ask_backend(IfHeld::FindKey).await?;
+            decision.map_err(|conflict| conflict.into_error(&core, waits))
         })
     }
 
-    pub(super) fn try_acquire(mut self) -> impl Future<Output = Result<Option<Guard<B>>>> {
+    pub(super) fn try_acquire(mut self) -> BoxFuture<'static, Result<Option<Guard>>> {
         self.deadline = self.started; // does not wait
-        self.ask_backend(IfHeld::ReturnAtOnce, |decision, _| Ok(decision.ok()))
+        Box::pin(async move { Ok(self.ask_backend(IfHeld::ReturnAtOnce).await?.ok()) })
     }
 
     /// Whether the request waits for a key that is held. Otherwise it is tried once.
@@ -44,12 +46,7 @@ impl<B: LockBackend + ?Sized> CheckedRequest<B> {
     }
 
     /// Asks the backend for the lease, and reports the acquisition in metrics and traces.
-    /// `answer` makes the caller's result: a future around this one would copy it, and it is large.
-    async fn ask_backend<T>(
-        self,
-        if_held: IfHeld,
-        answer: impl FnOnce(Decision<Guard<B>>, &Core<B>) -> Result<T>,
-    ) -> Result<T> {
+    async fn ask_backend(self, if_held: IfHeld) -> Result<Decision<Guard>> {
         let waits = self.waits();
         let Self { core, record, started, deadline, backoff, resumes } = self;
         let (keys, name_in_metrics) = (record.keys(), record.name_in_metrics());
@@ -92,6 +89,6 @@ impl<B: LockBackend + ?Sized> CheckedRequest<B> {
             }
             Err(error) => report.end(now(), &Outcome::Failed(error)),
         }
-        answer(decision?.map(|(guard, _arrived)| guard), &core)
+        Ok(decision?.map(|(guard, _arrived)| guard))
     }
 }

@@ -1,6 +1,6 @@
 //! Making a locker, and taking one key.
 
-use std::sync::Arc;
+use std::{any::Any, marker::PhantomData, sync::Arc};
 
 use super::{Guard, Lease, LockRequest, Locker, core::Core};
 use crate::{Capabilities, Config, IntoLockKey, LockBackend, Result, Runtime};
@@ -15,7 +15,7 @@ impl Locker {
     /// A locker over any backend.
     #[must_use]
     pub fn with_config(backend: impl LockBackend, config: Config) -> Self {
-        Self::from_arc(Arc::new(backend), config)
+        Self::over(Arc::new(backend), config)
     }
 }
 
@@ -23,7 +23,7 @@ impl<B: LockBackend> Locker<B> {
     /// A locker that keeps the backend's type.
     #[must_use]
     pub fn typed(backend: B) -> Self {
-        Self::from_arc(Arc::new(backend), Config::default())
+        Self::over(Arc::new(backend), Config::default())
     }
 }
 
@@ -31,7 +31,12 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// A locker over a shared backend.
     #[must_use]
     pub fn from_arc(backend: Arc<B>, config: Config) -> Self {
-        Self { core: Arc::new(Core::new(backend, config)) }
+        let erased = (&backend as &dyn Any).downcast_ref::<Arc<dyn LockBackend>>().cloned();
+        Self::over(erased.unwrap_or_else(|| Arc::new(backend)), config)
+    }
+
+    fn over(backend: Arc<dyn LockBackend>, config: Config) -> Self {
+        Self { core: Arc::new(Core::new(backend, config)), backend: PhantomData }
     }
 
     /// Starts a request for `key`; await it for a [`Guard`]. A bad key is reported when the request

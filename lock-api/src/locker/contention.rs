@@ -4,8 +4,8 @@ use futures::future::join_all;
 
 use super::core::Core;
 use crate::{
-    ContentionReason, Effect, Error, ErrorKind, Held, Holder, KeyState, LeaseInfo, LockBackend,
-    LockKey, Mode, Result, backend::AcquireRequest, time,
+    ContentionReason, Effect, Error, ErrorKind, Held, Holder, KeyState, LeaseInfo, LockKey, Mode,
+    Result, backend::AcquireRequest, time,
 };
 
 /// Why the request was not granted, and on which key. For several keys the backend does not say
@@ -27,10 +27,7 @@ impl Conflict {
 
     /// Finds out which of several keys was held. If none of them is held any more, `key` stays
     /// `None`.
-    pub(super) async fn find_key<B>(self, core: &Core<B>, request: &AcquireRequest) -> Self
-    where
-        B: LockBackend + ?Sized,
-    {
+    pub(super) async fn find_key(self, core: &Core, request: &AcquireRequest) -> Self {
         if self.key.is_some() {
             return self;
         }
@@ -42,10 +39,7 @@ impl Conflict {
     }
 
     /// The error for a caller who asked for a guard.
-    pub(super) fn into_error<B>(self, core: &Core<B>, waited: bool) -> Error
-    where
-        B: LockBackend + ?Sized,
-    {
+    pub(super) fn into_error(self, core: &Core, waited: bool) -> Error {
         let Self { key, held } = self;
         let what = match (waited, &key) {
             (true, Some(_)) => "timed out waiting for the key",
@@ -101,14 +95,7 @@ pub(super) fn quarantine_error(key: &LockKey, held: Held) -> Error {
 
 /// Adds to `error` the key that caused it. For a request of several keys, the backend always names
 /// the first.
-pub(super) async fn add_key_at_fault<B>(
-    core: &Core<B>,
-    request: &AcquireRequest,
-    error: Error,
-) -> Error
-where
-    B: LockBackend + ?Sized,
-{
+pub(super) async fn add_key_at_fault(core: &Core, request: &AcquireRequest, error: Error) -> Error {
     let is_about_one_key = matches!(error.kind(), ErrorKind::Foreign | ErrorKind::LimitMismatch);
     if request.keys().len() == 1 || !is_about_one_key {
         return error;
@@ -135,8 +122,8 @@ fn differ(one: Mode, other: Mode) -> bool {
 }
 
 /// Reads the state of each key. The result is empty if that takes too long.
-async fn look<'a, B: LockBackend + ?Sized>(
-    core: &Core<B>,
+async fn look<'a>(
+    core: &Core,
     request: &'a AcquireRequest,
 ) -> Vec<(&'a LockKey, Result<KeyState>)> {
     let each = request.keys().iter().map(async |key| (key, core.backend().inspect(key).await));

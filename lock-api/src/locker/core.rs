@@ -19,11 +19,11 @@ use crate::{
 const MOST_YIELDS: usize = 10_000;
 
 #[derive(Debug)]
-pub(super) struct Core<B: LockBackend + ?Sized> {
+pub(super) struct Core {
     /// Renews leases, and reports their loss.
     pub(super) keeper: Keeper,
     /// Releases what was dropped, in the background.
-    pub(super) reaper: Reaper<B>,
+    pub(super) reaper: Reaper<dyn LockBackend>,
     /// The reaper's releases without an answer, if a later request can pass them in the backend.
     pub(super) unanswered: Option<Arc<Unanswered>>,
     pub(super) seen_tokens: SeenTokens,
@@ -32,11 +32,11 @@ pub(super) struct Core<B: LockBackend + ?Sized> {
     /// See [`Capabilities::with_silence_detection`](crate::Capabilities::with_silence_detection).
     pub(super) detects_silence: bool,
     runtime: Runtime,
-    backend: Arc<B>,
+    backend: Arc<dyn LockBackend>,
 }
 
-impl<B: LockBackend + ?Sized> Core<B> {
-    pub(super) fn new(backend: Arc<B>, config: Config) -> Self {
+impl Core {
+    pub(super) fn new(backend: Arc<dyn LockBackend>, config: Config) -> Self {
         observe::describe();
         let capabilities = backend.capabilities();
         config.compare_with(&capabilities);
@@ -61,8 +61,8 @@ impl<B: LockBackend + ?Sized> Core<B> {
         self.reaper.start(&self.runtime, executor);
     }
 
-    pub(super) fn backend(&self) -> &B {
-        &self.backend
+    pub(super) fn backend(&self) -> &dyn LockBackend {
+        &*self.backend
     }
 
     pub(super) const fn config(&self) -> &Config {
@@ -141,7 +141,7 @@ impl<B: LockBackend + ?Sized> Core<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> Drop for Core<B> {
+impl Drop for Core {
     /// A mock backend checks its calls when it is dropped. So the last releases are sent here, and
     /// the mock is dropped here, unless the test keeps it. Any other backend is dropped with the
     /// locker too, unless releases are left to send.
@@ -162,7 +162,7 @@ impl<B: LockBackend + ?Sized> Drop for Core<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> Background for Core<B> {
+impl Background for Core {
     fn resume(&self) {
         let run = self.keeper.is_running() && self.reaper.is_running();
         if !run && self.runtime.can_spawn() {

@@ -2,6 +2,8 @@
 
 use std::{fmt, ops::Deref, sync::Arc};
 
+use futures::future::BoxFuture;
+
 use super::{Lease, core::Core};
 use crate::{
     Downgrade, Error, LockBackend, Release, Result, Timestamp,
@@ -39,8 +41,15 @@ pub struct Guard<B: LockBackend + ?Sized = dyn LockBackend> {
 }
 
 impl<B: LockBackend + ?Sized> Guard<B> {
-    pub(super) fn new(core: Arc<Core<B>>, record: Arc<Record>) -> Self {
+    pub(super) fn new(core: Arc<Core>, record: Arc<Record>) -> Self {
         Self { lease: Lease::new(core, record), needs_release: true, release_tried: None }
+    }
+
+    /// The same guard with another label for its backend.
+    pub(super) fn retype<C: LockBackend + ?Sized>(mut self) -> Guard<C> {
+        let needs_release = std::mem::take(&mut self.needs_release);
+        let lease = self.lease.retyped();
+        Guard { lease, needs_release, release_tried: self.release_tried }
     }
 
     /// The view to hand to the code that works under the lease.
@@ -143,6 +152,10 @@ impl<B: LockBackend + ?Sized> Guard<B> {
     /// # Cancellation safety
     /// The release goes on in the background.
     pub async fn release(self) -> Result<Release> {
+        release(self.retype()).await
+    }
+
+    async fn send_release(self) -> Result<Release> {
         let core = Arc::clone(&self.lease.core);
         core.start();
         let pending = core.reaper.count_as_pending();
@@ -204,6 +217,11 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         record.end(End::Released, core.runtime().now());
         valid_until
     }
+}
+
+/// In a box, this is compiled here, and not again in each crate that releases a lock.
+pub(super) fn release(guard: Guard) -> BoxFuture<'static, Result<Release>> {
+    Box::pin(guard.send_release())
 }
 
 impl<B: LockBackend + ?Sized> Drop for Guard<B> {

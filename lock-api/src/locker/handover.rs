@@ -105,8 +105,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 /// Asks the backend to resume a lease, and again until `deadline` while it can't serve.
-pub(super) async fn resume<B: LockBackend + ?Sized>(
-    core: &Core<B>,
+pub(super) async fn resume(
+    core: &Core,
     request: &ResumeRequest,
     deadline: Timestamp,
     policy: Backoff,

@@ -1,10 +1,10 @@
 //! A lease as the code that works under it sees it.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 
-use super::{LockRequest, core::Core};
+use super::{LockRequest, Typed, core::Core};
 use crate::{
     Extension, FencingToken, LeaseId, LockBackend, LockKey, Loss, Result, Timestamp, Ttl,
     backend::ExtendRequest,
@@ -28,15 +28,22 @@ use crate::{
 /// # Ok(()) }
 /// ```
 pub struct Lease<B: LockBackend + ?Sized = dyn LockBackend> {
-    pub(super) core: Arc<Core<B>>,
+    pub(super) core: Arc<Core>,
     pub(super) record: Arc<Record>,
     token: FencingToken,
+    backend: Typed<B>,
 }
 
 impl<B: LockBackend + ?Sized> Lease<B> {
-    pub(super) fn new(core: Arc<Core<B>>, record: Arc<Record>) -> Self {
+    pub(super) fn new(core: Arc<Core>, record: Arc<Record>) -> Self {
         let token = record.token().unwrap_or(FencingToken::LEAST);
-        Self { core, record, token }
+        Self { core, record, token, backend: PhantomData }
+    }
+
+    /// A clone with another label for its backend.
+    pub(super) fn retyped<C: LockBackend + ?Sized>(&self) -> Lease<C> {
+        let (core, record) = (Arc::clone(&self.core), Arc::clone(&self.record));
+        Lease { core, record, token: self.token, backend: PhantomData }
     }
 
     /// What is locked; the first of several keys.

@@ -21,7 +21,7 @@ mod seen_tokens;
 mod sent;
 mod shutdown;
 
-use std::{fmt, sync::Arc};
+use std::{fmt, marker::PhantomData, sync::Arc};
 
 pub use guard::Guard;
 pub use lease::Lease;
@@ -32,11 +32,14 @@ pub(crate) use with::{Hold, lease_lost, run_under, stopped};
 use self::core::Core;
 use crate::LockBackend;
 
+/// The backend's type is only a label. Code that is generic over it is compiled in the user's crate.
+type Typed<B> = PhantomData<fn(&B) -> &B>;
+
 /// Takes locks on a backend.
 ///
 /// Cloning is cheap. Clones are the same locker: they share the task that renews leases, the task
 /// that releases dropped ones, and the shutdown. A `Locker` without a parameter holds any backend.
-/// [`Locker::typed`] keeps the backend's type, and saves the virtual call.
+/// [`Locker::typed`] keeps the backend's type.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -73,12 +76,13 @@ use crate::LockBackend;
 /// backend has a [`Runtime`](crate::Runtime) for another executor, or the
 /// [background](crate::Runtime::background) one, as Redis has by default.
 pub struct Locker<B: LockBackend + ?Sized = dyn LockBackend> {
-    core: Arc<Core<B>>,
+    core: Arc<Core>,
+    backend: Typed<B>,
 }
 
 impl<B: LockBackend + ?Sized> Clone for Locker<B> {
     fn clone(&self) -> Self {
-        Self { core: Arc::clone(&self.core) }
+        Self { core: Arc::clone(&self.core), backend: PhantomData }
     }
 }
 

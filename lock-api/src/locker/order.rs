@@ -11,13 +11,13 @@ use futures::{FutureExt as _, future::BoxFuture};
 
 use super::core::Core;
 use crate::{
-    Backoff, ContentionReason, Effect, Error, ErrorKind, LockBackend, Mode, Result, Timestamp,
+    Backoff, ContentionReason, Effect, Error, ErrorKind, Mode, Result, Timestamp,
     backend::{Acquire, AcquireRequest, TryAcquire, poll_acquire_with},
     lease::reaper::{Earlier, Keys},
     time::timeout,
 };
 
-impl<B: LockBackend + ?Sized> Core<B> {
+impl Core {
     /// Tries once for a lease, right behind the earlier releases, so that they can share a round
     /// trip. If a lease is in its way, it tries once more when they have taken effect.
     pub(super) fn try_in_order<'a>(

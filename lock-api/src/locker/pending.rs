@@ -12,8 +12,7 @@ use futures::FutureExt as _;
 
 use super::{Guard, contention::Conflict, core::Core, handover};
 use crate::{
-    Backoff, ContentionReason, Effect, Error, ErrorKind, Held, LockBackend, LockKey, Result,
-    Timestamp,
+    Backoff, ContentionReason, Effect, Error, ErrorKind, Held, LockKey, Result, Timestamp,
     backend::{Acquire, Grant, ResumeRequest, TryAcquire},
     lease::{End, record::Record},
 };
@@ -29,11 +28,11 @@ const RAN_OUT: &str = "the grant took longer to arrive than it was valid for";
 pub(super) type Decision<G> = std::result::Result<G, Box<Conflict>>;
 
 /// The guard, and when its grant arrived.
-type TimedGuard<B> = (Guard<B>, Timestamp);
+type TimedGuard = (Guard, Timestamp);
 
 /// An acquisition that has no guard yet.
-pub(super) struct PendingAcquisition<'a, B: LockBackend + ?Sized> {
-    core: &'a Arc<Core<B>>,
+pub(super) struct PendingAcquisition<'a> {
+    core: &'a Arc<Core>,
     record: Arc<Record>,
     /// An instant before anything was sent.
     started: Timestamp,
@@ -42,11 +41,11 @@ pub(super) struct PendingAcquisition<'a, B: LockBackend + ?Sized> {
     needs_release: bool,
 }
 
-impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
+impl<'a> PendingAcquisition<'a> {
     /// Registers the lease with the keeper, which renews leases and reports their loss. Nothing is
     /// sent yet.
     pub(super) fn register(
-        core: &'a Arc<Core<B>>,
+        core: &'a Arc<Core>,
         record: Arc<Record>,
         started: Timestamp,
     ) -> Result<Self> {
@@ -67,7 +66,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         &mut self,
         deadline: Timestamp,
         backoff: Option<&Backoff>,
-    ) -> Result<Decision<TimedGuard<B>>> {
+    ) -> Result<Decision<TimedGuard>> {
         let mut missed = 0;
         loop {
             let grant = match self.wait_for_grant(deadline, backoff).await? {
@@ -100,7 +99,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         receive(&self.record, &mut self.needs_release, answer).await
     }
 
-    pub(super) async fn try_once(&mut self) -> Result<Decision<TimedGuard<B>>> {
+    pub(super) async fn try_once(&mut self) -> Result<Decision<TimedGuard>> {
         let no_deadline = None;
         let answer = self.send_try(no_deadline).await?;
         self.decide(answer)
@@ -111,7 +110,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
     pub(super) async fn try_until_answered(
         &mut self,
         deadline: Timestamp,
-    ) -> Result<Decision<TimedGuard<B>>> {
+    ) -> Result<Decision<TimedGuard>> {
         // Whether a try that had no answer may still take effect.
         let (mut failed, mut unsure) = (0, false);
         loop {
@@ -148,7 +147,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         receive(&self.record, &mut self.needs_release, answer).await
     }
 
-    fn decide(&mut self, answer: TryAcquire) -> Result<Decision<TimedGuard<B>>> {
+    fn decide(&mut self, answer: TryAcquire) -> Result<Decision<TimedGuard>> {
         match answer {
             TryAcquire::Granted(grant) => self.granted(&grant, self.core.runtime().now()).map(Ok),
             TryAcquire::Held(held) => Ok(Err(self.not_granted(held))),
@@ -160,7 +159,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
         request: &ResumeRequest,
         deadline: Timestamp,
         backoff: Option<&Backoff>,
-    ) -> Result<Decision<TimedGuard<B>>> {
+    ) -> Result<Decision<TimedGuard>> {
         let (core, policy) = (self.core, backoff.copied().unwrap_or_default());
         let resuming = pin!(handover::resume(core, request, deadline, policy));
         let grant = receive(&self.record, &mut self.needs_release, resuming).await?;
@@ -195,7 +194,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
     }
 
     /// Makes the guard, unless the grant can't be used.
-    fn granted(&mut self, grant: &Grant, arrived: Timestamp) -> Result<TimedGuard<B>> {
+    fn granted(&mut self, grant: &Grant, arrived: Timestamp) -> Result<TimedGuard> {
         self.needs_release = true;
         // A shutdown that has already begun could miss a guard that is made now.
         if self.core.closing.has_begun() {
@@ -218,7 +217,7 @@ impl<'a, B: LockBackend + ?Sized> PendingAcquisition<'a, B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> Drop for PendingAcquisition<'_, B> {
+impl Drop for PendingAcquisition<'_> {
     fn drop(&mut self) {
         self.record.end_wait();
         let has_guard = self.record.token().is_some();

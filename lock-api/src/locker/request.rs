@@ -1,10 +1,8 @@
 //! One request, built step by step.
 
-use std::{fmt, sync::Arc, task::Context, time::Duration};
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
-use futures::{TryFutureExt as _, future::lazy};
-
-use super::{Guard, core::Core, options::Options, sent::Sent};
+use super::{Guard, Typed, core::Core, options::Options, sent::Sent};
 use crate::{
     Backoff, Capability, Handover, LeaseId, Limit, LockBackend, LockKey, Mode, Result, Runtime,
     Timestamp, Ttl,
@@ -20,17 +18,18 @@ use crate::{
 /// [`ReentrantScope`](crate::ReentrantScope).
 #[must_use = "a request does nothing until it is awaited"]
 pub struct LockRequest<B: LockBackend + ?Sized = dyn LockBackend, T = LockKey> {
-    pub(super) core: Arc<Core<B>>,
+    pub(super) core: Arc<Core>,
     /// What to lock. An error here, such as that of a bad key, is returned when the request is
     /// awaited.
     target: Result<T>,
     options: Options,
     pub(super) sent: Sent,
+    backend: Typed<B>,
 }
 
 impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
-    pub(super) const fn new(core: Arc<Core<B>>, target: Result<T>) -> Self {
-        Self { core, target, options: Options::new(), sent: Sent::not_yet() }
+    pub(super) const fn new(core: Arc<Core>, target: Result<T>) -> Self {
+        Self { core, target, options: Options::new(), sent: Sent::not_yet(), backend: PhantomData }
     }
 
     /// How long the lease lasts from its grant. The ttl must be above the drift allowance, and at
@@ -172,6 +171,7 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
             target: aim(self.target),
             options: self.options,
             sent: Sent::not_yet(),
+            backend: PhantomData,
         }
     }
 
@@ -224,7 +224,7 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
     fn check(
         self,
         request: impl FnOnce(T, LeaseId, Ttl) -> Result<AcquireRequest>,
-    ) -> Result<CheckedRequest<B>> {
+    ) -> Result<CheckedRequest> {
         let started = self.core.runtime().now();
         let Self { core, target, options, .. } = self;
         let (config, target) = (core.config(), target?);
@@ -257,7 +257,7 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
 }
 
 impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
-    fn checked(self) -> Result<CheckedRequest<B>> {
+    fn checked(self) -> Result<CheckedRequest> {
         self.check(AcquireRequest::for_keys)
     }
 
@@ -279,19 +279,20 @@ impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
 
     /// Waits for all keys as one lease.
     pub(crate) async fn acquire_together(self) -> Result<Guard<B>> {
-        self.checked()?.acquire().await
+        self.checked()?.acquire().await.map(Guard::retype)
     }
 
     /// Tries all keys as one lease.
     pub(crate) async fn try_together(self) -> Result<Option<Guard<B>>> {
         self.refuse_wait()?;
-        self.checked()?.try_acquire().await
+        Ok(self.checked()?.try_acquire().await?.map(Guard::retype))
     }
 }
 
 impl<B: LockBackend + ?Sized> LockRequest<B> {
-    fn checked(self) -> Result<CheckedRequest<B>> {
-        self.check(|key, id, ttl| Ok(AcquireRequest::new(key, id, ttl)))
+    fn checked(self) -> Result<CheckedRequest> {
+        let Self { core, target, options, sent, .. } = self;
+        check_one(LockRequest { core, target, options, sent, backend: PhantomData })
     }
 
     /// Waits for the lock. Awaiting the request does the same.
@@ -306,8 +307,10 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
     /// # Cancellation safety
     /// Nothing stays behind.
     pub fn acquire(self) -> impl Future<Output = Result<Guard<B>>> {
-        // An `async fn` would keep the room of the request for as long as it waits.
-        lazy(|_| self.checked()).and_then(CheckedRequest::acquire)
+        async move {
+            let acquiring = self.checked()?.acquire();
+            acquiring.await.map(Guard::retype)
+        }
     }
 
     /// Tries once: `None` if the key is held, or if others wait for it. The error of a
@@ -321,14 +324,21 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
     /// # Cancellation safety
     /// Nothing stays behind.
     pub fn try_acquire(self) -> impl Future<Output = Result<Option<Guard<B>>>> {
-        let check = |_: &mut Context<'_>| self.refuse_wait().and_then(|()| self.checked());
-        lazy(check).and_then(CheckedRequest::try_acquire)
+        async move {
+            self.refuse_wait()?;
+            let trying = self.checked()?.try_acquire();
+            Ok(trying.await?.map(Guard::retype))
+        }
     }
 }
 
+fn check_one(request: LockRequest) -> Result<CheckedRequest> {
+    request.check(|key, id, ttl| Ok(AcquireRequest::new(key, id, ttl)))
+}
+
 /// A request whose settings were checked. Nothing was sent yet.
-pub(super) struct CheckedRequest<B: LockBackend + ?Sized> {
-    pub(super) core: Arc<Core<B>>,
+pub(super) struct CheckedRequest {
+    pub(super) core: Arc<Core>,
     /// The record of the lease to come. The keeper, which renews leases, does not have it yet.
     pub(super) record: Arc<Record>,
     /// An instant before anything is sent.
@@ -348,6 +358,7 @@ impl<B: LockBackend + ?Sized, T: Clone> Clone for LockRequest<B, T> {
             target: self.target.clone(),
             options: self.options.clone(),
             sent: Sent::not_yet(),
+            backend: PhantomData,
         }
     }
 }

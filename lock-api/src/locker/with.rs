@@ -1,13 +1,14 @@
 //! Runs a body under a lock.
 
-use std::{future::Future, pin::Pin};
-
-use futures::{
-    FutureExt as _, TryFutureExt as _,
-    future::{BoxFuture, Either, select},
+use std::{
+    future::{Future, poll_fn},
+    pin::Pin,
+    task::Poll,
 };
 
-use super::{Guard, Lease, LockRequest};
+use futures::{FutureExt as _, future::BoxFuture};
+
+use super::{Guard, Lease, LockRequest, guard::release};
 use crate::{Effect, Error, ErrorKind, LockBackend, LockKey, Loss, Release, Result};
 
 impl<B: LockBackend + ?Sized> LockRequest<B> {
@@ -56,10 +57,11 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
         F: FnOnce(Lease<B>) -> Fut,
         Fut: Future<Output = T>,
     {
-        self.acquire().and_then(|guard| {
-            let body = body(guard.lease().clone());
-            run_under(guard, Box::pin(body))
-        })
+        async move {
+            let guard = self.acquire().await?;
+            let body = Box::pin(body(guard.lease().clone()));
+            run_under(guard, body).await
+        }
     }
 }
 
@@ -73,8 +75,12 @@ pub(crate) trait Hold {
 
 impl<B: LockBackend + ?Sized> Hold for Guard<B> {
     fn split(self) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
-        (stopped(self.lease()), Box::pin(self.release()))
+        split(self.retype())
     }
+}
+
+fn split(guard: Guard) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
+    (stopped(guard.lease()), release(guard))
 }
 
 /// Runs `body`, then releases the lease. The body is dropped as soon as the lease is lost. It is
@@ -82,22 +88,27 @@ impl<B: LockBackend + ?Sized> Hold for Guard<B> {
 /// the future.
 pub(crate) async fn run_under<T>(
     held: impl Hold,
-    body: Pin<Box<impl Future<Output = T>>>,
+    mut body: Pin<Box<impl Future<Output = T>>>,
 ) -> Result<T> {
-    let (stopped, release) = held.split();
+    let (mut stopped, release) = held.split();
     // The loss is checked first: if the holder wakes up too late, its body must not be polled
     // again.
-    let output = match select(stopped, body).await {
-        Either::Left((error, _stopped)) => return Err(error),
-        Either::Right((output, _)) => output,
-    };
+    let running = poll_fn(move |context| match stopped.as_mut().poll(context) {
+        Poll::Ready(error) => Poll::Ready(Err(error)),
+        Poll::Pending => body.as_mut().poll(context).map(Ok),
+    });
+    let output = running.await?;
     // An output is kept, whatever the answer to the release is.
-    match release.await {
+    log_release(&release.await);
+    Ok(output)
+}
+
+fn log_release(answer: &Result<Release>) {
+    match answer {
         Ok(Release::NotHeld) => tracing::warn!("the lease was over before the body had ended"),
         // A failure is in the log already.
         Ok(Release::Released) | Err(_) => {}
     }
-    Ok(output)
 }
 
 /// Ready once the lease is lost, with the error for the caller of its body.

@@ -4,7 +4,7 @@ mod operations;
 
 use std::{fmt, sync::Arc};
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{Result, Timestamp};
 use tokio::task::unconstrained;
 
@@ -69,11 +69,18 @@ impl RedisBackend {
     /// # Errors
     /// As [`connect`](Self::connect) and [`RedisConfig::validate`].
     pub async fn connect_with(config: RedisConfig) -> Result<Self> {
-        let startup = Startup::new(config)?;
-        startup.config.runtime.ready()?;
-        let connecting = Arc::clone(&startup);
-        startup.config.runtime.run(async move { connecting.connect().await }).await?;
-        Ok(Self { startup })
+        Self::connecting(config).await
+    }
+
+    /// The body of a public `async fn` is compiled in each crate that awaits it, and this is not.
+    fn connecting(config: RedisConfig) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let startup = Startup::new(config)?;
+            startup.config.runtime.ready()?;
+            let connecting = Arc::clone(&startup);
+            startup.config.runtime.run(async move { connecting.connect().await }).await?;
+            Ok(Self { startup })
+        })
     }
 
     #[cfg(test)]
