@@ -30,8 +30,15 @@ impl RedisBackend {
     /// # Cancellation safety
     /// Changes nothing.
     pub async fn health(&self) -> Result<Health> {
-        let checked = self.run(|core| async move { health(&core.nodes).await }).await;
-        checked.map_err(|error| error.with_operation("health"))
+        self.health_boxed().await
+    }
+
+    /// In a box, this is compiled here and not in the caller's crate.
+    fn health_boxed(&self) -> BoxFuture<'_, Result<Health>> {
+        Box::pin(async move {
+            let checked = self.run(|core| async move { health(&core.nodes).await }).await;
+            checked.map_err(|error| error.with_operation("health"))
+        })
     }
 }
 

@@ -65,15 +65,13 @@ struct Entry {
 
 impl Keeper {
     /// Makes sure that the task runs on this executor. `detects_silence` is true of the backend.
-    pub(crate) fn start<B>(
+    pub(crate) fn start(
         &self,
-        backend: &Arc<B>,
+        backend: &Arc<dyn LockBackend>,
         runtime: &Runtime,
         executor: u64,
         detects_silence: bool,
-    ) where
-        B: LockBackend + ?Sized,
-    {
+    ) {
         self.worker.ensure(runtime, executor, || {
             self.shared.runtime.get_or_init(|| runtime.clone());
             self.listen(&**backend);
@@ -88,7 +86,7 @@ impl Keeper {
 
     /// Subscribes to the backend's revocations. Each start does so, because the backend's
     /// subscription may have ended with the last executor.
-    fn listen<B: LockBackend + ?Sized>(&self, backend: &B) {
+    fn listen(&self, backend: &dyn LockBackend) {
         if let Some(admin) = backend.admin() {
             let shared: Arc<dyn RevocationListener> = Arc::<Shared>::clone(&self.shared);
             admin.watch_revocations(Arc::downgrade(&shared));
@@ -289,9 +287,9 @@ impl Schedule {
 
 /// The keeper's task. It does not keep the backend alive: the backend is dropped with the last
 /// clone of the locker.
-async fn run<B: LockBackend + ?Sized>(
+async fn run(
     shared: Arc<Shared>,
-    backend: Weak<B>,
+    backend: Weak<dyn LockBackend>,
     runtime: Runtime,
     detects_silence: bool,
 ) {
@@ -338,9 +336,9 @@ fn batches(due: Vec<Arc<Record>>) -> Vec<Vec<Arc<Record>>> {
 }
 
 /// Renews a batch, then schedules the next events of its leases.
-async fn renew_batch<B: LockBackend + ?Sized>(
+async fn renew_batch(
     shared: &Shared,
-    backend: Arc<B>,
+    backend: Arc<dyn LockBackend>,
     runtime: &Runtime,
     batch: Vec<Arc<Record>>,
 ) {

@@ -24,11 +24,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Renews these leases, whose tries all have the same timeout, and writes the answers into their
 /// records.
-pub(super) async fn renew<B: LockBackend + ?Sized>(
-    backend: &B,
-    runtime: &Runtime,
-    leases: &[Arc<Record>],
-) {
+pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: &[Arc<Record>]) {
     let keep_alive = leases.first().and_then(|lease| lease.terms().keep_alive);
     let timeout = keep_alive.map_or(Duration::ZERO, |it| it.timeout);
     let since = runtime.now();
@@ -58,8 +54,8 @@ pub(super) async fn renew<B: LockBackend + ?Sized>(
 }
 
 /// Asks whether these leases are still held, until each has an answer. This does not prolong them.
-pub(super) async fn confirm<B: LockBackend + ?Sized>(
-    backend: Arc<B>,
+pub(super) async fn confirm(
+    backend: Arc<dyn LockBackend>,
     runtime: &Runtime,
     mut leases: Vec<Arc<Record>>,
     detects_silence: bool,
@@ -109,8 +105,8 @@ impl<'a> Answer<'a> {
 }
 
 /// Makes each lease last at least `ttl` from now, in one batch. Returns an answer for each.
-async fn ask<'a, B: LockBackend + ?Sized>(
-    backend: &B,
+async fn ask<'a>(
+    backend: &dyn LockBackend,
     runtime: &Runtime,
     leases: &'a [Arc<Record>],
     ttl: impl Fn(&Record) -> Ttl,
@@ -136,8 +132,8 @@ async fn ask<'a, B: LockBackend + ?Sized>(
 
 /// Extends all in one batch, or concurrently if the backend has no batches. Returns an answer for
 /// each.
-pub(crate) async fn extend_all<B: LockBackend + ?Sized>(
-    backend: &B,
+pub(crate) async fn extend_all(
+    backend: &dyn LockBackend,
     runtime: &Runtime,
     requests: &[ExtendRequest],
     timeout: Duration,
@@ -153,8 +149,8 @@ pub(crate) async fn extend_all<B: LockBackend + ?Sized>(
     answers
 }
 
-async fn extend<B: LockBackend + ?Sized>(
-    backend: &B,
+async fn extend(
+    backend: &dyn LockBackend,
     requests: &[ExtendRequest],
     deadline: Timestamp,
 ) -> Vec<Result<Extension>> {

@@ -8,6 +8,7 @@ use tracing::Instrument as _;
 use super::{
     Guard,
     contention::{add_key_at_fault, quarantine_error},
+    core::Core,
     options::wait_for_server,
     pending::{Decision, PendingAcquisition},
     request::CheckedRequest,
@@ -26,18 +27,16 @@ enum IfHeld {
 }
 
 impl CheckedRequest {
-    /// In a box, this is compiled here, and not again in each crate that takes a lock.
     pub(super) fn acquire(self) -> BoxFuture<'static, Result<Guard>> {
-        Box::pin(async move {
-            let (waits, core) = (self.waits(), Arc::clone(&self.core));
-            let decision = self.ask_backend(IfHeld::FindKey).await?;
-            decision.map_err(|conflict| conflict.into_error(&core, waits))
-        })
+        let waits = self.waits();
+        Box::pin(self.ask_backend(IfHeld::FindKey, move |decision, core| {
+            decision.map_err(|conflict| conflict.into_error(core, waits))
+        }))
     }
 
     pub(super) fn try_acquire(mut self) -> BoxFuture<'static, Result<Option<Guard>>> {
         self.deadline = self.started; // does not wait
-        Box::pin(async move { Ok(self.ask_backend(IfHeld::ReturnAtOnce).await?.ok()) })
+        Box::pin(self.ask_backend(IfHeld::ReturnAtOnce, |decision, _| Ok(decision.ok())))
     }
 
     /// Whether the request waits for a key that is held. Otherwise it is tried once.
@@ -46,7 +45,12 @@ impl CheckedRequest {
     }
 
     /// Asks the backend for the lease, and reports the acquisition in metrics and traces.
-    async fn ask_backend(self, if_held: IfHeld) -> Result<Decision<Guard>> {
+    /// `answer` makes the caller's result: a future around this one would copy it, and it is large.
+    async fn ask_backend<T>(
+        self,
+        if_held: IfHeld,
+        answer: impl FnOnce(Decision<Guard>, &Core) -> Result<T>,
+    ) -> Result<T> {
         let waits = self.waits();
         let Self { core, record, started, deadline, backoff, resumes } = self;
         let (keys, name_in_metrics) = (record.keys(), record.name_in_metrics());
@@ -89,6 +93,6 @@ impl CheckedRequest {
             }
             Err(error) => report.end(now(), &Outcome::Failed(error)),
         }
-        Ok(decision?.map(|(guard, _arrived)| guard))
+        answer(decision?.map(|(guard, _arrived)| guard), &core)
     }
 }

@@ -36,13 +36,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// # Cancellation safety
     /// Changes nothing.
     pub async fn health(&self) -> Result<HealthReport> {
-        let core = &self.core;
-        if core.closing.has_begun() {
-            return Err(closed(Effect::None).with_operation("health"));
-        }
-        let checking = core.backend().check_health();
-        let checked = core.within(core.config().op_timeout(), "health", checking).await;
-        checked.map_err(|error| error.with_effect(Effect::None))
+        self.erased().health_boxed().await
     }
 
     /// Reads who holds a key, and who waits for it. A lease of this locker whose guard was dropped
@@ -55,7 +49,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// Changes nothing.
     pub async fn inspect(&self, key: impl IntoLockKey) -> Result<KeyState> {
         let key = key.into_lock_key()?;
-        self.send("inspect", only(&key), self.core.backend().inspect(&key)).await
+        self.erased().inspect_boxed(key).await
     }
 
     /// Reads who holds a key exclusively, or how many of its permits are taken. This costs the same
@@ -68,18 +62,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// Changes nothing.
     pub async fn summary(&self, key: impl IntoLockKey) -> Result<KeySummary> {
         let key = key.into_lock_key()?;
-        self.send("inspect", only(&key), self.core.backend().summary(&key)).await
-    }
-
-    /// Sends a call about `keys`, after the releases of what this locker dropped on them.
-    async fn send<T: Send>(
-        &self,
-        operation: &'static str,
-        keys: Keys<'_>,
-        call: BoxFuture<'_, Result<T>>,
-    ) -> Result<T> {
-        let call = self.core.after_releases(keys, self.core.config().op_timeout(), call);
-        self.core.within_op_timeout(operation, call).await
+        self.erased().summary_boxed(key).await
     }
 
     /// Whether any lease of `key` is live at this moment. It may change before you read the answer:
@@ -108,10 +91,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// It may have taken effect.
     pub async fn revoke(&self, key: impl IntoLockKey) -> Result<Revoked> {
         let key = key.into_lock_key()?;
-        let admin = self.admin("this backend can't revoke");
-        let admin = admin.map_err(|error| error.with_key(&key))?;
-        let revoked = self.send("revoke", only(&key), admin.revoke(&key)).await;
-        revoked.inspect(|revoked| observe::revoked(&key, *revoked))
+        self.erased().revoke_boxed(key).await
     }
 
     /// Every key in use that begins with `prefix`, in order and each once, with who holds it and
@@ -144,18 +124,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// # Cancellation safety
     /// Changes nothing.
     pub async fn list(&self, prefix: impl Into<String>) -> Result<Vec<ListedKey>> {
-        let first = ListRequest::new(prefix)?.page_size(ListRequest::MAX_PAGE)?;
-        let (mut found, mut request) = (BTreeMap::new(), first.clone());
-        loop {
-            let KeyPage { keys, next } = self.list_page(&request).await?;
-            found.extend(keys.into_iter().map(|listed| (listed.key, listed.state)));
-            match next {
-                Some(next) => request = first.clone().after(next),
-                None => break,
-            }
-        }
-        let listed = found.into_iter();
-        Ok(listed.map(|(key, state)| ListedKey { key, state }).collect())
+        self.erased().list_boxed(prefix.into()).await
     }
 
     /// One page of what [`list`](Self::list) returns; see [`AdminBackend::list`] for what pages
@@ -168,8 +137,77 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// # Cancellation safety
     /// Changes nothing.
     pub async fn list_page(&self, request: &ListRequest) -> Result<KeyPage> {
-        let admin = self.admin("this backend can't list")?;
-        self.send("list", Keys::WithPrefix(request.prefix()), admin.list(request)).await
+        self.erased().list_page_boxed(request).await
+    }
+}
+
+impl Locker {
+    fn health_boxed(self) -> BoxFuture<'static, Result<HealthReport>> {
+        Box::pin(async move {
+            let core = &self.core;
+            if core.closing.has_begun() {
+                return Err(closed(Effect::None).with_operation("health"));
+            }
+            let checking = core.backend().check_health();
+            let checked = core.within(core.config().op_timeout(), "health", checking).await;
+            checked.map_err(|error| error.with_effect(Effect::None))
+        })
+    }
+
+    fn inspect_boxed(self, key: LockKey) -> BoxFuture<'static, Result<KeyState>> {
+        Box::pin(async move {
+            self.send("inspect", only(&key), self.core.backend().inspect(&key)).await
+        })
+    }
+
+    fn summary_boxed(self, key: LockKey) -> BoxFuture<'static, Result<KeySummary>> {
+        Box::pin(async move {
+            self.send("inspect", only(&key), self.core.backend().summary(&key)).await
+        })
+    }
+
+    fn revoke_boxed(self, key: LockKey) -> BoxFuture<'static, Result<Revoked>> {
+        Box::pin(async move {
+            let admin = self.admin("this backend can't revoke");
+            let admin = admin.map_err(|error| error.with_key(&key))?;
+            let revoked = self.send("revoke", only(&key), admin.revoke(&key)).await;
+            revoked.inspect(|revoked| observe::revoked(&key, *revoked))
+        })
+    }
+
+    fn list_boxed(self, prefix: String) -> BoxFuture<'static, Result<Vec<ListedKey>>> {
+        Box::pin(async move {
+            let first = ListRequest::new(prefix)?.page_size(ListRequest::MAX_PAGE)?;
+            let (mut found, mut request) = (BTreeMap::new(), first.clone());
+            loop {
+                let KeyPage { keys, next } = self.list_page(&request).await?;
+                found.extend(keys.into_iter().map(|listed| (listed.key, listed.state)));
+                match next {
+                    Some(next) => request = first.clone().after(next),
+                    None => break,
+                }
+            }
+            let listed = found.into_iter();
+            Ok(listed.map(|(key, state)| ListedKey { key, state }).collect())
+        })
+    }
+
+    fn list_page_boxed(self, request: &ListRequest) -> BoxFuture<'_, Result<KeyPage>> {
+        Box::pin(async move {
+            let admin = self.admin("this backend can't list")?;
+            self.send("list", Keys::WithPrefix(request.prefix()), admin.list(request)).await
+        })
+    }
+
+    /// Sends a call about `keys`, after the releases of what this locker dropped on them.
+    async fn send<T: Send>(
+        &self,
+        operation: &'static str,
+        keys: Keys<'_>,
+        call: BoxFuture<'_, Result<T>>,
+    ) -> Result<T> {
+        let call = self.core.after_releases(keys, self.core.config().op_timeout(), call);
+        self.core.within_op_timeout(operation, call).await
     }
 
     fn admin(&self, or: &'static str) -> Result<&dyn AdminBackend> {

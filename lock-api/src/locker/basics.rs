@@ -31,6 +31,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// A locker over a shared backend.
     #[must_use]
     pub fn from_arc(backend: Arc<B>, config: Config) -> Self {
+        // A trait object is taken as it is. Any other `B` may be unsized, so its `Arc` is wrapped.
         let erased = (&backend as &dyn Any).downcast_ref::<Arc<dyn LockBackend>>().cloned();
         Self::over(erased.unwrap_or_else(|| Arc::new(backend)), config)
     }

@@ -23,7 +23,7 @@ pub(super) struct Core {
     /// Renews leases, and reports their loss.
     pub(super) keeper: Keeper,
     /// Releases what was dropped, in the background.
-    pub(super) reaper: Reaper<dyn LockBackend>,
+    pub(super) reaper: Reaper,
     /// The reaper's releases without an answer, if a later request can pass them in the backend.
     pub(super) unanswered: Option<Arc<Unanswered>>,
     pub(super) seen_tokens: SeenTokens,

@@ -5,47 +5,49 @@ use futures::future::{BoxFuture, join_all};
 
 use super::Lease;
 use crate::{
-    Downgrade, Error, LeaseId, Limit, LockBackend, LockKey, Loss, Mode, Result,
-    backend::DowngradeBackend,
+    Downgrade, Error, LeaseId, Limit, LockKey, Loss, Mode, Result, backend::DowngradeBackend,
 };
 
-impl<B: LockBackend + ?Sized> Lease<B> {
+impl Lease {
     /// As [`Guard::downgrade`](crate::Guard::downgrade), for the types that contain the guard.
-    pub(crate) async fn downgrade(&self) -> Result<Downgrade> {
-        let request = self.record.request();
-        if let Mode::Shared { limit } = request.mode()
-            && (limit, request.permits()) != (Limit::UNLIMITED, 1)
-        {
-            let value = format!("{} of {limit} permits", request.permits());
-            let bound =
-                "exclusive, or a read lock already: a permit of a semaphore can't become one";
-            return Err(self.refused(Error::invalid("mode", value, bound)));
-        }
-        self.lessen(|backend, key, id| backend.downgrade(key, id)).await
+    pub(crate) fn downgrade_boxed(self) -> BoxFuture<'static, Result<Downgrade>> {
+        Box::pin(async move {
+            let request = self.record.request();
+            if let Mode::Shared { limit } = request.mode()
+                && (limit, request.permits()) != (Limit::UNLIMITED, 1)
+            {
+                let value = format!("{} of {limit} permits", request.permits());
+                let bound =
+                    "exclusive, or a read lock already: a permit of a semaphore can't become one";
+                return Err(self.refused(Error::invalid("mode", value, bound)));
+            }
+            self.lessen(|backend, key, id| backend.downgrade(key, id)).await
+        })
     }
 
-    /// As [`Guard::keep_permits`](crate::Guard::keep_permits), for the types that contain the
-    /// guard.
-    pub(crate) async fn keep_permits(&self, permits: u32) -> Result<Downgrade> {
-        let (held, per_permit) = self.record.permits();
-        if permits == 0 || permits > held {
-            let bound = format!("at least 1, and at most the {held} that are held");
-            return Err(self.refused(Error::invalid("permits", permits, bound)));
-        }
-        // A lease with all permits of a resizable semaphore has all backend permits, also those
-        // that their division by the limit leaves over. `permits * per_permit` would give the
-        // latter back.
-        if permits == held {
-            let held = self.record.is_valid(self.core.runtime().now());
-            return Ok(if held { Downgrade::Downgraded } else { Downgrade::Lost });
-        }
-        let kept =
-            self.lessen(|backend, key, id| backend.keep_permits(key, id, permits * per_permit));
-        let kept = kept.await?;
-        if kept == Downgrade::Downgraded {
-            self.record.keep_permits(permits);
-        }
-        Ok(kept)
+    /// As [`Guard::keep_permits`](crate::Guard::keep_permits).
+    pub(super) fn keep_permits_boxed(self, permits: u32) -> BoxFuture<'static, Result<Downgrade>> {
+        Box::pin(async move {
+            let (held, per_permit) = self.record.permits();
+            if permits == 0 || permits > held {
+                let bound = format!("at least 1, and at most the {held} that are held");
+                return Err(self.refused(Error::invalid("permits", permits, bound)));
+            }
+            // A lease with all permits of a resizable semaphore has all backend permits, also those
+            // that their division by the limit leaves over. `permits * per_permit` would give the
+            // latter back.
+            if permits == held {
+                let held = self.record.is_valid(self.core.runtime().now());
+                return Ok(if held { Downgrade::Downgraded } else { Downgrade::Lost });
+            }
+            let kept =
+                self.lessen(|backend, key, id| backend.keep_permits(key, id, permits * per_permit));
+            let kept = kept.await?;
+            if kept == Downgrade::Downgraded {
+                self.record.keep_permits(permits);
+            }
+            Ok(kept)
+        })
     }
 
     fn refused(&self, error: Error) -> Error {

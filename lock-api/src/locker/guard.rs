@@ -32,7 +32,7 @@ use crate::{
 /// # Ok(()) }
 /// ```
 #[must_use = "a dropped guard releases its lease"]
-pub struct Guard<B: LockBackend + ?Sized = dyn LockBackend> {
+pub struct Guard<B: ?Sized = dyn LockBackend> {
     lease: Lease<B>,
     /// Whether dropping this guard must release the lease.
     needs_release: bool,
@@ -40,15 +40,15 @@ pub struct Guard<B: LockBackend + ?Sized = dyn LockBackend> {
     release_tried: Option<Timestamp>,
 }
 
-impl<B: LockBackend + ?Sized> Guard<B> {
+impl<B: ?Sized> Guard<B> {
     pub(super) fn new(core: Arc<Core>, record: Arc<Record>) -> Self {
         Self { lease: Lease::new(core, record), needs_release: true, release_tried: None }
     }
 
     /// The same guard with another label for its backend.
-    pub(super) fn retype<C: LockBackend + ?Sized>(mut self) -> Guard<C> {
+    pub(crate) fn retype<C: ?Sized>(mut self) -> Guard<C> {
         let needs_release = std::mem::take(&mut self.needs_release);
-        let lease = self.lease.retyped();
+        let lease = self.lease.clone().retype();
         Guard { lease, needs_release, release_tried: self.release_tried }
     }
 
@@ -76,7 +76,7 @@ impl<B: LockBackend + ?Sized> Guard<B> {
     /// # Cancellation safety
     /// The lease may be a read lock already. Releasing it still ends it.
     pub async fn downgrade(&mut self) -> Result<Downgrade> {
-        self.lease.downgrade().await
+        self.erased().downgrade_boxed().await
     }
 
     /// Keeps only `permits` of the [`semaphore`](crate::Locker::semaphore) permits that this lease
@@ -105,7 +105,7 @@ impl<B: LockBackend + ?Sized> Guard<B> {
     /// # Cancellation safety
     /// The lease may have only `permits` left.
     pub async fn keep_permits(&mut self, permits: u32) -> Result<Downgrade> {
-        self.lease.keep_permits(permits).await
+        self.erased().keep_permits_boxed(permits).await
     }
 
     /// Ends the work under the lease, and releases it. This fails only if the lease was over
@@ -122,21 +122,7 @@ impl<B: LockBackend + ?Sized> Guard<B> {
     /// # Cancellation safety
     /// As [`release`](Self::release).
     pub async fn finish(self) -> Result<()> {
-        let (core, record) = (Arc::clone(&self.lease.core), Arc::clone(&self.lease.record));
-        let (valid_until, was_valid) = (self.valid_until(), self.is_valid());
-        // A repeated release, or one that a part of a quorum answers, may not show such an end.
-        let was_over = !was_valid && record.is_certainly_over();
-        let ran_out_meanwhile = || core.runtime().now() >= valid_until;
-        let was_held = match self.release().await {
-            Ok(Release::Released) => !was_over,
-            _ if record.has_missed_key() => false,
-            Ok(Release::NotHeld) => was_valid && ran_out_meanwhile(),
-            Err(_) => was_valid,
-        };
-        let outcome = if was_held { Release::Released } else { Release::NotHeld };
-        outcome
-            .or_lost()
-            .map_err(|error| error.with_operation("finish").with_key(&record.keys()[0]))
+        self.retype().finish_boxed().await
     }
 
     /// Releases the lease and waits for the answer: [`Release::NotHeld`] if the lease had ended
@@ -152,7 +138,43 @@ impl<B: LockBackend + ?Sized> Guard<B> {
     /// # Cancellation safety
     /// The release goes on in the background.
     pub async fn release(self) -> Result<Release> {
-        release(self.retype()).await
+        self.retype().release_boxed().await
+    }
+
+    /// Ends the lease in this process: no renewal and no notification from here on. Returns the
+    /// `valid_until` that the lease had.
+    fn stop(&self) -> Timestamp {
+        let Lease { core, record, .. } = &self.lease;
+        core.keeper.forget(record.id());
+        let valid_until = record.valid_until();
+        record.end(End::Released, core.runtime().now());
+        valid_until
+    }
+}
+
+impl Guard {
+    fn finish_boxed(self) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            let (core, record) = (Arc::clone(&self.lease.core), Arc::clone(&self.lease.record));
+            let (valid_until, was_valid) = (self.valid_until(), self.is_valid());
+            // A repeated release, or one that a part of a quorum answers, may not show such an end.
+            let was_over = !was_valid && record.is_certainly_over();
+            let ran_out_meanwhile = || core.runtime().now() >= valid_until;
+            let was_held = match self.send_release().await {
+                Ok(Release::Released) => !was_over,
+                _ if record.has_missed_key() => false,
+                Ok(Release::NotHeld) => was_valid && ran_out_meanwhile(),
+                Err(_) => was_valid,
+            };
+            let outcome = if was_held { Release::Released } else { Release::NotHeld };
+            outcome
+                .or_lost()
+                .map_err(|error| error.with_operation("finish").with_key(&record.keys()[0]))
+        })
+    }
+
+    pub(super) fn release_boxed(self) -> BoxFuture<'static, Result<Release>> {
+        Box::pin(self.send_release())
     }
 
     async fn send_release(self) -> Result<Release> {
@@ -207,24 +229,9 @@ impl<B: LockBackend + ?Sized> Guard<B> {
         }
         was_held
     }
-
-    /// Ends the lease in this process: no renewal and no notification from here on. Returns the
-    /// `valid_until` that the lease had.
-    fn stop(&self) -> Timestamp {
-        let Lease { core, record, .. } = &self.lease;
-        core.keeper.forget(record.id());
-        let valid_until = record.valid_until();
-        record.end(End::Released, core.runtime().now());
-        valid_until
-    }
 }
 
-/// In a box, this is compiled here, and not again in each crate that releases a lock.
-pub(super) fn release(guard: Guard) -> BoxFuture<'static, Result<Release>> {
-    Box::pin(guard.send_release())
-}
-
-impl<B: LockBackend + ?Sized> Drop for Guard<B> {
+impl<B: ?Sized> Drop for Guard<B> {
     fn drop(&mut self) {
         if self.needs_release {
             let _pending = self.lease.core.reaper.count_as_pending();
@@ -238,7 +245,7 @@ impl<B: LockBackend + ?Sized> Drop for Guard<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> Deref for Guard<B> {
+impl<B: ?Sized> Deref for Guard<B> {
     type Target = Lease<B>;
 
     fn deref(&self) -> &Lease<B> {
@@ -246,7 +253,7 @@ impl<B: LockBackend + ?Sized> Deref for Guard<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> fmt::Debug for Guard<B> {
+impl<B: ?Sized> fmt::Debug for Guard<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Guard").field(&self.lease).finish()
     }

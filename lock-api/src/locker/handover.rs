@@ -2,6 +2,8 @@
 
 use std::future::pending;
 
+use futures::future::BoxFuture;
+
 use super::{Guard, LockRequest, Locker, core::Core};
 use crate::{
     Backoff, Effect, Error, ErrorKind, Extension, Handover, LockBackend, Result, Timestamp,
@@ -12,7 +14,7 @@ use crate::{
     observe,
 };
 
-impl<B: LockBackend + ?Sized> Guard<B> {
+impl<B: ?Sized> Guard<B> {
     /// Gives the lock up in this process without freeing the key, so that another process can
     /// [`resume`](Locker::resume) it.
     ///
@@ -44,13 +46,21 @@ impl<B: LockBackend + ?Sized> Guard<B> {
     /// # Cancellation safety
     /// The lease is released in the background.
     pub async fn detach(self) -> Result<Handover> {
-        let key = self.key().clone();
-        let detached = self.detach_from_backend().await;
-        detached.and_then(|()| self.into_handover()).map_err(|error| {
-            let error = error.with_operation("detach").with_key(&key);
-            // To the metrics a detach is an extension.
-            observe::failed("extend", Some(&key), &error);
-            error
+        self.retype().detach_boxed().await
+    }
+}
+
+impl Guard {
+    fn detach_boxed(self) -> BoxFuture<'static, Result<Handover>> {
+        Box::pin(async move {
+            let key = self.key().clone();
+            let detached = self.detach_from_backend().await;
+            detached.and_then(|()| self.into_handover()).map_err(|error| {
+                let error = error.with_operation("detach").with_key(&key);
+                // To the metrics a detach is an extension.
+                observe::failed("extend", Some(&key), &error);
+                error
+            })
         })
     }
 

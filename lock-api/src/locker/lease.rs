@@ -2,6 +2,7 @@
 
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use super::{LockRequest, Typed, core::Core};
@@ -27,23 +28,26 @@ use crate::{
 /// # let _ = fence;
 /// # Ok(()) }
 /// ```
-pub struct Lease<B: LockBackend + ?Sized = dyn LockBackend> {
+pub struct Lease<B: ?Sized = dyn LockBackend> {
     pub(super) core: Arc<Core>,
     pub(super) record: Arc<Record>,
     token: FencingToken,
     backend: Typed<B>,
 }
 
-impl<B: LockBackend + ?Sized> Lease<B> {
+impl<B: ?Sized> Lease<B> {
     pub(super) fn new(core: Arc<Core>, record: Arc<Record>) -> Self {
         let token = record.token().unwrap_or(FencingToken::LEAST);
         Self { core, record, token, backend: PhantomData }
     }
 
-    /// A clone with another label for its backend.
-    pub(super) fn retyped<C: LockBackend + ?Sized>(&self) -> Lease<C> {
-        let (core, record) = (Arc::clone(&self.core), Arc::clone(&self.record));
-        Lease { core, record, token: self.token, backend: PhantomData }
+    /// The same view with another label for its backend.
+    pub(crate) fn retype<C: ?Sized>(self) -> Lease<C> {
+        Lease { core: self.core, record: self.record, token: self.token, backend: PhantomData }
+    }
+
+    pub(crate) fn erased(&self) -> Lease {
+        self.clone().retype()
     }
 
     /// What is locked; the first of several keys.
@@ -200,26 +204,34 @@ impl<B: LockBackend + ?Sized> Lease<B> {
     /// # Cancellation safety
     /// The lease may have been extended; releasing it still ends it.
     pub async fn extend(&self, ttl: Duration) -> Result<Extension> {
-        let ttl = self.core.config().checked_ttl(ttl)?;
-        let since = self.core.runtime().now();
-        self.core.start();
-        self.record.tick_loss(since);
-        if !self.record.is_valid(since) {
-            return Ok(Extension::Lost);
-        }
-        self.record.extending(ttl);
-        let answers = self.extend_keys(ttl).await;
-        let lost = |(_, answer): &&(_, _)| matches!(answer, Ok(Extension::Lost));
-        if let Some((key, _)) = answers.iter().find(lost) {
-            self.record.lose_on(key, Loss::Refused, self.core.runtime().now());
+        self.erased().extend_boxed(ttl).await
+    }
+}
+
+impl Lease {
+    fn extend_boxed(self, ttl: Duration) -> BoxFuture<'static, Result<Extension>> {
+        Box::pin(async move {
+            let ttl = self.core.config().checked_ttl(ttl)?;
+            let since = self.core.runtime().now();
+            self.core.start();
+            self.record.tick_loss(since);
+            if !self.record.is_valid(since) {
+                return Ok(Extension::Lost);
+            }
+            self.record.extending(ttl);
+            let answers = self.extend_keys(ttl).await;
+            let lost = |(_, answer): &&(_, _)| matches!(answer, Ok(Extension::Lost));
+            if let Some((key, _)) = answers.iter().find(lost) {
+                self.record.lose_on(key, Loss::Refused, self.core.runtime().now());
+                self.core.keeper.reschedule(self.id());
+                return Ok(Extension::Lost);
+            }
+            answers.into_iter().try_for_each(|(_, answer)| answer.map(drop))?;
+            self.record.extended(since, ttl);
             self.core.keeper.reschedule(self.id());
-            return Ok(Extension::Lost);
-        }
-        answers.into_iter().try_for_each(|(_, answer)| answer.map(drop))?;
-        self.record.extended(since, ttl);
-        self.core.keeper.reschedule(self.id());
-        let still_valid = self.record.is_valid(self.core.runtime().now());
-        Ok(if still_valid { Extension::Extended } else { Extension::Lost })
+            let still_valid = self.record.is_valid(self.core.runtime().now());
+            Ok(if still_valid { Extension::Extended } else { Extension::Lost })
+        })
     }
 
     /// Extends all keys at once. One after the other, the last key could be extended too late.
@@ -245,13 +257,13 @@ impl<B: LockBackend + ?Sized> Lease<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> Clone for Lease<B> {
+impl<B: ?Sized> Clone for Lease<B> {
     fn clone(&self) -> Self {
-        Self::new(Arc::clone(&self.core), Arc::clone(&self.record))
+        Self { core: Arc::clone(&self.core), record: Arc::clone(&self.record), ..*self }
     }
 }
 
-impl<B: LockBackend + ?Sized> fmt::Debug for Lease<B> {
+impl<B: ?Sized> fmt::Debug for Lease<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Lease")
             .field("key", self.key())

@@ -1,4 +1,10 @@
 //! The façade: what users take locks with.
+//!
+//! # Compiled once
+//! Generic code, and the body of any `async fn`, is compiled in each crate that uses it. So a
+//! public method is a thin shell. It drops the backend's type (`retype`, or `erased` for a clone),
+//! and calls a function that is not generic and returns a `BoxFuture`. `./test generated_code`
+//! bounds what is left for the user's crate.
 
 // The API docs list methods in the order of the modules, so what everybody needs comes first.
 mod basics;
@@ -26,14 +32,19 @@ use std::{fmt, marker::PhantomData, sync::Arc};
 pub use guard::Guard;
 pub use lease::Lease;
 pub use request::LockRequest;
+pub(crate) use request::SeveralRequest;
 pub use shutdown::ShutdownReport;
 pub(crate) use with::{Hold, lease_lost, run_under, stopped};
 
 use self::core::Core;
 use crate::LockBackend;
 
-/// The backend's type is only a label. Code that is generic over it is compiled in the user's crate.
-type Typed<B> = PhantomData<fn(&B) -> &B>;
+/// The backend's type is only a label.
+///
+/// Requests and their outputs put no bound on it. Within an async block the compiler forgets that
+/// `dyn LockBackend` is `'static`, so with a bound it could not prove a task `Send` that joins
+/// them.
+pub(crate) type Typed<B> = PhantomData<fn(&B) -> &B>;
 
 /// Takes locks on a backend.
 ///
@@ -78,6 +89,12 @@ type Typed<B> = PhantomData<fn(&B) -> &B>;
 pub struct Locker<B: LockBackend + ?Sized = dyn LockBackend> {
     core: Arc<Core>,
     backend: Typed<B>,
+}
+
+impl<B: LockBackend + ?Sized> Locker<B> {
+    pub(crate) fn erased(&self) -> Locker {
+        Locker { core: Arc::clone(&self.core), backend: PhantomData }
+    }
 }
 
 impl<B: LockBackend + ?Sized> Clone for Locker<B> {

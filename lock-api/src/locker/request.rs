@@ -2,6 +2,8 @@
 
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
+use futures::future::{BoxFuture, ready};
+
 use super::{Guard, Typed, core::Core, options::Options, sent::Sent};
 use crate::{
     Backoff, Capability, Handover, LeaseId, Limit, LockBackend, LockKey, Mode, Result, Runtime,
@@ -17,7 +19,7 @@ use crate::{
 /// `T` is what it locks: a key, several keys, or a key within a
 /// [`ReentrantScope`](crate::ReentrantScope).
 #[must_use = "a request does nothing until it is awaited"]
-pub struct LockRequest<B: LockBackend + ?Sized = dyn LockBackend, T = LockKey> {
+pub struct LockRequest<B: ?Sized = dyn LockBackend, T = LockKey> {
     pub(super) core: Arc<Core>,
     /// What to lock. An error here, such as that of a bad key, is returned when the request is
     /// awaited.
@@ -27,7 +29,10 @@ pub struct LockRequest<B: LockBackend + ?Sized = dyn LockBackend, T = LockKey> {
     backend: Typed<B>,
 }
 
-impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
+/// A request for several keys.
+pub(crate) type SeveralRequest = LockRequest<dyn LockBackend, Vec<LockKey>>;
+
+impl<B: ?Sized, T> LockRequest<B, T> {
     pub(super) const fn new(core: Arc<Core>, target: Result<T>) -> Self {
         Self { core, target, options: Options::new(), sent: Sent::not_yet(), backend: PhantomData }
     }
@@ -175,6 +180,12 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
         }
     }
 
+    /// The same request with another label for its backend.
+    pub(crate) fn retype<C: ?Sized>(self) -> LockRequest<C, T> {
+        let Self { core, target, options, .. } = self;
+        LockRequest { core, target, options, sent: Sent::not_yet(), backend: PhantomData }
+    }
+
     /// What to lock, or why it can't be locked.
     pub(crate) fn target(&self) -> Result<&T> {
         self.target.as_ref().map_err(Clone::clone)
@@ -256,7 +267,7 @@ impl<B: LockBackend + ?Sized, T> LockRequest<B, T> {
     }
 }
 
-impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
+impl SeveralRequest {
     fn checked(self) -> Result<CheckedRequest> {
         self.check(AcquireRequest::for_keys)
     }
@@ -278,23 +289,18 @@ impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
     }
 
     /// Waits for all keys as one lease.
-    pub(crate) async fn acquire_together(self) -> Result<Guard<B>> {
-        self.checked()?.acquire().await.map(Guard::retype)
+    pub(crate) async fn acquire_together(self) -> Result<Guard> {
+        self.checked()?.acquire().await
     }
 
     /// Tries all keys as one lease.
-    pub(crate) async fn try_together(self) -> Result<Option<Guard<B>>> {
+    pub(crate) async fn try_together(self) -> Result<Option<Guard>> {
         self.refuse_wait()?;
-        Ok(self.checked()?.try_acquire().await?.map(Guard::retype))
+        self.checked()?.try_acquire().await
     }
 }
 
-impl<B: LockBackend + ?Sized> LockRequest<B> {
-    fn checked(self) -> Result<CheckedRequest> {
-        let Self { core, target, options, sent, .. } = self;
-        check_one(LockRequest { core, target, options, sent, backend: PhantomData })
-    }
-
+impl<B: ?Sized> LockRequest<B> {
     /// Waits for the lock. Awaiting the request does the same.
     ///
     /// # Errors
@@ -306,11 +312,8 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
-    pub fn acquire(self) -> impl Future<Output = Result<Guard<B>>> {
-        async move {
-            let acquiring = self.checked()?.acquire();
-            acquiring.await.map(Guard::retype)
-        }
+    pub async fn acquire(self) -> Result<Guard<B>> {
+        self.retype().acquire_boxed().await.map(Guard::retype)
     }
 
     /// Tries once: `None` if the key is held, or if others wait for it. The error of a
@@ -323,17 +326,29 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
-    pub fn try_acquire(self) -> impl Future<Output = Result<Option<Guard<B>>>> {
-        async move {
-            self.refuse_wait()?;
-            let trying = self.checked()?.try_acquire();
-            Ok(trying.await?.map(Guard::retype))
-        }
+    pub async fn try_acquire(self) -> Result<Option<Guard<B>>> {
+        Ok(self.retype().try_acquire_boxed().await?.map(Guard::retype))
     }
 }
 
-fn check_one(request: LockRequest) -> Result<CheckedRequest> {
-    request.check(|key, id, ttl| Ok(AcquireRequest::new(key, id, ttl)))
+impl LockRequest {
+    fn checked(self) -> Result<CheckedRequest> {
+        self.check(|key, id, ttl| Ok(AcquireRequest::new(key, id, ttl)))
+    }
+
+    pub(super) fn acquire_boxed(self) -> BoxFuture<'static, Result<Guard>> {
+        match self.checked() {
+            Ok(request) => request.acquire(),
+            Err(error) => Box::pin(ready(Err(error))),
+        }
+    }
+
+    fn try_acquire_boxed(self) -> BoxFuture<'static, Result<Option<Guard>>> {
+        match self.refuse_wait().and_then(|()| self.checked()) {
+            Ok(request) => request.try_acquire(),
+            Err(error) => Box::pin(ready(Err(error))),
+        }
+    }
 }
 
 /// A request whose settings were checked. Nothing was sent yet.
@@ -351,7 +366,7 @@ pub(super) struct CheckedRequest {
     pub(super) resumes: Option<Box<ResumeRequest>>,
 }
 
-impl<B: LockBackend + ?Sized, T: Clone> Clone for LockRequest<B, T> {
+impl<B: ?Sized, T: Clone> Clone for LockRequest<B, T> {
     fn clone(&self) -> Self {
         Self {
             core: Arc::clone(&self.core),
@@ -363,7 +378,7 @@ impl<B: LockBackend + ?Sized, T: Clone> Clone for LockRequest<B, T> {
     }
 }
 
-impl<B: LockBackend + ?Sized, T: fmt::Debug> fmt::Debug for LockRequest<B, T> {
+impl<B: ?Sized, T: fmt::Debug> fmt::Debug for LockRequest<B, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LockRequest").field("target", &self.target).finish_non_exhaustive()
     }

@@ -11,7 +11,7 @@ use std::{
 use futures::future::BoxFuture;
 
 use super::{Guard, LockRequest};
-use crate::{LockBackend, Result, runtime::Exclusive};
+use crate::{Result, runtime::Exclusive};
 
 /// The future of the answer, once the request was polled. Its type depends on what the request
 /// locks.
@@ -26,7 +26,7 @@ impl Sent {
     }
 }
 
-impl<B: LockBackend + ?Sized, T: Clone> LockRequest<B, T> {
+impl<B: ?Sized, T: Clone> LockRequest<B, T> {
     /// Polls the future that `send` makes. Requests of one type always pass the same `send`.
     pub(crate) fn poll_answer<A: 'static>(
         &mut self,
@@ -43,10 +43,12 @@ impl<B: LockBackend + ?Sized, T: Clone> LockRequest<B, T> {
     }
 }
 
-impl<B: LockBackend + ?Sized> Future for LockRequest<B> {
+impl<B: ?Sized> Future for LockRequest<B> {
     type Output = Result<Guard<B>>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.get_mut().poll_answer(context, |request| Box::pin(request.acquire()))
+        self.get_mut()
+            .poll_answer(context, |request| request.retype().acquire_boxed())
+            .map_ok(Guard::retype)
     }
 }

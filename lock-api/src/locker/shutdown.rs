@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
+
 use super::Locker;
 use crate::{
     LockBackend, LockKey, Loss, Timestamp,
@@ -47,35 +49,43 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// # Cancellation safety
     /// The locker stays closed. Call this again to continue the shutdown.
     pub async fn shutdown(&self, timeout: Duration) -> ShutdownReport {
-        let core = &self.core;
-        core.start();
-        core.closing.begin();
-        core.keeper.leases().iter().for_each(|lease| lease.close());
-        let deadline = core.runtime().now() + timeout;
-        let before = core.reaper.unconfirmed();
-        let notice = deadline.before(core.config().op_timeout().min(timeout) / 2);
-        timeout_at(core.runtime().clock(), notice, self.guards_gone()).await;
-        let keys = self.end_the_rest();
-        if !keys.is_empty() {
-            // The next holders must not start while the old ones are still about to stop.
-            let stopped = core.runtime().now() + core.config().op_timeout() / 2;
-            core.runtime().sleep_until(stopped).await;
-        }
-        self.release_the_rest();
-        // If a pause of the machine used up the time, the releases still get some time to be sent.
-        let (op, now) = (core.config().op_timeout(), core.runtime().now());
-        let end = (deadline + op).max(now + op / 2);
-        self.drain(end).await;
-        let soon = end.min(core.runtime().now() + op / 2);
-        // After a fork, it is the parent's to sign off.
-        if core.runtime().ready().is_ok() {
-            timeout_at(core.runtime().clock(), soon, core.backend().sign_off()).await;
-        }
-        let unconfirmed = core.reaper.pending() as u64 + core.reaper.unconfirmed() - before;
-        ShutdownReport {
-            taken_away: keys,
-            unconfirmed: usize::try_from(unconfirmed).unwrap_or(usize::MAX),
-        }
+        self.erased().shutdown_boxed(timeout).await
+    }
+}
+
+impl Locker {
+    fn shutdown_boxed(self, timeout: Duration) -> BoxFuture<'static, ShutdownReport> {
+        Box::pin(async move {
+            let core = &self.core;
+            core.start();
+            core.closing.begin();
+            core.keeper.leases().iter().for_each(|lease| lease.close());
+            let deadline = core.runtime().now() + timeout;
+            let before = core.reaper.unconfirmed();
+            let notice = deadline.before(core.config().op_timeout().min(timeout) / 2);
+            timeout_at(core.runtime().clock(), notice, self.guards_gone()).await;
+            let keys = self.end_the_rest();
+            if !keys.is_empty() {
+                // The next holders must not start while the old ones are still about to stop.
+                let stopped = core.runtime().now() + core.config().op_timeout() / 2;
+                core.runtime().sleep_until(stopped).await;
+            }
+            self.release_the_rest();
+            // If a pause of the machine used up the time, the releases still get some time to be sent.
+            let (op, now) = (core.config().op_timeout(), core.runtime().now());
+            let end = (deadline + op).max(now + op / 2);
+            self.drain(end).await;
+            let soon = end.min(core.runtime().now() + op / 2);
+            // After a fork, it is the parent's to sign off.
+            if core.runtime().ready().is_ok() {
+                timeout_at(core.runtime().clock(), soon, core.backend().sign_off()).await;
+            }
+            let unconfirmed = core.reaper.pending() as u64 + core.reaper.unconfirmed() - before;
+            ShutdownReport {
+                taken_away: keys,
+                unconfirmed: usize::try_from(unconfirmed).unwrap_or(usize::MAX),
+            }
+        })
     }
 
     async fn guards_gone(&self) {

@@ -8,10 +8,10 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 
-use super::{Guard, Lease, LockRequest, guard::release};
-use crate::{Effect, Error, ErrorKind, LockBackend, LockKey, Loss, Release, Result};
+use super::{Guard, Lease, LockRequest};
+use crate::{Effect, Error, ErrorKind, LockKey, Loss, Release, Result};
 
-impl<B: LockBackend + ?Sized> LockRequest<B> {
+impl<B: ?Sized> LockRequest<B> {
     /// Waits for the lock, runs `body` under it, releases it, and returns what the body returned.
     ///
     /// If the lease is lost while the body runs, the body is dropped at its next await and the loss
@@ -52,16 +52,14 @@ impl<B: LockBackend + ?Sized> LockRequest<B> {
     /// The body is dropped and the lease released in the background. If this future is dropped
     /// while it waits for the release, the output of the body is lost. That wait takes the
     /// `op_timeout` at most.
-    pub fn with<T, F, Fut>(self, body: F) -> impl Future<Output = Result<T>> + use<B, T, F, Fut>
+    pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
     where
         F: FnOnce(Lease<B>) -> Fut,
         Fut: Future<Output = T>,
     {
-        async move {
-            let guard = self.acquire().await?;
-            let body = Box::pin(body(guard.lease().clone()));
-            run_under(guard, body).await
-        }
+        let guard = self.acquire().await?;
+        let body = Box::pin(body(guard.lease().clone()));
+        run_under(guard, body).await
     }
 }
 
@@ -73,14 +71,11 @@ pub(crate) trait Hold {
     fn split(self) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>);
 }
 
-impl<B: LockBackend + ?Sized> Hold for Guard<B> {
+impl<B: ?Sized> Hold for Guard<B> {
     fn split(self) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
-        split(self.retype())
+        let guard: Guard = self.retype();
+        (stopped(&guard), guard.release_boxed())
     }
-}
-
-fn split(guard: Guard) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
-    (stopped(guard.lease()), release(guard))
 }
 
 /// Runs `body`, then releases the lease. The body is dropped as soon as the lease is lost. It is
@@ -112,7 +107,7 @@ fn log_release(answer: &Result<Release>) {
 }
 
 /// Ready once the lease is lost, with the error for the caller of its body.
-pub(crate) fn stopped<B: LockBackend + ?Sized>(lease: &Lease<B>) -> BoxFuture<'static, Error> {
+pub(crate) fn stopped(lease: &Lease) -> BoxFuture<'static, Error> {
     let (key, kept_alive) = (lease.key().clone(), lease.is_kept_alive());
     Box::pin(lease.lost().map(move |loss| lease_lost(&key, loss, kept_alive)))
 }

@@ -17,7 +17,7 @@ pub struct Leadership<B: LockBackend + ?Sized = dyn LockBackend>(
 
 impl<B: LockBackend + ?Sized> Leadership<B> {
     pub(super) fn new(guard: Guard<B>) -> Self {
-        let term = Term::begin(&guard);
+        let term = Term::begin(&guard.erased());
         Self(guard, term)
     }
 
@@ -97,7 +97,7 @@ pub(super) struct Term {
 }
 
 impl Term {
-    pub(super) fn begin<B: LockBackend + ?Sized>(lease: &Lease<B>) -> Self {
+    pub(super) fn begin(lease: &Lease) -> Self {
         let (key, term) = (lease.key().clone(), lease.token().get());
         tracing::info!(%key, term, "leading");
         Self { key, term }

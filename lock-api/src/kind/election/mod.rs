@@ -54,7 +54,7 @@ pub struct Election<B: LockBackend + ?Sized = dyn LockBackend> {
     ttl: Option<Duration>,
     label: Option<String>,
     family: Option<&'static str>,
-    owner: Arc<Owner<B>>,
+    owner: Arc<Owner>,
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
@@ -129,6 +129,11 @@ impl<B: LockBackend + ?Sized> Election<B> {
     pub async fn leader(&self) -> Result<Option<Leader>> {
         let summary = self.locker.summary(self.key.clone()).await?;
         Ok(summary.exclusive.and_then(Leader::of))
+    }
+
+    fn erased(&self) -> Election {
+        let Self { locker, key, ttl, label, family, owner } = self.clone();
+        Election { locker: locker.erased(), key, ttl, label, family, owner }
     }
 
     fn candidacy(&self) -> LockRequest<B> {

@@ -38,7 +38,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// # Ok(()) }
     /// ```
     pub fn observe(&self) -> LeaderChanges {
-        self.changes(EVERY)
+        self.erased().changes(EVERY)
     }
 
     /// As [`observe`](Self::observe), but the leader is read at this interval: at least 1 ms.
@@ -50,12 +50,14 @@ impl<B: LockBackend + ?Sized> Election<B> {
             let value = format!("{interval:?}");
             return Err(Error::invalid("interval", value, "at least 1ms"));
         }
-        Ok(self.changes(interval))
+        Ok(self.erased().changes(interval))
     }
+}
 
-    fn changes(&self, interval: Duration) -> LeaderChanges {
+impl Election {
+    fn changes(self, interval: Duration) -> LeaderChanges {
         // An observer must not keep an ownership alive.
-        let election = Self { owner: Arc::default(), ..self.clone() };
+        let election = Self { owner: Arc::default(), ..self };
         let watch = Watch { election, interval, looked: false, seen: None };
         let changes =
             stream::unfold(watch, |mut watch| async move { Some((watch.next().await, watch)) });
@@ -63,15 +65,15 @@ impl<B: LockBackend + ?Sized> Election<B> {
     }
 }
 
-struct Watch<B: LockBackend + ?Sized> {
-    election: Election<B>,
+struct Watch {
+    election: Election,
     interval: Duration,
     looked: bool,
     /// The term that was reported last; `Some(None)` if nobody led.
     seen: Option<Option<crate::FencingToken>>,
 }
 
-impl<B: LockBackend + ?Sized> Watch<B> {
+impl Watch {
     async fn next(&mut self) -> Result<Option<Leader>> {
         loop {
             if std::mem::replace(&mut self.looked, true) {

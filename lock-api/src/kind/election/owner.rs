@@ -1,19 +1,21 @@
 //! The owner lock: one of many processes is the owner, and each process checks whether it is the
 //! owner before it acts.
 
+use futures::future::BoxFuture;
 use tokio::{sync, task::unconstrained};
 
 use super::{Election, Leadership};
 use crate::{FencingToken, Holder, Lease, LockBackend, Release, Result, mutex::Mutex, observe};
 
 /// The ownership that an [`Election`] and its clones hold, if they do.
-pub(super) struct Owner<B: LockBackend + ?Sized> {
+#[derive(Default)]
+pub(super) struct Owner {
     /// Locked while the ownership changes, so that two clones that claim it at once don't refuse
     /// each other.
     changing: sync::Mutex<()>,
-    leadership: Mutex<Option<Leadership<B>>>,
+    leadership: Mutex<Option<Leadership>>,
     /// The lease of the latest term of `run` or `lead`, which may be over.
-    pub(super) running: Mutex<Option<Lease<B>>>,
+    pub(super) running: Mutex<Option<Lease>>,
 }
 
 impl<B: LockBackend + ?Sized> Election<B> {
@@ -57,19 +59,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// # Cancellation safety
     /// Either the election is the owner, or nothing stays behind.
     pub async fn claim(&self) -> Result<bool> {
-        let _changing = self.owner.change().await;
-        if self.is_owner() {
-            return Ok(true);
-        }
-        // A lease that is over by this process's clock may still hold the key at the backend.
-        let lost = self.owner.leadership.lock().take();
-        if let Some(lost) = lost {
-            lost.resign().await?;
-        }
-        let leadership = self.try_campaign().await?;
-        let owns = leadership.is_some();
-        *self.owner.leadership.lock() = leadership;
-        Ok(owns)
+        self.erased().claim_boxed().await
     }
 
     /// Whether this election is certainly the owner, by the clock at this call and without asking
@@ -87,7 +77,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// not the owner.
     #[must_use]
     pub fn owner_term(&self) -> Option<FencingToken> {
-        let term = |lease: &Lease<B>| lease.is_valid().then(|| lease.token());
+        let term = |lease: &Lease| lease.is_valid().then(|| lease.token());
         let claimed = self.owner.leadership.lock().as_deref().and_then(term);
         claimed.or_else(|| self.owner.running.lock().as_ref().and_then(term))
     }
@@ -129,12 +119,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// If this is dropped while it waits for a clone, nothing changes. If it is dropped after that,
     /// the release goes on in the background.
     pub async fn resign_ownership(&self) -> Result<bool> {
-        let _changing = self.owner.change().await;
-        let leadership = self.owner.leadership.lock().take();
-        match leadership {
-            Some(leadership) => Ok(leadership.resign().await? == Release::Released),
-            None => Ok(false),
-        }
+        self.erased().resign_ownership_boxed().await
     }
 
     /// The former name of [`resign_ownership`](Self::resign_ownership).
@@ -150,24 +135,45 @@ impl<B: LockBackend + ?Sized> Election<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> Owner<B> {
+impl Election {
+    fn claim_boxed(self) -> BoxFuture<'static, Result<bool>> {
+        Box::pin(async move {
+            let _changing = self.owner.change().await;
+            if self.is_owner() {
+                return Ok(true);
+            }
+            // A lease that is over by this process's clock may still hold the key at the backend.
+            let lost = self.owner.leadership.lock().take();
+            if let Some(lost) = lost {
+                lost.resign().await?;
+            }
+            let leadership = self.try_campaign().await?;
+            let owns = leadership.is_some();
+            *self.owner.leadership.lock() = leadership;
+            Ok(owns)
+        })
+    }
+
+    fn resign_ownership_boxed(self) -> BoxFuture<'static, Result<bool>> {
+        Box::pin(async move {
+            let _changing = self.owner.change().await;
+            let leadership = self.owner.leadership.lock().take();
+            match leadership {
+                Some(leadership) => Ok(leadership.resign().await? == Release::Released),
+                None => Ok(false),
+            }
+        })
+    }
+}
+
+impl Owner {
     async fn change(&self) -> sync::MutexGuard<'_, ()> {
         // Under a `block_on` within a task, tokio's budget is never refilled.
         unconstrained(self.changing.lock()).await
     }
 }
 
-impl<B: LockBackend + ?Sized> Default for Owner<B> {
-    fn default() -> Self {
-        Self {
-            changing: sync::Mutex::default(),
-            leadership: Mutex::new(None),
-            running: Mutex::new(None),
-        }
-    }
-}
-
-impl<B: LockBackend + ?Sized> Drop for Owner<B> {
+impl Drop for Owner {
     fn drop(&mut self) {
         if let Some(leadership) = self.leadership.lock().as_ref().filter(|it| it.is_leader()) {
             observe::dropped_as_owner(leadership.key());

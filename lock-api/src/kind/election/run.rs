@@ -148,8 +148,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
         let request = self.candidacy().wait_forever();
         let closing = request.closing();
         let leading = request.with(|lease| async move {
-            *self.owner.running.lock() = Some(lease.clone());
-            let _logged = Term::begin(&lease);
+            *self.owner.running.lock() = Some(lease.erased());
+            let _logged = Term::begin(&lease.erased());
             match select(pin!(closing), pin!(body(lease))).await {
                 Either::Left(_) => Err(Error::new(
                     ErrorKind::Closed,

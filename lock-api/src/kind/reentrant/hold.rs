@@ -11,17 +11,17 @@ use crate::{
 };
 
 /// A lease of a scope, shared by its guards.
-pub(super) struct Hold<B: LockBackend + ?Sized> {
+pub(super) struct Hold {
     // Dropped in this order: the scope's slot for the key must outlive the guard.
-    guard: Guard<B>,
-    slot: SlotRef<Self>,
+    guard: Guard,
+    slot: SlotRef,
     /// How the scope holds the key, and with how many permits.
     share: Mutex<(Mode, u32)>,
 }
 
-impl<B: LockBackend + ?Sized> Hold<B> {
+impl Hold {
     /// Enters the lease into the scope, so that others in the scope who take the key join it.
-    pub(super) fn new(guard: Guard<B>, slot: SlotRef<Self>, share: (Mode, u32)) -> Arc<Self> {
+    pub(super) fn new(guard: Guard, slot: SlotRef, share: (Mode, u32)) -> Arc<Self> {
         let hold = Arc::new(Self { guard, slot, share: Mutex::new(share) });
         hold.slot.occupy(Occupant::One(Arc::downgrade(&hold)));
         hold
@@ -29,7 +29,7 @@ impl<B: LockBackend + ?Sized> Hold<B> {
 
     /// Makes sure that the lease does what `request` asks for, if need be by an extension. Fails if
     /// it can't.
-    pub(super) async fn covers(&self, request: &LockRequest<B>) -> Result<()> {
+    pub(super) async fn covers(&self, request: &LockRequest) -> Result<()> {
         let (wanted, share) = (request.share(), *self.share.lock());
         if share.0 != Mode::Exclusive && share != wanted {
             let bound = format!("{:?} of {}, as this scope holds the key", share.0, share.1);
@@ -58,6 +58,49 @@ impl<B: LockBackend + ?Sized> Hold<B> {
         }
     }
 
+    fn downgrade<'a>(self: &'a Arc<Self>) -> BoxFuture<'a, Result<Downgrade>> {
+        Box::pin(async move {
+            // Set first, so that from here on nobody joins the lease to write.
+            let before = std::mem::replace(&mut *self.share.lock(), (Mode::READ, 1));
+            let depth = Arc::strong_count(self);
+            let downgraded = if depth == 1 {
+                self.guard.erased().downgrade_boxed().await
+            } else {
+                let bound = "the only guard of its scope on the key: the others may write";
+                Err(self.for_key(Error::invalid("guard", format!("1 of {depth}"), bound)))
+            };
+            if downgraded.as_ref().is_err_and(|error| error.effect() == Effect::None) {
+                *self.share.lock() = before;
+            }
+            downgraded
+        })
+    }
+
+    fn finish(self: Arc<Self>) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            match Arc::into_inner(self) {
+                Some(Self { guard, slot: _stays, .. }) => guard.finish().await,
+                None => Ok(()),
+            }
+        })
+    }
+
+    fn release(self: Arc<Self>) -> BoxFuture<'static, Result<Option<Release>>> {
+        Box::pin(async move {
+            match Arc::into_inner(self) {
+                Some(Self { guard, slot: _stays, .. }) => guard.release().await.map(Some),
+                None => Ok(None),
+            }
+        })
+    }
+
+    fn split(self: Arc<Self>) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
+        let stopped = locker::stopped(&self.guard);
+        // If other guards still hold the lease, the last of them gets the answer.
+        let released = self.release().map_ok(|last| last.unwrap_or(Release::Released));
+        (stopped, Box::pin(released))
+    }
+
     fn lost(&self, loss: &dyn fmt::Display) -> Error {
         let message = format!("the lease that this scope holds is lost: {loss}");
         self.for_key(Error::new(ErrorKind::LeaseLost, Effect::None, message))
@@ -73,23 +116,31 @@ impl<B: LockBackend + ?Sized> Hold<B> {
 ///
 /// It derefs to the [`Lease`].
 #[must_use = "a dropped guard lets go of its lease"]
-pub struct ReentrantGuard<B: LockBackend + ?Sized = dyn LockBackend>(Arc<Hold<B>>);
+pub struct ReentrantGuard<B: ?Sized = dyn LockBackend> {
+    hold: Arc<Hold>,
+    lease: Lease<B>,
+}
 
-impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
-    pub(super) const fn new(hold: Arc<Hold<B>>) -> Self {
-        Self(hold)
+impl<B: ?Sized> ReentrantGuard<B> {
+    pub(super) fn new(hold: Arc<Hold>) -> Self {
+        Self { lease: hold.guard.lease().clone().retype(), hold }
+    }
+
+    /// The same guard with another label for its backend.
+    pub(super) fn retype<C: ?Sized>(self) -> ReentrantGuard<C> {
+        ReentrantGuard { hold: self.hold, lease: self.lease.retype() }
     }
 
     /// The view to hand to the code that works under the lease.
     #[must_use]
     pub fn lease(&self) -> &Lease<B> {
-        self.0.guard.lease()
+        &self.lease
     }
 
     /// How many guards this lease has, this one included.
     #[must_use]
     pub fn depth(&self) -> usize {
-        Arc::strong_count(&self.0)
+        Arc::strong_count(&self.hold)
     }
 
     /// Turns a write lock into a read lock, as [`Guard::downgrade`]. From then on, the key can be
@@ -102,18 +153,7 @@ impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
     /// # Cancellation safety
     /// The lease may be a read lock already, and the scope treats it as one.
     pub async fn downgrade(&mut self) -> Result<Downgrade> {
-        // Set first, so that from here on nobody joins the lease to write.
-        let before = std::mem::replace(&mut *self.0.share.lock(), (Mode::READ, 1));
-        let downgraded = if self.depth() == 1 {
-            self.lease().downgrade().await
-        } else {
-            let bound = "the only guard of its scope on the key: the others may write";
-            Err(self.0.for_key(Error::invalid("guard", format!("1 of {}", self.depth()), bound)))
-        };
-        if downgraded.as_ref().is_err_and(|error| error.effect() == Effect::None) {
-            *self.0.share.lock() = before;
-        }
-        downgraded
+        self.hold.downgrade().await
     }
 
     /// Ends the work under the lease; the last guard releases it, as [`Guard::finish`] does.
@@ -125,10 +165,7 @@ impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
     /// # Cancellation safety
     /// The release goes on in the background.
     pub async fn finish(self) -> Result<()> {
-        match Arc::into_inner(self.0) {
-            Some(Hold { guard, slot: _stays, .. }) => guard.finish().await,
-            None => Ok(()),
-        }
+        self.hold.finish().await
     }
 
     /// Drops this guard. The last guard releases the lease, and waits for the answer. `None` if
@@ -140,23 +177,17 @@ impl<B: LockBackend + ?Sized> ReentrantGuard<B> {
     /// # Cancellation safety
     /// The release goes on in the background.
     pub async fn release(self) -> Result<Option<Release>> {
-        match Arc::into_inner(self.0) {
-            Some(Hold { guard, slot: _stays, .. }) => guard.release().await.map(Some),
-            None => Ok(None),
-        }
+        self.hold.release().await
     }
 }
 
-impl<B: LockBackend + ?Sized> locker::Hold for ReentrantGuard<B> {
+impl<B: ?Sized> locker::Hold for ReentrantGuard<B> {
     fn split(self) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
-        let stopped = locker::stopped(self.lease());
-        // If other guards still hold the lease, the last of them gets the answer.
-        let released = self.release().map_ok(|last| last.unwrap_or(Release::Released));
-        (stopped, Box::pin(released))
+        self.hold.split()
     }
 }
 
-impl<B: LockBackend + ?Sized> Deref for ReentrantGuard<B> {
+impl<B: ?Sized> Deref for ReentrantGuard<B> {
     type Target = Lease<B>;
 
     fn deref(&self) -> &Lease<B> {
@@ -164,7 +195,7 @@ impl<B: LockBackend + ?Sized> Deref for ReentrantGuard<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> fmt::Debug for ReentrantGuard<B> {
+impl<B: ?Sized> fmt::Debug for ReentrantGuard<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("ReentrantGuard").field(self.lease()).finish()
     }

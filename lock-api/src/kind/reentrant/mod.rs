@@ -11,7 +11,7 @@ use std::{fmt, sync::Arc};
 pub use hold::ReentrantGuard;
 pub use request::InScope;
 
-use self::{hold::Hold, slot::Slots};
+use self::slot::Slots;
 use crate::{
     GuardSet, IntoLockKey, Lease, Limit, LockBackend, LockKey, LockRequest, Locker, Mode, Result,
 };
@@ -65,7 +65,7 @@ use crate::{
 /// ```
 pub struct ReentrantScope<B: LockBackend + ?Sized = dyn LockBackend> {
     locker: Locker<B>,
-    slots: Arc<Slots<Hold<B>>>,
+    slots: Arc<Slots>,
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
@@ -86,7 +86,7 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
     /// mode and permits.
     pub fn lock(&self, key: impl IntoLockKey) -> LockRequest<B, InScope<B>> {
         let key = key.into_lock_key();
-        self.locker.request(key.map(|key| InScope::new(self.clone(), key)))
+        self.locker.request(key.map(|key| InScope::new(self.erased(), key)))
     }
 
     /// Starts a request to read what `key` protects, as [`Locker::read`]. It can join a read lock
@@ -166,7 +166,7 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         keys: impl IntoIterator<Item = K>,
     ) -> LockRequest<B, InScope<B, Vec<LockKey>>> {
         let keys: Result<_> = keys.into_iter().map(IntoLockKey::into_lock_key).collect();
-        self.locker.request(keys.map(|keys| InScope::new(self.clone(), keys)))
+        self.locker.request(keys.map(|keys| InScope::new(self.erased(), keys)))
     }
 
     /// Waits for all of `keys` with the defaults.
@@ -195,6 +195,10 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
     #[must_use]
     pub const fn locker(&self) -> &Locker<B> {
         &self.locker
+    }
+
+    fn erased(&self) -> ReentrantScope {
+        ReentrantScope { locker: self.locker.erased(), slots: Arc::clone(&self.slots) }
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::{
     fmt,
+    marker::PhantomData,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
 };
 
-use futures::TryFutureExt as _;
+use futures::future::BoxFuture;
 
 use super::{
     ReentrantGuard, ReentrantScope,
@@ -16,22 +17,34 @@ use super::{
 };
 use crate::{
     Effect, Error, ErrorKind, GuardSet, Lease, LeaseSet, LockBackend, LockKey, LockRequest, Result,
-    backend::AcquireRequest, locker::run_under, time::timeout_at,
+    backend::AcquireRequest,
+    locker::{SeveralRequest, Typed, run_under},
+    time::timeout_at,
 };
 
 /// What a request within a [`ReentrantScope`] locks: `T`, a key or several.
-pub struct InScope<B: LockBackend + ?Sized = dyn LockBackend, T = LockKey> {
-    scope: ReentrantScope<B>,
+pub struct InScope<B: ?Sized = dyn LockBackend, T = LockKey> {
+    scope: ReentrantScope,
     target: T,
+    backend: Typed<B>,
 }
 
-impl<B: LockBackend + ?Sized, T> InScope<B, T> {
-    pub(super) const fn new(scope: ReentrantScope<B>, target: T) -> Self {
-        Self { scope, target }
+impl<B: ?Sized, T> InScope<B, T> {
+    pub(super) const fn new(scope: ReentrantScope, target: T) -> Self {
+        Self { scope, target, backend: PhantomData }
     }
 }
 
-impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
+/// A request within a scope, without the backend's type.
+type Untyped<T> = LockRequest<dyn LockBackend, InScope<dyn LockBackend, T>>;
+
+impl<B: ?Sized, C: ?Sized, T> LockRequest<B, InScope<C, T>> {
+    fn untyped(self) -> Untyped<T> {
+        self.retype().map_target(|scoped| scoped.map(|it| InScope::new(it.scope, it.target)))
+    }
+}
+
+impl<B: ?Sized> LockRequest<B, InScope<B>> {
     /// Waits for the key, or joins the lease that the scope holds. Awaiting the request does the
     /// same.
     ///
@@ -45,18 +58,7 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
     /// # Cancellation safety
     /// Nothing stays behind; a lease that was joined may have been extended.
     pub async fn acquire(self) -> Result<ReentrantGuard<B>> {
-        let deadline = self.deadline();
-        let runtime = self.runtime().clone();
-        let (slot, request) = self.with_slots()?;
-        let lock = timeout_at(runtime.clock(), deadline, slot.lock());
-        let _lock = match enter(&slot, &request, lock).await? {
-            Entry::Joined(guard) => return Ok(guard),
-            Entry::Busy => return Err(busy(&slot.key)),
-            Entry::Vacant(lock) => lock,
-        };
-        let share = request.share();
-        let guard = request.wait(deadline.since(runtime.now())).acquire().await?;
-        Ok(ReentrantGuard::new(Hold::new(guard, slot, share)))
+        self.untyped().acquire_boxed().await.map(ReentrantGuard::retype)
     }
 
     /// Tries once: `None` if somebody outside of the scope holds the key, or another task of the
@@ -68,16 +70,7 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
     /// # Cancellation safety
     /// As [`acquire`](Self::acquire).
     pub async fn try_acquire(self) -> Result<Option<ReentrantGuard<B>>> {
-        self.refuse_wait()?;
-        let (slot, request) = self.with_slots()?;
-        let _lock = match enter(&slot, &request, async { slot.try_lock() }).await? {
-            Entry::Joined(guard) => return Ok(Some(guard)),
-            Entry::Busy => return Ok(None),
-            Entry::Vacant(lock) => lock,
-        };
-        let share = request.share();
-        let guard = request.try_acquire().await?;
-        Ok(guard.map(|guard| ReentrantGuard::new(Hold::new(guard, slot, share))))
+        Ok(self.untyped().try_acquire_boxed().await?.map(ReentrantGuard::retype))
     }
 
     /// Waits for the key, or joins the lease that the scope holds, runs `body` under it, and drops
@@ -89,28 +82,61 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B>> {
     ///
     /// # Cancellation safety
     /// The body is dropped, and its guard with it.
-    pub fn with<T, F, Fut>(self, body: F) -> impl Future<Output = Result<T>> + use<B, T, F, Fut>
+    pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
     where
         F: FnOnce(Lease<B>) -> Fut,
         Fut: Future<Output = T>,
     {
-        self.acquire().and_then(|guard| {
-            let body = Box::pin(body(guard.lease().clone()));
-            run_under(guard, body)
+        let guard = self.acquire().await?;
+        let body = Box::pin(body(guard.lease().clone()));
+        run_under(guard, body).await
+    }
+}
+
+impl Untyped<LockKey> {
+    fn acquire_boxed(self) -> BoxFuture<'static, Result<ReentrantGuard>> {
+        Box::pin(async move {
+            let deadline = self.deadline();
+            let runtime = self.runtime().clone();
+            let (slot, request) = self.with_slots()?;
+            let lock = timeout_at(runtime.clock(), deadline, slot.lock());
+            let _lock = match enter(&slot, &request, lock).await? {
+                Entry::Joined(guard) => return Ok(guard),
+                Entry::Busy => return Err(busy(&slot.key)),
+                Entry::Vacant(lock) => lock,
+            };
+            let share = request.share();
+            let guard = request.wait(deadline.since(runtime.now())).acquire().await?;
+            Ok(ReentrantGuard::new(Hold::new(guard, slot, share)))
         })
     }
 
-    fn with_slots(self) -> Result<(SlotRef<Hold<B>>, LockRequest<B>)> {
-        let InScope { scope, target } = self.target()?;
+    fn try_acquire_boxed(self) -> BoxFuture<'static, Result<Option<ReentrantGuard>>> {
+        Box::pin(async move {
+            self.refuse_wait()?;
+            let (slot, request) = self.with_slots()?;
+            let _lock = match enter(&slot, &request, async { slot.try_lock() }).await? {
+                Entry::Joined(guard) => return Ok(Some(guard)),
+                Entry::Busy => return Ok(None),
+                Entry::Vacant(lock) => lock,
+            };
+            let share = request.share();
+            let guard = request.try_acquire().await?;
+            Ok(guard.map(|guard| ReentrantGuard::new(Hold::new(guard, slot, share))))
+        })
+    }
+
+    fn with_slots(self) -> Result<(SlotRef, LockRequest)> {
+        let InScope { scope, target, .. } = self.target()?;
         let (slot, key) = (scope.slots.slot(target), target.clone());
         Ok((slot, self.map_target(|_| Ok(key))))
     }
 }
 
 /// What a request in a scope has to do for its key.
-enum Entry<B: LockBackend + ?Sized> {
+enum Entry {
     /// Nothing: the scope already holds the key, and the request has joined the lease.
-    Joined(ReentrantGuard<B>),
+    Joined(ReentrantGuard),
     /// Take the key. No other task of the scope does so.
     Vacant(SlotLock),
     /// Give up: another task of the scope is taking the key.
@@ -119,11 +145,11 @@ enum Entry<B: LockBackend + ?Sized> {
 
 /// Joins the lease that the scope holds, or waits for `lock` to take the key. Joining does not wait
 /// for `lock`, which another task may keep for long.
-async fn enter<B: LockBackend + ?Sized>(
-    slot: &SlotRef<Hold<B>>,
-    request: &LockRequest<B>,
+async fn enter(
+    slot: &SlotRef,
+    request: &LockRequest,
     lock: impl Future<Output = Option<SlotLock>> + Send,
-) -> Result<Entry<B>> {
+) -> Result<Entry> {
     if let Some(joined) = join(slot, request).await? {
         return Ok(Entry::Joined(joined));
     }
@@ -133,10 +159,7 @@ async fn enter<B: LockBackend + ?Sized>(
 }
 
 /// The lease that the scope holds, if it holds one and the request may join it.
-async fn join<B: LockBackend + ?Sized>(
-    slot: &SlotRef<Hold<B>>,
-    request: &LockRequest<B>,
-) -> Result<Option<ReentrantGuard<B>>> {
+async fn join(slot: &SlotRef, request: &LockRequest) -> Result<Option<ReentrantGuard>> {
     let Some(hold) = slot.hold().map_err(|()| nested(&slot.key))? else {
         return Ok(None);
     };
@@ -144,7 +167,7 @@ async fn join<B: LockBackend + ?Sized>(
     Ok(Some(ReentrantGuard::new(hold)))
 }
 
-impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
+impl<B: ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
     /// Waits for all of the keys. Awaiting the request does the same.
     ///
     /// # Errors
@@ -154,10 +177,7 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
     /// # Cancellation safety
     /// Nothing stays behind.
     pub async fn acquire(self) -> Result<GuardSet<B>> {
-        let (refs, request) = self.with_slots()?;
-        let _locks = lock_all_slots(&refs)?;
-        let guards = request.acquire().await?;
-        Ok(occupy_all(refs, guards))
+        self.untyped().acquire_boxed().await.map(GuardSet::retype)
     }
 
     /// Tries once: `None` if somebody outside of the scope holds any of the keys, and then the
@@ -169,11 +189,7 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
     /// # Cancellation safety
     /// Nothing stays behind.
     pub async fn try_acquire(self) -> Result<Option<GuardSet<B>>> {
-        self.refuse_wait()?;
-        let (refs, request) = self.with_slots()?;
-        let _locks = lock_all_slots(&refs)?;
-        let guards = request.try_acquire().await?;
-        Ok(guards.map(|guards| occupy_all(refs, guards)))
+        Ok(self.untyped().try_acquire_boxed().await?.map(GuardSet::retype))
     }
 
     /// Waits for all of the keys, runs `body` under them, and releases them; as without a scope.
@@ -184,29 +200,47 @@ impl<B: LockBackend + ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
     ///
     /// # Cancellation safety
     /// The body is dropped and the leases released in the background.
-    pub fn with<T, F, Fut>(self, body: F) -> impl Future<Output = Result<T>> + use<B, T, F, Fut>
+    pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
     where
         F: FnOnce(LeaseSet<B>) -> Fut,
         Fut: Future<Output = T>,
     {
-        self.acquire().and_then(|guards| {
-            let body = Box::pin(body(guards.leases().clone()));
-            run_under(guards, body)
+        let guards = self.acquire().await?;
+        let body = Box::pin(body(guards.leases().clone()));
+        run_under(guards, body).await
+    }
+}
+
+impl Untyped<Vec<LockKey>> {
+    fn acquire_boxed(self) -> BoxFuture<'static, Result<GuardSet>> {
+        Box::pin(async move {
+            let (refs, request) = self.with_slots()?;
+            let _locks = lock_all_slots(&refs)?;
+            let guards = request.acquire().await?;
+            Ok(occupy_all(refs, guards))
         })
     }
 
-    fn with_slots(self) -> Result<WithSlots<B>> {
-        let InScope { scope, target } = self.target()?;
+    fn try_acquire_boxed(self) -> BoxFuture<'static, Result<Option<GuardSet>>> {
+        Box::pin(async move {
+            self.refuse_wait()?;
+            let (refs, request) = self.with_slots()?;
+            let _locks = lock_all_slots(&refs)?;
+            let guards = request.try_acquire().await?;
+            Ok(guards.map(|guards| occupy_all(refs, guards)))
+        })
+    }
+
+    fn with_slots(self) -> Result<(Vec<SlotRef>, SeveralRequest)> {
+        let InScope { scope, target, .. } = self.target()?;
         let keys = AcquireRequest::in_order(target.clone())?;
         let refs = keys.iter().map(|key| scope.slots.slot(key)).collect();
         Ok((refs, self.map_target(|_| Ok(keys))))
     }
 }
 
-type WithSlots<B> = (Vec<SlotRef<Hold<B>>>, LockRequest<B, Vec<LockKey>>);
-
 /// Locks all slots at once. Fails if the scope holds one of the keys, or is taking it.
-fn lock_all_slots<B: LockBackend + ?Sized>(refs: &[SlotRef<Hold<B>>]) -> Result<Vec<SlotLock>> {
+fn lock_all_slots(refs: &[SlotRef]) -> Result<Vec<SlotLock>> {
     let each = refs.iter().map(|slot| {
         let lock = slot.try_lock().filter(|_| !slot.is_taken());
         lock.ok_or_else(|| nested(&slot.key))
@@ -214,10 +248,7 @@ fn lock_all_slots<B: LockBackend + ?Sized>(refs: &[SlotRef<Hold<B>>]) -> Result<
     each.collect()
 }
 
-fn occupy_all<B: LockBackend + ?Sized>(
-    refs: Vec<SlotRef<Hold<B>>>,
-    guards: GuardSet<B>,
-) -> GuardSet<B> {
+fn occupy_all(refs: Vec<SlotRef>, guards: GuardSet) -> GuardSet {
     let refs = Arc::new(refs);
     for slot in &*refs {
         slot.occupy(Occupant::OneOfSeveral(Arc::downgrade(&refs)));
@@ -235,29 +266,34 @@ fn busy(key: &LockKey) -> Error {
     Error::new(ErrorKind::Contended, Effect::None, message).with_operation("acquire").with_key(key)
 }
 
-impl<B: LockBackend + ?Sized> Future for LockRequest<B, InScope<B>> {
+// `C` is always `B`, but within an async block the compiler can't prove that of two trait objects.
+impl<B: ?Sized, C: ?Sized> Future for LockRequest<B, InScope<C>> {
     type Output = Result<ReentrantGuard<B>>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.get_mut().poll_answer(context, |request| Box::pin(request.acquire()))
+        self.get_mut()
+            .poll_answer(context, |request| request.untyped().acquire_boxed())
+            .map_ok(ReentrantGuard::retype)
     }
 }
 
-impl<B: LockBackend + ?Sized> Future for LockRequest<B, InScope<B, Vec<LockKey>>> {
+impl<B: ?Sized, C: ?Sized> Future for LockRequest<B, InScope<C, Vec<LockKey>>> {
     type Output = Result<GuardSet<B>>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.get_mut().poll_answer(context, |request| Box::pin(request.acquire()))
+        self.get_mut()
+            .poll_answer(context, |request| request.untyped().acquire_boxed())
+            .map_ok(GuardSet::retype)
     }
 }
 
-impl<B: LockBackend + ?Sized, T: Clone> Clone for InScope<B, T> {
+impl<B: ?Sized, T: Clone> Clone for InScope<B, T> {
     fn clone(&self) -> Self {
-        Self { scope: self.scope.clone(), target: self.target.clone() }
+        Self::new(self.scope.clone(), self.target.clone())
     }
 }
 
-impl<B: LockBackend + ?Sized, T: fmt::Debug> fmt::Debug for InScope<B, T> {
+impl<B: ?Sized, T: fmt::Debug> fmt::Debug for InScope<B, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("InScope").field(&self.target).finish()
     }

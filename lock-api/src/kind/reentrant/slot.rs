@@ -10,47 +10,48 @@ use tokio::{
     task::unconstrained,
 };
 
+use super::hold::Hold;
 use crate::{LockKey, mutex::Mutex};
 
-/// The keys of a scope that somebody uses: held, or being taken. `H` is a lease that can be
-/// joined.
-pub(super) struct Slots<H>(Mutex<BTreeMap<LockKey, InUse<H>>>);
+/// The keys of a scope that somebody uses: held, or being taken.
+#[derive(Default)]
+pub(super) struct Slots(Mutex<BTreeMap<LockKey, InUse>>);
 
-struct InUse<H> {
+struct InUse {
     refs: usize,
-    slot: Arc<Slot<H>>,
+    slot: Arc<Slot>,
 }
 
 /// A key of a scope.
-struct Slot<H> {
+struct Slot {
     /// Locked while a task of the scope takes the key, so that two such tasks don't wait for each
     /// other at the backend.
     lock: Arc<sync::Mutex<()>>,
-    occupant: Mutex<Occupant<H>>,
+    occupant: Mutex<Occupant>,
 }
 
 /// The guard of a slot's lock. While this lives, no other task of the scope takes the key.
 pub(super) type SlotLock = OwnedMutexGuard<()>;
 
 /// The lease that the scope has on a key, as long as its guards live.
-pub(super) enum Occupant<H> {
+pub(super) enum Occupant {
     Nobody,
     /// A lease that can be joined.
-    One(Weak<H>),
+    One(Weak<Hold>),
     /// A lease on several keys, which can't be joined.
-    OneOfSeveral(Weak<Vec<SlotRef<H>>>),
+    OneOfSeveral(Weak<Vec<SlotRef>>),
 }
 
 /// A use of a slot, by a lease or by a task that takes the key. Dropping the last one removes the
 /// slot.
-pub(super) struct SlotRef<H> {
-    slots: Arc<Slots<H>>,
+pub(super) struct SlotRef {
+    slots: Arc<Slots>,
     pub(super) key: LockKey,
-    slot: Arc<Slot<H>>,
+    slot: Arc<Slot>,
 }
 
-impl<H> Slots<H> {
-    pub(super) fn slot(self: &Arc<Self>, key: &LockKey) -> SlotRef<H> {
+impl Slots {
+    pub(super) fn slot(self: &Arc<Self>, key: &LockKey) -> SlotRef {
         let mut slots = self.slots();
         let in_use = slots.entry(key.clone()).or_default();
         in_use.refs += 1;
@@ -68,14 +69,14 @@ impl<H> Slots<H> {
         self.slots().keys().cloned().collect()
     }
 
-    fn slots(&self) -> MutexGuard<'_, BTreeMap<LockKey, InUse<H>>> {
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<LockKey, InUse>> {
         lock(&self.0)
     }
 }
 
-impl<H> SlotRef<H> {
+impl SlotRef {
     /// Waits until no other task of the scope is taking the key.
-    pub(super) fn lock(&self) -> impl Future<Output = SlotLock> + use<H> {
+    pub(super) fn lock(&self) -> impl Future<Output = SlotLock> + use<> {
         // Under a `block_on` within a task, tokio's budget is never refilled.
         unconstrained(Arc::clone(&self.slot.lock).lock_owned())
     }
@@ -86,7 +87,7 @@ impl<H> SlotRef<H> {
     }
 
     /// The lease to join, if there is one; `Err` if there is one that can't be joined.
-    pub(super) fn hold(&self) -> Result<Option<Arc<H>>, ()> {
+    pub(super) fn hold(&self) -> Result<Option<Arc<Hold>>, ()> {
         match &*lock(&self.slot.occupant) {
             Occupant::One(hold) => Ok(hold.upgrade()),
             there if there.is_there() => Err(()),
@@ -98,12 +99,12 @@ impl<H> SlotRef<H> {
         lock(&self.slot.occupant).is_there()
     }
 
-    pub(super) fn occupy(&self, by: Occupant<H>) {
+    pub(super) fn occupy(&self, by: Occupant) {
         *lock(&self.slot.occupant) = by;
     }
 }
 
-impl<H> Occupant<H> {
+impl Occupant {
     fn is_there(&self) -> bool {
         match self {
             Self::Nobody => false,
@@ -113,7 +114,7 @@ impl<H> Occupant<H> {
     }
 }
 
-impl<H> Drop for SlotRef<H> {
+impl Drop for SlotRef {
     fn drop(&mut self) {
         let mut slots = self.slots.slots();
         if let Some(in_use) = slots.get_mut(&self.key) {
@@ -125,13 +126,7 @@ impl<H> Drop for SlotRef<H> {
     }
 }
 
-impl<H> Default for Slots<H> {
-    fn default() -> Self {
-        Self(Mutex::default())
-    }
-}
-
-impl<H> Default for InUse<H> {
+impl Default for InUse {
     fn default() -> Self {
         let slot = Slot { lock: Arc::default(), occupant: Mutex::new(Occupant::Nobody) };
         Self { refs: 0, slot: Arc::new(slot) }

@@ -7,7 +7,7 @@ use std::{
 
 use futures::FutureExt as _;
 
-use crate::{Lease, LockBackend, LockKey, Loss, Lost};
+use crate::{Lease, LockKey, Loss, Lost};
 
 /// Ready once the first of several leases is lost, with the key that was lost; never if they are
 /// released. Made by [`LeaseSet::first_lost`](crate::LeaseSet::first_lost).
@@ -18,7 +18,7 @@ use crate::{Lease, LockBackend, LockKey, Loss, Lost};
 pub struct FirstLost(Vec<Lost>);
 
 impl FirstLost {
-    pub(super) fn of<B: LockBackend + ?Sized>(leases: &[Lease<B>]) -> Self {
+    pub(super) fn of<B: ?Sized>(leases: &[Lease<B>]) -> Self {
         Self(leases.iter().map(Lease::lost).collect())
     }
 }

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::kept::Kept;
-use crate::{Guard, LockBackend, LockKey, LockRequest, Result, Timestamp, backend::AcquireRequest};
+use crate::{Guard, Result, Timestamp, backend::AcquireRequest, locker::SeveralRequest};
 
 /// How long the request asks for all keys at once before it waits in a queue. If a quarter of the
 /// whole wait is shorter, that applies.
@@ -20,9 +20,7 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits for all keys. While it waits in the queue of a key, it keeps only keys that come before
 /// that key in the canonical order. So two requests never wait for each other.
-pub(super) async fn acquire_in_turn<B: LockBackend + ?Sized>(
-    request: LockRequest<B, Vec<LockKey>>,
-) -> Result<Vec<Guard<B>>> {
+pub(super) async fn acquire_in_turn(request: SeveralRequest) -> Result<Vec<Guard>> {
     let (runtime, deadline) = (request.runtime().clone(), request.deadline());
     let at_once = AT_ONCE.min(deadline.since(runtime.now()) / 4);
     let keys = AcquireRequest::in_order(request.target()?.clone())?;

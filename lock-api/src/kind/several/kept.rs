@@ -4,13 +4,11 @@ use std::{error::Error as _, pin::pin, time::Duration};
 
 use futures::future::{Either, join_all, select, select_all};
 
-use crate::{
-    Effect, Error, ErrorKind, Guard, LockBackend, LockKey, Loss, Result, Runtime, Timestamp,
-};
+use crate::{Effect, Error, ErrorKind, Guard, LockKey, Loss, Result, Runtime, Timestamp};
 
 /// Leases that are renewed until all keys are held.
-pub(super) struct Kept<B: LockBackend + ?Sized> {
-    pub(super) guards: Vec<Guard<B>>,
+pub(super) struct Kept {
+    pub(super) guards: Vec<Guard>,
     runtime: Runtime,
     ttl: Duration,
     /// When the first lease was granted.
@@ -22,7 +20,7 @@ pub(super) struct Kept<B: LockBackend + ?Sized> {
     unsure: bool,
 }
 
-impl<B: LockBackend + ?Sized> Kept<B> {
+impl Kept {
     /// Holds nothing yet. The leases will last `ttl`.
     pub(super) fn new(runtime: &Runtime, ttl: Duration) -> Self {
         let now = runtime.now();
@@ -35,7 +33,7 @@ impl<B: LockBackend + ?Sized> Kept<B> {
     }
 
     /// Adds a lease that was granted just now.
-    pub(super) async fn push(&mut self, guard: Guard<B>) {
+    pub(super) async fn push(&mut self, guard: Guard) {
         let now = self.runtime.now();
         if self.guards.is_empty() {
             (self.since, self.renew_at) = (now, now + self.ttl / 3);
@@ -87,7 +85,7 @@ impl<B: LockBackend + ?Sized> Kept<B> {
 
     /// Returns the guards, now that all keys are held. If the first lease is old, all are renewed
     /// before, so that none is about to end.
-    pub(super) async fn into_guards(mut self) -> Result<Vec<Guard<B>>> {
+    pub(super) async fn into_guards(mut self) -> Result<Vec<Guard>> {
         if self.runtime.now().since(self.since) > self.ttl / 10 {
             self.renew().await;
         }

@@ -17,7 +17,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use futures::TryFutureExt as _;
+use futures::future::BoxFuture;
 
 pub use first_lost::FirstLost;
 pub use set::{GuardSet, LeaseSet};
@@ -27,7 +27,8 @@ use self::{
     one_by_one::{acquire_each, try_each},
 };
 use crate::{
-    ErrorKind, IntoLockKey, LockBackend, LockKey, LockRequest, Locker, Result, locker::run_under,
+    ErrorKind, IntoLockKey, LockBackend, LockKey, LockRequest, Locker, Result,
+    locker::{SeveralRequest, run_under},
 };
 
 impl<B: LockBackend + ?Sized> Locker<B> {
@@ -80,7 +81,7 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
+impl<B: ?Sized> LockRequest<B, Vec<LockKey>> {
     /// Waits for all of the keys. Awaiting the request does the same.
     ///
     /// # Errors
@@ -93,19 +94,7 @@ impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
     /// # Cancellation safety
     /// Nothing stays behind.
     pub async fn acquire(self) -> Result<GuardSet<B>> {
-        if self.can_take_together() {
-            // Both branches are boxed: a caller's future should not have room for both.
-            let guards = if self.waits_in_turn() {
-                Box::pin(acquire_in_turn(self.clone())).await
-            } else {
-                Box::pin(self.clone().acquire_together()).await.map(|guard| vec![guard])
-            };
-            match guards {
-                Err(error) if error.kind() == ErrorKind::Unsupported => {}
-                guards => return Ok(GuardSet::new(guards?)),
-            }
-        }
-        Ok(GuardSet::new(Box::pin(acquire_each(self)).await?))
+        self.retype().acquire_boxed().await.map(GuardSet::retype)
     }
 
     /// Tries once: `None` if any of the keys is held, and then the request holds none of them.
@@ -116,13 +105,7 @@ impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
     /// # Cancellation safety
     /// Nothing stays behind.
     pub async fn try_acquire(self) -> Result<Option<GuardSet<B>>> {
-        if self.can_take_together() {
-            match Box::pin(self.clone().try_together()).await {
-                Err(error) if error.kind() == ErrorKind::Unsupported => {}
-                guard => return Ok(guard?.map(|guard| GuardSet::new(vec![guard]))),
-            }
-        }
-        Ok(Box::pin(try_each(self)).await?.map(GuardSet::new))
+        Ok(self.retype().try_acquire_boxed().await?.map(GuardSet::retype))
     }
 
     /// Waits for all of the keys, runs `body` under them, releases them, and returns what the body
@@ -135,22 +118,54 @@ impl<B: LockBackend + ?Sized> LockRequest<B, Vec<LockKey>> {
     ///
     /// # Cancellation safety
     /// The body is dropped and the leases released in the background.
-    pub fn with<T, F, Fut>(self, body: F) -> impl Future<Output = Result<T>> + use<B, T, F, Fut>
+    pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
     where
         F: FnOnce(LeaseSet<B>) -> Fut,
         Fut: Future<Output = T>,
     {
-        self.acquire().and_then(|guards| {
-            let body = Box::pin(body(guards.leases().clone()));
-            run_under(guards, body)
+        let guards = self.acquire().await?;
+        let body = Box::pin(body(guards.leases().clone()));
+        run_under(guards, body).await
+    }
+}
+
+impl SeveralRequest {
+    fn acquire_boxed(self) -> BoxFuture<'static, Result<GuardSet>> {
+        Box::pin(async move {
+            if self.can_take_together() {
+                let guards = if self.waits_in_turn() {
+                    acquire_in_turn(self.clone()).await
+                } else {
+                    self.clone().acquire_together().await.map(|guard| vec![guard])
+                };
+                match guards {
+                    Err(error) if error.kind() == ErrorKind::Unsupported => {}
+                    guards => return Ok(GuardSet::new(guards?)),
+                }
+            }
+            Ok(GuardSet::new(acquire_each(self).await?))
+        })
+    }
+
+    fn try_acquire_boxed(self) -> BoxFuture<'static, Result<Option<GuardSet>>> {
+        Box::pin(async move {
+            if self.can_take_together() {
+                match self.clone().try_together().await {
+                    Err(error) if error.kind() == ErrorKind::Unsupported => {}
+                    guard => return Ok(guard?.map(|guard| GuardSet::new(vec![guard]))),
+                }
+            }
+            Ok(try_each(self).await?.map(GuardSet::new))
         })
     }
 }
 
-impl<B: LockBackend + ?Sized> Future for LockRequest<B, Vec<LockKey>> {
+impl<B: ?Sized> Future for LockRequest<B, Vec<LockKey>> {
     type Output = Result<GuardSet<B>>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.get_mut().poll_answer(context, |request| Box::pin(request.acquire()))
+        self.get_mut()
+            .poll_answer(context, |request| request.retype().acquire_boxed())
+            .map_ok(GuardSet::retype)
     }
 }

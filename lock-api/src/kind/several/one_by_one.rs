@@ -2,13 +2,11 @@
 //! can't be had, all are released.
 
 use super::kept::Kept;
-use crate::{Error, Guard, LockBackend, LockKey, LockRequest, Result, backend::AcquireRequest};
+use crate::{Error, Guard, LockRequest, Result, backend::AcquireRequest, locker::SeveralRequest};
 
 /// Waits for each key in turn, and renews the leases that it already has. If this future is
 /// dropped, so are their guards. If it fails, it has released them before.
-pub(super) async fn acquire_each<B: LockBackend + ?Sized>(
-    request: LockRequest<B, Vec<LockKey>>,
-) -> Result<Vec<Guard<B>>> {
+pub(super) async fn acquire_each(request: SeveralRequest) -> Result<Vec<Guard>> {
     let (runtime, deadline) = (request.runtime().clone(), request.deadline());
     let mut kept = Kept::new(&runtime, request.effective_ttl());
     for each in each_key(request)? {
@@ -22,9 +20,7 @@ pub(super) async fn acquire_each<B: LockBackend + ?Sized>(
 }
 
 /// Tries each key in turn, until one is held by somebody else.
-pub(super) async fn try_each<B: LockBackend + ?Sized>(
-    request: LockRequest<B, Vec<LockKey>>,
-) -> Result<Option<Vec<Guard<B>>>> {
+pub(super) async fn try_each(request: SeveralRequest) -> Result<Option<Vec<Guard>>> {
     let mut kept = Kept::new(request.runtime(), request.effective_ttl());
     for each in each_key(request)? {
         match each.try_acquire().await {
@@ -37,9 +33,7 @@ pub(super) async fn try_each<B: LockBackend + ?Sized>(
 }
 
 /// A request for each key, in canonical order, each key once.
-fn each_key<B: LockBackend + ?Sized>(
-    request: LockRequest<B, Vec<LockKey>>,
-) -> Result<Vec<LockRequest<B>>> {
+fn each_key(request: SeveralRequest) -> Result<Vec<LockRequest>> {
     if !request.minimum_hold().is_zero() {
         // The keys that were taken could not be given back at once if another can't be had.
         return Err(Error::unsupported("a minimum hold on keys that are taken one by one"));

@@ -21,23 +21,17 @@ use crate::{
 /// It derefs to the [`LeaseSet`], which has the tokens, the validity, and the futures that report a
 /// loss.
 #[must_use = "a dropped guard releases its leases"]
-pub struct GuardSet<B: LockBackend + ?Sized = dyn LockBackend> {
+pub struct GuardSet<B: ?Sized = dyn LockBackend> {
     // Dropped in this order: `kept` must outlive the guards.
-    guards: Vec<Guard<B>>,
+    guards: Vec<Guard>,
     leases: LeaseSet<B>,
     kept: Option<Arc<dyn Any + Send + Sync>>,
 }
 
-impl<B: LockBackend + ?Sized> GuardSet<B> {
-    pub(super) fn new(guards: Vec<Guard<B>>) -> Self {
-        let leases = LeaseSet(guards.iter().map(|guard| guard.lease().clone()).collect());
-        Self { guards, leases, kept: None }
-    }
-
-    /// The same set, which keeps `this` until the keys are released.
-    pub(crate) fn until_released(mut self, this: Arc<dyn Any + Send + Sync>) -> Self {
-        self.kept = Some(this);
-        self
+impl<B: ?Sized> GuardSet<B> {
+    /// The same set with another label for its backend.
+    pub(crate) fn retype<C: ?Sized>(self) -> GuardSet<C> {
+        GuardSet { guards: self.guards, leases: self.leases.retype(), kept: self.kept }
     }
 
     /// The view to hand to the code that works under the leases.
@@ -55,8 +49,7 @@ impl<B: LockBackend + ?Sized> GuardSet<B> {
     /// # Cancellation safety
     /// The releases go on in the background.
     pub async fn finish(self) -> Result<()> {
-        let Self { guards, leases: _, kept: _kept } = self;
-        join_all(guards.into_iter().map(Guard::finish)).await.into_iter().collect()
+        self.retype().finish_boxed().await
     }
 
     /// Turns the write locks on all keys into read locks, as [`Guard::downgrade`]. The answer is
@@ -68,12 +61,7 @@ impl<B: LockBackend + ?Sized> GuardSet<B> {
     /// # Cancellation safety
     /// Some of the locks may be read locks already.
     pub async fn downgrade(&mut self) -> Result<Downgrade> {
-        let answers = join_all(self.guards.iter_mut().map(Guard::downgrade)).await;
-        if answers.iter().any(|answer| matches!(answer, Ok(Downgrade::Lost))) {
-            return Ok(Downgrade::Lost);
-        }
-        answers.into_iter().collect::<Result<Vec<_>>>()?;
-        Ok(Downgrade::Downgraded)
+        self.erased().downgrade_boxed().await
     }
 
     /// Gives all keys up and waits for the answers: [`Release::NotHeld`] if any had been lost
@@ -86,23 +74,56 @@ impl<B: LockBackend + ?Sized> GuardSet<B> {
     /// # Cancellation safety
     /// The releases go on in the background.
     pub async fn release(self) -> Result<Release> {
-        let Self { guards, leases: _, kept: _kept } = self;
-        let answers = join_all(guards.into_iter().map(Guard::release)).await;
-        let answers = answers.into_iter().collect::<Result<Vec<_>>>()?;
-        let all_released = answers.iter().all(|answer| *answer == Release::Released);
-        Ok(if all_released { Release::Released } else { Release::NotHeld })
+        self.retype().release_boxed().await
     }
 }
 
-impl<B: LockBackend + ?Sized> Hold for GuardSet<B> {
-    fn split(self) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
+impl GuardSet {
+    pub(super) fn new(guards: Vec<Guard>) -> Self {
+        let leases = LeaseSet(guards.iter().map(|guard| guard.lease().clone()).collect());
+        Self { guards, leases, kept: None }
+    }
+
+    /// The same set, which keeps `this` until the keys are released.
+    pub(crate) fn until_released(mut self, this: Arc<dyn Any + Send + Sync>) -> Self {
+        self.kept = Some(this);
+        self
+    }
+
+    fn finish_boxed(mut self) -> BoxFuture<'static, Result<()>> {
+        Box::pin(async move {
+            join_all(self.take_guards().map(Guard::finish)).await.into_iter().collect()
+        })
+    }
+
+    fn release_boxed(mut self) -> BoxFuture<'static, Result<Release>> {
+        Box::pin(async move {
+            let answers = join_all(self.take_guards().map(Guard::release)).await;
+            let answers = answers.into_iter().collect::<Result<Vec<_>>>()?;
+            let all_released = answers.iter().all(|answer| *answer == Release::Released);
+            Ok(if all_released { Release::Released } else { Release::NotHeld })
+        })
+    }
+
+    /// Takes the guards out. The rest of the set must outlive them.
+    fn take_guards(&mut self) -> impl Iterator<Item = Guard> + use<> {
+        std::mem::take(&mut self.guards).into_iter()
+    }
+
+    fn split_boxed(self) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
         let kept_alive = self.leases.0.iter().all(Lease::is_kept_alive);
         let stopped = self.first_lost().map(move |(key, loss)| lease_lost(&key, loss, kept_alive));
-        (stopped.boxed(), self.release().boxed())
+        (stopped.boxed(), self.release_boxed())
     }
 }
 
-impl<B: LockBackend + ?Sized> Deref for GuardSet<B> {
+impl<B: ?Sized> Hold for GuardSet<B> {
+    fn split(self) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
+        self.retype().split_boxed()
+    }
+}
+
+impl<B: ?Sized> Deref for GuardSet<B> {
     type Target = LeaseSet<B>;
 
     fn deref(&self) -> &LeaseSet<B> {
@@ -110,7 +131,7 @@ impl<B: LockBackend + ?Sized> Deref for GuardSet<B> {
     }
 }
 
-impl<B: LockBackend + ?Sized> fmt::Debug for GuardSet<B> {
+impl<B: ?Sized> fmt::Debug for GuardSet<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("GuardSet").field(&self.leases).finish()
     }
@@ -118,9 +139,17 @@ impl<B: LockBackend + ?Sized> fmt::Debug for GuardSet<B> {
 
 /// A view of the leases of several keys, without their [`GuardSet`]: one lease over all keys, or
 /// several. A clone does not keep them from being released.
-pub struct LeaseSet<B: LockBackend + ?Sized = dyn LockBackend>(Vec<Lease<B>>);
+pub struct LeaseSet<B: ?Sized = dyn LockBackend>(Vec<Lease<B>>);
 
-impl<B: LockBackend + ?Sized> LeaseSet<B> {
+impl<B: ?Sized> LeaseSet<B> {
+    fn retype<C: ?Sized>(self) -> LeaseSet<C> {
+        LeaseSet(self.0.into_iter().map(Lease::retype).collect())
+    }
+
+    fn erased(&self) -> LeaseSet {
+        self.clone().retype()
+    }
+
     /// What is locked, in order.
     pub fn keys(&self) -> impl Iterator<Item = &LockKey> {
         self.tokens().map(|(key, _)| key)
@@ -137,9 +166,7 @@ impl<B: LockBackend + ?Sized> LeaseSet<B> {
     pub fn tokens(&self) -> impl Iterator<Item = (&LockKey, FencingToken)> {
         let each = self.0.iter();
         let each = each.flat_map(|lease| lease.keys().iter().map(|key| (key, lease.token())));
-        let mut each: Vec<_> = each.collect();
-        each.sort_unstable();
-        each.into_iter()
+        in_order(each.collect()).into_iter()
     }
 
     /// Token and id of the lease that holds this key, for a resource that checks both; see
@@ -214,23 +241,48 @@ impl<B: LockBackend + ?Sized> LeaseSet<B> {
     /// # Cancellation safety
     /// Some may have been extended.
     pub async fn extend(&self, ttl: Duration) -> Result<Extension> {
-        let answers = join_all(self.0.iter().map(|lease| lease.extend(ttl))).await;
-        let lost = answers.iter().any(|answer| matches!(answer, Ok(Extension::Lost)));
-        if lost {
-            return Ok(Extension::Lost);
-        }
-        answers.into_iter().collect::<Result<Vec<_>>>()?;
-        Ok(Extension::Extended)
+        self.erased().extend_boxed(ttl).await
     }
 }
 
-impl<B: LockBackend + ?Sized> Clone for LeaseSet<B> {
+impl LeaseSet {
+    fn extend_boxed(self, ttl: Duration) -> BoxFuture<'static, Result<Extension>> {
+        Box::pin(async move {
+            let answers = join_all(self.0.iter().map(|lease| lease.extend(ttl))).await;
+            let lost = answers.iter().any(|answer| matches!(answer, Ok(Extension::Lost)));
+            if lost {
+                return Ok(Extension::Lost);
+            }
+            answers.into_iter().collect::<Result<Vec<_>>>()?;
+            Ok(Extension::Extended)
+        })
+    }
+
+    fn downgrade_boxed(self) -> BoxFuture<'static, Result<Downgrade>> {
+        Box::pin(async move {
+            let answers = join_all(self.0.into_iter().map(Lease::downgrade_boxed)).await;
+            if answers.iter().any(|answer| matches!(answer, Ok(Downgrade::Lost))) {
+                return Ok(Downgrade::Lost);
+            }
+            answers.into_iter().collect::<Result<Vec<_>>>()?;
+            Ok(Downgrade::Downgraded)
+        })
+    }
+}
+
+/// Not generic, since a sort is much code.
+fn in_order(mut tokens: Vec<(&LockKey, FencingToken)>) -> Vec<(&LockKey, FencingToken)> {
+    tokens.sort_unstable();
+    tokens
+}
+
+impl<B: ?Sized> Clone for LeaseSet<B> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<B: LockBackend + ?Sized> fmt::Debug for LeaseSet<B> {
+impl<B: ?Sized> fmt::Debug for LeaseSet<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(&self.0).finish()
     }

@@ -41,13 +41,13 @@ const IN_FLIGHT: usize = 1024;
 
 /// Releases leases and ids that were dropped. While the backend can't be reached, it tries again,
 /// until the lease has run out.
-#[derive(Debug)]
-pub(crate) struct Reaper<B: ?Sized> {
+#[derive(Debug, Default)]
+pub(crate) struct Reaper {
     worker: Worker,
-    releases: Arc<Releases<B>>,
+    releases: Arc<Releases>,
 }
 
-impl<B: LockBackend + ?Sized> Reaper<B> {
+impl Reaper {
     /// Makes sure that the task runs on this executor.
     pub(crate) fn start(&self, runtime: &Runtime, executor: u64) {
         self.worker.ensure(runtime, executor, || {
@@ -66,7 +66,7 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
     /// With a background thread, the release is polled once here. That only queues it at a server's
     /// backend, ahead of the caller's next operation, with which it may share a round trip. The
     /// task sleeps on until the release wakes it: with its answer, or else through its timeout.
-    pub(crate) fn hand_over(&self, mut job: Job<B>, runtime: &Runtime) {
+    pub(crate) fn hand_over(&self, mut job: Job, runtime: &Runtime) {
         let bell = &self.releases.bell;
         let (rings, mut will_ring) = (bell.rings(), false);
         if runtime.is_background() {
@@ -151,19 +151,13 @@ impl<B: LockBackend + ?Sized> Reaper<B> {
     }
 }
 
-impl<B: ?Sized> Default for Reaper<B> {
-    fn default() -> Self {
-        Self { worker: Worker::default(), releases: Arc::default() }
-    }
-}
-
-impl<B: ?Sized> Drop for Reaper<B> {
+impl Drop for Reaper {
     fn drop(&mut self) {
         self.releases.close();
     }
 }
 
-async fn run<B: LockBackend + ?Sized>(left: Left<B>, runtime: Runtime) {
+async fn run(left: Left, runtime: Runtime) {
     let (releases, mut on_their_way) = (&left.releases, FuturesUnordered::new());
     loop {
         // Read before the queue: if the reaper is closed, every release that was handed over is in
@@ -191,12 +185,12 @@ async fn run<B: LockBackend + ?Sized>(left: Left<B>, runtime: Runtime) {
 
 /// What the task works on. If the task ends with its executor, and no other task can take over,
 /// dropping this reports how many releases are left.
-struct Left<B: ?Sized> {
-    releases: Arc<Releases<B>>,
+struct Left {
+    releases: Arc<Releases>,
     worker: Worker,
 }
 
-impl<B: ?Sized> Drop for Left<B> {
+impl Drop for Left {
     fn drop(&mut self) {
         let left = self.releases.queued();
         if left > 0 && self.worker.is_last() {
@@ -207,10 +201,7 @@ impl<B: ?Sized> Drop for Left<B> {
 
 /// Polls a release at once, which sends it: the next request for the key waits until then. Returns
 /// the rest of the try, unless that is over.
-fn begin<'a, B: LockBackend + ?Sized>(
-    runtime: &'a Runtime,
-    mut job: Sending<'a, B>,
-) -> Option<BoxFuture<'a, ()>> {
+fn begin<'a>(runtime: &'a Runtime, mut job: Sending<'a>) -> Option<BoxFuture<'a, ()>> {
     let _starting = job.starting.take();
     let mut reaping = reap(runtime, job).boxed();
     let answered = reaping.as_mut().now_or_never();
@@ -218,7 +209,7 @@ fn begin<'a, B: LockBackend + ?Sized>(
 }
 
 /// Sends a release once, and plans another try if that may help.
-async fn reap<B: LockBackend + ?Sized>(runtime: &Runtime, mut sending: Sending<'_, B>) {
+async fn reap(runtime: &Runtime, mut sending: Sending<'_>) {
     let Some(job) = sending.job.as_mut() else { return };
     let mut releasing = job.started.take().unwrap_or_else(|| Exclusive::new(release(job)));
     let mut released = releasing.get_mut().await;
@@ -239,8 +230,8 @@ async fn reap<B: LockBackend + ?Sized>(runtime: &Runtime, mut sending: Sending<'
 /// Releases an id on each of its keys, within one `timeout` for all. The answer is
 /// [`Release::Released`] if the lease was live on every key. `one_not_held` is called as soon as
 /// one of several keys says that it was not, since the others may fail or answer late.
-pub(crate) async fn release_all<B: LockBackend + ?Sized>(
-    backend: &B,
+pub(crate) async fn release_all(
+    backend: &dyn LockBackend,
     runtime: &Runtime,
     keys: &[LockKey],
     id: LeaseId,
@@ -257,8 +248,8 @@ pub(crate) async fn release_all<B: LockBackend + ?Sized>(
     released.unwrap_or_else(|| Err(Error::no_answer("release", timeout)))
 }
 
-async fn release_each<B: LockBackend + ?Sized>(
-    backend: &B,
+async fn release_each(
+    backend: &dyn LockBackend,
     keys: &[LockKey],
     id: LeaseId,
     one_not_held: impl Fn() + Send + Sync,
@@ -281,7 +272,7 @@ async fn release_each<B: LockBackend + ?Sized>(
 }
 
 /// One try of a job.
-fn release<B: LockBackend + ?Sized>(job: &Job<B>) -> Releasing {
+fn release(job: &Job) -> Releasing {
     let (backend, keys, id, timeout) =
         (Arc::clone(&job.backend), job.keys.clone(), job.id, job.timeout);
     Box::pin(async move {

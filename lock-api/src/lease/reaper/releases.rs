@@ -18,7 +18,7 @@ use super::{
     unanswered::{Entry, Keys},
 };
 use crate::{
-    LeaseId, Release, Result, Runtime, Timestamp,
+    LeaseId, LockBackend, Release, Result, Runtime, Timestamp,
     lease::retry::Retries,
     mutex::Mutex,
     observe,
@@ -28,8 +28,8 @@ use crate::{
 
 /// The releases that are to be sent, or wait for their answer.
 #[derive(Debug)]
-pub(super) struct Releases<B: ?Sized> {
-    queue: Mutex<Queue<B>>,
+pub(super) struct Releases {
+    queue: Mutex<Queue>,
     /// Rings when there is something to do.
     pub(super) bell: Arc<Bell>,
     closed: AtomicBool,
@@ -37,10 +37,10 @@ pub(super) struct Releases<B: ?Sized> {
 }
 
 #[derive(Debug)]
-struct Queue<B: ?Sized> {
-    jobs: VecDeque<Job<B>>,
+struct Queue {
+    jobs: VecDeque<Job>,
     /// Jobs that failed, and are tried again later.
-    retries: Retries<Job<B>>,
+    retries: Retries<Job>,
     /// How many jobs were taken from the queue and have no answer yet.
     running: usize,
     /// The latest `valid_until` of a job since none was running.
@@ -51,8 +51,8 @@ struct Queue<B: ?Sized> {
 
 /// An id to release. The job keeps the backend alive until then.
 #[derive(Debug)]
-pub(crate) struct Job<B: ?Sized> {
-    pub(crate) backend: Arc<B>,
+pub(crate) struct Job {
+    pub(crate) backend: Arc<dyn LockBackend>,
     pub(crate) keys: KeyList,
     pub(crate) id: LeaseId,
     /// How long one try may take.
@@ -74,9 +74,9 @@ pub(crate) struct Job<B: ?Sized> {
 /// One try of a release. `None` if the backend has panicked.
 pub(super) type Releasing = BoxFuture<'static, Option<Result<Release>>>;
 
-impl<B: ?Sized> Releases<B> {
+impl Releases {
     /// Adds a job. The caller sees to it that the bell rings.
-    pub(super) fn push(&self, job: Job<B>) {
+    pub(super) fn push(&self, job: Job) {
         self.queue.lock().jobs.push_back(job);
     }
 
@@ -91,7 +91,7 @@ impl<B: ?Sized> Releases<B> {
     }
 
     /// The next job to send: one that was not tried yet, or a failed one whose pause is over.
-    pub(super) fn next(&self, runtime: &Runtime) -> Option<Sending<'_, B>> {
+    pub(super) fn next(&self, runtime: &Runtime) -> Option<Sending<'_>> {
         let mut queue = self.queue.lock();
         let Queue { jobs, retries, .. } = &mut *queue;
         let job = jobs.pop_front().or_else(|| retries.next(|| runtime.now()))?;
@@ -99,7 +99,7 @@ impl<B: ?Sized> Releases<B> {
     }
 
     /// Takes the jobs for these keys that were not sent yet.
-    pub(super) fn take_new(&self, keys: Keys<'_>) -> Vec<Sending<'_, B>> {
+    pub(super) fn take_new(&self, keys: Keys<'_>) -> Vec<Sending<'_>> {
         let mut queue = self.queue.lock();
         let new = std::mem::take(&mut queue.jobs).into_iter();
         let (theirs, others): (Vec<_>, _) = new
@@ -109,13 +109,13 @@ impl<B: ?Sized> Releases<B> {
     }
 
     /// Takes all jobs that were not sent yet.
-    pub(super) fn take_all_new(&self) -> Vec<Sending<'_, B>> {
+    pub(super) fn take_all_new(&self) -> Vec<Sending<'_>> {
         let mut queue = self.queue.lock();
         let new = std::mem::take(&mut queue.jobs);
         new.into_iter().map(|job| self.send(&mut queue, job)).collect()
     }
 
-    fn send(&self, queue: &mut Queue<B>, job: Job<B>) -> Sending<'_, B> {
+    fn send(&self, queue: &mut Queue, job: Job) -> Sending<'_> {
         let starting = job.started.is_none().then(|| {
             queue.starting.push_back((job.id, job.keys.clone()));
             Starting { releases: self, id: job.id }
@@ -192,7 +192,7 @@ impl<B: ?Sized> Releases<B> {
     }
 }
 
-impl<B: ?Sized> Default for Releases<B> {
+impl Default for Releases {
     fn default() -> Self {
         let (jobs, retries, starting) = (VecDeque::new(), Retries::default(), VecDeque::new());
         Self {
@@ -210,19 +210,19 @@ impl<B: ?Sized> Default for Releases<B> {
     }
 }
 
-impl<B: ?Sized> Queue<B> {
+impl Queue {
     fn len(&self) -> usize {
         self.jobs.len() + self.retries.len() + self.running
     }
 }
 
 /// Holds up the requests for the keys of a job until it is dropped, which a panic does too.
-pub(super) struct Starting<'a, B: ?Sized> {
-    releases: &'a Releases<B>,
+pub(super) struct Starting<'a> {
+    releases: &'a Releases,
     id: LeaseId,
 }
 
-impl<B: ?Sized> Drop for Starting<'_, B> {
+impl Drop for Starting<'_> {
     fn drop(&mut self) {
         self.releases.sent(self.id);
     }
@@ -230,15 +230,15 @@ impl<B: ?Sized> Drop for Starting<'_, B> {
 
 /// A job that is being sent. If that is cut off, for example by the end of the executor, the job
 /// goes back to the queue.
-pub(super) struct Sending<'a, B: ?Sized> {
-    releases: &'a Releases<B>,
+pub(super) struct Sending<'a> {
+    releases: &'a Releases,
     /// To be dropped as soon as the backend has the release.
-    pub(super) starting: Option<Starting<'a, B>>,
+    pub(super) starting: Option<Starting<'a>>,
     /// `None` once the job is done.
-    pub(super) job: Option<Job<B>>,
+    pub(super) job: Option<Job>,
 }
 
-impl<B: ?Sized> Sending<'_, B> {
+impl Sending<'_> {
     /// Ends the job, with the backend's answer, or with `None` if the release is given up.
     pub(super) fn done(mut self, answer: Option<Release>, runtime: &Runtime) {
         let Some(job) = self.job.take() else { return };
@@ -263,7 +263,7 @@ impl<B: ?Sized> Sending<'_, B> {
     }
 }
 
-impl<B: ?Sized> Drop for Sending<'_, B> {
+impl Drop for Sending<'_> {
     fn drop(&mut self) {
         let cut_off = self.job.take().map(|job| Job { tried: true, ..job });
         let wake = cut_off.is_some();

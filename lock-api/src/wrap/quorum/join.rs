@@ -63,47 +63,56 @@ impl QuorumBackend {
         F: Future<Output = Result<B>> + Send + 'static,
         B: LockBackend,
     {
-        let connects: Vec<Connect> = servers.into_iter().map(connecting).collect();
-        let (count, needed) = (connects.len(), majority(connects.len())?);
-        let mut asked = Asked::new(connects.iter().map(|connect| connect()).enumerate());
-        let mut tally: Tally<Arc<dyn LockBackend>> = Tally::default();
-        // Once enough servers are connected, the others have only a moment.
-        let mut last_call = None;
-        while tally.yes.len() + tally.failed.len() < count {
-            let answers = match (&last_call, tally.yes.first()) {
-                (Some(last_call), Some((_, come))) => {
-                    asked.answers(come.runtime(), *last_call).await
+        let connects = servers.into_iter().map(connecting).collect();
+        Self::connect_boxed(connects).await
+    }
+
+    /// Not generic, and so compiled here and not in the caller's crate.
+    fn connect_boxed(connects: Vec<Connect>) -> BoxFuture<'static, Result<Self>> {
+        Box::pin(async move {
+            let (count, needed) = (connects.len(), majority(connects.len())?);
+            let mut asked = Asked::new(connects.iter().map(|connect| connect()).enumerate());
+            let mut tally: Tally<Arc<dyn LockBackend>> = Tally::default();
+            // Once enough servers are connected, the others have only a moment.
+            let mut last_call = None;
+            while tally.yes.len() + tally.failed.len() < count {
+                let answers = match (&last_call, tally.yes.first()) {
+                    (Some(last_call), Some((_, come))) => {
+                        asked.answers(come.runtime(), *last_call).await
+                    }
+                    _ => asked.next_answers().await,
+                };
+                if answers.is_empty() {
+                    break;
                 }
-                _ => asked.next_answers().await,
+                for (node, answer) in answers {
+                    match answer {
+                        Ok(come) => tally.yes.push((node, come)),
+                        Err(error) if error.is_retryable() => tally.failed.push((node, error)),
+                        Err(error) => {
+                            return Err(error.with_context(format_args!("node {}", node + 1)));
+                        }
+                    }
+                }
+                if let (None, Some((_, come))) = (last_call, tally.yes.get(needed - 1)) {
+                    last_call = Some(come.runtime().now() + MAX_NODE_TIMEOUT);
+                }
+            }
+            let Some((_, like)) = tally.yes.get(needed - 1) else {
+                return Err(unanswered(needed, count, tally, Effect::None));
             };
-            if answers.is_empty() {
-                break;
-            }
-            for (node, answer) in answers {
-                match answer {
-                    Ok(come) => tally.yes.push((node, come)),
-                    Err(error) if error.is_retryable() => tally.failed.push((node, error)),
-                    Err(error) => return Err(error.with_context(format_args!("node {}", node + 1))),
+            let come = |node| tally.yes.iter().find(|(number, _)| *number == node);
+            let why = |node| tally.failed.iter().find(|(number, _)| *number == node);
+            let nodes = connects.into_iter().enumerate().map(|(node, connect)| match come(node) {
+                Some((_, come)) => Arc::clone(come),
+                None => {
+                    let slow = || Error::no_answer("connect", MAX_NODE_TIMEOUT);
+                    let why = why(node).map_or_else(slow, |(_, error)| error.clone());
+                    Absent::awaited(connect, why, &**like)
                 }
-            }
-            if let (None, Some((_, come))) = (last_call, tally.yes.get(needed - 1)) {
-                last_call = Some(come.runtime().now() + MAX_NODE_TIMEOUT);
-            }
-        }
-        let Some((_, like)) = tally.yes.get(needed - 1) else {
-            return Err(unanswered(needed, count, tally, Effect::None));
-        };
-        let come = |node| tally.yes.iter().find(|(number, _)| *number == node);
-        let why = |node| tally.failed.iter().find(|(number, _)| *number == node);
-        let nodes = connects.into_iter().enumerate().map(|(node, connect)| match come(node) {
-            Some((_, come)) => Arc::clone(come),
-            None => {
-                let slow = || Error::no_answer("connect", MAX_NODE_TIMEOUT);
-                let why = why(node).map_or_else(slow, |(_, error)| error.clone());
-                Absent::awaited(connect, why, &**like)
-            }
-        });
-        Self::of(nodes.collect())
+            });
+            Self::of(nodes.collect())
+        })
     }
 }
 

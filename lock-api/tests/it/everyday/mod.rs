@@ -1,6 +1,7 @@
 //! The types as programs of a first month use them: as text, in structs, in tasks, behind `?`, in
 //! files of settings.
 
+mod composing;
 mod errors;
 mod leading;
 #[cfg(feature = "macros")]
