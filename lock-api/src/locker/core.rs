@@ -95,7 +95,6 @@ impl Core {
             until,
             valid_until,
             tried,
-            errand: self.runtime.errand(),
             _unanswered: self.unanswered.as_ref().map(|all| all.add(&keys)),
             keys,
             started: None,

@@ -41,7 +41,8 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// released, however short `timeout` is.
     ///
     /// The shutdown ends within `timeout` plus one operation's timeout. If nothing is held, it does
-    /// not wait for a server that can't be reached.
+    /// not wait for a server that can't be reached. After it, neither the locker's drop nor the end
+    /// of `main` waits for a release.
     ///
     /// With a clock that a test advances by hand, the waits for guards and for repeated releases
     /// end only when the test advances it.
@@ -71,7 +72,8 @@ impl Locker {
                 core.runtime().sleep_until(stopped).await;
             }
             self.release_the_rest();
-            // If a pause of the machine used up the time, the releases still get some time to be sent.
+            // If a pause of the machine used up the time, the releases still get some time to be
+            // sent.
             let (op, now) = (core.config().op_timeout(), core.runtime().now());
             let end = (deadline + op).max(now + op / 2);
             self.drain(end).await;
@@ -80,6 +82,7 @@ impl Locker {
             if core.runtime().ready().is_ok() {
                 timeout_at(core.runtime().clock(), soon, core.backend().sign_off()).await;
             }
+            core.reaper.end_errands();
             let unconfirmed = core.reaper.pending() as u64 + core.reaper.unconfirmed() - before;
             ShutdownReport {
                 taken_away: keys,

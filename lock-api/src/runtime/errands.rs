@@ -18,7 +18,10 @@ thread_local! {
 
 /// Work that a thread has left to the background thread. It is open until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Errand(Arc<Errands>);
+pub(crate) struct Errand {
+    errands: Arc<Errands>,
+    generation: u64,
+}
 
 #[derive(Debug, Default)]
 struct Errands {
@@ -28,7 +31,10 @@ struct Errands {
 
 #[derive(Debug, Default)]
 struct State {
+    /// How many errands of this generation are open.
     open: usize,
+    /// Each wait ends a generation, so that no errand is awaited twice.
+    generation: u64,
     /// Whether the thread waits. To notify it is a system call even if it does not.
     is_awaited: bool,
 }
@@ -39,8 +45,11 @@ impl Errand {
     /// An errand of the calling thread; `None` if that is ending.
     pub(super) fn begin() -> Option<Self> {
         let errands = OF_THIS_THREAD.try_with(|own| Arc::clone(&own.0)).ok()?;
-        errands.state().open += 1;
-        Some(Self(errands))
+        let mut state = errands.state();
+        state.open += 1;
+        let generation = state.generation;
+        drop(state);
+        Some(Self { errands, generation })
     }
 }
 
@@ -63,18 +72,23 @@ impl Errands {
     fn wait(&self) {
         let mut state = self.state();
         state.is_awaited = true;
-        drop(self.none_open.wait_timeout_while(state, TIMEOUT, |state| state.open > 0));
-        self.state().is_awaited = false;
+        let waited = self.none_open.wait_timeout_while(state, TIMEOUT, |state| state.open > 0);
+        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        *state = State { generation: state.generation + 1, ..State::default() };
+        drop(state);
         observe::flush(TIMEOUT);
     }
 }
 
 impl Drop for Errand {
     fn drop(&mut self) {
-        let mut state = self.0.state();
+        let mut state = self.errands.state();
+        if state.generation != self.generation {
+            return;
+        }
         state.open -= 1;
         if state.open == 0 && state.is_awaited {
-            self.0.none_open.notify_one();
+            self.errands.none_open.notify_one();
         }
     }
 }

@@ -3,13 +3,14 @@
 use std::{
     future::{pending, poll_fn},
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, mpsc},
+    sync::{Arc, atomic::Ordering, mpsc},
     task::Poll,
     thread,
+    time::Duration,
 };
 
 use futures::{FutureExt as _, executor::block_on, future::join_all};
-use leasehold::{Locker, Runtime};
+use leasehold::{Config, Guard, Locker, Runtime};
 use leasehold_memory::MemoryBackend;
 
 use crate::support::{Faulty, ms, secs};
@@ -152,7 +153,7 @@ fn the_end_of_a_thread_or_of_the_locker_waits_for_the_guards_that_were_dropped()
     let is_locked = || block_on(Locker::new(memory.clone()).is_locked("k")).unwrap();
     let backend = Faulty::new(memory.clone());
     // Each operation takes a while.
-    backend.faults.rounds.store(500, std::sync::atomic::Ordering::SeqCst);
+    backend.faults.rounds.store(500, Ordering::SeqCst);
     let locker = Locker::new(backend);
 
     let guard = block_on(locker.acquire("k")).unwrap();
@@ -164,12 +165,47 @@ fn the_end_of_a_thread_or_of_the_locker_waits_for_the_guards_that_were_dropped()
     assert!(!is_locked());
 }
 
+/// How long a thread takes to end after `last_steps`, if its server falls silent while it holds a
+/// lock. The backend awaits answers for long, as those with a server do.
+fn time_to_end(last_steps: fn(&Locker, Guard) -> Option<Guard>) -> Duration {
+    let runtime = Runtime::background();
+    let backend = Faulty::new(MemoryBackend::with_runtime(runtime.clone()));
+    let faults = Arc::clone(&backend.faults);
+    faults.detects_silence.store(true, Ordering::SeqCst);
+    let main = thread::spawn(move || {
+        let config = Config::builder().op_timeout(ms(100)).build().unwrap();
+        let locker = Locker::with_config(backend, config);
+        let guard = block_on(locker.acquire("held")).unwrap();
+        faults.freeze(true);
+        let _left = last_steps(&locker, guard);
+        locker.runtime().now()
+    });
+    let done = main.join().unwrap();
+    runtime.now().since(done)
+}
+
+#[test]
+fn a_finished_shutdown_leaves_nothing_to_wait_for() {
+    let time = time_to_end(|locker, guard| {
+        block_on(locker.try_acquire("tried")).unwrap_err();
+        assert!(block_on(locker.shutdown(Duration::ZERO)).unconfirmed > 0);
+        Some(guard)
+    });
+    assert!(time < secs(1), "{time:?}");
+}
+
+#[test]
+fn without_a_shutdown_a_silent_server_is_awaited_for_one_second() {
+    let time = time_to_end(|_, _| None);
+    assert!((secs(1)..secs(2)).contains(&time), "{time:?}");
+}
+
 #[tokio::test]
 async fn a_dropped_guard_is_released_while_its_executor_is_blocked() {
     let memory = MemoryBackend::with_runtime(Runtime::background());
     let backend = Faulty::new(memory.clone());
     // The release yields, and tokio wakes it only when the task that has polled it yields too.
-    backend.faults.rounds.store(1, std::sync::atomic::Ordering::SeqCst);
+    backend.faults.rounds.store(1, Ordering::SeqCst);
     let (locker, other) = (Locker::new(backend), Locker::new(memory));
     drop(locker.acquire("k").await.unwrap());
     let waiting = thread::spawn(move || block_on(other.lock("k").wait(secs(10))).map(drop));

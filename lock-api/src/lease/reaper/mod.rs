@@ -77,7 +77,7 @@ impl Reaper {
             }
             job.started = Some(Exclusive::new(releasing));
         }
-        self.releases.push(job);
+        self.releases.push(job, runtime.errand());
         // The answer may have come before the job was in the queue.
         if !will_ring || bell.rings() != rings {
             bell.ring();
@@ -120,6 +120,7 @@ impl Reaper {
             let _unanswered = begin(runtime, job);
         }
         self.releases.forget();
+        self.end_errands();
     }
 
     /// Waits until every release has been answered or given up. If nobody held the lease, or it has
@@ -132,6 +133,11 @@ impl Reaper {
             }
             select(pin!(one_ended), pin!(alarm(runtime, first_tries.filter(|it| now < *it)))).await;
         }
+    }
+
+    /// From now on, no thread waits at its end for a release.
+    pub(crate) fn end_errands(&self) {
+        self.releases.end_errands();
     }
 
     /// Counts a release as pending until the returned value is dropped. Call this before the keeper

@@ -1,7 +1,7 @@
 //! Releases that nobody has confirmed yet.
 
 use std::{
-    collections::VecDeque,
+    collections::{HashMap, VecDeque},
     fmt::Debug,
     sync::{
         Arc,
@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use foldhash::fast::RandomState;
 use futures::future::BoxFuture;
 
 use super::{
@@ -47,6 +48,9 @@ struct Queue {
     running_until: Timestamp,
     /// The jobs that were taken from the queue, but not sent to the backend yet, with their keys.
     starting: VecDeque<(LeaseId, KeyList)>,
+    /// Each keeps the process from ending before the first try of a job has.
+    /// `None` after a shutdown.
+    errands: Option<HashMap<LeaseId, Errand, RandomState>>,
 }
 
 /// An id to release. The job keeps the backend alive until then.
@@ -63,8 +67,6 @@ pub(crate) struct Job {
     pub(crate) valid_until: Timestamp,
     /// Whether an earlier try may have released the lease.
     pub(crate) tried: bool,
-    /// Keeps the process from ending before the first try has.
-    pub(crate) errand: Option<Errand>,
     /// Lets later requests for its keys wait for it, if they could pass it.
     pub(crate) _unanswered: Option<Entry>,
     /// Its first try, if that was sent when it was handed over.
@@ -76,8 +78,17 @@ pub(super) type Releasing = BoxFuture<'static, Option<Result<Release>>>;
 
 impl Releases {
     /// Adds a job. The caller sees to it that the bell rings.
-    pub(super) fn push(&self, job: Job) {
-        self.queue.lock().jobs.push_back(job);
+    pub(super) fn push(&self, job: Job, errand: Option<Errand>) {
+        let mut queue = self.queue.lock();
+        if let (Some(errands), Some(errand)) = (&mut queue.errands, errand) {
+            errands.insert(job.id, errand);
+        }
+        queue.jobs.push_back(job);
+    }
+
+    /// Ends the errands of all jobs, also of later ones. The jobs go on.
+    pub(super) fn end_errands(&self) {
+        self.queue.lock().errands = None;
     }
 
     /// Notes that no more jobs will be handed over.
@@ -122,7 +133,7 @@ impl Releases {
         });
         let others = if queue.running > 0 { queue.running_until } else { Timestamp::ORIGIN };
         (queue.running, queue.running_until) = (queue.running + 1, others.max(job.valid_until));
-        Sending { releases: self, starting, job: Some(job) }
+        Sending { releases: self, id: job.id, starting, job: Some(job) }
     }
 
     /// Whether every release was sent to the backend.
@@ -202,6 +213,7 @@ impl Default for Releases {
                 running: 0,
                 running_until: Timestamp::ORIGIN,
                 starting,
+                errands: Some(HashMap::default()),
             }),
             bell: Arc::default(),
             closed: AtomicBool::new(false),
@@ -232,6 +244,7 @@ impl Drop for Starting<'_> {
 /// goes back to the queue.
 pub(super) struct Sending<'a> {
     releases: &'a Releases,
+    id: LeaseId,
     /// To be dropped as soon as the backend has the release.
     pub(super) starting: Option<Starting<'a>>,
     /// `None` once the job is done.
@@ -255,7 +268,7 @@ impl Sending<'_> {
     /// Plans another try of this release, which failed.
     pub(super) fn retry(mut self, now: Timestamp) {
         if let Some(mut job) = self.job.take() {
-            (job.tried, job.errand) = (true, None);
+            job.tried = true;
             self.releases.queue.lock().retries.push(job, now);
             // A caller may have sent this try, while the task sleeps without a timer.
             self.releases.bell.ring();
@@ -269,7 +282,11 @@ impl Drop for Sending<'_> {
         let wake = cut_off.is_some();
         let mut queue = self.releases.queue.lock();
         queue.running -= 1;
-        queue.jobs.extend(cut_off);
+        if let Some(job) = cut_off {
+            queue.jobs.push_back(job);
+        } else if let Some(errands) = &mut queue.errands {
+            errands.remove(&self.id);
+        }
         drop(queue);
         if wake {
             self.releases.bell.ring();

@@ -81,6 +81,8 @@ pub(crate) struct Faults {
     pub(crate) slots: AtomicBool,
     /// The backend can't make a writer a reader.
     pub(crate) no_downgrades: AtomicBool,
+    /// The backend declares that it notices a silent server by itself.
+    pub(crate) detects_silence: AtomicBool,
     /// The backend refuses longer leases.
     pub(crate) longest_ttl: std::sync::OnceLock<Ttl>,
     /// How often the executor comes round before and after each operation takes effect.
@@ -245,7 +247,10 @@ impl LockBackend for Faulty {
     }
 
     fn capabilities(&self) -> Capabilities {
-        let all = self.memory.capabilities();
+        let mut all = self.memory.capabilities();
+        if self.faults.detects_silence.load(Ordering::SeqCst) {
+            all = all.with_silence_detection();
+        }
         let one = self.faults.one_key.load(Ordering::SeqCst);
         let none = self.faults.no_downgrades.load(Ordering::SeqCst);
         let all = if none { all.without(leasehold::Capability::Downgrade) } else { all };
