@@ -14,7 +14,6 @@ use tokio::sync::Notify;
 
 use super::{
     End, Loss,
-    life::TICK,
     record::Record,
     renewal::{BATCH, confirm, renew},
     worker::{Worker, alarm},
@@ -23,6 +22,14 @@ use crate::{
     LeaseId, LockBackend, LockKey, Runtime, Timestamp, backend::RevocationListener, mutex::Mutex,
     observe,
 };
+
+/// Renewals that are due within this time are sent together. Sending them together, and not the
+/// schedule's data structure, makes keeping 100,000 leases cheap.
+const TICK: Duration = Duration::from_millis(10);
+
+/// The same on a background thread, where each batch wakes the thread twice. A simulation keeps to
+/// [`TICK`], because stored replay lines depend on the moments of its renewals.
+const THREAD_TICK: Duration = Duration::from_millis(100);
 
 /// Watches over every lease of a locker.
 #[derive(Debug, Default)]
@@ -170,13 +177,24 @@ impl Shared {
         self.schedule.lock().leases.get(&id).map(|entry| Arc::clone(&entry.record))
     }
 
-    /// Handles the next event of every lease for which it is due, or nearly due. Returns the leases
-    /// to renew now.
-    fn tick(&self, now: Timestamp) -> Vec<Arc<Record>> {
-        let due = self.schedule.lock().due(now);
+    /// Handles the events that are due, and returns the leases to renew now.
+    fn tick(&self, now: Timestamp, runtime: &Runtime) -> Vec<Arc<Record>> {
+        let mut renewals = self.tick_within(now, TICK);
+        // Only a batch that is sent anyway looks further, or each wake would read all those leases.
+        if runtime.has_thread()
+            && let Some(keep_alive) = renewals.first().and_then(|first| first.terms().keep_alive)
+        {
+            renewals.extend(self.tick_within(now, keep_alive.max_lead().min(THREAD_TICK)));
+        }
+        renewals
+    }
+
+    /// Handles the next event of every lease for which it is due within `window`.
+    fn tick_within(&self, now: Timestamp, window: Duration) -> Vec<Arc<Record>> {
+        let due = self.schedule.lock().due(now + window);
         let mut renewals = Vec::new();
         for (record, planned) in due {
-            let renew = record.tick(now).renew;
+            let renew = record.tick(now, window).renew;
             self.schedule.lock().update(record.id());
             if renew {
                 observe::renewing(now.since(planned));
@@ -276,10 +294,9 @@ impl Schedule {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Every lease whose next event is due, or nearly due, with the planned instant of that event.
-    fn due(&self, now: Timestamp) -> Vec<(Arc<Record>, Timestamp)> {
-        let nearly = (now + TICK, u64::MAX);
-        let due = self.events.range(..=nearly);
+    /// Every lease whose next event is due by `until`, with the planned instant of that event.
+    fn due(&self, until: Timestamp) -> Vec<(Arc<Record>, Timestamp)> {
+        let due = self.events.range(..=(until, u64::MAX));
         due.filter_map(|((at, _), id)| Some((Arc::clone(&self.leases.get(id)?.record), *at)))
             .collect()
     }
@@ -297,7 +314,8 @@ async fn run(
     let (mut renewals, mut confirmations) = (FuturesUnordered::new(), FuturesUnordered::new());
     loop {
         let now = runtime.now();
-        let (due, to_confirm) = (shared.tick(now), shared.take_leases_to_confirm());
+        let due = shared.tick(now, &runtime);
+        let to_confirm = shared.take_leases_to_confirm();
         if !due.is_empty() || !to_confirm.is_empty() {
             let Some(backend) = backend.upgrade() else { return };
             for batch in batches(due) {

@@ -12,10 +12,6 @@ pub(crate) enum End {
     Lost(Loss),
 }
 
-/// Renewals that are due within this time are sent together. Sending them together, and not the
-/// schedule's data structure, makes keeping 100,000 leases cheap.
-pub(crate) const TICK: Duration = Duration::from_millis(10);
-
 /// What was set when the lease was requested.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Terms {
@@ -37,6 +33,13 @@ pub(crate) struct KeepAlive {
     pub(crate) timeout: Duration,
     /// From the grant until the renewals stop.
     pub(crate) max_lifetime: Option<Duration>,
+}
+
+impl KeepAlive {
+    /// How early a renewal may be sent.
+    pub(crate) fn max_lead(&self) -> Duration {
+        self.interval / 8
+    }
 }
 
 /// One lease's life.
@@ -222,9 +225,9 @@ impl Life {
     }
 
     /// Returns what is due at `now`. A lease past its end is lost from this call on, whatever the
-    /// backend answers later. A renewal may be due a little early, so that many are sent together.
-    /// The other events are exact.
-    pub(crate) fn tick(&mut self, now: Timestamp) -> Due {
+    /// backend answers later. A renewal is due up to `window` early, so that many are sent
+    /// together. The other events are exact.
+    pub(crate) fn tick(&mut self, now: Timestamp, window: Duration) -> Due {
         if self.tick_loss(now) {
             return Due { lost: true, ..Due::default() };
         }
@@ -235,9 +238,9 @@ impl Life {
         let expiring = !holding.warned && now >= holding.valid_until.before(expiring_before);
         holding.warned |= expiring;
         holding.renewal.take_if(|renewal| now >= renewal.until);
-        let early = keep_alive.map_or(Duration::ZERO, |keep_alive| keep_alive.interval / 8);
+        let early = keep_alive.map_or(Duration::ZERO, |keep_alive| keep_alive.max_lead());
         let renew = holding.renewal.as_mut().is_some_and(|renewal| {
-            let due = renewal.next <= now + early.min(TICK);
+            let due = renewal.next <= now + early.min(window);
             let first = due && !renewal.in_flight;
             renewal.in_flight |= due;
             first
@@ -338,7 +341,7 @@ mod tests {
         life.clock_stepped(SECOND * 25, at(101));
         grant(&mut life);
         assert_eq!(life.next_event(), Some(at(101)));
-        assert!(life.tick(at(101)).renew);
+        assert!(life.tick(at(101), Duration::ZERO).renew);
     }
 
     #[test]
@@ -348,7 +351,7 @@ mod tests {
         life.clock_stepped(SECOND * 25, at(101));
         life.keep_alive(every_ten_seconds(), at(102));
         assert_eq!(life.next_event(), Some(at(102)));
-        assert!(life.tick(at(102)).renew);
+        assert!(life.tick(at(102), Duration::ZERO).renew);
     }
 
     #[test]
@@ -356,7 +359,7 @@ mod tests {
         let mut life = kept_alive();
         life.clock_stepped(SECOND * 25, at(101));
         assert_eq!(life.next_event(), Some(at(101)));
-        assert!(life.tick(at(101)).renew);
+        assert!(life.tick(at(101), Duration::ZERO).renew);
         life.renewed(at(101));
         assert_eq!(life.next_event(), Some(at(111)));
     }
@@ -364,10 +367,10 @@ mod tests {
     #[test]
     fn a_renewal_from_before_a_clock_step_is_repeated_before_the_new_end() {
         let mut life = kept_alive();
-        assert!(life.tick(at(110)).renew);
+        assert!(life.tick(at(110), Duration::ZERO).renew);
         life.clock_stepped(SECOND * 25, at(111));
         life.renewed(at(110));
         assert_eq!(life.next_event(), Some(at(111)));
-        assert!(life.tick(at(111)).renew);
+        assert!(life.tick(at(111), Duration::ZERO).renew);
     }
 }

@@ -262,8 +262,8 @@ impl Record {
     }
 
     /// Returns what is due at `now`. If the lease is lost, its holder is notified at once.
-    pub(crate) fn tick(&self, now: Timestamp) -> Due {
-        let due = self.life.lock().tick(now);
+    pub(crate) fn tick(&self, now: Timestamp, window: Duration) -> Due {
+        let due = self.life.lock().tick(now, window);
         self.announce(&due, now);
         due
     }

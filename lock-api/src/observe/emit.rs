@@ -104,6 +104,7 @@ mod enabled {
 
     impl Report for Change {
         const THREAD: &str = "leasehold-stats";
+        const PAUSE: Duration = Duration::from_millis(100);
 
         #[inline(always)]
         fn deliver(self) {

@@ -5,7 +5,7 @@
 //! macros, but it changes the whole process: `tracing` then stops passing events to `log`, and
 //! `Span::current` is empty within every subscriber.
 
-use std::{cell::RefCell, error::Error, fmt, sync::Arc};
+use std::{cell::RefCell, error::Error, fmt, sync::Arc, time::Duration};
 
 use tracing::{
     Level, Metadata, Span, Value,
@@ -60,6 +60,7 @@ pub(super) struct Event {
 
 impl Report for Event {
     const THREAD: &str = "leasehold-log";
+    const PAUSE: Duration = Duration::from_millis(5);
 
     fn deliver(self) {
         let _entered = self.parent.0.as_deref().map(Span::enter);

@@ -31,8 +31,9 @@
 //! # From a background thread
 //! A [background thread](crate::Runtime::background) never calls a subscriber, a logger or a
 //! recorder, since these may block. Its events and metrics wait in two queues of 32,768 each, and
-//! other threads deliver them, usually within 5 ms. What finds its queue full is dropped, and
-//! counted in [`DROPPED`](metric::DROPPED). [`flush`] waits for the delivery.
+//! other threads deliver them: events usually within 5 ms, and metrics within 100 ms. What finds
+//! its queue full is dropped, and counted in [`DROPPED`](metric::DROPPED). [`flush`] waits for the
+//! delivery.
 //!
 //! The code of a backend or a wrapper runs on that thread, so it logs with [`warn!`], [`info!`],
 //! [`debug!`] and [`trace!`] of this module.

@@ -15,8 +15,8 @@ use std::{
 /// How many reports wait at most. Further ones are dropped and counted.
 const CAPACITY: usize = 32_768;
 
-/// The pause after a delivery. Reports gather meanwhile, without a system call for each.
-const PAUSE: Duration = Duration::from_millis(5);
+/// This many reports end a pause, so that the pause is never why one is dropped.
+const HIGH_WATER: usize = CAPACITY / 32;
 
 /// The thread ends after this time without a report.
 const IDLE: Duration = Duration::from_secs(60);
@@ -25,6 +25,8 @@ const IDLE: Duration = Duration::from_secs(60);
 pub(super) trait Report: Send + 'static {
     /// The name of the thread that delivers these.
     const THREAD: &str;
+    /// The pause after a delivery. Reports gather meanwhile, without a system call for each.
+    const PAUSE: Duration;
 
     fn deliver(self);
 
@@ -43,6 +45,8 @@ struct State<R> {
     queue: Vec<R>,
     posted: u64,
     delivered: u64,
+    /// The greatest `posted` whose delivery a flush has asked for.
+    flush_target: u64,
     dropped: u64,
     /// For how long flushes have waited since the last delivery.
     waited_in_vain: Duration,
@@ -64,6 +68,7 @@ impl<R> State<R> {
         queue: Vec::new(),
         posted: 0,
         delivered: 0,
+        flush_target: 0,
         dropped: 0,
         waited_in_vain: Duration::ZERO,
         courier: Courier::Absent,
@@ -99,6 +104,7 @@ impl<R: Report> Outbox<R> {
         state.queue.push(report);
         state.posted += 1;
         match mem::replace(&mut state.courier, Courier::Busy) {
+            Courier::Busy if state.queue.len() == HIGH_WATER => self.has_work.notify_one(),
             Courier::Busy => {}
             Courier::Idle => self.has_work.notify_one(),
             Courier::Absent => {
@@ -114,11 +120,12 @@ impl<R: Report> Outbox<R> {
     /// Waits until all that was posted so far is delivered, and returns whether it is. Calls share
     /// their `timeout` while nothing moves, so a log that is stuck delays only the first.
     pub(super) fn flush(&self, timeout: Duration) -> bool {
-        let state = self.state();
+        let mut state = self.state();
         let posted = state.posted;
         if state.delivered == posted {
             return true;
         }
+        state.flush_target = posted;
         self.has_work.notify_one();
         let left = timeout.saturating_sub(state.waited_in_vain);
         let waited = self.has_delivered.wait_timeout_while(state, left, |it| it.delivered < posted);
@@ -151,7 +158,9 @@ impl<R: Report> Outbox<R> {
     }
 
     fn wait_for_work<'a>(&self, state: MutexGuard<'a, State<R>>) -> MutexGuard<'a, State<R>> {
-        let paused = self.has_work.wait_timeout(state, PAUSE);
+        let paused = self.has_work.wait_timeout_while(state, R::PAUSE, |it| {
+            it.queue.len() < HIGH_WATER && it.flush_target <= it.delivered
+        });
         let (mut state, _) = paused.unwrap_or_else(PoisonError::into_inner);
         if state.queue.is_empty() {
             state.courier = Courier::Idle;
@@ -168,5 +177,44 @@ impl<R: Report> Outbox<R> {
             mem::forget(mem::replace(&mut *state, own));
         }
         state
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{SyncSender, sync_channel};
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(30);
+
+    /// Its pause outlasts any test.
+    struct Signal(SyncSender<()>);
+
+    impl Report for Signal {
+        const THREAD: &str = "signals";
+        const PAUSE: Duration = Duration::from_secs(3_600);
+
+        fn deliver(self) {
+            self.0.send(()).unwrap();
+        }
+
+        fn were_dropped(_: u64) {}
+    }
+
+    #[test]
+    fn a_flush_or_a_queue_that_fills_up_ends_the_pause() {
+        static OUTBOX: Outbox<Signal> = Outbox::new();
+        let (sender, delivered) = sync_channel(CAPACITY);
+        let post = || assert!(OUTBOX.post(Signal(sender.clone())));
+        for _ in 0..3 {
+            post();
+            assert!(OUTBOX.flush(PATIENCE));
+            delivered.try_recv().unwrap();
+        }
+        for _ in 0..2 * CAPACITY / HIGH_WATER {
+            (0..HIGH_WATER).for_each(|_| post());
+            (0..HIGH_WATER).for_each(|_| delivered.recv_timeout(PATIENCE).unwrap());
+        }
     }
 }

@@ -5,6 +5,7 @@ mod acquiring;
 mod asking_again;
 mod background;
 mod backoff;
+mod batching;
 mod cancelling;
 mod config;
 mod contention;
