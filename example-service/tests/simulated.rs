@@ -1,4 +1,5 @@
 //! The shop in the simulator, with its leader and its periodic job, under faults.
+#![cfg(feature = "__slow_tests")]
 
 #[expect(dead_code, reason = "the simulator's store stands in for the database")]
 #[path = "../src/books.rs"]

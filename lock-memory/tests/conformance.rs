@@ -1,8 +1,12 @@
 //! The memory backend keeps every promise of the contract, on each kind of time and in each shape.
+#![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
 use leasehold::Runtime;
 use leasehold_memory::MemoryBackend;
-use leasehold_testkit::suite::{Erased, Fixture, InArc, InBox, Running};
+use leasehold_testkit::{
+    generate::check_linearizable,
+    suite::{Erased, Fixture, InArc, InBox, Running},
+};
 
 struct OnVirtualTime;
 
@@ -37,8 +41,15 @@ impl Fixture for OnPausedTime {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn generated_programs_are_linearizable_over_four_clients() {
+    println!("{}", check_linearizable(&vec![MemoryBackend::new(); 4], 20).await);
+}
+
+leasehold_testkit::conformance!(mod by_value: OnVirtualTime);
+
+#[cfg(feature = "__slow_tests")]
 leasehold_testkit::conformance! {
-    mod by_value: OnVirtualTime,
     mod in_arc: InArc(OnVirtualTime),
     mod in_box: InBox(OnVirtualTime),
     mod erased: Erased(OnVirtualTime),

@@ -2,6 +2,10 @@
 
 mod backend;
 mod config;
+#[cfg_attr(
+    not(feature = "tls"),
+    allow(clippy::clone_on_copy, clippy::needless_pass_by_value, reason = "TLS needs both")
+)]
 mod connect;
 mod error;
 mod inbox;

@@ -1,18 +1,23 @@
 //! The command as its users run it: real processes on real servers.
 #![cfg(unix)]
+#![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
-#[cfg(target_os = "linux")]
+#[cfg(all(feature = "__slow_tests", target_os = "linux"))]
 mod descendants;
 mod electing;
+#[cfg(feature = "__slow_tests")]
 mod environment;
+#[cfg(feature = "__slow_tests")]
 mod losing;
 mod operating;
 mod postgres;
+#[cfg(feature = "__slow_tests")]
 mod programs;
 mod refusing;
 mod running;
+#[cfg(feature = "__slow_tests")]
 mod signalled;
 mod starting;
 mod support;
-#[cfg(target_os = "linux")]
+#[cfg(all(feature = "__slow_tests", target_os = "linux"))]
 mod terminal;

@@ -1,7 +1,10 @@
 //! A quorum of servers in memory, which stop, lose their data and have clocks of their own.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
+#![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
+#[cfg(feature = "__slow_tests")]
 mod chaos;
+#[cfg(feature = "__slow_tests")]
 mod conformance;
 mod crowd;
 mod faults;
@@ -10,6 +13,7 @@ mod inspect;
 mod joining;
 mod minority;
 mod node;
+#[cfg(feature = "__slow_tests")]
 mod progress;
 #[path = "../../../lock-testkit/src/searches.rs"]
 mod searches;

@@ -113,6 +113,7 @@ async fn compare(start: Vec<Value>, steps: usize) {
     }
 }
 
+#[cfg(feature = "__slow_tests")]
 #[tokio::test]
 async fn all_short_programs_do_the_same_alone_in_bulk_and_in_general() {
     compare(Vec::new(), 4).await;

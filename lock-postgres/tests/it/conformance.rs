@@ -93,6 +93,7 @@ impl Fixture for OnARealServer {
 
 leasehold_testkit::conformance!(OnARealServer);
 
+#[cfg(feature = "__slow_tests")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn generated_programs_are_linearizable_over_four_clients() {
     let _checked = NoErrorInTheLog;

@@ -32,6 +32,7 @@ async fn until_one_is_blocked(database: &Database) {
     until("a fence waits", || async { number(&watcher, blocked).await == 1 }).await;
 }
 
+#[cfg(feature = "__slow_tests")]
 #[tokio::test]
 async fn the_fence_decides_as_the_gate_does_on_every_sequence_of_three() {
     let (_database, session, _) = fenced().await;

@@ -1,21 +1,28 @@
 //! The tests of the backend and the fence, on real servers.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
+#![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
 mod address;
 mod batches;
 mod config;
 mod conformance;
+#[cfg(feature = "__slow_tests")]
 mod cost;
+#[cfg(feature = "__slow_tests")]
 mod crowd;
+#[cfg(feature = "__slow_tests")]
 mod failover;
+#[cfg(feature = "__slow_tests")]
 mod faults;
 mod fence;
 mod holding;
 mod install;
 mod login;
+#[cfg(feature = "__slow_tests")]
 mod lost_updates;
 mod preflight;
 mod schemas;
+#[cfg(feature = "__slow_tests")]
 mod slow;
 mod support;
 mod tls;

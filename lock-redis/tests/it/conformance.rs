@@ -46,8 +46,10 @@ impl Fixture for OnARealServer {
     }
 }
 
+leasehold_testkit::conformance!(mod by_value: OnARealServer(|config| config));
+
+#[cfg(feature = "__slow_tests")]
 leasehold_testkit::conformance! {
-    mod by_value: OnARealServer(|config| config),
     // All that differs from it: behind a trait object, several operations in one script, no
     // quarantine.
     mod erased: Erased(OnARealServer(|config| config.without_quarantine())),

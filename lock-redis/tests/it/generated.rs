@@ -19,7 +19,8 @@ async fn clients(server: &RedisServer) -> Vec<RedisBackend> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn generated_programs_pass_over_several_connections() {
     let server = RedisServer::start();
-    println!("{}", check_linearizable(&clients(&server).await, 120).await);
+    let programs = if cfg!(feature = "__slow_tests") { 120 } else { 20 };
+    println!("{}", check_linearizable(&clients(&server).await, programs).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

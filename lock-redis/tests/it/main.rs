@@ -1,48 +1,77 @@
 //! The tests of the backend, on servers of their own.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
+#![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
 mod access;
+#[cfg(feature = "__slow_tests")]
 mod access_refusals;
+#[cfg(feature = "__slow_tests")]
 mod blocking;
+#[cfg(feature = "__slow_tests")]
 mod chaos;
+#[cfg(feature = "__slow_tests")]
 mod cluster;
 mod config;
 mod conformance;
 mod expiry;
+#[cfg(feature = "__slow_tests")]
 mod facade;
+#[cfg(feature = "__slow_tests")]
 mod failures;
 mod fenced;
 mod first_program;
+#[cfg(feature = "__slow_tests")]
 mod footprint;
 mod generated;
+#[cfg(feature = "__slow_tests")]
 mod handover;
 mod kinds;
+#[cfg(feature = "__slow_tests")]
 mod large_history;
+#[cfg(feature = "__slow_tests")]
 mod late_server;
 mod layers;
 mod leases;
+#[cfg(feature = "__slow_tests")]
 mod least_privilege;
+#[cfg(feature = "__slow_tests")]
 mod listing;
+#[cfg(feature = "__slow_tests")]
 mod managed;
 mod metrics;
+#[cfg(feature = "__slow_tests")]
 mod parity;
+#[cfg(feature = "__slow_tests")]
 mod plain;
+#[cfg(feature = "__slow_tests")]
 mod preflight;
+#[cfg(feature = "__slow_tests")]
 mod queue;
+#[cfg(feature = "__slow_tests")]
 mod quorum;
+#[cfg(feature = "__slow_tests")]
 mod quorum_as_a_whole;
+#[cfg(feature = "__slow_tests")]
 mod reconnect;
+#[cfg(feature = "__slow_tests")]
 mod recovery;
+#[cfg(feature = "__slow_tests")]
 mod sentinel;
+#[cfg(feature = "__slow_tests")]
 mod sentinel_login;
 mod server_side;
+#[cfg(feature = "__slow_tests")]
 mod slow;
+#[cfg(feature = "__slow_tests")]
 mod stopped;
+#[cfg(feature = "__slow_tests")]
 mod summary_cost;
 mod support;
 mod timers;
 mod tls;
 mod urls;
+#[cfg(feature = "__slow_tests")]
 mod warnings;
+#[cfg(feature = "__slow_tests")]
 mod ways_to_wait;
 mod with_lock;

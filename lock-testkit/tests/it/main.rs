@@ -1,43 +1,65 @@
 //! The tests of the testkit.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
+#![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
+#[cfg(feature = "__slow_tests")]
 mod bad_moments;
+#[cfg(feature = "__slow_tests")]
 mod blocking;
+#[cfg(feature = "__slow_tests")]
 mod broken;
+#[cfg(feature = "__slow_tests")]
 mod differential;
 mod downgrades;
+#[cfg(feature = "__slow_tests")]
 mod enrolled;
 mod extremes;
+#[cfg(feature = "__slow_tests")]
 mod false_positives;
 mod fenced_stores;
+#[cfg(feature = "__slow_tests")]
 mod flawed;
+#[cfg(feature = "__slow_tests")]
 mod generated;
 mod guarantees;
+#[cfg(feature = "__slow_tests")]
 mod harness;
+#[cfg(feature = "__slow_tests")]
 mod late_grants;
 mod linear;
 mod links;
 mod minimum_holds;
 mod mocks;
 mod offers;
-#[cfg(feature = "redis")]
+#[cfg(all(feature = "__slow_tests", feature = "redis"))]
 mod on_redis;
+#[cfg(feature = "__slow_tests")]
 mod open_calls;
+#[cfg(feature = "__slow_tests")]
 mod order_in_real_time;
 mod real_redis;
 mod recording;
+#[cfg(feature = "__slow_tests")]
 mod redis_words;
 mod samples;
+#[cfg(feature = "__slow_tests")]
 mod scale;
 #[path = "../../src/searches.rs"]
 mod searches;
+#[cfg(feature = "__slow_tests")]
 mod simulation;
+#[cfg(feature = "__slow_tests")]
 mod slow_backends;
 mod strict_mocks;
 mod suite_list;
+#[cfg(feature = "__slow_tests")]
 mod suite_mutants;
 mod switches;
+#[cfg(feature = "__slow_tests")]
 mod third_party;
+#[cfg(feature = "__slow_tests")]
 mod two_clients;
+#[cfg(feature = "__slow_tests")]
 mod vectors;
+#[cfg(feature = "__slow_tests")]
 mod wrappers;

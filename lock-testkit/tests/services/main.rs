@@ -1,20 +1,30 @@
 //! The harness finds the mistake of each service, and passes the service without it.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
-#![expect(clippy::disallowed_methods, reason = "users take their time from tokio")]
+#![allow(clippy::disallowed_methods, reason = "users take their time from tokio")]
+#![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
+#[cfg(feature = "__slow_tests")]
 mod bank;
+#[cfg(feature = "__slow_tests")]
 mod code;
+#[cfg(feature = "__slow_tests")]
 mod databases;
 mod first;
+#[cfg(feature = "__slow_tests")]
 mod invoices;
+#[cfg(feature = "__slow_tests")]
 mod mailer;
-#[cfg(feature = "redis")]
+#[cfg(all(feature = "__slow_tests", feature = "redis"))]
 mod on_redis;
+#[cfg(feature = "__slow_tests")]
 mod payment;
+#[cfg(feature = "__slow_tests")]
 mod relay;
 #[path = "../../src/searches.rs"]
 mod searches;
+#[cfg(feature = "__slow_tests")]
 mod session;
+#[cfg(feature = "__slow_tests")]
 mod shop;
 
 use std::{collections::BTreeSet, time::Duration};
