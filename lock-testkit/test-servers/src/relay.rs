@@ -27,7 +27,7 @@ static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
 type Packet = (Timestamp, Vec<u8>);
 
 /// How many packets can be under way in one direction.
-const UNDER_WAY: usize = 64;
+const UNDER_WAY: usize = 1_024;
 
 /// Connect a client to [`url`](Self::url) to put faults between it and the server. Other clients
 /// are not affected. Dropping the relay closes its connections.
@@ -40,6 +40,8 @@ pub struct Relay {
 
 #[derive(Debug, Default)]
 struct Shared {
+    /// Where new connections lead, if no longer to the first server.
+    successor: Mutex<Option<SockAddr>>,
     connections: Mutex<Vec<Arc<Connection>>>,
     /// How many answers are still to be cut.
     cuts: AtomicUsize,
@@ -107,7 +109,8 @@ impl Relay {
                     break;
                 }
                 // While the server is down, the client's connection is closed.
-                if let Ok(server) = connect(&target) {
+                let successor = shared.successor.lock().unwrap().clone();
+                if let Ok(server) = connect(successor.as_ref().unwrap_or(&target)) {
                     shared.serve(client, server);
                 }
             }
@@ -128,6 +131,19 @@ impl Relay {
     /// Closes every connection. New ones can be made.
     pub fn disconnect(&self) {
         self.shared.connections.lock().unwrap().iter().for_each(|it| it.close());
+    }
+
+    /// From now on nothing arrives on the open connections, and they stay open: as behind a proxy
+    /// that has lost its upstream. New connections work.
+    #[doc(hidden)]
+    pub fn silence(&self) {
+        self.shared.connections.lock().unwrap().iter().for_each(|it| it.silent.store(true, SeqCst));
+    }
+
+    /// Leads new connections to this server. The open ones stay as they are.
+    #[doc(hidden)]
+    pub fn redirect(&self, server: &RedisServer) {
+        *self.shared.successor.lock().unwrap() = Some(unix(&server.socket()));
     }
 
     /// Lets nothing through on any connection, also on new ones, until [`heal`](Self::heal).
