@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::{Clock, Runtime};
 pub use crate::{
-    backend::patience::{Patience, SILENCE, Timeout},
+    backend::patience::{DIAL_INTERVAL, PROBE_DELAY, Patience, SILENCE, Timeout},
     mutex::Mutex,
     opaque::Opaque,
     runtime::{simulated::SimulatedThread, unawaited::is_unawaited, yielding::yield_now},

@@ -2,25 +2,32 @@
 //!
 //! A timeout says how long a caller waits. It does not say that the connection is dead, or that the
 //! answer is worthless. So an answer is awaited for as long as the server answers anything, and its
-//! callers only learn that it is *overdue*.
+//! callers only learn that it is *overdue*. A [probe](Patience::until_dead) tells slow from dead.
+
+mod probing;
 
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
-    sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst},
+    sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
     time::Duration,
 };
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::sync::Notify;
 
+pub use self::probing::{DIAL_INTERVAL, PROBE_DELAY};
 use crate::{
     Clock, Timestamp,
     time::{timeout, timeout_at},
 };
 
-/// A connection on which nothing is answered for this long counts as dead.
+/// A connection on which nothing is answered for this long counts as dead, even if no probe shows
+/// that. A full server refuses probes.
 pub const SILENCE: Duration = Duration::from_secs(4);
+
+/// For how long a connection may be silent while probes show that it waits for its server.
+const LONGEST_STALL: Duration = Duration::from_secs(30);
 
 /// For how long after a late answer a server counts as slow.
 const SLOW_FOR: Duration = Duration::from_secs(10);
@@ -55,6 +62,11 @@ impl Timeout {
         SILENCE.max(self.get() * 2)
     }
 
+    /// Into how many equal steps it is cut, so that no probe comes late.
+    fn steps(self) -> u32 {
+        self.get().as_nanos().div_ceil(PROBE_DELAY.as_nanos()).max(1).try_into().unwrap_or(u32::MAX)
+    }
+
     /// Runs the steps of connecting within this timeout. By default each step has that time, since
     /// `connecting` is woken whenever the server answers.
     pub async fn connect<F: Future>(self, clock: &dyn Clock, connecting: F) -> Option<F::Output> {
@@ -82,26 +94,43 @@ impl Timeout {
 #[derive(Debug)]
 pub struct Patience {
     timeout: Timeout,
+    /// The time between two looks for a missing answer.
+    step: Duration,
     answers: AtomicU64,
+    /// How long the last answer has taken, in ns.
+    latency: AtomicU64,
     /// How often an answer was found to be still missing.
     looks: AtomicU64,
     /// Until when the server counts as slow, in ns of the clock.
     slow_until: AtomicU64,
-    /// How many answers are overdue.
-    overdue: AtomicUsize,
-    became_overdue: Notify,
+    /// The answers that are overdue, and those that are worth a probe.
+    overdue: Gauge,
+    suspects: Gauge,
+    /// Until when a probe has shown that the connection waits for its server, in ns of the clock.
+    stall_end: AtomicU64,
+    is_dead: AtomicBool,
 }
 
 impl Patience {
     /// An answer is overdue after `timeout`.
     #[must_use]
     pub fn new(timeout: Timeout) -> Self {
-        let (answers, looks, slow_until, overdue, became_overdue) = Default::default();
-        Self { timeout, answers, looks, slow_until, overdue, became_overdue }
+        Self {
+            timeout,
+            step: timeout.get() / timeout.steps(),
+            answers: AtomicU64::new(0),
+            latency: AtomicU64::new(0),
+            looks: AtomicU64::new(0),
+            slow_until: AtomicU64::new(0),
+            overdue: Gauge::default(),
+            suspects: Gauge::default(),
+            stall_end: AtomicU64::new(0),
+            is_dead: AtomicBool::new(false),
+        }
     }
 
     /// Waits for an answer. `None` if the connection is [silent](Timeout::silence), or if the
-    /// answer is late and the connection `is_given_up`.
+    /// answer is late and the connection `is_given_up` or was [found dead](Self::until_dead).
     pub async fn wait<F: Future>(
         &self,
         clock: &dyn Clock,
@@ -109,11 +138,13 @@ impl Patience {
         is_given_up: impl Fn() -> bool,
     ) -> Option<F::Output> {
         let answers = self.answers.load(SeqCst);
-        let answer = match timeout(clock, self.timeout.get(), &mut answer).await {
+        let sent = clock.now();
+        let answer = match timeout_at(clock, sent + self.step, &mut answer).await {
             Some(answer) => answer,
             None => Box::pin(self.wait_longer(clock, answer, answers, is_given_up)).await?,
         };
         self.answers.fetch_add(1, SeqCst);
+        self.latency.store(clock.now().as_nanos().saturating_sub(sent.as_nanos()), SeqCst);
         Some(answer)
     }
 
@@ -125,22 +156,30 @@ impl Patience {
         mut answers: u64,
         is_given_up: impl Fn() -> bool,
     ) -> Option<F::Output> {
-        let (step, mut silent, mut overdue) = (self.timeout.get(), Duration::ZERO, None);
-        while !is_given_up() {
+        let mut steps = 0;
+        let mut silence = Duration::ZERO;
+        let mut overdue = None;
+        while !is_given_up() && !self.is_dead.load(SeqCst) {
             if let Some(answer) = timeout(clock, LAST_LOOK, &mut answer).await {
                 return Some(answer);
             }
+            steps += 1;
             self.looks.fetch_add(1, SeqCst);
             let before = std::mem::replace(&mut answers, self.answers.load(SeqCst));
-            silent = if answers == before { silent + step } else { Duration::ZERO };
-            if silent >= self.timeout.silence() {
+            silence = if answers == before { silence + self.step } else { Duration::ZERO };
+            let is_excused = silence < LONGEST_STALL && self.is_stalled(clock.now());
+            if silence >= self.timeout.silence() && !is_excused {
                 break;
             }
-            if overdue.is_none() && !self.makes_allowance(clock.now()) {
-                overdue = Some(Overdue::begin(self));
+            let is_late = steps >= self.timeout.steps();
+            if is_late && overdue.is_none() && !self.makes_allowance(clock.now()) {
+                overdue = Some(self.overdue.raise());
             }
-            if let Some(answer) = timeout(clock, step, &mut answer).await {
-                self.slow_until.store((clock.now() + SLOW_FOR).as_nanos(), SeqCst);
+            let _suspect = self.is_suspicious(silence).then(|| self.suspects.raise());
+            if let Some(answer) = timeout(clock, self.step, &mut answer).await {
+                if is_late {
+                    self.slow_until.store((clock.now() + SLOW_FOR).as_nanos(), SeqCst);
+                }
                 return Some(answer);
             }
         }
@@ -157,6 +196,7 @@ impl Patience {
     /// kernel gives up on a host that is lost, and not on a slow one.
     pub fn note_broken(&self) {
         self.slow_until.store(0, SeqCst);
+        self.note_latency(Duration::ZERO);
     }
 
     /// Otherwise no try on a slow server would ever get its answer.
@@ -166,13 +206,7 @@ impl Patience {
 
     /// Waits until an answer is overdue. That takes no timer, so every caller can afford it.
     pub async fn overdue(&self) {
-        loop {
-            let became_overdue = self.became_overdue.notified();
-            if self.overdue.load(SeqCst) > 0 {
-                return;
-            }
-            became_overdue.await;
-        }
+        self.overdue.raised().await;
     }
 
     /// A number that grows at least once in each timeout while an answer is awaited, unless the
@@ -183,20 +217,38 @@ impl Patience {
     }
 }
 
-/// Counts an answer as overdue, until it is dropped.
-struct Overdue<'a>(&'a Patience);
+/// Counts the answers that are in some state.
+#[derive(Debug, Default)]
+struct Gauge {
+    count: AtomicUsize,
+    rise: Notify,
+}
 
-impl<'a> Overdue<'a> {
-    fn begin(patience: &'a Patience) -> Self {
-        patience.overdue.fetch_add(1, SeqCst);
-        patience.became_overdue.notify_waiters();
-        Self(patience)
+impl Gauge {
+    /// Counts one more, until the returned value is dropped.
+    fn raise(&self) -> Raised<'_> {
+        self.count.fetch_add(1, SeqCst);
+        self.rise.notify_waiters();
+        Raised(self)
+    }
+
+    /// Waits until it counts any.
+    async fn raised(&self) {
+        loop {
+            let rise = self.rise.notified();
+            if self.count.load(SeqCst) > 0 {
+                return;
+            }
+            rise.await;
+        }
     }
 }
 
-impl Drop for Overdue<'_> {
+struct Raised<'a>(&'a Gauge);
+
+impl Drop for Raised<'_> {
     fn drop(&mut self) {
-        self.0.overdue.fetch_sub(1, SeqCst);
+        self.0.count.fetch_sub(1, SeqCst);
     }
 }
 
