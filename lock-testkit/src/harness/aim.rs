@@ -2,7 +2,7 @@
 
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
-use crate::sim::{ASK, Action, Change, Fault, FaultPlan, Kinds, Leg, Span, Trigger, Who, plans};
+use crate::sim::{Change, Kinds, Leg, Line, Point, Span, What, When, Who, lines};
 
 /// Plans in which users think before they ask, a store is slow or does not answer, and two clients
 /// are stopped in turn, so that one works while the other has the lock. The plans have up to `most`
@@ -12,7 +12,7 @@ pub(super) fn slow_plans(
     operations: usize,
     most: usize,
     points: &'static [&'static str],
-) -> impl Strategy<Value = FaultPlan> {
+) -> impl Strategy<Value = Vec<Line>> {
     let operations = u32::try_from(operations).unwrap_or(u32::MAX);
     let thinks = vec(thinks(clients, operations), 0..=3);
     let faults = if points.is_empty() {
@@ -22,57 +22,51 @@ pub(super) fn slow_plans(
     };
     (thinks, vec(faults, 1..=most.max(1))).prop_map(move |(mut thinks, faults)| {
         thinks.extend(faults.into_iter().flatten().take(most));
-        FaultPlan { faults: thinks }
+        thinks
     })
 }
 
 /// A fault that lets a user think before a request, often until the lease of a slow client has just
 /// ended.
-fn thinks(clients: u32, operations: u32) -> impl Strategy<Value = Fault> {
+fn thinks(clients: u32, operations: u32) -> impl Strategy<Value = Line> {
     let span = select(vec![250, 500, 1_100, 1_200, 1_500]).prop_map(Span::Ttls);
-    (span, 1..=clients, 1..=operations).prop_map(|(span, client, nth)| Fault {
-        action: Action::Message { leg: Leg::Request, change: Change::Delay(span) },
-        when: Trigger::Point { name: ASK.to_owned(), nth, client: Some(client) },
-    })
+    (span, 1..=clients, 1..=operations)
+        .prop_map(|(span, client, nth)| Line::new(What::Think(span), When::ask(nth, client)))
 }
 
 /// A pause before an access, or a delay of one of its messages.
-fn slowly(span: u32) -> impl Strategy<Value = Action> {
+fn slowly(span: u32) -> impl Strategy<Value = What> {
     let span = Span::Ttls(span);
-    let message = |leg, change| Action::Message { leg, change };
-    let pause = Action::Pause { who: Who::Holder, span };
+    let message = |leg, change| What::Message { leg, change };
+    let pause = What::Pause { who: Who::Holder, span };
     // The pause is in here twice, because only a pause stops renewals.
     select(vec![
-        pause,
+        pause.clone(),
         pause,
         message(Leg::Request, Change::Delay(span)),
         message(Leg::Reply, Change::Delay(span)),
     ])
 }
 
-fn at(name: &str, nth: u32) -> Trigger {
-    Trigger::Point { name: name.to_owned(), nth, client: None }
+fn at(name: &str, nth: u32) -> When {
+    When::Point { point: Point::of(name), nth, client: None }
 }
 
 /// A fault that slows down one access to the store, or loses a message of it.
-pub(super) fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Fault> {
+pub(super) fn slow(points: &'static [&'static str]) -> impl Strategy<Value = Line> {
     let legs = select(vec![Leg::Request, Leg::Reply]);
-    let lost = legs.prop_map(|leg| Action::Message { leg, change: Change::Lose });
+    let lost = legs.prop_map(|leg| What::Message { leg, change: Change::Lose });
     let slow = select(vec![250, 500, 1_250, 2_000]).prop_flat_map(slowly);
-    let action = prop_oneof![3 => slow, 1 => lost];
-    (action, select(points), 1_u32..5)
-        .prop_map(|(action, name, nth)| Fault { action, when: at(name, nth) })
+    let what = prop_oneof![3 => slow, 1 => lost];
+    (what, select(points), 1_u32..5).prop_map(|(what, name, nth)| Line::new(what, at(name, nth)))
 }
 
 /// Two faults: one delays a client by more than its ttl, the other slows down the client after it.
-fn crossing(points: &'static [&'static str]) -> impl Strategy<Value = Vec<Fault>> {
+fn crossing(points: &'static [&'static str]) -> impl Strategy<Value = Vec<Line>> {
     let (late, next) = (slowly(1_250), slowly(500));
     (late, next, select(points), select(points), 1_u32..5).prop_map(
         |(late, next, one, other, nth)| {
-            vec![
-                Fault { action: late, when: at(one, nth) },
-                Fault { action: next, when: at(other, nth + 1) },
-            ]
+            vec![Line::new(late, at(one, nth)), Line::new(next, at(other, nth + 1))]
         },
     )
 }
@@ -84,32 +78,28 @@ pub(super) fn aimed_plans(
     clients: u32,
     most: usize,
     points: &'static [&'static str],
-) -> impl Strategy<Value = FaultPlan> {
-    let anything = plans(kinds, clients, 1, points).prop_map(|plan| plan.faults.into_iter().next());
+) -> impl Strategy<Value = Vec<Line>> {
+    let anything = lines(kinds, clients, 1, points).prop_map(|lines| lines.into_iter().next());
     let faults = prop_oneof![1 => aimed(points).prop_map(Some), 1 => anything];
-    vec(faults, 0..=most)
-        .prop_map(|faults| FaultPlan { faults: faults.into_iter().flatten().collect() })
+    vec(faults, 0..=most).prop_map(|faults| faults.into_iter().flatten().collect())
 }
 
-fn aimed(points: &'static [&'static str]) -> impl Strategy<Value = Fault> {
+fn aimed(points: &'static [&'static str]) -> impl Strategy<Value = Line> {
     let (who, span) =
         (Who::Holder, || select(vec![500, 1_000, 1_250, 1_500, 2_000]).prop_map(Span::Ttls));
-    let action = prop_oneof![
-        6 => span().prop_map(move |span| Action::Pause { who, span }),
-        1 => option::of(span()).prop_map(move |down| Action::Crash { who, down }),
-        1 => span().prop_map(move |span| Action::Partition { who, span }),
+    let what = prop_oneof![
+        6 => span().prop_map(move |span| What::Pause { who, span }),
+        1 => option::of(span()).prop_map(move |down| What::Crash { who, down }),
+        1 => span().prop_map(move |span| What::Partition { who, span }),
     ];
     let nth = 1_u32..5;
     if points.is_empty() {
-        let fault = |(action, nth)| Fault { action, when: Trigger::Grant { nth, client: None } };
-        return (action, nth).prop_map(fault).boxed();
+        let fault = |(what, nth)| Line::new(what, When::Grant { nth, client: None });
+        return (what, nth).prop_map(fault).boxed();
     }
     let leg = select(vec![Leg::Request, Leg::Reply]);
     let late =
-        (leg, span()).prop_map(|(leg, span)| Action::Message { leg, change: Change::Delay(span) });
-    let fault = |(action, nth, name): (Action, u32, &str)| Fault {
-        action,
-        when: Trigger::Point { name: name.to_owned(), nth, client: None },
-    };
-    (prop_oneof![8 => action, 2 => late], nth, select(points)).prop_map(fault).boxed()
+        (leg, span()).prop_map(|(leg, span)| What::Message { leg, change: Change::Delay(span) });
+    let fault = |(what, nth, name): (What, u32, &str)| Line::new(what, at(name, nth));
+    (prop_oneof![8 => what, 2 => late], nth, select(points)).prop_map(fault).boxed()
 }

@@ -6,12 +6,10 @@ use std::{sync::Arc, time::Duration};
 use proptest::{prelude::*, sample::select};
 
 use super::{
-    everyday::{latency, of_reply},
+    everyday::latency,
     survey::{Stop, Survey},
 };
-use crate::sim::{
-    ASK, Action, Change, Fault, FaultPlan, Leg, Operation, SENDING, Span, Trigger, Who,
-};
+use crate::sim::{Change, Leg, Line, Operation, Point, Span, What, When, Who};
 
 /// Faults outlast leases and waits of up to this many ttls of the run. Longer ones would not end
 /// before the calm phase.
@@ -74,7 +72,7 @@ impl Drawing {
         self: Arc<Self>,
         unfenced: bool,
         most: usize,
-    ) -> impl Strategy<Value = FaultPlan> {
+    ) -> impl Strategy<Value = Vec<Line>> {
         use HoldUp::{Crash, Crossing, Delay, Partition, Pause, PauseWhileSending};
         let crossing = if most > 1 { Crossing } else { PauseWhileSending };
         let how = if unfenced {
@@ -106,21 +104,21 @@ impl Drawing {
     }
 
     /// It is held up for `tenths` of its lease's ttl, and for `lead` more.
-    fn late_holder(&self, stop: &Stop, how: HoldUp, tenths: u32, lead: Duration) -> Vec<Fault> {
+    fn late_holder(&self, stop: &Stop, how: HoldUp, tenths: u32, lead: Duration) -> Vec<Line> {
         let lease = if stop.ttl > self.ttl * LONGEST { self.ttl } else { stop.ttl.max(self.ttl) };
         let tenths = if how == HoldUp::Crossing { 15 } else { tenths };
         let (who, span) = (Who::Holder, self.span(lease * tenths / 10 + lead));
         let (before, sending) = (stop.trigger(false, stop.nth), stop.trigger(true, stop.nth));
-        let (action, when) = match how {
-            HoldUp::Pause => (Action::Pause { who, span }, before),
-            HoldUp::PauseWhileSending | HoldUp::Crossing => (Action::Pause { who, span }, sending),
+        let (what, when) = match how {
+            HoldUp::Pause => (What::Pause { who, span }, before),
+            HoldUp::PauseWhileSending | HoldUp::Crossing => (What::Pause { who, span }, sending),
             HoldUp::Delay => {
-                (Action::Message { leg: Leg::Request, change: Change::Delay(span) }, before)
+                (What::Message { leg: Leg::Request, change: Change::Delay(span) }, before)
             }
-            HoldUp::Partition => (Action::Partition { who, span }, before),
-            HoldUp::Crash => (Action::Crash { who, down: None }, sending),
+            HoldUp::Partition => (What::Partition { who, span }, before),
+            HoldUp::Crash => (What::Crash { who, down: None }, sending),
         };
-        let mut faults = vec![Fault { action, when }];
+        let mut faults = vec![Line::new(what, when)];
         // A waiter that came earlier may give up before the lease is over.
         let free = stop.at + lease * 21 / 20;
         let mut crosses = how == HoldUp::Crossing;
@@ -128,9 +126,7 @@ impl Drawing {
             let Some((nth, ask)) = self.survey.ask_at(rival, stop.at) else { continue };
             let thinks = free.saturating_sub(ask.from);
             if self.asks && self.survey.length + thinks < self.deadline {
-                let change = Change::Delay(self.span(thinks));
-                let when = Trigger::Point { name: ASK.to_owned(), nth, client: Some(rival) };
-                faults.push(Fault { action: Action::Message { leg: Leg::Request, change }, when });
+                faults.push(Line::new(What::Think(self.span(thinks)), When::ask(nth, rival)));
             }
             if std::mem::take(&mut crosses) {
                 let own = self.survey.ask_at(stop.client, stop.at).map_or(stop.at, |it| it.1.from);
@@ -138,10 +134,7 @@ impl Drawing {
                 let nth =
                     before(rival, ask.from) + stop.nth.saturating_sub(before(stop.client, own));
                 let when = Stop { client: rival, ..stop.clone() }.trigger(true, nth.max(1));
-                faults.push(Fault {
-                    action: Action::Pause { who, span: self.span(lease * 7 / 10) },
-                    when,
-                });
+                faults.push(Line::new(What::Pause { who, span: self.span(lease * 7 / 10) }, when));
             }
         }
         faults
@@ -149,20 +142,20 @@ impl Drawing {
 
     /// Plans in which the lock server can't be reached, from one of the acquires on, until the wait
     /// for it has run out.
-    pub(super) fn failed_acquires(self: Arc<Self>) -> impl Strategy<Value = FaultPlan> {
+    pub(super) fn failed_acquires(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
         let who = select(vec![Who::Clients, Who::Clients, Who::Holder]);
         (who, prop_oneof![Just(0), 0..PLACES]).prop_map(move |(who, place)| {
             let wait = Some(self.survey.longest_wait).filter(|wait| *wait <= self.ttl * LONGEST);
             let span = self.span(wait.unwrap_or(self.ttl) + self.ttl / 2);
             let acquires = self.survey.requests_of(Operation::Acquire);
             let when = among(&acquires, place).map(|when| (*when).clone());
-            plan(when.map(|when| Fault { action: Action::Partition { who, span }, when }))
+            plan(when.map(|when| Line::new(What::Partition { who, span }, when)))
         })
     }
 
     /// Plans in which a holder is told that its lease is unconfirmed: at one of its accesses, when
     /// it has just been granted the lease, or when it renews it.
-    pub(super) fn unconfirmed_leases(self: Arc<Self>) -> impl Strategy<Value = FaultPlan> {
+    pub(super) fn unconfirmed_leases(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
         (pick(), 0..4).prop_map(move |(pick, moment)| {
             let renewals = self.survey.requests_of(Operation::Renewal);
             let when = match moment {
@@ -171,34 +164,34 @@ impl Drawing {
                 _ => None,
             };
             let when = when.or_else(|| among(&self.survey.grants, pick.place).cloned());
-            plan(when.map(|when| Fault { action: Action::UNCONFIRM, when }))
+            plan(when.map(|when| Line::new(What::Unconfirm, when)))
         })
     }
 
     /// Plans in which Redis loses data while a lease is held, and nothing else goes wrong. Leases
     /// outlive that, so a service without fencing must too.
-    pub(super) fn lost_data(self: Arc<Self>) -> impl Strategy<Value = FaultPlan> {
+    pub(super) fn lost_data(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
         (pick(), select(vec![0, 500, 3_000]), 0_u32..6).prop_map(move |(pick, millis, lost)| {
             let down = Span::Time(Duration::from_millis(millis));
-            let action = match lost {
-                0..3 => Action::Restart { data: false, down },
-                _ => Action::Failover { lost: lost - 2, down },
+            let what = match lost {
+                0..3 => What::Restart { data: false, down },
+                _ => What::Failover { lost: lost - 2, down },
             };
             let when = self.stop(pick).map(|stop| stop.trigger(false, stop.nth));
             let when = when.or_else(|| among(&self.survey.grants, pick.place).cloned());
-            plan(when.map(|when| Fault { action, when }))
+            plan(when.map(|when| Line::new(what, when)))
         })
     }
 
     /// Plans in which a request is dropped at one of its accesses: just before it, or while it
     /// waits for the answer.
-    pub(super) fn cancellations(self: Arc<Self>) -> impl Strategy<Value = FaultPlan> {
+    pub(super) fn cancellations(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
         (pick(), 0_u64..2).prop_map(move |(pick, micros)| {
             plan(self.stop(pick).and_then(|stop| {
                 let (nth, ask) = self.survey.ask_at(stop.client, stop.at)?;
                 let after = stop.at.saturating_sub(ask.from) + Duration::from_micros(micros);
-                let change = Change::Duplicate(Span::Time(after.min(Span::LONGEST)));
-                Some(of_reply(ASK, change, nth, Some(stop.client)))
+                let cancel = What::Cancel(Some(Span::Time(after.min(Span::LONGEST))));
+                Some(Line::new(cancel, When::ask(nth, stop.client)))
             }))
         })
     }
@@ -206,26 +199,25 @@ impl Drawing {
     /// These plans, with each fault moved to a moment of the survey that is of the same kind.
     pub(super) fn moved(
         self: Arc<Self>,
-        plans: impl Strategy<Value = FaultPlan>,
-    ) -> impl Strategy<Value = FaultPlan> {
-        (plans, [pick(), pick(), pick()]).prop_map(move |(FaultPlan { faults }, picks)| {
-            plan(faults.into_iter().zip(picks.into_iter().cycle()).map(|(fault, pick)| Fault {
-                when: self.moment(&fault.when, pick).unwrap_or(fault.when),
-                ..fault
+        plans: impl Strategy<Value = Vec<Line>>,
+    ) -> impl Strategy<Value = Vec<Line>> {
+        (plans, [pick(), pick(), pick()]).prop_map(move |(faults, picks)| {
+            plan(faults.into_iter().zip(picks.into_iter().cycle()).map(|(fault, pick)| {
+                Line::new(fault.what, self.moment(&fault.when, pick).unwrap_or(fault.when))
             }))
         })
     }
 
-    fn moment(&self, like: &Trigger, pick: Pick) -> Option<Trigger> {
+    fn moment(&self, like: &When, pick: Pick) -> Option<When> {
         match like {
-            Trigger::Point { .. } => self.stop(pick).map(|stop| stop.trigger(false, stop.nth)),
-            Trigger::Grant { .. } => among(&self.survey.grants, pick.place).cloned(),
-            Trigger::Message { operation, .. } => {
+            When::Point { .. } => self.stop(pick).map(|stop| stop.trigger(false, stop.nth)),
+            When::Grant { .. } => among(&self.survey.grants, pick.place).cloned(),
+            When::Message { operation, .. } => {
                 among(&self.survey.requests_of(*operation), pick.place).map(|it| (*it).clone())
             }
-            Trigger::At(_) => {
+            When::At(_) => {
                 let at = self.survey.length.mul_f64(pick.place as f64 / PLACES as f64);
-                Some(Trigger::At(Span::Time(at.min(Span::LONGEST))))
+                Some(When::At(Span::Time(at.min(Span::LONGEST))))
             }
         }
     }
@@ -246,13 +238,16 @@ impl Drawing {
 
 impl Stop {
     /// The `nth` arrival of its client at its point, or the sending of that access.
-    fn trigger(&self, sending: bool, nth: u32) -> Trigger {
-        let name = format!("{}{}", if sending && self.sends { SENDING } else { "" }, self.name);
-        Trigger::Point { name, nth, client: Some(self.client) }
+    fn trigger(&self, sending: bool, nth: u32) -> When {
+        let point = match sending && self.sends {
+            true => Point::Sending(self.name.to_string()),
+            false => Point::of(&self.name),
+        };
+        When::Point { point, nth, client: Some(self.client) }
     }
 }
 
 /// The plan of the surveyed run with these faults, so that a run is the same until the first one.
-pub(super) fn plan(faults: impl IntoIterator<Item = Fault>) -> FaultPlan {
-    FaultPlan { faults: [latency()].into_iter().chain(faults).collect() }
+pub(super) fn plan(faults: impl IntoIterator<Item = Line>) -> Vec<Line> {
+    [latency()].into_iter().chain(faults).collect()
 }

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use proptest::{collection::vec, prelude::*, sample::select};
 
-use crate::sim::{ASK, Action, Change, EVERY_ACCESS, Fault, FaultPlan, Leg, Span, Trigger};
+use crate::sim::{Change, Fault, Line, Point, Span, What, When};
 
 /// The longest time that an access takes: about as long as a handoff of the lock.
 const LATENCY: Duration = Duration::from_millis(10);
 
 /// The lines of a plan in which every access takes a little time, and up to `overlaps` requests
 /// overlap with the next one of their client.
-pub(super) fn traffic(clients: u32, overlaps: usize) -> impl Strategy<Value = Vec<Fault>> {
+pub(super) fn traffic(clients: u32, overlaps: usize) -> impl Strategy<Value = Vec<Line>> {
     let gap = select(vec![0, 10, 20]).prop_map(|millis| Span::Time(Duration::from_millis(millis)));
     let overlap = (gap, 1..=clients, 1_u32..=2)
-        .prop_map(|(gap, client, nth)| of_reply(ASK, Change::Reorder(gap), nth, Some(client)));
+        .prop_map(|(gap, client, nth)| Line::new(What::Overlap(gap), When::ask(nth, client)));
     vec(overlap, 0..=overlaps).prop_map(move |mut faults| {
         faults.insert(0, latency());
         faults
@@ -23,35 +23,34 @@ pub(super) fn traffic(clients: u32, overlaps: usize) -> impl Strategy<Value = Ve
 }
 
 /// The line of a plan by which every access takes a little time.
-pub(super) fn latency() -> Fault {
-    of_reply(EVERY_ACCESS, Change::Delay(Span::Time(LATENCY)), 1, None)
+pub(super) fn latency() -> Line {
+    let when = When::Point { point: Point::EveryAccess, nth: 1, client: None };
+    Line::new(What::Latency(Span::Time(LATENCY)), when)
 }
 
 /// Plans in which up to `most` requests are dropped.
-pub(super) fn cancellations(clients: u32, most: usize) -> impl Strategy<Value = FaultPlan> {
+pub(super) fn cancellations(clients: u32, most: usize) -> impl Strategy<Value = Vec<Line>> {
     let cancel = (1..=clients, 1_u32..=2)
-        .prop_map(|(client, nth)| of_reply(ASK, Change::Lose, nth, Some(client)));
-    vec(cancel, 1..=most.max(1)).prop_map(|faults| FaultPlan { faults })
-}
-
-pub(super) fn of_reply(name: &str, change: Change, nth: u32, client: Option<u32>) -> Fault {
-    let when = Trigger::Point { name: name.to_owned(), nth, client };
-    Fault { action: Action::Message { leg: Leg::Reply, change }, when }
+        .prop_map(|(client, nth)| Line::new(What::Cancel(None), When::ask(nth, client)));
+    vec(cancel, 1..=most.max(1))
 }
 
 /// Whether this line of a plan is no fault: a user thinks, requests overlap, or accesses take time.
-pub(super) fn is_everyday(fault: &Fault) -> bool {
-    let Fault { action: Action::Message { change, .. }, when: Trigger::Point { name, .. } } = fault
-    else {
-        return false;
-    };
-    !matches!(change, Change::Lose | Change::Duplicate(_)) && (name == ASK || name == EVERY_ACCESS)
+pub(super) const fn is_everyday(line: &Line) -> bool {
+    match line.what {
+        What::Think(_) | What::Overlap(_) | What::Latency(_) => true,
+        // The other delays at these points do nothing.
+        What::Message { change: Change::Delay(_) | Change::Reorder(_), .. } => {
+            matches!(line.when, When::Point { point: Point::Ask | Point::EveryAccess, .. })
+        }
+        _ => false,
+    }
 }
 
 /// The faults of a run that happened.
-pub(super) fn real_faults(run: &crate::sim::Run) -> impl Iterator<Item = &Fault> {
-    let faults = run.replay.plan.faults.iter();
-    faults.filter(|fault| !is_everyday(fault) && !run.missed.contains(fault))
+pub(super) fn real_faults(run: &crate::sim::Run) -> impl Iterator<Item = Line> {
+    let faults = run.replay.plan.faults.iter().filter(|fault| !run.missed.contains(fault));
+    faults.map(Fault::line).filter(|line| !is_everyday(line))
 }
 
 /// Whether a fault of the plan or of a storm happened in this run.

@@ -23,7 +23,7 @@ use super::{
 use crate::{
     generate::mix,
     seeded,
-    sim::{ASK, Action, Fault, FaultPlan, Kinds, Who, is_point},
+    sim::{FaultPlan, Kinds, Line, Point, is_point},
 };
 
 /// The result of [`Harness::hunt`].
@@ -113,28 +113,28 @@ impl<S: Subject> Harness<S> {
 
     /// Plans that strike between a check and the work that the check should protect.
     /// [`case`](Self::case) returns one of them.
-    fn aimed(&self, clients: u32) -> BoxedStrategy<FaultPlan> {
+    fn aimed(&self, clients: u32) -> Plans {
         let kinds = if self.unfenced { Kinds::Survivable } else { self.kinds };
         aimed_plans(kinds, clients, self.faults, self.points).boxed()
     }
 
     /// Plans in which users, clients and the store take their time.
-    fn slow(&self, clients: u32) -> BoxedStrategy<FaultPlan> {
+    fn slow(&self, clients: u32) -> Plans {
         slow_plans(clients, self.operations, self.faults, self.points).boxed()
     }
 
     /// Plans in which accesses take time and requests overlap: alone, with dropped requests, or
     /// with aimed faults.
-    fn busy(&self, clients: u32) -> BoxedStrategy<FaultPlan> {
-        let asks = !self.points.contains(&ASK);
+    fn busy(&self, clients: u32) -> Plans {
+        let asks = !self.has_own_ask();
         let dropped = if asks && self.cancellations && self.faults > 0 {
             cancellations(clients, self.faults).boxed()
         } else {
-            Just(FaultPlan::NONE).boxed()
+            Just(Vec::new()).boxed()
         };
         let traffic = traffic(clients, if asks && self.overlaps { 3 } else { 0 });
-        (traffic, prop_oneof![Just(FaultPlan::NONE), dropped, self.aimed(clients)])
-            .prop_map(|(traffic, plan)| FaultPlan { faults: [traffic, plan.faults].concat() })
+        (traffic, prop_oneof![Just(Vec::new()), dropped, self.aimed(clients)])
+            .prop_map(|(traffic, plan)| [traffic, plan].concat())
             .boxed()
     }
 
@@ -156,7 +156,7 @@ impl<S: Subject> Harness<S> {
             return None;
         }
         let clients = self.clients_of(seed);
-        let tree = |of_plan, plans: BoxedStrategy<FaultPlan>| {
+        let tree = |of_plan, plans: Plans| {
             let programs = seeded::tree(&self.programs(clients), !seed)?;
             let plans = self.among(clients, plans);
             Some(TupleValueTree::new((seeded::tree(&plans, mix(of_plan))?, programs)))
@@ -167,9 +167,11 @@ impl<S: Subject> Harness<S> {
         };
         let (stormy, rest) = self.sim.phase_lengths();
         let aims_at = |name: &str| self.points.contains(&name) || self.all_points && is_point(name);
-        let asks = !self.points.contains(&ASK);
+        let asks = !self.has_own_ask();
         let drawing = Arc::new(Drawing {
-            survey: Survey::of(&calm, stormy, |name| aims_at(name) && !(asks && name == ASK)),
+            survey: Survey::of(&calm, stormy, |name| {
+                aims_at(name) && !(asks && Point::of(name) == Point::Ask)
+            }),
             ttl: self.sim.lease_ttl(),
             deadline: stormy + rest / 2,
             asks,
@@ -178,9 +180,7 @@ impl<S: Subject> Harness<S> {
         let moved = |plans| self.allowed(of().moved(plans));
         let mut others = vec![self.allowed(of().failed_acquires()), moved(self.aimed(clients))];
         if !self.points.is_empty() {
-            others.push(moved(
-                slow(self.points).prop_map(|it| FaultPlan { faults: vec![it] }).boxed(),
-            ));
+            others.push(moved(slow(self.points).prop_map(|it| vec![it]).boxed()));
         }
         if asks && self.cancellations {
             others.push(of().cancellations().boxed());
@@ -207,16 +207,11 @@ impl<S: Subject> Harness<S> {
     }
 
     /// These plans without what the settings leave out.
-    fn allowed(
-        &self,
-        plans: impl Strategy<Value = FaultPlan> + 'static,
-    ) -> BoxedStrategy<FaultPlan> {
+    fn allowed(&self, plans: impl Strategy<Value = Vec<Line>> + 'static) -> Plans {
         let (ttl, unfenced) = (self.sim.lease_ttl(), self.unfenced);
         let keeps_clocks = self.sim.has_clock_offset();
-        let sets_a_clock =
-            |fault: &Fault| matches!(fault.action, Action::Step { who, .. } if who != Who::Server);
-        let allowed = move |mut plan: FaultPlan| {
-            plan.faults.retain(|fault| !(keeps_clocks && sets_a_clock(fault)));
+        let allowed = move |mut plan: Vec<Line>| {
+            plan.retain(|line| !(keeps_clocks && line.what.sets_clock_of_client()));
             if unfenced { brief(plan, ttl) } else { plan }
         };
         plans.prop_map(allowed).boxed()
@@ -224,12 +219,9 @@ impl<S: Subject> Harness<S> {
 
     /// These plans for so many clients. The number is a line of the plan, since a case with fewer
     /// programs than clients runs the other clients too.
-    fn among(&self, clients: u32, plans: BoxedStrategy<FaultPlan>) -> BoxedStrategy<FaultPlan> {
-        if clients == self.clients {
-            return plans;
-        }
-        let only = move |plan: FaultPlan| [vec![Fault::only(clients)], plan.faults].concat();
-        plans.prop_map(move |plan| FaultPlan { faults: only(plan) }).boxed()
+    fn among(&self, clients: u32, plans: Plans) -> BoxedStrategy<FaultPlan> {
+        let only = (clients < self.clients).then(|| Line::only(clients));
+        plans.prop_map(move |plan| FaultPlan::of(only.clone().into_iter().chain(plan))).boxed()
     }
 
     /// The operations of each client.
@@ -242,13 +234,14 @@ impl<S: Subject> Harness<S> {
         &self,
         seed: u64,
         clients: u32,
-        plans: BoxedStrategy<FaultPlan>,
+        plans: Plans,
     ) -> Option<impl ValueTree<Value = Generated<S::Op>>> {
         // Only a filter of the user's strategy can reject every value. Then this seed has no plan.
         seeded::tree(&(self.among(clients, self.allowed(plans)), self.programs(clients)), seed)
     }
 }
 
+type Plans = BoxedStrategy<Vec<Line>>;
 type FailureOf<S> = Box<Failure<<S as Subject>::Op, <S as Subject>::Out>>;
 type Found<S> = Option<FailureOf<S>>;
 

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     execute::panic_words,
-    sim::{ASK, Attempt, Choices, FaultPlan, Finding, Kinds, Run, Sim, is_point},
+    sim::{Attempt, Choices, FaultPlan, Finding, Kinds, Point, Run, Sim, is_point},
 };
 
 use leasehold::__internal::Mutex;
@@ -294,8 +294,8 @@ impl<S: Subject> Harness<S> {
         // A case may have been made by a harness with more clients.
         let programs = u32::try_from(case.programs.len()).unwrap_or(u32::MAX);
         let sim = self.sim.clone().clients(self.clients.max(programs));
-        let sim = sim.deadlocks(plan.faults.iter().all(is_everyday));
-        let own_ask = self.points.contains(&ASK);
+        let sim = sim.deadlocks(plan.lines().all(|line| is_everyday(&line)));
+        let own_ask = self.has_own_ask();
         let mut run = sim.attempt(&Attempt { seed, plan, choices }).run(|node| {
             serve(Arc::clone(&self.subject), node, Arc::clone(&store), Arc::clone(&ledger), own_ask)
         });
@@ -303,6 +303,11 @@ impl<S: Subject> Harness<S> {
         let store = store.lock();
         self.judge(&mut run, &store, &calls);
         CaseResult { run, calls }
+    }
+
+    /// Whether a point of the service has the name that plans have for a user's request.
+    pub(super) fn has_own_ask(&self) -> bool {
+        self.points.iter().any(|name| Point::of(name) == Point::Ask)
     }
 
     fn judge(&self, run: &mut Run, store: &S::Store, calls: &[Called<S::Op, S::Out>]) {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::CaseResult;
-use crate::sim::{Operation, Said, Step, Trigger};
+use crate::sim::{Operation, Said, Step, When};
 
 /// The moments of one run, as far as faults may still happen at them.
 #[derive(Debug, Default)]
@@ -13,8 +13,8 @@ pub(super) struct Survey {
     /// The requests of users to each client, in order.
     pub(super) asks: BTreeMap<u32, Vec<Ask>>,
     /// The requests to the lock server.
-    pub(super) requests: Vec<Trigger>,
-    pub(super) grants: Vec<Trigger>,
+    pub(super) requests: Vec<When>,
+    pub(super) grants: Vec<When>,
     /// For each client, from when to when it waited for each of its grants.
     waits: BTreeMap<u32, Vec<(Duration, Duration)>>,
     /// The longest time for which a client was ready to wait for a key.
@@ -95,11 +95,7 @@ impl Survey {
                 }
                 Step::Sends { client, operation, about, .. } => {
                     let (operation, nth) = (*operation, sent.next((*client, *operation)));
-                    survey.requests.push(Trigger::Message {
-                        operation,
-                        nth,
-                        client: Some(*client),
-                    });
+                    survey.requests.push(When::Message { operation, nth, client: Some(*client) });
                     if operation == Operation::Acquire {
                         asked.insert(*client, at);
                     }
@@ -110,7 +106,7 @@ impl Survey {
                     let wait = asked.remove(client).map(|from| (from, at));
                     survey.waits.entry(*client).or_default().extend(wait);
                     let nth = granted.next(*client);
-                    survey.grants.push(Trigger::Grant { nth, client: Some(*client) });
+                    survey.grants.push(When::Grant { nth, client: Some(*client) });
                 }
                 _ => {}
             }
@@ -119,9 +115,8 @@ impl Survey {
     }
 
     /// The requests of this kind to the lock server.
-    pub(super) fn requests_of(&self, kind: Operation) -> Vec<&Trigger> {
-        let is =
-            |it: &&Trigger| matches!(it, Trigger::Message { operation, .. } if *operation == kind);
+    pub(super) fn requests_of(&self, kind: Operation) -> Vec<&When> {
+        let is = |it: &&When| matches!(it, When::Message { operation, .. } if *operation == kind);
         self.requests.iter().filter(is).collect()
     }
 

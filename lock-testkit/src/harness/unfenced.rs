@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::everyday::is_everyday;
-use crate::sim::{Action, Change, EVERY_ACCESS, Fault, FaultPlan, Span, Trigger, Who};
+use crate::sim::{Change, Line, Span, What, When, Who};
 
 /// For how many thousandths of a ttl holders are held up in one run, all together.
 const BUDGET: u32 = 300;
@@ -13,20 +13,19 @@ const BUDGET: u32 = 300;
 ///
 /// If the lock server or the way to it fails too, a lease may be near its end. Holders are then
 /// held up for less than the drift allowance, by which they stop early.
-pub(super) fn brief(mut plan: FaultPlan, ttl: Duration) -> FaultPlan {
-    let lock_fails = plan.faults.iter().any(fails_the_lock);
+pub(super) fn brief(mut plan: Vec<Line>, ttl: Duration) -> Vec<Line> {
+    let lock_fails = plan.iter().any(fails_the_lock);
     if lock_fails {
         // Whoever loses a message of the store waits for a fifth of a ttl.
-        plan.faults.retain(|fault| !is_loss_at_the_store(fault));
+        plan.retain(|fault| !is_loss_at_the_store(fault));
     }
-    let takes_time = |fault: &&Fault| hold_up(fault).is_some() || is_loss_at_the_store(fault);
-    let count = plan.faults.iter().filter(takes_time).count();
+    let takes_time = |fault: &&Line| hold_up(fault).is_some() || is_loss_at_the_store(fault);
+    let count = plan.iter().filter(takes_time).count();
     let share = if lock_fails { 1 } else { BUDGET / u32::try_from(count.max(1)).unwrap_or(1) };
-    for fault in &mut plan.faults {
-        let every_access =
-            matches!(&fault.when, Trigger::Point { name, .. } if name == EVERY_ACCESS);
+    for fault in &mut plan {
+        let every_access = matches!(fault.what, What::Latency(_));
         let holds_up = hold_up(fault).is_some();
-        let Some(span) = span_of(&mut fault.action) else { continue };
+        let Some(span) = span_of(&mut fault.what) else { continue };
         if holds_up {
             *span = Span::Ttls(share);
         } else if matches!(span, Span::Time(_)) {
@@ -44,46 +43,49 @@ pub(super) fn brief(mut plan: FaultPlan, ttl: Duration) -> FaultPlan {
 }
 
 /// Whether [`Harness::unfenced`](super::Harness::unfenced) never makes this fault.
-pub(super) fn needs_fencing(fault: &Fault) -> bool {
+pub(super) fn needs_fencing(fault: &Line) -> bool {
     let long = hold_up(fault).is_some_and(|span| !matches!(span, Span::Ttls(..=BUDGET)));
     long || matches!(
-        fault.action,
-        Action::Restart { data: false, .. }
-            | Action::Failover { .. }
-            | Action::Step { who: Who::Server, .. }
+        fault.what,
+        What::Restart { data: false, .. }
+            | What::Failover { .. }
+            | What::Step { who: Who::Server, .. }
     )
 }
 
 /// For how long this fault holds up a client, if it is a pause or a delay of an access.
-fn hold_up(fault: &Fault) -> Option<&Span> {
-    match (&fault.action, &fault.when) {
-        (Action::Message { change: Change::Delay(span), .. }, Trigger::Point { .. })
+fn hold_up(fault: &Line) -> Option<&Span> {
+    match (&fault.what, &fault.when) {
+        (What::Message { change: Change::Delay(span), .. }, When::Point { .. })
             if !is_everyday(fault) =>
         {
             Some(span)
         }
-        (Action::Pause { who, span }, _) if *who != Who::Server => Some(span),
+        (What::Pause { who, span }, _) if *who != Who::Server => Some(span),
         _ => None,
     }
 }
 
-fn is_loss_at_the_store(fault: &Fault) -> bool {
+fn is_loss_at_the_store(fault: &Line) -> bool {
     matches!(
-        (&fault.action, &fault.when),
-        (Action::Message { change: Change::Lose, .. }, Trigger::Point { .. })
+        (&fault.what, &fault.when),
+        (What::Message { change: Change::Lose, .. } | What::Cancel(None), When::Point { .. })
     )
 }
 
-fn fails_the_lock(fault: &Fault) -> bool {
+fn fails_the_lock(fault: &Line) -> bool {
     !is_everyday(fault) && !is_loss_at_the_store(fault) && hold_up(fault).is_none()
 }
 
-/// For how long this action keeps messages from arriving.
-const fn span_of(action: &mut Action) -> Option<&mut Span> {
-    match action {
-        Action::Pause { span, .. }
-        | Action::Partition { span, .. }
-        | Action::Message { change: Change::Delay(span) | Change::Reorder(span), .. } => Some(span),
+/// For how long this line keeps messages from arriving.
+const fn span_of(what: &mut What) -> Option<&mut Span> {
+    match what {
+        What::Pause { span, .. }
+        | What::Partition { span, .. }
+        | What::Think(span)
+        | What::Overlap(span)
+        | What::Latency(span)
+        | What::Message { change: Change::Delay(span) | Change::Reorder(span), .. } => Some(span),
         _ => None,
     }
 }

@@ -8,7 +8,7 @@ use futures::channel::oneshot;
 use super::{
     Node,
     armed::{Occasion, Sends},
-    plan::{Change, EVERY_ACCESS, Leg},
+    plan::{Change, Leg, Point, What},
     trace::Step,
     way::Way,
     world::{Errand, Event},
@@ -93,11 +93,14 @@ impl Node {
     async fn ways(&self, name: &str, sends: Sends) -> Ways {
         let (changes, ttl) = (self.arrive_at(name, sends), self.world.settings.ttl);
         let latency = {
-            let (mut state, every) = (self.world.state(), EVERY_ACCESS);
-            let occasion = Occasion::Point { name: every, sends: Sends::Surely };
-            let slower = self.world.occur(&mut state, occasion, self.client);
-            let longest = state.store_latency + way(Leg::Reply, &slower, ttl).delay;
-            state.store_latency = longest;
+            let mut state = self.world.state();
+            let occasion = Occasion::Point(&Point::EveryAccess, Sends::Surely);
+            for what in self.world.occur(&mut state, occasion, self.client) {
+                if let What::Latency(span) = what {
+                    state.store_latency += span.of(ttl);
+                }
+            }
+            let longest = state.store_latency;
             state.latency(longest)
         };
         let struck = self.is_struck_while_sending(name);
@@ -114,7 +117,8 @@ impl Node {
         let mut state = self.world.state();
         let before = state.notes.len();
         if state.lives(self.client, self.life) {
-            let _no_message = self.world.occur(&mut state, Occasion::Sending(name), self.client);
+            let occasion = Occasion::Point(&Point::Sending(name.to_owned()), Sends::Nothing);
+            let _no_message = self.world.occur(&mut state, occasion, self.client);
         }
         state.notes.len() > before
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Action, Change, Fault, FaultPlan, Leg, Line, Operation, SENDING, Trigger, What};
+use super::plan::{Change, Fault, FaultPlan, Line, Operation, Point, What, When};
 
 /// A fault plan, with the number of occasions that each fault still waits for.
 #[derive(Debug)]
@@ -30,12 +30,7 @@ struct Aimed {
 pub(super) enum Occasion<'a> {
     Grant,
     Message(Operation),
-    Point {
-        name: &'a str,
-        sends: Sends,
-    },
-    /// A client is about to send the access of this name.
-    Sending(&'a str),
+    Point(&'a Point, Sends),
 }
 
 /// What a client sends from a point, and whether it can get lost.
@@ -53,15 +48,16 @@ pub(super) enum Sends {
 impl Armed {
     pub(super) fn new(plan: &FaultPlan, ttl: Duration) -> Self {
         let left = |line: &Line| match &line.when {
-            Trigger::At(_) => 0,
-            Trigger::Grant { nth, .. }
-            | Trigger::Message { nth, .. }
-            | Trigger::Point { nth, .. } => (*nth).max(1),
+            When::At(_) => 0,
+            When::Grant { nth, .. } | When::Message { nth, .. } | When::Point { nth, .. } => {
+                (*nth).max(1)
+            }
         };
         let aim = |fault: &Fault| {
-            let struck = fault.client_limit().is_some();
             let line = fault.line();
-            let (left, from) = (if struck { 0 } else { left(&line) }, line.from.of(ttl));
+            let struck = matches!(line.what, What::Only(_));
+            let left = left(&line);
+            let from = line.from.of(ttl);
             Aimed { fault: fault.clone(), line, from, left, struck }
         };
         let faults: Vec<_> = plan.faults.iter().map(aim).collect();
@@ -72,7 +68,7 @@ impl Armed {
     /// The faults that happen at a fixed time: the time and the index of each.
     pub(super) fn timed(&self, ttl: Duration) -> Vec<(Duration, usize)> {
         let at = |(place, aimed): (usize, &Aimed)| match aimed.line.when {
-            Trigger::At(span) if !aimed.is_of_message() => {
+            When::At(span) if !aimed.struck && !aimed.is_of_message() => {
                 Some((span.of(ttl) + aimed.line.plus.of(ttl), place))
             }
             _ => None,
@@ -86,8 +82,8 @@ impl Armed {
         missed.map(|aimed| aimed.fault.clone()).collect()
     }
 
-    pub(super) fn fault(&self, place: usize) -> Option<(&Fault, &Line)> {
-        self.faults.get(place).map(|aimed| (&aimed.fault, &aimed.line))
+    pub(super) fn line(&self, place: usize) -> Option<&Line> {
+        self.faults.get(place).map(|aimed| &aimed.line)
     }
 
     /// Records that the fault at index `place` struck somebody.
@@ -118,34 +114,24 @@ impl Armed {
 
 impl Aimed {
     fn is_of_message(&self) -> bool {
-        matches!(self.line.what, What::Action(Action::Message { .. }))
+        self.line.what.change().is_some()
     }
 
     fn waits_for(&self, occasion: Occasion<'_>, client: u32) -> bool {
         let client_fits = |of: &Option<u32>| of.is_none_or(|of| of == client);
         let (of, same) = match (&self.line.when, occasion) {
-            (Trigger::Grant { client, .. }, Occasion::Grant) => (client, !self.is_of_message()),
-            (Trigger::Message { operation, client, .. }, Occasion::Message(sent)) => {
+            (When::Grant { client, .. }, Occasion::Grant) => (client, !self.is_of_message()),
+            (When::Message { operation, client, .. }, Occasion::Message(sent)) => {
                 (client, operation.covers(sent))
             }
-            (Trigger::Point { name, client, .. }, Occasion::Point { name: at, sends }) => {
-                let What::Action(action) = self.line.what else {
-                    return name == at && client_fits(client);
+            (When::Point { point, client, .. }, Occasion::Point(reached, sends)) => {
+                let fits = match (&self.line.what, self.line.what.change()) {
+                    (What::Overlap(_) | What::Cancel(_), _) if sends == Sends::ToTheService => true,
+                    (_, Some((_, Change::Delay(_)))) => sends >= Sends::Surely,
+                    (_, Some((_, Change::Lose))) => sends == Sends::Unsurely,
+                    (_, change) => change.is_none(),
                 };
-                let fits = match action {
-                    Action::Message { change: Change::Delay(_), .. } => sends >= Sends::Surely,
-                    Action::Message {
-                        leg: Leg::Reply,
-                        change: Change::Lose | Change::Reorder(_) | Change::Duplicate(_),
-                    } if sends == Sends::ToTheService => true,
-                    Action::Message { change: Change::Lose, .. } => sends == Sends::Unsurely,
-                    Action::Message { .. } => false,
-                    _ => true,
-                };
-                (client, name == at && fits)
-            }
-            (Trigger::Point { name, client, .. }, Occasion::Sending(access)) => {
-                (client, name.strip_prefix(SENDING) == Some(access) && !self.is_of_message())
+                (client, point == reached && fits)
             }
             _ => return false,
         };

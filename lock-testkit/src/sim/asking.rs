@@ -5,7 +5,7 @@ use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 use super::{
     Node,
     armed::{Occasion, Sends},
-    plan::{ASK, Change, Leg},
+    plan::{Point, What},
     trace::Step,
 };
 
@@ -28,17 +28,17 @@ impl Node {
     pub(crate) fn next_request(&self) -> Asking {
         let (mut asking, ttl) = (Asking::default(), self.world.settings.ttl);
         let mut state = self.world.state();
-        let occasion = Occasion::Point { name: ASK, sends: Sends::ToTheService };
-        for change in self.world.occur(&mut state, occasion, self.client) {
-            match change {
-                (Leg::Request, Change::Delay(span)) => asking.thinks += span.of(ttl),
-                (Leg::Reply, Change::Reorder(span)) => asking.overlap = Some(span.of(ttl)),
-                (Leg::Reply, Change::Lose) => {
+        let occasion = Occasion::Point(&Point::Ask, Sends::ToTheService);
+        for what in self.world.occur(&mut state, occasion, self.client) {
+            match what {
+                What::Think(span) => asking.thinks += span.of(ttl),
+                What::Overlap(span) => asking.overlap = Some(span.of(ttl)),
+                What::Cancel(None) => {
                     // Most requests are suspended only a few times.
                     let most = if state.chooser.below(3) == 2 { 24 } else { 6 };
                     asking.cancel_at = Some(state.chooser.below(most));
                 }
-                (Leg::Reply, Change::Duplicate(span)) => asking.cancel_after = Some(span.of(ttl)),
+                What::Cancel(Some(span)) => asking.cancel_after = Some(span.of(ttl)),
                 _ => {}
             }
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
 use leasehold::{FencingToken, LockBackend, Runtime, Timestamp};
 
 use super::{
-    plan::{Action, Keeps, Line, Place, RedisFault, What, Who},
+    plan::{Keeps, Line, Place, RedisFault, What, Who},
     world::World,
 };
 
@@ -52,19 +52,18 @@ pub(super) struct Strike {
 
 /// What a fault of the lock server, or of the way to it, is on Redis.
 pub(super) fn on_redis(what: What) -> What {
-    let What::Action(action) = what else { return what };
     let place = Place::Server(None);
-    match action {
-        Action::Pause { who: Who::Server, span } => What::Redis(RedisFault::Freeze(place), span),
-        Action::Partition { who, span } => {
+    match what {
+        What::Pause { who: Who::Server, span } => What::Redis(RedisFault::Freeze(place), span),
+        What::Partition { who, span } => {
             let from = vec![Place::Clients(if who == Who::Server { Who::Clients } else { who })];
             What::Redis(RedisFault::Cut { from, to: vec![Place::Servers], both_ways: true }, span)
         }
-        Action::Restart { data, down } => {
+        What::Restart { data, down } => {
             let keeps = if data { Keeps::Everything } else { Keeps::Nothing };
             What::Redis(RedisFault::Stop { place, keeps, silently: false }, down)
         }
-        Action::Failover { lost, down } => What::Redis(RedisFault::FailOver { lost }, down),
+        What::Failover { lost, down } => What::Redis(RedisFault::FailOver { lost }, down),
         _ => what,
     }
 }

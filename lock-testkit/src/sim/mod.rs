@@ -60,11 +60,11 @@ pub(crate) use exchange::{About, Said};
 pub use hunt::{Attempt, PlanFailure, PlanHunt, PlanSearchResult, generate_plan, hunt_plans};
 pub use node::Node;
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};
-pub(crate) use plan::{ASK, EVERY_ACCESS, SENDING, is_point};
 pub use plan::{
     Action, Change, Fault, FaultPlan, Kinds, Leg, Operation, ParsePlanError, Span, Trigger, Who,
     plans,
 };
+pub(crate) use plan::{Line, Point, What, When, is_point, lines};
 #[cfg(feature = "redis")]
 pub use redis::SimRedis;
 pub use settings::Storm;

@@ -11,7 +11,7 @@ use super::{
     deployment::Strike,
     exchange::{About, Said},
     message::Reply,
-    plan::{Change, Leg, RedisFault},
+    plan::{Change, Leg, RedisFault, What},
     trace::Step,
     way::Way,
     world::{Event, GrantNote, Letter, Open, Order, State, World},
@@ -101,9 +101,9 @@ impl World {
         client: u32,
         ask: &Request,
     ) -> (Vec<Change>, Vec<Change>) {
-        let changes = self.occur(state, Occasion::Message(ask.operation()), client);
+        let faults = self.occur(state, Occasion::Message(ask.operation()), client);
         let (mut there, mut back) = (Vec::new(), Vec::new());
-        for (leg, change) in changes {
+        for (leg, change) in faults.iter().filter_map(What::change) {
             match leg {
                 Leg::Request => there.push(change),
                 Leg::Reply => back.push(change),

@@ -10,7 +10,7 @@ use leasehold::{
 use super::{
     armed::{Occasion, Sends},
     outcome::Finding,
-    plan::{Change, Leg},
+    plan::{Change, Leg, Point, What},
     trace::Step,
     world::World,
 };
@@ -130,9 +130,9 @@ impl Node {
             state.coverage.points.insert(Arc::clone(&place));
         }
         state.trace.add(now, Step::Point { client: self.client, name: place });
-        let changes = world.occur(&mut state, Occasion::Point { name, sends }, self.client);
+        let faults = world.occur(&mut state, Occasion::Point(&Point::of(name), sends), self.client);
         world.storm(&mut state, self.client, format_args!("before {name}"));
-        changes
+        faults.iter().filter_map(What::change).collect()
     }
 
     /// Checks this lease from now on, up to the last instant at which it says that it is valid. The

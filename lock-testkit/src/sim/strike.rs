@@ -6,7 +6,7 @@ use super::{
     armed::Occasion,
     deployment::{Strike, on_redis},
     outcome::FaultNote,
-    plan::{Action, Change, Leg, Place, RedisFault, Span, What, Who},
+    plan::{Place, RedisFault, Span, What, Who},
     thread::thread_of,
     trace::Ended,
     trace::Step,
@@ -14,27 +14,28 @@ use super::{
 };
 
 impl World {
-    /// Carries out the faults that wait for this occasion of this client. Returns the changes that
-    /// they make to its message.
+    /// Carries out the faults that wait for this occasion of this client. Returns them, since the
+    /// caller must apply those that change its request.
     pub(super) fn occur(
         &self,
         state: &mut State,
         occasion: Occasion<'_>,
         client: u32,
-    ) -> Vec<(Leg, Change)> {
+    ) -> Vec<What> {
         if !state.stormy {
             return Vec::new();
         }
-        let (now, mut changes) = (self.now(), Vec::new());
+        let now = self.now();
+        let mut faults = Vec::new();
         for place in state.armed.due(occasion, client, Duration::from_nanos(now.as_nanos())) {
-            match state.armed.fault(place).map_or(Span::ZERO, |(_, line)| line.plus) {
-                Span::ZERO => changes.extend(self.strike_nth(state, place, Some(client))),
+            match state.armed.line(place).map_or(Span::ZERO, |line| line.plus) {
+                Span::ZERO => faults.extend(self.strike_nth(state, place, Some(client))),
                 plus => state
                     .events
                     .put(now + plus.of(self.settings.ttl), Event::Fault(place, Some(client))),
             }
         }
-        changes
+        faults
     }
 
     /// Pauses a client at random; `when` describes the moment in reports.
@@ -54,71 +55,47 @@ impl World {
         let _no_message = self.strike_nth(&mut state, place, subject);
     }
 
-    /// Carries out the fault at index `place`. Returns the change that it makes to a message, if
-    /// any.
-    fn strike_nth(
-        &self,
-        state: &mut State,
-        place: usize,
-        subject: Option<u32>,
-    ) -> Option<(Leg, Change)> {
-        let (fault, line) = state.armed.fault(place)?;
-        let (words, what): (Arc<str>, _) = (fault.to_string().into(), line.what.clone());
-        let (before, is_deployed) = (state.notes.len(), self.deployment.get().is_some());
-        match if is_deployed { on_redis(what.clone()) } else { what.clone() } {
-            What::Action(action) => self.strike(state, action, words, subject),
-            What::Block(who, span) if is_deployed => {
-                for client in clients(state, who, subject) {
-                    self.block(state, client, span.of(self.settings.ttl), &words);
-                }
-            }
-            What::Redis(fault, span) if is_deployed && finds_somebody(state, &fault, subject) => {
-                let lasts = span.of(self.settings.ttl);
-                let number = self.note(state, words, None, lasts);
-                state.orders.push_back(Order::Strike(Strike {
-                    number,
-                    fault,
-                    lasts,
-                    holder: subject,
-                }));
-                state.events.put(self.now() + lasts, Event::Over(Over::Strike, number));
-            }
-            What::Block(..) | What::Redis(..) => {}
-        }
+    /// Carries out the fault at index `place`, and returns it.
+    fn strike_nth(&self, state: &mut State, place: usize, subject: Option<u32>) -> Option<What> {
+        let line = state.armed.line(place)?;
+        let words = line.to_string().into();
+        let what = match self.deployment.get() {
+            Some(_) => on_redis(line.what.clone()),
+            None => line.what.clone(),
+        };
+        let before = state.notes.len();
+        self.strike(state, what.clone(), words, subject);
         if state.notes.len() > before {
             state.armed.struck(place);
         }
-        match what {
-            What::Action(Action::Message { leg, change }) => Some((leg, change)),
-            _ => None,
-        }
+        Some(what)
     }
 
     /// Carries out a fault, and notes it if it strikes somebody. `subject` is the client that the
     /// trigger is about.
-    fn strike(&self, state: &mut State, action: Action, words: Arc<str>, subject: Option<u32>) {
-        if action.who().is_some_and(|who| owners(state, who, subject).is_empty()) {
+    fn strike(&self, state: &mut State, what: What, words: Arc<str>, subject: Option<u32>) {
+        if what.who().is_some_and(|who| owners(state, who, subject).is_empty()) {
             return;
         }
         let ttl = self.settings.ttl;
         let now = self.now();
-        match action {
-            Action::Pause { who, span } => {
+        match what {
+            What::Pause { who, span } => {
                 for owner in owners(state, who, subject) {
                     self.pause(state, owner, span.of(ttl), &words);
                 }
             }
-            Action::UNCONFIRM => {
+            What::Unconfirm => {
                 for client in clients(state, Who::Holder, subject) {
                     self.unconfirm(state, client, &words);
                 }
             }
-            Action::Crash { who, down } => {
+            What::Crash { who, down } => {
                 for client in clients(state, who, subject) {
                     self.crash(state, client, down.map(|down| down.of(ttl)), &words);
                 }
             }
-            Action::Partition { who, span } => {
+            What::Partition { who, span } => {
                 let who = if who == Who::Server { Who::Clients } else { who };
                 let cut = clients(state, who, subject);
                 for client in &cut {
@@ -130,25 +107,42 @@ impl World {
                 let note = self.note(state, words, one, span.of(ttl));
                 state.events.put(now + span.of(ttl), Event::Over(Over::Partition(cut), note));
             }
-            Action::Message { .. } => {
+            What::Message { .. }
+            | What::Think(_)
+            | What::Overlap(_)
+            | What::Cancel(_)
+            | What::Latency(_) => {
                 self.note(state, words, subject, Duration::ZERO);
             }
-            Action::Restart { data, down } => {
+            What::Restart { data, down } => {
                 let order = if data { None } else { Some(Order::LoseData) };
                 self.stop_server(state, order, down.of(ttl), words);
             }
-            Action::Failover { lost, down } => {
+            What::Failover { lost, down } => {
                 self.stop_server(state, Some(Order::FailOver(lost)), down.of(ttl), words);
             }
-            Action::Step { who, back, by } => {
+            What::Step { who, back, by } => {
                 let nanos = i64::try_from(by.of(ttl).as_nanos()).unwrap_or(i64::MAX);
                 self.step_clock(state, who, subject, if back { -nanos } else { nanos });
                 self.note(state, words, subject.filter(|_| who == Who::Holder), Duration::ZERO);
             }
-            Action::Skew { who, ppm } => {
+            What::Skew { who, ppm } => {
                 self.skew_clock(state, who, subject, ppm);
                 self.note(state, words, subject.filter(|_| who == Who::Holder), Duration::ZERO);
             }
+            What::Block(who, span) => {
+                for client in clients(state, who, subject) {
+                    self.block(state, client, span.of(ttl), &words);
+                }
+            }
+            What::Redis(fault, span) if finds_somebody(state, &fault, subject) => {
+                let lasts = span.of(ttl);
+                let number = self.note(state, words, None, lasts);
+                let strike = Strike { number, fault, lasts, holder: subject };
+                state.orders.push_back(Order::Strike(strike));
+                state.events.put(now + lasts, Event::Over(Over::Strike, number));
+            }
+            What::Redis(..) | What::Only(_) => {}
         }
     }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Debug, time::Duration};
 use super::facts::{Facts, Lease};
 use crate::{
     harness::{Called, everyday::real_faults},
-    sim::{About, Action, Operation, Run, Said, Step, Who},
+    sim::{About, Operation, Run, Said, Step},
 };
 
 /// How many answers a story lists. The trace has all.
@@ -158,8 +158,7 @@ pub(super) fn clocks(run: &Run) -> Option<String> {
             most.saturating_sub(*least)
         ));
     }
-    let set = real_faults(run)
-        .filter(|fault| matches!(fault.action, Action::Step { who, .. } if who != Who::Server));
+    let set = real_faults(run).filter(|fault| fault.what.sets_clock_of_client());
     sentences.extend(set.map(|fault| format!("A wall clock was set ({fault}).")));
     let advice = "`Harness::clock_offset` bounds that.";
     (!sentences.is_empty()).then(|| format!("{} {advice}", sentences.join(" ")))

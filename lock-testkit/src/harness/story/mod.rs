@@ -97,7 +97,7 @@ impl Story<'_> {
             return "The work took longer than the lease: give it `keep_alive()` or a longer ttl."
                 .to_owned();
         }
-        if real_faults(self.run).any(needs_fencing) {
+        if real_faults(self.run).any(|fault| needs_fencing(&fault)) {
             return format!(
                 "{FENCING} If the service must rely on its lock alone, `Harness::unfenced()` \
                  leaves out such faults, and finds its other mistakes."
@@ -257,7 +257,7 @@ impl Story<'_> {
     /// The faults that struck the client of a lease, the server or everybody, while it had the
     /// lease and until this instant, in brackets.
     fn faults_of(&self, lease: &Lease<'_>, until_ns: u64) -> String {
-        let real: Vec<_> = real_faults(self.run).map(ToString::to_string).collect();
+        let real: Vec<_> = real_faults(self.run).map(|fault| fault.to_string()).collect();
         let struck = self.run.faults.iter().filter(|note| {
             note.client.is_none_or(|client| client == lease.client)
                 && note.from_ns <= until_ns

@@ -3,31 +3,19 @@
 mod line;
 mod read;
 mod redis;
+mod released;
 mod span;
 mod strategy;
 mod words;
 mod write;
 
-pub(crate) use line::{Line, What};
+pub(crate) use line::{Line, Point, What, When};
 pub use read::ParsePlanError;
 pub(crate) use redis::{EVENTS, Keeps, Place, RedisFault};
 pub use span::Span;
+pub(crate) use strategy::lines;
 pub use strategy::{Kinds, plans};
 pub(crate) use words::is_point;
-
-/// The name that plans have for a user's request to the service of a harness.
-pub(crate) const ASK: &str = "ask";
-
-/// The name that plans have for all accesses to the store from this one on.
-pub(crate) const EVERY_ACCESS: &str = "every-access";
-
-/// What the name of a point begins with in a fault that strikes `while sending` the access.
-pub(crate) const SENDING: &str = "sending ";
-
-/// What the name of a point begins with in a fault that strikes `on` an event of Redis.
-pub(crate) const ON: &str = "on ";
-/// The name of the point in the line `only N clients`. No plan can name it otherwise.
-const THE_START: &str = "the start";
 
 /// What goes wrong in a run: an ordered list of faults, each of which happens once.
 ///
@@ -72,35 +60,24 @@ impl FaultPlan {
 
     /// How many of a run's `clients` start under this plan.
     pub(super) fn clients_of(&self, clients: u32) -> u32 {
-        self.faults.iter().filter_map(Fault::client_limit).fold(clients, u32::min)
+        self.lines().fold(clients, |clients, line| match line.what {
+            What::Only(limit) => clients.min(limit),
+            _ => clients,
+        })
     }
 }
 
 /// One thing that goes wrong, once.
+///
+/// Plans have more words than [`Action`] and [`Trigger`] have variants. Make the other lines by
+/// parsing their text, and tell them by `to_string`. The trigger of a line with `from` or `plus` is
+/// a [`Trigger::Point`] with the line's text as its name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fault {
     /// What goes wrong.
     pub action: Action,
     /// When it happens.
     pub when: Trigger,
-}
-
-impl Fault {
-    /// `only N clients`: the other clients of the run never start.
-    pub(crate) fn only(clients: u32) -> Self {
-        let action = Action::Crash { who: Who::Client(clients + 1), down: None };
-        Self { action, when: Trigger::Point { name: THE_START.to_owned(), nth: 1, client: None } }
-    }
-
-    /// The N of this line, if it is [`only N clients`](Self::only).
-    pub(super) fn client_limit(&self) -> Option<u32> {
-        match (self.action, &self.when) {
-            (Action::Crash { who: Who::Client(first @ 2..), .. }, Trigger::Point { name, .. }) => {
-                (name == THE_START).then_some(first - 1)
-            }
-            _ => None,
-        }
-    }
 }
 
 /// What goes wrong.
@@ -118,11 +95,8 @@ pub enum Action {
     /// being dropped leaves the machine. After `SPAN` the client's code starts again. Without
     /// `SPAN` the client stays down.
     ///
-    /// Other lines are values of this variant too; make them by parsing their text.
-    /// `unconfirm holder` is a crash of the server that a replica may take over from: the holder is
-    /// told that its leases are unconfirmed, and their keys stay taken until it releases them.
-    /// `only N clients` keeps the other clients from starting. So are the lines with `from` or
-    /// `plus`, and the faults of a simulated Redis.
+    /// `only N clients` is a crash of client N + 1. With [`Who::Server`], this variant stands for
+    /// the lines that have none of their own, such as `unconfirm holder` and the faults of Redis.
     Crash {
         /// Which client. For the server, use [`Restart`](Self::Restart).
         who: Who,
@@ -186,24 +160,6 @@ pub enum Action {
         /// Parts per million; from −500000 to 500000.
         ppm: i32,
     },
-}
-
-impl Action {
-    /// `unconfirm holder`. It is no variant, because programs match on all of those.
-    pub(crate) const UNCONFIRM: Self = Self::Crash { who: Who::Server, down: None };
-
-    /// Whom the fault strikes. `None` for a message, a restart and a failover, which name nobody.
-    pub(super) const fn who(&self) -> Option<Who> {
-        match self {
-            &Self::UNCONFIRM => Some(Who::Holder),
-            Self::Pause { who, .. }
-            | Self::Crash { who, .. }
-            | Self::Partition { who, .. }
-            | Self::Step { who, .. }
-            | Self::Skew { who, .. } => Some(*who),
-            Self::Message { .. } | Self::Restart { .. } | Self::Failover { .. } => None,
-        }
-    }
 }
 
 /// Whom a fault strikes.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{ASK, Action, Change, Fault, FaultPlan, Leg, ON, SENDING, Trigger, Who};
+use super::{Action, Change, Fault, FaultPlan, Leg, Line, Point, Span, Trigger, What, When, Who};
 
 impl fmt::Display for FaultPlan {
     /// The faults with semicolons between them, on one line; an empty plan is `nothing`.
@@ -20,25 +20,59 @@ impl fmt::Display for FaultPlan {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(text) = self.text() {
-            return f.write_str(text);
-        }
-        if let Action::Message { leg, change } = &self.action {
-            return message(f, *leg, *change, &self.when);
-        }
-        match self.client_limit() {
-            Some(1) => f.write_str("only 1 client"),
-            Some(clients) => write!(f, "only {clients} clients"),
-            None => write!(f, "{} {}", self.action, self.when),
-        }
+        self.line().fmt(f)
     }
 }
 
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        What::of(*self).fmt(f)
+    }
+}
+
+impl fmt::Display for Trigger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        When::of(self).fmt(f)
+    }
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { what, when, from, plus, text } = self;
+        if let Some(text) = text {
+            return f.write_str(text);
+        }
+        let request = Request(when);
+        match what {
+            What::Only(_) => write!(f, "{what}"),
+            What::Cancel(None) => write!(f, "{what} {request}"),
+            What::Cancel(Some(span)) | What::Overlap(span) => {
+                write!(f, "{what} {request} after {span}")
+            }
+            What::Message { change: Change::Lose, .. } => write!(f, "{what} of {request}"),
+            What::Think(span)
+            | What::Latency(span)
+            | What::Message {
+                change: Change::Delay(span) | Change::Reorder(span) | Change::Duplicate(span),
+                ..
+            } => write!(f, "{what} of {request} by {span}"),
+            _ => write!(f, "{what} {when}"),
+        }?;
+        for (word, span) in [("from", from), ("plus", plus)] {
+            if *span != Span::ZERO {
+                write!(f, " {word} {span}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The words of a line that come before its moment.
+impl fmt::Display for What {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pause { who, span } => write!(f, "pause {who} for {span}"),
-            &Self::UNCONFIRM => f.write_str("unconfirm holder"),
+            Self::Unconfirm => f.write_str("unconfirm holder"),
             Self::Crash { who, down: None } => write!(f, "crash {who}"),
             Self::Crash { who, down: Some(down) } => write!(f, "crash {who} for {down}"),
             Self::Partition { who, span } => write!(f, "partition {who} for {span}"),
@@ -54,44 +88,40 @@ impl fmt::Display for Action {
                 write!(f, "step clock of {who} by {}{by}", if *back { "-" } else { "+" })
             }
             Self::Skew { who, ppm } => write!(f, "skew clock of {who} by {ppm} ppm"),
+            Self::Only(1) => f.write_str("only 1 client"),
+            Self::Only(clients) => write!(f, "only {clients} clients"),
+            Self::Think(_) => f.write_str("delay request"),
+            Self::Latency(_) => f.write_str("delay reply"),
+            Self::Overlap(_) => f.write_str("overlap"),
+            Self::Cancel(_) => f.write_str("cancel"),
+            Self::Block(who, span) => write!(f, "block {who} for {span}"),
+            // Such a line comes only from a text, which it keeps.
+            Self::Redis(fault, span) => write!(f, "{fault:?} for {span}"),
         }
     }
 }
 
-/// `lose reply of renewal 2 of client 1`, `delay request of acquire 1 by 2s`.
-fn message(f: &mut fmt::Formatter<'_>, leg: Leg, change: Change, when: &Trigger) -> fmt::Result {
-    if let (Leg::Reply, Trigger::Point { name, nth, client }) = (leg, when)
-        && name == ASK
-        && !matches!(change, Change::Delay(_))
-    {
-        let verb = if let Change::Reorder(_) = change { "overlap" } else { "cancel" };
-        write!(f, "{verb} {ASK} {nth}")?;
-        of_client(f, "of", *client)?;
-        let (Change::Reorder(span) | Change::Duplicate(span)) = change else { return Ok(()) };
-        return write!(f, " after {span}");
-    }
-    write!(f, "{} {} of ", change.word(), leg.word())?;
-    match when {
-        Trigger::Message { operation, nth, client } => {
-            write!(f, "{} {nth}", operation.word())?;
-            of_client(f, "of", *client)?;
-        }
-        Trigger::Point { name, nth, client } => {
-            write!(f, "{name} {nth}")?;
-            of_client(f, "of", *client)?;
-        }
-        // This combination never happens. Its text says what it is.
-        other => write!(f, "request {other}")?,
-    }
-    match change {
-        Change::Lose => Ok(()),
-        Change::Delay(span) | Change::Reorder(span) | Change::Duplicate(span) => {
-            write!(f, " by {span}")
+/// The request that is sent at a moment: `renewal 2 of client 1`.
+struct Request<'a>(&'a When);
+
+impl fmt::Display for Request<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            When::Message { operation, nth, client } => {
+                write!(f, "{} {nth}", operation.word())?;
+                of_client(f, "of", *client)
+            }
+            When::Point { point, nth, client } => {
+                write!(f, "{} {nth}", point.name())?;
+                of_client(f, "of", *client)
+            }
+            // This combination never happens. Its text says what it is.
+            other => write!(f, "request {other}"),
         }
     }
 }
 
-impl fmt::Display for Trigger {
+impl fmt::Display for When {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::At(span) => write!(f, "at {span}"),
@@ -99,19 +129,10 @@ impl fmt::Display for Trigger {
                 write!(f, "after grant {nth}")?;
                 of_client(f, "to", *client)
             }
-            Self::Message { operation, nth, client } => {
-                write!(f, "at {} {nth}", operation.word())?;
-                of_client(f, "of", *client)
-            }
-            Self::Point { name, nth, client } => {
-                let when = match name {
-                    _ if name.starts_with(ON) => "",
-                    _ if name.starts_with(SENDING) => "while ",
-                    _ => "before ",
-                };
-                write!(f, "{when}{name} {nth}")?;
-                of_client(f, "of", *client)
-            }
+            Self::Message { .. } => write!(f, "at {}", Request(self)),
+            Self::Point { point: Point::Event(_), .. } => Request(self).fmt(f),
+            Self::Point { point: Point::Sending(_), .. } => write!(f, "while {}", Request(self)),
+            Self::Point { .. } => write!(f, "before {}", Request(self)),
         }
     }
 }

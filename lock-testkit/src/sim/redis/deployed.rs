@@ -12,7 +12,7 @@ use super::{
 use crate::sim::{
     armed::{Occasion, Sends},
     deployment::{Deploy, Deployment, Strike},
-    plan::Line,
+    plan::{Line, Point},
     trace::Step,
     world::World,
 };
@@ -41,10 +41,10 @@ impl Deployed {
         news.into_iter().for_each(|words| world.step(Step::Servers(words.into())));
         let mut state = world.state();
         state.host.last_data_loss = last_loss;
-        for (name, client) in occasions {
+        for (event, client) in occasions {
             let client = if client == 0 { state.last_granted.unwrap_or(1) } else { client };
-            let _no_message =
-                world.occur(&mut state, Occasion::Point { name, sends: Sends::Nothing }, client);
+            let occasion = Occasion::Point(&Point::Event(event), Sends::Nothing);
+            let _no_message = world.occur(&mut state, occasion, client);
         }
     }
 }

@@ -257,7 +257,7 @@ impl Site {
             Host::Server(new).name(),
             Host::Server(old).name()
         ));
-        self.occasions.push(("on promotion", 0));
+        self.occasions.push(("promotion", 0));
         self.report(&Event::Promoted { old, new, kept_until });
     }
 

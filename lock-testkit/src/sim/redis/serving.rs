@@ -86,17 +86,17 @@ impl Site {
         let reply = process.call(connection, words);
         let (written, published) =
             (mem::take(&mut process.written), mem::take(&mut process.published));
-        self.occasions.push(("on command", client));
+        self.occasions.push(("command", client));
         if let Some(life) = written.iter().find(|name| stored::is_life(name)) {
             let is_open = stored::open_epoch(&process.data, life, process.millis()).is_some();
             self.servers[server].is_open = is_open;
-            self.occasions.push(("on heartbeat", client));
-            self.occasions.extend((is_open && !was_open).then_some(("on opening", client)));
+            self.occasions.push(("heartbeat", client));
+            self.occasions.extend((is_open && !was_open).then_some(("opening", client)));
         } else if !written.is_empty() {
             // The script with which a client tries a new server stores nothing.
             let has_stored = written.iter().any(|name| process.data.get(name, 0).is_some());
             self.last_used = self.servers[server].shard;
-            self.occasions.extend((has_stored && !was_open).then_some(("on reclaim", client)));
+            self.occasions.extend((has_stored && !was_open).then_some(("reclaim", client)));
         }
         if !written.is_empty() {
             self.commit(server, words.iter().skip(2).map(|word| word.len()).sum());
@@ -128,7 +128,7 @@ impl Site {
             for id in self.servers[server].process.subscribers(channel).collect::<Vec<_>>() {
                 self.reply(id, &push);
                 let receiver = self.connections.get(&id).filter(|_| is_handoff && server == from);
-                self.occasions.extend(receiver.map(|it| ("on handoff", it.client)));
+                self.occasions.extend(receiver.map(|it| ("handoff", it.client)));
             }
         }
     }

@@ -77,7 +77,7 @@ impl Site {
         self.opened += 1;
         self.connections.insert(self.opened, connection);
         if matches!(host, Host::Server(_)) {
-            self.occasions.push(("on connection", client));
+            self.occasions.push(("connection", client));
         }
         self.opened
     }

@@ -21,7 +21,7 @@ use crate::{
         ledger::Claims,
         ledger::Tenures,
         ledger::Waits,
-        plan::{Action, What},
+        plan::What,
         server::Server,
         trace::Trace,
         world::{Event, Events, Host, Link, SERVER, State, Tasks, World},
@@ -46,14 +46,13 @@ impl Sim {
     pub(super) fn check_plan(&self) {
         const NO_REDIS: &str = "this fault needs a simulated Redis, so turn on the feature `redis` \
             of leasehold-testkit and call `on_redis`";
-        for fault in &self.plan.faults {
-            let line = fault.line();
+        for line in self.plan.lines() {
             let objection = match &self.settings.deploy {
                 Some(deploy) => deploy.objection_to(&line),
                 None => line.needs_redis().then(|| NO_REDIS.to_owned()),
             };
             if let Some(objection) = objection {
-                panic!("invalid fault plan: {objection}, fault=`{fault}`");
+                panic!("invalid fault plan: {objection}, fault=`{line}`");
             }
         }
     }
@@ -154,8 +153,8 @@ impl Sim {
 
     /// How many old states of the server must be kept for failovers.
     fn copies(&self) -> usize {
-        let lost = self.plan.faults.iter().map(|fault| match fault.line().what {
-            What::Action(Action::Failover { lost, .. }) => lost,
+        let lost = self.plan.lines().map(|line| match line.what {
+            What::Failover { lost, .. } => lost,
             _ => 0,
         });
         usize::try_from(lost.max().unwrap_or(0)).unwrap_or(0)

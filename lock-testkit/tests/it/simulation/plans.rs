@@ -46,3 +46,13 @@ proptest! {
         let _read = text.parse::<FaultPlan>();
     }
 }
+
+#[test]
+fn a_pause_with_a_later_moment_is_a_pause_that_a_program_can_change() {
+    let text = "pause client 1 for 1000ms after grant 1 plus 5ms";
+    let mut plan: FaultPlan = text.parse().unwrap();
+    assert_eq!(plan.to_string(), text);
+    let Action::Pause { span, .. } = &mut plan.faults[0].action else { panic!("{plan:?}") };
+    *span = Span::ttls(2);
+    assert_eq!(plan.to_string(), "pause client 1 for 2 ttl after grant 1 plus 5ms");
+}

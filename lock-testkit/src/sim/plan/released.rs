@@ -1,0 +1,174 @@
+//! Converts between a [`Line`] and the public [`Fault`].
+//!
+//! Programs match on every variant of [`Action`] and [`Trigger`], so neither can get another one.
+//! Some lines are therefore values that would mean nothing otherwise, and the rest have their text
+//! as the name of their trigger. Only this file knows that.
+
+use super::{
+    Action, Change, EVENTS, Fault, FaultPlan, Leg, Line, Point, Span, Trigger, What, When, Who,
+};
+
+const ASK: &str = "ask";
+const EVERY_ACCESS: &str = "every-access";
+const SENDING_PREFIX: &str = "sending ";
+const EVENT_PREFIX: &str = "on ";
+/// The name of the trigger of `only N clients`.
+const THE_START: &str = "the start";
+
+const UNCONFIRM: Action = Action::Crash { who: Who::Server, down: None };
+/// The action of the lines that no [`Action`] describes.
+const PLACEHOLDER: Action = Action::Crash { who: Who::Server, down: Some(Span::ZERO) };
+
+impl FaultPlan {
+    pub(crate) fn of(lines: impl IntoIterator<Item = Line>) -> Self {
+        Self { faults: lines.into_iter().map(|line| line.fault()).collect() }
+    }
+
+    pub(crate) fn lines(&self) -> impl Iterator<Item = Line> {
+        self.faults.iter().map(Fault::line)
+    }
+}
+
+impl Fault {
+    pub(crate) fn line(&self) -> Line {
+        if let Trigger::Point { name, .. } = &self.when {
+            if let Action::Crash { who: Who::Client(first @ 2..), .. } = self.action
+                && name == THE_START
+            {
+                return Line::only(first - 1);
+            }
+            if name.contains(' ')
+                && let Ok(line) = name.parse::<Line>()
+            {
+                return if [PLACEHOLDER, line.what.action()].contains(&self.action) {
+                    line
+                } else {
+                    // A program has changed the action since.
+                    Line { what: What::of(self.action).at(&line.when), text: None, ..line }
+                };
+            }
+        }
+        let when = When::of(&self.when);
+        Line::new(What::of(self.action).at(&when), when)
+    }
+}
+
+impl Line {
+    /// Whether an action and a trigger can't say all of it.
+    pub(super) fn is_kept_as_text(&self) -> bool {
+        self.what.action() == PLACEHOLDER || self.from != Span::ZERO || self.plus != Span::ZERO
+    }
+
+    fn fault(&self) -> Fault {
+        let named = |name| Trigger::Point { name, nth: 1, client: None };
+        let when = match self.when {
+            _ if self.is_kept_as_text() => named(self.to_string()),
+            _ if matches!(self.what, What::Only(_)) => named(THE_START.to_owned()),
+            When::At(span) => Trigger::At(span),
+            When::Grant { nth, client } => Trigger::Grant { nth, client },
+            When::Message { operation, nth, client } => Trigger::Message { operation, nth, client },
+            When::Point { ref point, nth, client } => {
+                Trigger::Point { name: point.name(), nth, client }
+            }
+        };
+        Fault { action: self.what.action(), when }
+    }
+}
+
+impl What {
+    pub(super) const fn of(action: Action) -> Self {
+        match action {
+            UNCONFIRM => Self::Unconfirm,
+            Action::Pause { who, span } => Self::Pause { who, span },
+            Action::Crash { who, down } => Self::Crash { who, down },
+            Action::Partition { who, span } => Self::Partition { who, span },
+            Action::Message { leg, change } => Self::Message { leg, change },
+            Action::Restart { data, down } => Self::Restart { data, down },
+            Action::Failover { lost, down } => Self::Failover { lost, down },
+            Action::Step { who, back, by } => Self::Step { who, back, by },
+            Action::Skew { who, ppm } => Self::Skew { who, ppm },
+        }
+    }
+
+    /// What the change of a message means at this moment.
+    pub(super) fn at(self, when: &When) -> Self {
+        let (&Self::Message { leg, change }, When::Point { point, .. }) = (&self, when) else {
+            return self;
+        };
+        match (point, leg, change) {
+            (Point::Ask, Leg::Request, Change::Delay(span)) => Self::Think(span),
+            (Point::Ask, Leg::Reply, Change::Reorder(span)) => Self::Overlap(span),
+            (Point::Ask, Leg::Reply, Change::Lose) => Self::Cancel(None),
+            (Point::Ask, Leg::Reply, Change::Duplicate(span)) => Self::Cancel(Some(span)),
+            (Point::EveryAccess, Leg::Reply, Change::Delay(span)) => Self::Latency(span),
+            _ => self,
+        }
+    }
+
+    /// How it changes the message that is sent at its moment. A service may call one of its own
+    /// accesses `ask`, and the lines for a user's request then change the messages of that access.
+    pub(crate) fn change(&self) -> Option<(Leg, Change)> {
+        match self.action() {
+            Action::Message { leg, change } => Some((leg, change)),
+            _ => None,
+        }
+    }
+
+    fn action(&self) -> Action {
+        let of_reply = |change| Action::Message { leg: Leg::Reply, change };
+        match *self {
+            Self::Pause { who, span } => Action::Pause { who, span },
+            Self::Crash { who, down } => Action::Crash { who, down },
+            Self::Partition { who, span } => Action::Partition { who, span },
+            Self::Message { leg, change } => Action::Message { leg, change },
+            Self::Restart { data, down } => Action::Restart { data, down },
+            Self::Failover { lost, down } => Action::Failover { lost, down },
+            Self::Step { who, back, by } => Action::Step { who, back, by },
+            Self::Skew { who, ppm } => Action::Skew { who, ppm },
+            Self::Unconfirm => UNCONFIRM,
+            Self::Only(clients) => Action::Crash { who: Who::Client(clients + 1), down: None },
+            Self::Think(span) => Action::Message { leg: Leg::Request, change: Change::Delay(span) },
+            Self::Overlap(span) => of_reply(Change::Reorder(span)),
+            Self::Cancel(after) => of_reply(after.map_or(Change::Lose, Change::Duplicate)),
+            Self::Latency(span) => of_reply(Change::Delay(span)),
+            Self::Block(..) | Self::Redis(..) => PLACEHOLDER,
+        }
+    }
+}
+
+impl When {
+    pub(super) fn of(trigger: &Trigger) -> Self {
+        match *trigger {
+            Trigger::At(span) => Self::At(span),
+            Trigger::Grant { nth, client } => Self::Grant { nth, client },
+            Trigger::Message { operation, nth, client } => Self::Message { operation, nth, client },
+            Trigger::Point { ref name, nth, client } => {
+                Self::Point { point: Point::of(name), nth, client }
+            }
+        }
+    }
+}
+
+impl Point {
+    /// What a plan means by this name.
+    pub(crate) fn of(name: &str) -> Self {
+        let event = EVENTS.into_iter().find(|it| name.strip_prefix(EVENT_PREFIX) == Some(*it));
+        match (name, event, name.strip_prefix(SENDING_PREFIX)) {
+            (ASK, ..) => Self::Ask,
+            (EVERY_ACCESS, ..) => Self::EveryAccess,
+            (_, Some(event), _) => Self::Event(event),
+            (_, _, Some(access)) => Self::Sending(access.to_owned()),
+            _ => Self::Named(name.to_owned()),
+        }
+    }
+
+    pub(super) fn name(&self) -> String {
+        match self {
+            Self::Named(name) => name.clone(),
+            Self::Sending(access) => format!("{SENDING_PREFIX}{access}"),
+            Self::Ask => ASK.to_owned(),
+            Self::EveryAccess => EVERY_ACCESS.to_owned(),
+            Self::Event(event) => format!("{EVENT_PREFIX}{event}"),
+        }
+    }
+}
