@@ -135,6 +135,19 @@ impl PostgresConfig {
         self
     }
 
+    /// User and password, in place of those in the urls. They need no escaping. This and
+    /// [`credentials`](Self::credentials) replace each other.
+    ///
+    /// ```
+    /// use leasehold_postgres::{Credentials, PostgresConfig};
+    ///
+    /// let login = Credentials::new("shop", "aB3/x+Yz#9=");
+    /// let config = PostgresConfig::new("postgres://db.example.com/shop").login(login);
+    /// ```
+    pub fn login(self, login: Credentials) -> Self {
+        self.credentials(move || std::future::ready(Result::<_>::Ok(login.clone())))
+    }
+
     /// Calls `provide` for user and password before each connection, in place of those in the urls.
     /// Use this for passwords that expire, such as IAM tokens. An attempt to connect fails if
     /// `provide` fails, or takes longer than the `connection_timeout`. It runs on a thread for

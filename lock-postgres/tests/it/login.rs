@@ -23,6 +23,16 @@ pub(crate) fn with_variables(url: &str, variables: &[(&str, &str)]) -> PostgresC
     patient(url).libpq_variables(value)
 }
 
+#[tokio::test]
+async fn a_password_apart_from_the_url_needs_no_escaping() {
+    let server = asking_for_a_password();
+    server.sql("ALTER ROLE shop PASSWORD 'aB3/x+Yz#9='");
+    let config = patient(server.url_of("nobody:wrong", "postgres"));
+    let config = config.login(Credentials::new("shop", "aB3/x+Yz#9="));
+    assert!(!format!("{config:?}").contains("aB3"));
+    granted(&config.connect().await.unwrap(), &request("a", LONG)).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_outlasts_a_change_of_the_password() {
     let (server, password) = (asking_for_a_password(), Arc::new(Mutex::new("first")));

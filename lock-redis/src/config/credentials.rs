@@ -37,6 +37,19 @@ impl fmt::Debug for Credentials {
 }
 
 impl RedisConfig {
+    /// User and password for the server, in place of those in the url. They need no escaping. This
+    /// and [`credentials`](Self::credentials) replace each other.
+    ///
+    /// ```
+    /// use leasehold_redis::{Credentials, RedisConfig};
+    ///
+    /// let login = Credentials::new("default", "aB3/x+Yz#9=");
+    /// let config = RedisConfig::new("redis://locks.example.com").login(login);
+    /// ```
+    pub fn login(self, login: Credentials) -> Self {
+        self.credentials(move || std::future::ready(Ok::<_, Error>(login.clone())))
+    }
+
     /// Calls `provide` for user and password before each connection, and does not use those in the
     /// url. Use this if the credentials change while the program runs. An attempt to connect fails
     /// if `provide` fails, or takes longer than the `connection_timeout`. It runs on a thread for

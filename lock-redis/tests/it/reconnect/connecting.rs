@@ -38,6 +38,15 @@ async fn every_connection_has_the_programs_name_or_the_given_one() {
     assert!(error.to_string().contains("client_name"), "{error}");
 }
 
+#[tokio::test]
+async fn a_password_apart_from_the_url_needs_no_escaping() {
+    let server = RedisServer::start();
+    server.command(&["CONFIG", "SET", "requirepass", "aB3/x+Yz#9="]);
+    let config = builder(&server).login(Credentials::new("default", "aB3/x+Yz#9="));
+    assert!(!format!("{config:?}").contains("aB3"));
+    granted(&config.connect().await.unwrap(), &exclusive("k")).await;
+}
+
 /// As managed services do it: what was valid an hour ago is refused.
 #[tokio::test]
 async fn credentials_that_change_are_asked_for_at_each_connection() {
