@@ -25,6 +25,7 @@ pub mod backend;
 mod config;
 mod error;
 pub mod fenced;
+pub mod guide;
 mod kind;
 mod lease;
 mod mutex;
@@ -80,13 +81,6 @@ pub use backend::{
 // Not a type alias, through which variants could not be imported.
 #[deprecated(note = "renamed to `ContentionReason`")]
 pub use outcome::ContentionReason as HeldReason;
-
-/// The guide. Its links to other pages work in the folder `docs` of the repository.
-///
-// Its examples run in `leasehold-redis`, which has their dependencies.
-#[cfg(all(doc, not(doctest)))]
-#[doc = include_str!("guide.markdown")]
-pub mod guide {}
 
 /// The examples of `#[with_lock]` run.
 #[cfg(all(doctest, feature = "macros"))]

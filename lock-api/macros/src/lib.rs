@@ -1,8 +1,9 @@
-//! The attribute `#[with_lock]` of [Leasehold](https://docs.rs/leasehold), which re-exports it:
+//! The attribute `#[with_lock]` of Leasehold, which re-exports it:
 //! depend on `leasehold`, not on this crate.
 
 mod body;
 mod expand;
+mod manual;
 mod names;
 mod options;
 mod template;
@@ -11,7 +12,7 @@ mod times;
 
 use proc_macro::TokenStream;
 use quote::{ToTokens, quote};
-use syn::{ItemFn, parse_macro_input};
+use syn::{ItemFn, LitStr, parse_macro_input};
 
 use crate::options::Options;
 
@@ -29,5 +30,16 @@ pub fn with_lock(options: TokenStream, function: TokenStream) -> TokenStream {
             let error = error.into_compile_error();
             quote! { #error #[allow(unused)] #function }.into()
         }
+    }
+}
+
+/// The text of a page of the manual, for the API docs of `leasehold`. No part of the interface.
+#[doc(hidden)]
+#[proc_macro]
+pub fn __manual_page(name: TokenStream) -> TokenStream {
+    let name = parse_macro_input!(name as LitStr);
+    match manual::page(&name.value()) {
+        Ok(page) => page.into_token_stream().into(),
+        Err(error) => syn::Error::new(name.span(), error).into_compile_error().into(),
     }
 }

@@ -1,0 +1,26 @@
+//! The manual: the guide, and its other pages as [modules](#modules).
+//!
+// The files here are links to those in `docs`. Their examples run in the backends' packages.
+#![cfg_attr(all(doc, not(doctest), feature = "macros"), doc = leasehold_macros::__manual_page!("guide"))]
+#![cfg_attr(not(feature = "macros"), doc = "The pages are shown only with the feature `macros`.")]
+
+macro_rules! pages {
+    ($($module:ident $page:literal,)*) => {$(
+        #[cfg(all(doc, not(doctest), feature = "macros"))]
+        #[doc = leasehold_macros::__manual_page!($page)]
+        pub mod $module {}
+    )*};
+}
+
+pages! {
+    cli "cli",
+    guarantees "guarantees",
+    history_format "history-format",
+    migration "migration",
+    monitoring "monitoring",
+    postgres "postgres",
+    redis "redis",
+    settings "settings",
+    simulator "simulator",
+    testing "testing",
+}
