@@ -1,9 +1,9 @@
 //! What only the other packages of Leasehold use. It is no part of the interface, and can change in
 //! any release: those packages require this one in exactly their own version.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use crate::{Clock, Runtime};
+use crate::{Clock, Config, Runtime};
 pub use crate::{
     backend::patience::{DIAL_INTERVAL, PROBE_DELAY, Patience, SILENCE, Timeout},
     mutex::Mutex,
@@ -33,4 +33,12 @@ pub fn with_clock(runtime: Runtime, clock: Arc<dyn Clock>) -> Runtime {
 #[must_use]
 pub fn with_simulated_thread(runtime: Runtime, thread: Arc<dyn SimulatedThread>) -> Runtime {
     runtime.with_simulated_thread(thread)
+}
+
+/// The same settings, with at least this time for the answer to a single try. Unlike a longer
+/// `op_timeout`, it delays no release and no shutdown.
+#[must_use]
+pub const fn with_min_try_timeout(mut config: Config, timeout: Duration) -> Config {
+    config.min_try_timeout = timeout;
+    config
 }

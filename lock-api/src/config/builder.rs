@@ -184,6 +184,7 @@ impl ConfigBuilder {
             max_ttl,
             wait: self.wait.unwrap_or(default.wait),
             op_timeout,
+            min_try_timeout: default.min_try_timeout,
             drift,
             keep_alive: self.keep_alive.unwrap_or(default.keep_alive),
             renew_interval: self.renew_interval,

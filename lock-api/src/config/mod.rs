@@ -55,6 +55,8 @@ pub struct Config {
     max_ttl: Ttl,
     wait: Duration,
     op_timeout: Duration,
+    /// The least time that a single try has for its answer. Only the command sets it.
+    pub(crate) min_try_timeout: Duration,
     drift: DriftAllowance,
     keep_alive: bool,
     renew_interval: Option<Duration>,
@@ -185,6 +187,7 @@ impl Default for Config {
             max_ttl: Ttl::MAX,
             wait: Duration::from_secs(10),
             op_timeout: Duration::from_secs(1),
+            min_try_timeout: Duration::ZERO,
             drift: DriftAllowance::default(),
             keep_alive: false,
             renew_interval: None,

@@ -106,7 +106,8 @@ impl Core {
     /// How long one try may take for a lease of `ttl`, if its caller waits until `deadline`.
     pub(super) fn try_timeout(&self, ttl: Ttl, deadline: Option<Timestamp>) -> Duration {
         let left = deadline.filter(|_| self.detects_silence).map(|it| it.since(self.runtime.now()));
-        left.unwrap_or_default().saturating_add(self.config.op_timeout_for(ttl))
+        let timeout = left.unwrap_or_default().saturating_add(self.config.op_timeout_for(ttl));
+        timeout.max(self.config.min_try_timeout)
     }
 
     pub(super) async fn within_op_timeout<T>(

@@ -3,7 +3,10 @@
 
 use std::{path::Path, time::Duration};
 
-use leasehold::{Config, ConfigBuilder, Error, Limit, LockKey, Mode, Ttl, setting};
+use leasehold::{
+    __internal::with_min_try_timeout, Config, ConfigBuilder, Error, Limit, LockKey, Mode, Ttl,
+    setting,
+};
 
 use crate::{
     args::{Elect, Lease, Program, Run},
@@ -17,12 +20,17 @@ const KILL_AFTER: Duration = Duration::from_secs(5);
 /// How long `run` tries to reach the server.
 const SERVER_WAIT: Duration = Duration::from_secs(90);
 
+/// How long a single try waits for a slow answer, if the ttl is long enough.
+const ANSWER_WAIT: Duration = Duration::from_secs(10);
+
 /// How to acquire a lease, and how to hold it.
 #[derive(Clone, Debug)]
 pub(crate) struct Terms {
     pub(crate) key: LockKey,
-    /// Has the ttl, the label and the wait. Its `expiring_before` is `kill_after`.
+    /// Has the ttl and the label. Its `expiring_before` is `kill_after`.
     pub(crate) config: Config,
+    /// How long to wait for a key that is held.
+    pub(crate) key_wait: Duration,
     pub(crate) mode: Mode,
     pub(crate) min_hold: Duration,
     /// The time from TERM to KILL.
@@ -57,13 +65,15 @@ impl Terms {
         let wait = config.wait();
         // All hosts ask at about the same time, and would all skip the job for a restart.
         let patience = if wait.is_zero() && mode.is_exclusive() { args.min_hold / 2 } else { wait };
+        let server_wait = args.server_wait.unwrap_or_else(|| SERVER_WAIT.min(patience));
         Ok(Self {
             key: LockKey::new(&args.key)?,
-            config,
+            config: if wait.is_zero() { for_one_try(config, server_wait)? } else { config },
+            key_wait: wait,
             mode,
             min_hold: args.min_hold,
             kill_after,
-            server_wait: args.server_wait.unwrap_or_else(|| SERVER_WAIT.min(patience)),
+            server_wait,
             whole_wait: (args.server_wait.is_none() && !wait.is_zero()).then_some(wait),
             release_wait: args.server_wait.unwrap_or(SERVER_WAIT),
             wait_for_all: args.program.wait_for_all,
@@ -75,7 +85,7 @@ impl Terms {
 
     /// Whether hosts with these terms skip the command if this one has had the key.
     pub(crate) fn makes_others_skip(&self) -> bool {
-        self.config.wait().is_zero() || !self.min_hold.is_zero()
+        self.key_wait.is_zero() || !self.min_hold.is_zero()
     }
 
     /// The terms of a candidate. It waits for ever, since it may be needed later.
@@ -84,6 +94,7 @@ impl Terms {
         Ok(Self {
             key: LockKey::new(&args.name)?,
             config,
+            key_wait: Duration::MAX,
             mode: Mode::Exclusive,
             min_hold: Duration::ZERO,
             kill_after,
@@ -117,6 +128,18 @@ fn config(
     }
     let before = kill_after.max(Duration::from_millis(1));
     Ok((ConfigBuilder::from(set).expiring_before(before).build()?, kill_after))
+}
+
+/// Lets a single try wait for a slow answer. If its grant were thrown away, the other hosts would
+/// have skipped a job that nobody runs. The backend itself gives up on a silent server.
+fn for_one_try(config: Config, server_wait: Duration) -> Result<Config, Error> {
+    // To a try with a minimum hold, this `wait` is the time for the server.
+    let config = ConfigBuilder::from(config).wait(server_wait).build()?;
+    if given(LOCKER, "OP_TIMEOUT").is_some() {
+        return Ok(config);
+    }
+    let timeout = ANSWER_WAIT.min(config.ttl().get() / 3);
+    Ok(with_min_try_timeout(config, timeout))
 }
 
 /// Checks flags and variables together. A variable that a flag replaces is not even read.

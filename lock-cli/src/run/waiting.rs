@@ -76,7 +76,7 @@ impl Asked<'_> {
     async fn acquire_with_retries(&self) -> Result<Guard, Error> {
         let (runtime, terms) = (self.locker.runtime(), self.terms);
         let left = self.limit.left();
-        let deadline = runtime.now() + left.unwrap_or_else(|| terms.config.wait());
+        let deadline = runtime.now() + left.unwrap_or(terms.key_wait);
         let last_try = if left.is_some() { deadline } else { deadline + terms.server_wait };
         loop {
             let request = self.locker.lock(&terms.key).mode(terms.mode).min_hold(terms.min_hold);

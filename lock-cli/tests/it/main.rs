@@ -17,6 +17,8 @@ mod refusing;
 mod running;
 #[cfg(feature = "__slow_tests")]
 mod signalled;
+#[cfg(feature = "__slow_tests")]
+mod slow;
 mod starting;
 mod support;
 #[cfg(all(feature = "__slow_tests", target_os = "linux"))]
