@@ -52,3 +52,15 @@ tests:
       - expr: *fired
         eval_time: 15m
         exp_samples: []
+
+  - name: a missed period fires, and one that was done elsewhere does not
+    interval: 61s
+    input_series:
+      - series: 'leasehold_job_runs_total{job="shop", outcome="missed"}'
+        values: 0+0x5 1+0x4
+      - series: 'leasehold_job_runs_total{job="shop", outcome="elsewhere"}'
+        values: 0+1x10
+    promql_expr_test:
+      - expr: count by (outcome) (ALERTS{alertname="LeaseholdJobNotDone", alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{ labels: '{outcome="missed"}', value: 1 }]

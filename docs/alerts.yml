@@ -30,6 +30,14 @@ groups:
           summary: "{{ $labels.job }} lost a lock while it worked under it ({{ $labels.cause }})"
           description: Somebody else may have worked at the same time. The service's log has a line `lease lost` with the key and the fencing token.
 
+      - alert: LeaseholdJobNotDone
+        expr: sum by (job, outcome) (increase(leasehold_job_runs_total{outcome=~"failed|missed"}[5m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "a periodic job of {{ $labels.job }} was not done ({{ $labels.outcome }})"
+          description: The service's log has a line `job failed` or `job missed its period`, with the job's key and the cause.
+
       - alert: LeaseholdServerRestarted
         expr: max by (job) (increase(leasehold_quarantines_total[5m])) > 0
         labels:

@@ -7,6 +7,7 @@
 //! | to learn it step by step | the [`guide`] |
 //! | to take a lock | [`Locker`] |
 //! | to lock a function | `#[with_lock]` (feature `macros`) |
+//! | a periodic job on one host, or one leader | [`Job`], [`Election`] |
 //! | to see what goes on: metrics, traces | [`observe`] |
 //! | a resource that refuses stale holders | [`fenced`] |
 //! | to write a backend | [`backend`] |
@@ -51,8 +52,8 @@ pub use backend::{
 pub use config::{Config, ConfigBuilder};
 pub use error::{Effect, Error, ErrorKind, Result};
 pub use kind::{
-    Election, FirstLost, GuardSet, InScope, Leader, LeaderChanges, Leadership, LeaseSet,
-    ReentrantGuard, ReentrantScope, Semaphore,
+    Election, FirstLost, GuardSet, InScope, Job, JobOutcome, Leader, LeaderChanges, Leadership,
+    LeaseSet, ReentrantGuard, ReentrantScope, Semaphore,
 };
 pub use lease::{Expiring, Loss, Lost};
 #[cfg(feature = "macros")]

@@ -43,6 +43,8 @@ struct Inner {
     key: Option<LockKey>,
     code: Option<String>,
     held: Option<Held>,
+    /// How long the request has waited in vain.
+    wait: Option<Duration>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
@@ -60,6 +62,7 @@ impl Error {
             key: None,
             code: None,
             held: None,
+            wait: None,
             source: None,
         }))
     }
@@ -166,6 +169,13 @@ impl Error {
         self
     }
 
+    /// The same error at the end of a wait of this length, if a longer one could have helped.
+    pub(crate) fn after_wait(mut self, wait: Duration) -> Self {
+        let millis = Duration::new(wait.as_secs(), wait.subsec_millis() * 1_000_000);
+        self.0.wait = (self.is_retryable() && !millis.is_zero()).then_some(millis);
+        self
+    }
+
     /// The same error, with its cause.
     #[must_use]
     pub fn with_source(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
@@ -233,6 +243,13 @@ impl Error {
         self.kind().is_retryable()
     }
 
+    /// Whether a later request under a new id may succeed. A server that has lost its data grants
+    /// greater tokens again as soon as its clock has caught up.
+    pub(crate) fn may_pass(&self) -> bool {
+        use ErrorKind::{FenceRegressed, IdReused, LeaseLost};
+        self.is_retryable() || matches!(self.kind(), LeaseLost | IdReused | FenceRegressed)
+    }
+
     /// Whether someone else had the key for all of the wait. A server that does not answer in time
     /// is [`Unavailable`](ErrorKind::Unavailable).
     #[must_use]
@@ -272,6 +289,9 @@ impl fmt::Display for Error {
         if let Some(held) = self.held() {
             write!(f, ", {held}")?;
         }
+        if let Some(wait) = self.0.wait {
+            write!(f, ", wait=`{wait:?}`")?;
+        }
         if self.effect() == Effect::Unknown {
             f.write_str(", effect=`unknown`")?;
         }
@@ -282,8 +302,9 @@ impl fmt::Display for Error {
 /// Leaves out what is not set: this is what a `?` in `main` prints.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Inner { kind, effect, message, variable, operation, key, code, held, source, .. } =
-            &*self.0;
+        let Inner {
+            kind, effect, message, variable, operation, key, code, held, wait, source, ..
+        } = &*self.0;
         let mut error = f.debug_struct("Error");
         error.field("kind", kind).field("effect", effect).field("message", message);
         macro_rules! if_set {
@@ -293,7 +314,7 @@ impl fmt::Debug for Error {
                 }
             )*};
         }
-        if_set!(variable, operation, key, code, held, source);
+        if_set!(variable, operation, key, code, held, wait, source);
         error.finish()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{error::Error as StdError, fmt};
 
-use crate::{Effect, Error, ErrorKind, LockKey};
+use crate::{Effect, Error, ErrorKind, LockKey, Ttl};
 
 /// Why a lease ended before it was released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,6 +37,16 @@ impl Loss {
             Self::Revoked => "revoked",
             Self::Shutdown => "shutdown",
             Self::Unconfirmed => "unconfirmed",
+        }
+    }
+
+    /// The loss in words. `fixed_ttl` is the ttl of a lease that was not renewed automatically.
+    pub(crate) fn explain(self, fixed_ttl: Option<Ttl>) -> String {
+        match fixed_ttl.filter(|_| self == Self::Expired) {
+            Some(ttl) => {
+                format!("{self}, and was not renewed: ask for `keep_alive`, or a ttl above {ttl}")
+            }
+            None => self.to_string(),
         }
     }
 }

@@ -194,6 +194,12 @@ impl Record {
         *self.life.lock().terms()
     }
 
+    /// The ttl, unless the lease is renewed automatically.
+    pub(crate) fn fixed_ttl(&self) -> Option<Ttl> {
+        let terms = self.terms();
+        terms.keep_alive.is_none().then_some(terms.ttl)
+    }
+
     pub(crate) fn granted(&self, grant: &Grant, arrived: Timestamp, early: impl FnOnce() -> f64) {
         let _first = self.grant.set((grant.token, arrived));
         self.holding.begin(grant.since, grant.token, self.name_in_metrics);
@@ -287,8 +293,9 @@ impl Record {
             End::Lost(loss) => Some(loss),
             End::Released => None,
         };
+        let fixed_ttl = loss.and_then(|_| self.fixed_ttl());
         // On a program's thread the report may block in the log, so there the holders come first.
-        let report = || self.holding.end(self.lost_key(), loss, now);
+        let report = || self.holding.end(self.lost_key(), loss, fixed_ttl, now);
         let never_blocks = is_on_background_thread();
         if never_blocks {
             report();

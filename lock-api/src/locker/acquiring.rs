@@ -29,14 +29,20 @@ enum IfHeld {
 impl CheckedRequest {
     pub(super) fn acquire(self) -> BoxFuture<'static, Result<Guard>> {
         let waits = self.waits();
+        let started = self.started;
         Box::pin(self.ask_backend(IfHeld::FindKey, move |decision, core| {
-            decision.map_err(|conflict| conflict.into_error(core, waits))
+            let error = match decision {
+                Ok(Ok(guard)) => return Ok(guard),
+                Ok(Err(conflict)) => conflict.into_error(core, waits),
+                Err(error) => error,
+            };
+            Err(if waits { error.after_wait(core.runtime().now().since(started)) } else { error })
         }))
     }
 
     pub(super) fn try_acquire(mut self) -> BoxFuture<'static, Result<Option<Guard>>> {
         self.deadline = self.started; // does not wait
-        Box::pin(self.ask_backend(IfHeld::ReturnAtOnce, |decision, _| Ok(decision.ok())))
+        Box::pin(self.ask_backend(IfHeld::ReturnAtOnce, |decision, _| Ok(decision?.ok())))
     }
 
     /// Whether the request waits for a key that is held. Otherwise it is tried once.
@@ -49,7 +55,7 @@ impl CheckedRequest {
     async fn ask_backend<T>(
         self,
         if_held: IfHeld,
-        answer: impl FnOnce(Decision<Guard>, &Core) -> Result<T>,
+        answer: impl FnOnce(Result<Decision<Guard>>, &Core) -> Result<T>,
     ) -> Result<T> {
         let waits = self.waits();
         let Self { core, record, started, deadline, backoff, resumes } = self;
@@ -93,6 +99,6 @@ impl CheckedRequest {
             }
             Err(error) => report.end(now(), &Outcome::Failed(error)),
         }
-        answer(decision?.map(|(guard, _arrived)| guard), &core)
+        answer(decision.map(|decision| decision.map(|(guard, _arrived)| guard)), &core)
     }
 }

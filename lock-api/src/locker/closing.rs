@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use super::Locker;
+
 #[derive(Debug, Default)]
 pub(super) struct Closing {
     /// Every acquisition asks, and a token would take a mutex to answer.
@@ -24,5 +26,16 @@ impl Closing {
     /// Waits until it has begun.
     pub(super) fn begun(&self) -> WaitForCancellationFutureOwned {
         self.begun.clone().cancelled_owned()
+    }
+}
+
+impl Locker {
+    pub(crate) fn is_closing(&self) -> bool {
+        self.core.closing.has_begun()
+    }
+
+    /// Ready once the locker is being shut down.
+    pub(crate) fn closing(&self) -> WaitForCancellationFutureOwned {
+        self.core.closing.begun()
     }
 }

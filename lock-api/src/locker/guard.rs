@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 
 use super::{Lease, core::Core};
 use crate::{
-    Downgrade, Error, LockBackend, Release, Result, Timestamp,
+    Downgrade, Error, LockBackend, Loss, Release, Result, Timestamp,
     lease::{End, reaper::release_all, record::Record},
     observe,
 };
@@ -26,7 +26,7 @@ use crate::{
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
 /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-/// let guard = locker.acquire("report:daily").await?;
+/// let guard = locker.lock("report:daily").keep_alive().await?;
 /// // … the work …
 /// guard.finish().await?;
 /// # Ok(()) }
@@ -167,9 +167,16 @@ impl Guard {
                 Err(_) => was_valid,
             };
             let outcome = if was_held { Release::Released } else { Release::NotHeld };
-            outcome
-                .or_lost()
-                .map_err(|error| error.with_operation("finish").with_key(&record.keys()[0]))
+            outcome.or_lost().map_err(|mut error| {
+                // The keeper may not have noticed the end yet.
+                let ran_out = !was_valid && record.loss().is_none_or(|it| it == Loss::Expired);
+                if let Some(ttl) = record.fixed_ttl().filter(|_| ran_out) {
+                    let message =
+                        format!("{}: {}", error.message(), Loss::Expired.explain(Some(ttl)));
+                    error = Error::new(error.kind(), error.effect(), message);
+                }
+                error.with_operation("finish").with_key(&record.keys()[0])
+            })
         })
     }
 

@@ -62,9 +62,9 @@ impl<B: ?Sized> Lease<B> {
         self.record.keys()
     }
 
-    /// Whether the lease is renewed automatically.
-    pub(crate) fn is_kept_alive(&self) -> bool {
-        self.record.terms().keep_alive.is_some()
+    /// The ttl, unless the lease is renewed automatically.
+    pub(crate) fn fixed_ttl(&self) -> Option<Ttl> {
+        self.record.fixed_ttl()
     }
 
     /// If `request` asks for keep-alive, renews this lease automatically from now on, as the

@@ -26,6 +26,7 @@ mod pending;
 mod seen_tokens;
 mod sent;
 mod shutdown;
+mod touch;
 
 use std::{fmt, marker::PhantomData, sync::Arc};
 
@@ -34,7 +35,7 @@ pub use lease::Lease;
 pub use request::LockRequest;
 pub(crate) use request::SeveralRequest;
 pub use shutdown::ShutdownReport;
-pub(crate) use with::{Hold, lease_lost, run_under, stopped};
+pub(crate) use with::{Hold, lease_lost, log_release, run_under, stopped, unless};
 
 use self::core::Core;
 use crate::LockBackend;
@@ -60,7 +61,7 @@ pub(crate) type Typed<B> = PhantomData<fn(&B) -> &B>;
 ///
 /// let locker = Locker::new(MemoryBackend::new());
 ///
-/// let guard = locker.acquire("payment:order-123").await?;
+/// let guard = locker.lock("payment:order-123").keep_alive().await?;
 /// assert!(guard.is_valid());
 /// assert!(locker.try_acquire("payment:order-123").await?.is_none());
 /// guard.release().await?;

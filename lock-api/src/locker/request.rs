@@ -6,8 +6,8 @@ use futures::future::{BoxFuture, ready};
 
 use super::{Guard, Typed, core::Core, options::Options, sent::Sent};
 use crate::{
-    Backoff, Capability, Handover, LeaseId, Limit, LockBackend, LockKey, Mode, Result, Runtime,
-    Timestamp, Ttl,
+    Backoff, Capability, Error, Handover, LeaseId, Limit, LockBackend, LockKey, Mode, Result,
+    Runtime, Timestamp, Ttl,
     backend::{AcquireRequest, ResumeRequest},
     lease::{KeepAlive, Terms, record::Record},
 };
@@ -100,7 +100,8 @@ impl<B: ?Sized, T> LockRequest<B, T> {
     /// the hold.
     ///
     /// The hold takes effect with the release. To keep the key also if that is lost, set a
-    /// [`ttl`](Self::ttl) as long as the hold.
+    /// [`ttl`](Self::ttl) as long as the hold. For a periodic job, prefer
+    /// [`Locker::job`](crate::Locker::job), which needs no long ttl.
     pub const fn min_hold(mut self, min_hold: Duration) -> Self {
         self.options.min_hold = min_hold;
         self
@@ -195,11 +196,6 @@ impl<B: ?Sized, T> LockRequest<B, T> {
         self.core.runtime()
     }
 
-    /// Ready once the locker is being shut down.
-    pub(crate) fn closing(&self) -> impl Future<Output = ()> + Send + use<B, T> {
-        self.core.closing.begun()
-    }
-
     /// The mode of the lease, and how many permits it takes.
     pub(crate) const fn share(&self) -> (Mode, u32) {
         (self.options.mode, self.options.permits)
@@ -223,6 +219,14 @@ impl<B: ?Sized, T> LockRequest<B, T> {
     /// When the wait is over.
     pub(crate) fn deadline(&self) -> Timestamp {
         self.core.runtime().now() + self.options.effective_wait(self.core.config())
+    }
+
+    /// For a request that waits in several steps: gives an error the whole time since this call.
+    pub(crate) fn time_wait(&self) -> impl Fn(Error) -> Error + use<B, T> {
+        let runtime = self.runtime().clone();
+        let waits = !self.options.effective_wait(self.core.config()).is_zero();
+        let started = runtime.now();
+        move |error| if waits { error.after_wait(runtime.now().since(started)) } else { error }
     }
 
     /// Fails if a [`wait`](Self::wait) above zero is set: a single try does not wait.

@@ -9,7 +9,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{Guard, Lease, LockRequest};
-use crate::{Effect, Error, ErrorKind, LockKey, Loss, Release, Result};
+use crate::{Effect, Error, ErrorKind, LockKey, Loss, Release, Result, Ttl};
 
 impl<B: ?Sized> LockRequest<B> {
     /// Waits for the lock, runs `body` under it, releases it, and returns what the body returned.
@@ -83,22 +83,28 @@ impl<B: ?Sized> Hold for Guard<B> {
 /// the future.
 pub(crate) async fn run_under<T>(
     held: impl Hold,
-    mut body: Pin<Box<impl Future<Output = T>>>,
+    body: Pin<Box<impl Future<Output = T>>>,
 ) -> Result<T> {
-    let (mut stopped, release) = held.split();
-    // The loss is checked first: if the holder wakes up too late, its body must not be polled
-    // again.
-    let running = poll_fn(move |context| match stopped.as_mut().poll(context) {
-        Poll::Ready(error) => Poll::Ready(Err(error)),
-        Poll::Pending => body.as_mut().poll(context).map(Ok),
-    });
-    let output = running.await?;
+    let (stopped, release) = held.split();
+    let output = unless(stopped, body).await?;
     // An output is kept, whatever the answer to the release is.
     log_release(&release.await);
     Ok(output)
 }
 
-fn log_release(answer: &Result<Release>) {
+/// Runs `body` unless `stopped` is ready. That is polled first: if the holder wakes up too late,
+/// its body must not be polled again.
+pub(crate) fn unless<F: Future + Unpin>(
+    mut stopped: BoxFuture<'static, Error>,
+    mut body: F,
+) -> impl Future<Output = Result<F::Output>> {
+    poll_fn(move |context| match stopped.as_mut().poll(context) {
+        Poll::Ready(error) => Poll::Ready(Err(error)),
+        Poll::Pending => body.poll_unpin(context).map(Ok),
+    })
+}
+
+pub(crate) fn log_release(answer: &Result<Release>) {
     match answer {
         Ok(Release::NotHeld) => tracing::warn!("the lease was over before the body had ended"),
         // A failure is in the log already.
@@ -108,17 +114,14 @@ fn log_release(answer: &Result<Release>) {
 
 /// Ready once the lease is lost, with the error for the caller of its body.
 pub(crate) fn stopped(lease: &Lease) -> BoxFuture<'static, Error> {
-    let (key, kept_alive) = (lease.key().clone(), lease.is_kept_alive());
-    Box::pin(lease.lost().map(move |loss| lease_lost(&key, loss, kept_alive)))
+    let key = lease.key().clone();
+    let fixed_ttl = lease.fixed_ttl();
+    Box::pin(lease.lost().map(move |loss| lease_lost(&key, loss, fixed_ttl)))
 }
 
 /// The error for the caller of a body that was stopped.
-pub(crate) fn lease_lost(key: &LockKey, loss: Loss, kept_alive: bool) -> Error {
-    let advice = match loss {
-        Loss::Expired if !kept_alive => ", and was not renewed: ask for `keep_alive`",
-        _ => "",
-    };
+pub(crate) fn lease_lost(key: &LockKey, loss: Loss, fixed_ttl: Option<Ttl>) -> Error {
     // The body may have done a part of its work.
-    let message = format!("the body was stopped: {loss}{advice}");
+    let message = format!("the body was stopped: {}", loss.explain(fixed_ttl));
     Error::new(ErrorKind::LeaseLost, Effect::Unknown, message).with_operation("with").with_key(key)
 }

@@ -6,7 +6,7 @@ use super::{
     emit::{self, OneMore, series},
     metric,
 };
-use crate::{FencingToken, LockKey, Loss, Timestamp, mutex::Mutex};
+use crate::{FencingToken, LockKey, Loss, Timestamp, Ttl, mutex::Mutex};
 
 /// Counts a lease as active from its grant until its end. If the lease's record, of which this is a
 /// part, is dropped sooner, the counting ends then. So the gauge can't stay too high.
@@ -34,7 +34,13 @@ impl Holding {
 
     /// Reports that the lease ended: by `loss`, or by its release. Does nothing if the lease was
     /// never granted.
-    pub(crate) fn end(&self, key: &LockKey, loss: Option<Loss>, now: Timestamp) {
+    pub(crate) fn end(
+        &self,
+        key: &LockKey,
+        loss: Option<Loss>,
+        fixed_ttl: Option<Ttl>,
+        now: Timestamp,
+    ) {
         let Some(Held { since, token, .. }) = self.0.lock().take() else {
             return;
         };
@@ -45,7 +51,8 @@ impl Holding {
                 emit::seconds(series!(HOLD, "end" => "released"), held);
             }
             Some(loss) => {
-                super::warn!(%key, token, ?held, cause = loss.name(), "lease lost: {loss}");
+                let reason = loss.explain(fixed_ttl);
+                super::warn!(%key, token, ?held, cause = loss.name(), "lease lost: {reason}");
                 emit::seconds(series!(HOLD, "end" => "lost"), held);
                 lost(loss);
             }

@@ -115,6 +115,8 @@ metrics! {
         "Steps of a server's wall clock.",
     DROPPED: Counter Count "leasehold_dropped_total" ["kind" &["event", "metric"]]
         "Events and changes of metrics that were dropped, because the log or the recorder was blocked.",
+    JOB_RUNS: Counter Count "leasehold_job_runs_total" ["outcome" &["completed", "elsewhere", "failed", "missed"]]
+        "Periods of jobs as this process saw them end: completed here, done elsewhere, failed (here, and no host repeats it), or missed (not seen done in time).",
 }
 
 /// Bounds for histograms in seconds: from a fast answer to the longest lease.

@@ -23,6 +23,10 @@
 //! | `WARN` | `release unconfirmed` | the release of a lease had no answer, and is not tried again: the ttl ends the lease |
 //! | `WARN` | `left locked` | an executor ended, often with `main`, before dropped guards were released |
 //! | `INFO` | `leading`, `no longer the leader` | a term of this process in an election began, or ended |
+//! | `DEBUG` | `job completed`, `job done elsewhere` | a period of a job has had its run |
+//! | `WARN` | `job failed` | the work of a job returned an error, or was cut off |
+//! | `WARN` | `job missed its period` | this process gave a period up that it has not seen done |
+//! | `WARN` | `job may be repeated` | a run was completed, but the server did not take its mark |
 //! | `WARN` | `asking again` | a waiter's grant had run out when its task took it |
 //! | `WARN` | `dropped as the owner` | an election that had claimed the ownership was dropped without resigning it |
 //! | `TRACE` | `renewed` | the keep-alive extended a lease |
@@ -43,6 +47,7 @@ pub mod backend;
 mod emit;
 pub(crate) mod event;
 mod holding;
+pub(crate) mod job;
 pub mod metric;
 mod outbox;
 

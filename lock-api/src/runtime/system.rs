@@ -12,7 +12,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
     task::Poll,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use futures::future::select;
@@ -76,6 +76,15 @@ impl Clock for SystemClock {
 
     fn can_sleep(&self) -> bool {
         Handle::try_current().is_ok()
+    }
+
+    /// The machine's time of day, moved by as much as tokio's paused time differs from real time.
+    fn system_time(&self) -> SystemTime {
+        let before = Instant::now();
+        let tokios = tokio::time::Instant::now().into_std();
+        let after = Instant::now();
+        // Both differences are zero unless time is paused.
+        SystemTime::now() + tokios.duration_since(after) - before.duration_since(tokios)
     }
 }
 
@@ -179,7 +188,7 @@ impl Clock for BackgroundClock {
 /// server's. No decision depends on it, because it can step at any time.
 #[must_use]
 pub fn wall_clock() -> Duration {
-    std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 /// How long the machine has been suspended since a first reading: by how much the boot-time clock

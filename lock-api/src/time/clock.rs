@@ -4,7 +4,7 @@ use std::{
     fmt::Debug,
     pin::Pin,
     task::{Context, Poll},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use futures::future::BoxFuture;
@@ -31,6 +31,14 @@ pub trait Clock: Debug + Send + Sync + 'static {
     /// tokio runtime.
     fn can_sleep(&self) -> bool {
         true
+    }
+
+    /// The time of day, by which a [`Job`](crate::Job) counts its periods. It can step at any time,
+    /// so no lease depends on it. By default it is the machine's: a clock for tests should return
+    /// one that moves with [`now`](Self::now).
+    #[expect(clippy::disallowed_methods, reason = "everything else takes it from here")]
+    fn system_time(&self) -> SystemTime {
+        SystemTime::now()
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
     task::{Context, Poll, Waker},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use super::{Clock, Sleep, Timestamp, others};
@@ -166,6 +166,11 @@ impl Clock for VirtualClock {
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
         Box::pin(Timer { clock: self.clone(), deadline, sequence: None })
+    }
+
+    /// The clock's origin is the beginning of 1970.
+    fn system_time(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + self.now().since(Timestamp::ORIGIN)
     }
 }
 

@@ -8,6 +8,8 @@ mod electing;
 #[cfg(feature = "__slow_tests")]
 mod environment;
 #[cfg(feature = "__slow_tests")]
+mod jobs;
+#[cfg(feature = "__slow_tests")]
 mod losing;
 mod operating;
 mod postgres;

@@ -6,6 +6,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, Waker},
+    time::SystemTime,
 };
 
 use leasehold::{__internal::Mutex, Clock, Sleep, Timestamp, VirtualClock};
@@ -117,6 +118,27 @@ impl Clock for LocalClock {
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
         Box::pin(Wait { clock: self.clone(), deadline, number: None, timer: None })
+    }
+}
+
+/// The two clocks of a client, as its runtime has them.
+#[derive(Debug)]
+pub(super) struct ClientClock {
+    pub(super) monotonic: LocalClock,
+    pub(super) wall: LocalClock,
+}
+
+impl Clock for ClientClock {
+    fn now(&self) -> Timestamp {
+        self.monotonic.now()
+    }
+
+    fn sleep_until(&self, deadline: Timestamp) -> Sleep {
+        self.monotonic.sleep_until(deadline)
+    }
+
+    fn system_time(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + self.wall.now().since(Timestamp::ORIGIN)
     }
 }
 

@@ -13,6 +13,8 @@ mod first;
 #[cfg(feature = "__slow_tests")]
 mod invoices;
 #[cfg(feature = "__slow_tests")]
+mod job;
+#[cfg(feature = "__slow_tests")]
 mod mailer;
 #[cfg(all(feature = "__slow_tests", feature = "redis"))]
 mod on_redis;

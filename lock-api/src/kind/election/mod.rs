@@ -7,6 +7,7 @@ mod leadership;
 mod observe;
 mod owner;
 mod run;
+mod terms;
 
 use std::{fmt, sync::Arc, time::Duration};
 

@@ -67,7 +67,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// [`term`](Self::owner_term) protects the resource then.
     ///
     /// It is the owner after a successful [`claim`](Self::claim), and while it or a clone leads in
-    /// [`run`](Self::run) or [`lead`](Self::lead).
+    /// [`run`](Self::run), [`run_until`](Self::run_until) or [`lead`](Self::lead).
     #[must_use]
     pub fn is_owner(&self) -> bool {
         self.owner_term().is_some()

@@ -1,19 +1,10 @@
-//! Leading again and again.
+//! Leading again and again. Only the calls of the body are here, since generic code is compiled in
+//! each user's crate.
 
-use std::{pin::pin, time::Duration};
+use tokio_util::sync::CancellationToken;
 
-use futures::future::{Either, select};
-
-use super::{Election, leadership::Term};
-use crate::{
-    Backoff, BackoffDelays, Effect, Error, ErrorKind, Lease, LockBackend, Result, Runtime,
-    Timestamp,
-};
-
-/// The pause after a failed campaign: the first one, and the longest.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-/// After this long without a failure, the same failure counts as a new one.
-const CALM: Duration = Duration::from_secs(60);
+use super::{Election, terms::Terms};
+use crate::{Lease, LockBackend, Result, locker::unless};
 
 impl<B: LockBackend + ?Sized> Election<B> {
     /// Campaigns, runs `body` while this candidate leads, resigns, and returns what the body
@@ -40,33 +31,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// # Shutdown
     /// A [`shutdown`](crate::Locker::shutdown) drops the body at its next await, so that the next
-    /// candidate leads at once. To let the body finish its batch, ask it to stop, and await it
-    /// before the shutdown. Do that only on the leader: on a follower, `run` campaigns until the
-    /// shutdown.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # use std::time::Duration;
-    /// # use tokio_util::sync::CancellationToken;
-    /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-    /// let (election, stop) = (locker.election("relay"), CancellationToken::new());
-    /// let stopping = stop.clone();
-    /// let task = tokio::spawn(election.lead(async move |_lease| {
-    ///     while !stopping.is_cancelled() {
-    ///         send_batch().await;
-    ///     }
-    /// }));
-    ///
-    /// // At SIGTERM. A candidate that begins to lead after this line begins no batch.
-    /// stop.cancel();
-    /// if election.is_owner() {
-    ///     // With a limit, since a leader that loses its lease campaigns again.
-    ///     let _ = tokio::time::timeout(Duration::from_secs(20), task).await;
-    /// }
-    /// assert!(locker.shutdown(Duration::from_secs(5)).await.is_clean());
-    /// # async fn send_batch() { tokio::task::yield_now().await }
-    /// # Ok(()) }
-    /// ```
+    /// candidate leads at once. To let the body finish its batch, use
+    /// [`run_until`](Self::run_until).
     ///
     /// # Errors
     /// Those of [`campaign`](Self::campaign) for which another try can't help: a bad argument,
@@ -79,15 +45,61 @@ impl<B: LockBackend + ?Sized> Election<B> {
         F: FnMut(Lease<B>) -> Fut,
         Fut: Future<Output = T>,
     {
-        let mut terms = Terms::new(self.locker.runtime())?;
+        let mut terms = Terms::new(self.erased());
         loop {
-            let leading = self.lead_once(|lease| {
-                terms.begin();
-                body(lease)
-            });
-            let led = leading.await;
-            if let Some(ended) = terms.after(led).await {
-                return ended;
+            let lease = terms.begin().await?;
+            let output = unless(terms.interruption(&lease), Box::pin(body(lease.retype()))).await;
+            if terms.end(output.as_ref().err()).await.is_break() {
+                return output;
+            }
+        }
+    }
+
+    /// As [`run`](Self::run), but no term begins once `stop` is cancelled. A follower then returns
+    /// `None` at once. A leader keeps its lease until its body returns, so the body must watch
+    /// `stop` too. If it loses the lease before that, it returns `None`.
+    ///
+    /// At SIGTERM, cancel `stop`, await this future for a limited time, and then shut the locker
+    /// down. The body runs as a part of this future, so its panic reaches the caller.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
+    /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
+    /// # let stop = tokio_util::sync::CancellationToken::new();
+    /// # let send_batch = async |_: &leasehold::Lease| stop.cancel();
+    /// let relay = async |lease| {
+    ///     while !stop.is_cancelled() {
+    ///         send_batch(&lease).await;
+    ///     }
+    /// };
+    /// locker.election("relay").run_until(&stop, relay).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    ///
+    /// # Cancellation safety
+    /// The body is dropped and the leadership resigned in the background.
+    pub fn run_until<T, F, Fut>(
+        &self,
+        stop: &CancellationToken,
+        mut body: F,
+    ) -> impl Future<Output = Result<Option<T>>> + use<B, T, F, Fut>
+    where
+        F: FnMut(Lease<B>) -> Fut,
+        Fut: Future<Output = T>,
+    {
+        let mut terms = Terms::new(self.erased());
+        let stop = stop.clone();
+        async move {
+            loop {
+                let Some(lease) = terms.begin_unless(&stop).await? else { return Ok(None) };
+                let output =
+                    unless(terms.interruption(&lease), Box::pin(body(lease.retype()))).await;
+                if terms.end(output.as_ref().err()).await.is_break() {
+                    return output.map(Some);
+                }
             }
         }
     }
@@ -97,8 +109,6 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// Rust can't prove a spawned block `Send` that awaits this future directly ("`AsyncFnMut` is
     /// not general enough"), so there put [`.boxed()`](futures::FutureExt::boxed) before `.await`.
-    ///
-    /// [`run`](Self::run) shows how the body can finish its batch at a shutdown.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -124,103 +134,16 @@ impl<B: LockBackend + ?Sized> Election<B> {
     where
         F: AsyncFnMut(Lease<B>) -> T,
     {
-        let election = self.clone();
+        let mut terms = Terms::new(self.erased());
         async move {
-            let mut terms = Terms::new(election.locker.runtime())?;
             loop {
-                let leading = election.lead_once(|lease| {
-                    terms.begin();
-                    body(lease)
-                });
-                let led = leading.await;
-                if let Some(ended) = terms.after(led).await {
-                    return ended;
+                let lease = terms.begin().await?;
+                let output =
+                    unless(terms.interruption(&lease), Box::pin(body(lease.retype()))).await;
+                if terms.end(output.as_ref().err()).await.is_break() {
+                    return output;
                 }
             }
         }
-    }
-
-    /// Campaigns, runs `body` while this candidate leads, and resigns.
-    async fn lead_once<T, Fut>(&self, body: impl FnOnce(Lease<B>) -> Fut) -> Result<T>
-    where
-        Fut: Future<Output = T>,
-    {
-        let request = self.candidacy().wait_forever();
-        let closing = request.closing();
-        let leading = request.with(|lease| async move {
-            *self.owner.running.lock() = Some(lease.erased());
-            let _logged = Term::begin(&lease.erased());
-            match select(pin!(closing), pin!(body(lease))).await {
-                Either::Left(_) => Err(Error::new(
-                    ErrorKind::Closed,
-                    Effect::Unknown,
-                    "the body was stopped: the locker was shut down",
-                )),
-                Either::Right((output, _)) => Ok(output),
-            }
-        });
-        leading.await?
-    }
-}
-
-/// Decides, after each term, whether and when to campaign again.
-struct Terms<'a> {
-    runtime: &'a Runtime,
-    pauses: Backoff,
-    delays: BackoffDelays<'a>,
-    failing: Option<Failing>,
-}
-
-/// The failure of the last campaign. It is logged as a warning once, however often it repeats.
-struct Failing {
-    kind: ErrorKind,
-    code: Option<String>,
-    last: Timestamp,
-}
-
-impl<'a> Terms<'a> {
-    fn new(runtime: &'a Runtime) -> Result<Self> {
-        let pauses = Backoff::new(PAUSES.0, PAUSES.1)?;
-        Ok(Self { runtime, pauses, delays: pauses.delays(runtime.entropy()), failing: None })
-    }
-
-    /// Notes that this candidate leads.
-    fn begin(&mut self) {
-        self.failing = None;
-    }
-
-    /// Returns the result of the term if it is final; `None` if another campaign may begin.
-    async fn after<T>(&mut self, led: Result<T>) -> Option<Result<T>> {
-        match led {
-            Err(error) if error.is_lease_lost() => {
-                tracing::debug!(%error, "campaigning again");
-                self.delays = self.pauses.delays(self.runtime.entropy());
-            }
-            // A server that lost its data grants greater tokens again as soon as its clock has
-            // caught up.
-            Err(error) if error.is_retryable() || error.kind() == ErrorKind::FenceRegressed => {
-                if self.is_new_failure(&error) {
-                    tracing::warn!(%error, "campaign failed, trying again");
-                } else {
-                    tracing::debug!(%error, "campaign failed again");
-                }
-                self.runtime.sleep(self.delays.next().unwrap_or(PAUSES.1)).await;
-            }
-            ended => return Some(ended),
-        }
-        None
-    }
-
-    /// Notes the failure. Returns whether it differs from the last one, or comes more than `CALM`
-    /// later.
-    fn is_new_failure(&mut self, error: &Error) -> bool {
-        let (kind, code, last) =
-            (error.kind(), error.code().map(str::to_owned), self.runtime.now());
-        let failing = Failing { kind, code, last };
-        let before = self.failing.replace(failing);
-        before.is_none_or(|before| {
-            (before.kind, before.code.as_deref()) != (kind, error.code())
-                || last.since(before.last) > CALM
-        })
     }
 }

@@ -97,16 +97,18 @@ impl Untyped<LockKey> {
     fn acquire_boxed(self) -> BoxFuture<'static, Result<ReentrantGuard>> {
         Box::pin(async move {
             let deadline = self.deadline();
+            let after_wait = self.time_wait();
             let runtime = self.runtime().clone();
             let (slot, request) = self.with_slots()?;
             let lock = timeout_at(runtime.clock(), deadline, slot.lock());
             let _lock = match enter(&slot, &request, lock).await? {
                 Entry::Joined(guard) => return Ok(guard),
-                Entry::Busy => return Err(busy(&slot.key)),
+                Entry::Busy => return Err(after_wait(busy(&slot.key))),
                 Entry::Vacant(lock) => lock,
             };
             let share = request.share();
-            let guard = request.wait(deadline.since(runtime.now())).acquire().await?;
+            let guard =
+                request.wait(deadline.since(runtime.now())).acquire().await.map_err(after_wait)?;
             Ok(ReentrantGuard::new(Hold::new(guard, slot, share)))
         })
     }

@@ -22,6 +22,7 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 /// that key in the canonical order. So two requests never wait for each other.
 pub(super) async fn acquire_in_turn(request: SeveralRequest) -> Result<Vec<Guard>> {
     let (runtime, deadline) = (request.runtime().clone(), request.deadline());
+    let after_wait = request.time_wait();
     let at_once = AT_ONCE.min(deadline.since(runtime.now()) / 4);
     let keys = AcquireRequest::in_order(request.target()?.clone())?;
     let aim = request.map_target(|_| Ok(()));
@@ -52,7 +53,7 @@ pub(super) async fn acquire_in_turn(request: SeveralRequest) -> Result<Vec<Guard
             Err(error) if kept.lets_go_on(&error) || goes_on(&error, until) => {
                 error.key().filter(|_| error.is_contended()).cloned()
             }
-            Err(error) => return kept.give_back(Err(error)).await,
+            Err(error) => return kept.give_back(Err(after_wait(error))).await,
         };
         let Some(key) = contended_key else {
             kept.begin_again().await?;
@@ -70,7 +71,7 @@ pub(super) async fn acquire_in_turn(request: SeveralRequest) -> Result<Vec<Guard
                 kept.begin_again().await?;
                 timeout *= 2;
             }
-            Err(error) => return kept.give_back(Err(error)).await,
+            Err(error) => return kept.give_back(Err(after_wait(error))).await,
         }
     }
 }

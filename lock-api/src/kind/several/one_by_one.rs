@@ -8,12 +8,13 @@ use crate::{Error, Guard, LockRequest, Result, backend::AcquireRequest, locker::
 /// dropped, so are their guards. If it fails, it has released them before.
 pub(super) async fn acquire_each(request: SeveralRequest) -> Result<Vec<Guard>> {
     let (runtime, deadline) = (request.runtime().clone(), request.deadline());
+    let after_wait = request.time_wait();
     let mut kept = Kept::new(&runtime, request.effective_ttl());
     for each in each_key(request)? {
         let next = each.wait(deadline.since(runtime.now())).acquire();
         match kept.while_waiting(next).await {
             Ok(guard) => kept.push(guard).await,
-            Err(error) => return kept.give_back(Err(error)).await,
+            Err(error) => return kept.give_back(Err(after_wait(error))).await,
         }
     }
     kept.into_guards().await

@@ -111,8 +111,8 @@ impl GuardSet {
     }
 
     fn split_boxed(self) -> (BoxFuture<'static, Error>, BoxFuture<'static, Result<Release>>) {
-        let kept_alive = self.leases.0.iter().all(Lease::is_kept_alive);
-        let stopped = self.first_lost().map(move |(key, loss)| lease_lost(&key, loss, kept_alive));
+        let fixed_ttl = self.leases.0.iter().find_map(Lease::fixed_ttl);
+        let stopped = self.first_lost().map(move |(key, loss)| lease_lost(&key, loss, fixed_ttl));
         (stopped.boxed(), self.release_boxed())
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use leasehold::{ErrorKind, FencingToken, Lease, Locker, timeout_at};
+use leasehold::{Effect, Error, ErrorKind, FencingToken, Lease, Locker, timeout_at};
 use leasehold_memory::MemoryBackend;
 use tokio_util::sync::CancellationToken;
 
@@ -116,7 +116,7 @@ async fn a_shutdown_stops_a_leader_at_once_and_lets_the_next_one_lead() {
     }
 }
 
-/// The way that the docs of `run` show.
+/// Programs without `run_until` do it this way.
 #[tokio::test]
 async fn at_a_shutdown_the_leader_finishes_its_batch_and_a_follower_does_not_wait() {
     const BATCH: Duration = Duration::from_secs(5);
@@ -150,4 +150,53 @@ async fn at_a_shutdown_the_leader_finishes_its_batch_and_a_follower_does_not_wai
     assert!(leader.is_finished());
     assert!(follower.await.unwrap().is_clean() && leader.await.unwrap().is_clean());
     assert_eq!(finished.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test]
+async fn a_stop_ends_a_follower_at_once_and_a_leader_after_its_batch_or_its_loss() {
+    const BATCH: Duration = Duration::from_secs(70);
+    for is_revoked in [false, true] {
+        let (backend, clock) = MemoryBackend::manual(1);
+        let locker = Locker::new(backend);
+        let stop = CancellationToken::new();
+        let [leader, follower] = [(); 2].map(|()| {
+            let locker = locker.clone();
+            let stop = stop.clone();
+            spawn(async move {
+                let batch = async |_| {
+                    locker.runtime().sleep(BATCH).await;
+                    // An output need not be `Sync`.
+                    std::cell::Cell::new(7)
+                };
+                locker.election("relay").run_until(&stop, batch).await
+            })
+        });
+        clock.settle().await;
+        stop.cancel();
+        clock.settle().await;
+        assert!(follower.is_finished() && !leader.is_finished());
+        if is_revoked {
+            locker.revoke("relay").await.unwrap();
+        }
+        clock.advance(BATCH).await;
+        assert_eq!(follower.await.unwrap().unwrap(), None);
+        assert_eq!(leader.await.unwrap().unwrap(), (!is_revoked).then(|| 7.into()));
+        assert!(!locker.is_locked("relay").await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn a_panic_of_the_leader_reaches_its_caller_and_frees_the_key() {
+    let election = Locker::new(MemoryBackend::new()).election("relay");
+    let leading = election.run_until(&CancellationToken::new(), async |_| panic!("in a batch"));
+    let ended: Result<leasehold::Result<Option<()>>, _> = spawn(leading).await;
+    assert!(ended.unwrap_err().is_panic());
+    assert!(election.try_campaign().await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_candidate_whose_grant_was_revoked_on_its_way_campaigns_again() {
+    let backend = MemoryBackend::new();
+    backend.fail_next(Error::new(ErrorKind::IdReused, Effect::None, "revoked"));
+    assert_eq!(Locker::new(backend).election("relay").run(async |_| 7).await.unwrap(), 7);
 }

@@ -2,6 +2,7 @@
 //! files of settings.
 
 mod composing;
+mod defaults;
 mod errors;
 mod leading;
 #[cfg(feature = "macros")]

@@ -1,6 +1,7 @@
 //! The kinds of locks, on a clock turned by hand.
 
 mod election;
+mod job;
 mod read_write;
 mod reentrant;
 mod semaphore;

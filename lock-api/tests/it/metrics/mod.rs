@@ -8,6 +8,7 @@
     reason = "helpers of tests too; a recorder is of one thread"
 )]
 
+mod jobs;
 mod leases;
 mod panicking;
 

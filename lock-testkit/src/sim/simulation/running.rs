@@ -20,6 +20,7 @@ use crate::{
     sim::{
         backend::SimBackend,
         choices::Chooser,
+        clock::ClientClock,
         driver::{Body, Driver},
         node::Node,
         outcome::{Finding, Run, SimReplay},
@@ -73,17 +74,18 @@ impl Sim {
         );
         drop(state);
         let entropy = self.entropy(u64::from(client) << 32 | u64::from(life));
+        let clocks = Arc::new(ClientClock { monotonic: clock.clone(), wall: wall.clone() });
         let (runtime, backend): (_, Arc<dyn LockBackend>) = match world.deployment.get() {
             Some(deployment) => {
                 let thread = Arc::new(Thread::new(tasks));
-                let runtime = Runtime::new(Arc::new(clock), entropy, Arc::<Thread>::clone(&thread));
+                let runtime = Runtime::new(clocks, entropy, Arc::<Thread>::clone(&thread));
                 let runtime = with_simulated_thread(runtime, thread);
                 let inner = deployment.backend(client, life, &runtime);
                 let world = Arc::clone(world);
                 (runtime, Arc::new(Watched { world, client, life, inner, listeners }))
             }
             None => {
-                let runtime = Runtime::new(Arc::new(clock.clone()), entropy, Arc::new(tasks));
+                let runtime = Runtime::new(clocks, entropy, Arc::new(tasks));
                 let backend = SimBackend {
                     world: Arc::clone(world),
                     client,

@@ -1,0 +1,114 @@
+//! The terms of a candidate that campaigns again after each loss.
+
+use std::{ops::ControlFlow, time::Duration};
+
+use futures::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
+
+use super::{Election, leadership::Term};
+use crate::{
+    Backoff, Effect, Error, ErrorKind, Guard, Lease, Result, Timestamp, locker::log_release,
+};
+
+/// The pauses after failed campaigns.
+const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(5));
+/// After this long without a failure, the same failure counts as a new one.
+const CALM_TIME: Duration = Duration::from_secs(60);
+
+pub(super) struct Terms {
+    /// The current term. Its end is logged before its guard is dropped.
+    current: Option<(Term, Guard)>,
+    election: Election,
+}
+
+impl Terms {
+    pub(super) const fn new(election: Election) -> Self {
+        Self { current: None, election }
+    }
+
+    /// Campaigns until this candidate leads, and returns the lease for the body.
+    pub(super) fn begin(&mut self) -> BoxFuture<'_, Result<Lease>> {
+        Box::pin(async move {
+            let guard = campaign(&self.election).await?;
+            let lease = guard.lease().clone();
+            *self.election.owner.running.lock() = Some(lease.clone());
+            self.current = Some((Term::begin(&lease), guard));
+            Ok(lease)
+        })
+    }
+
+    /// As [`begin`](Self::begin), but `None` once `stop` is cancelled.
+    pub(super) fn begin_unless<'a>(
+        &'a mut self,
+        stop: &'a CancellationToken,
+    ) -> BoxFuture<'a, Result<Option<Lease>>> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => Ok(None),
+                lease = self.begin() => lease.map(Some),
+            }
+        })
+    }
+
+    /// Ready when the body must be dropped: at a loss or a shutdown.
+    pub(super) fn interruption(&self, lease: &Lease) -> BoxFuture<'static, Error> {
+        let key = lease.key().clone();
+        let loss = lease.lost();
+        let closing = self.election.locker.closing();
+        Box::pin(async move {
+            let message = "the body was stopped: the locker was shut down";
+            tokio::select! {
+                biased;
+                loss = loss => Error::from((key, loss)),
+                () = closing => Error::new(ErrorKind::Closed, Effect::Unknown, message),
+            }
+        })
+    }
+
+    /// Ends the term after its body, and returns whether to campaign again.
+    pub(super) fn end(
+        &mut self,
+        interruption: Option<&Error>,
+    ) -> BoxFuture<'static, ControlFlow<()>> {
+        let guard = self.current.take().map(|(_term, guard)| guard);
+        if let Some(error) = interruption.filter(|error| error.is_lease_lost()) {
+            tracing::debug!(%error, "campaigning again");
+            return Box::pin(async { ControlFlow::Continue(()) });
+        }
+        Box::pin(async move {
+            if let Some(guard) = guard {
+                log_release(&guard.release().await);
+            }
+            ControlFlow::Break(())
+        })
+    }
+}
+
+/// Waits for the lease, through failures that pass. Each is a warning once, however often it
+/// repeats.
+async fn campaign(election: &Election) -> Result<Guard> {
+    let runtime = election.locker.runtime();
+    let mut last_failure: Option<(Error, Timestamp)> = None;
+    let mut failures = 0;
+    loop {
+        let error = match election.candidacy().wait_forever().acquire().await {
+            // It was revoked on its way.
+            Ok(guard) if guard.loss().is_some() => continue,
+            Err(error) if error.may_pass() => error,
+            answer => return answer,
+        };
+        let now = runtime.now();
+        let is_repeated = last_failure.is_some_and(|(last, at)| {
+            (last.kind(), last.code()) == (error.kind(), error.code()) && now.since(at) <= CALM_TIME
+        });
+        if is_repeated {
+            tracing::debug!(%error, "campaign failed again");
+        } else {
+            tracing::warn!(%error, "campaign failed, trying again");
+        }
+        last_failure = Some((error, now));
+        runtime.sleep(PAUSES.delay(failures, runtime.entropy())).await;
+        failures = failures.saturating_add(1);
+    }
+}

@@ -1,0 +1,95 @@
+//! The mark that a period has had its run: a lease on `NAME:ID` that was released under a minimum
+//! hold. This is a stored format, which `docs/protocol.md` describes.
+
+use std::time::Duration;
+
+use crate::{
+    Capability, Contention, ContentionReason, FencingToken, Holder, LockKey, Locker, Mode, Result,
+    Ttl, backend::AcquireRequest,
+};
+
+/// The label of a mark begins with this.
+const MARK_LABEL: &str = "job-mark";
+/// The label of the lease with which a host looks for a mark.
+const CHECK_LABEL: &str = "job-check";
+
+/// The hosts' clocks differ by less than this.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
+/// How long a mark or a check stays if its release never comes.
+const MAX_TTL: Duration = Duration::from_secs(30);
+/// A mark with more time left than this was released, so its hold is in effect.
+const MIN_REMAINDER: Duration = MAX_TTL.saturating_mul(2);
+
+/// What a host found on the key of a mark.
+pub(super) enum Found {
+    Nothing,
+    Mark {
+        /// The label that all its copies share. It names no token if they differ.
+        label: String,
+        /// Whether it stays. Otherwise its author has not released it, and may have crashed.
+        is_lasting: bool,
+    },
+    /// Something that goes away by itself, such as the check of a host that has crashed.
+    Transient(Contention),
+    /// A lease that no job has taken. Its holder may be doing the same work in its own way.
+    Foreign(Contention),
+}
+
+pub(super) struct Mark {
+    locker: Locker,
+    key: LockKey,
+}
+
+impl Mark {
+    pub(super) fn new(locker: &Locker, name: &LockKey, id: &str) -> Result<Self> {
+        Ok(Self { locker: locker.clone(), key: LockKey::new(format!("{name}:{id}"))? })
+    }
+
+    /// The label by which the host that had this turn knows its own mark.
+    pub(super) fn label(turn: FencingToken) -> String {
+        format!("{MARK_LABEL} {turn}")
+    }
+
+    /// Looks for the mark with a try. Unlike `inspect`, a try fails while a restarted server may
+    /// still lack the mark.
+    pub(super) async fn check(&self) -> Result<Found> {
+        self.touch(CHECK_LABEL, Mode::Exclusive, Duration::ZERO).await
+    }
+
+    /// Sets the mark of a period that has this time `left`. It is set if nothing was found.
+    pub(super) async fn set(&self, label: &str, left: Duration) -> Result<Found> {
+        let mode = if self.is_shared() { Mode::READ } else { Mode::Exclusive };
+        self.touch(label, mode, left + MAX_CLOCK_SKEW + MIN_REMAINDER).await
+    }
+
+    /// Whether each host can set a copy of its own.
+    pub(super) fn is_shared(&self) -> bool {
+        self.locker.capabilities().has(Capability::Shared)
+    }
+
+    async fn touch(&self, label: &str, mode: Mode, hold: Duration) -> Result<Found> {
+        let config = self.locker.config();
+        let ttl = config.ttl().min(Ttl::saturating(MAX_TTL));
+        let request = AcquireRequest::new(self.key.clone(), self.locker.runtime().lease_id(), ttl)
+            .with_mode(mode, 1)?
+            .with_min_hold(hold)?
+            .with_holder(config.holder().clone().with_label(label)?)
+            .with_single_use_id();
+        Ok(self.locker.touch(request).await?.map_or(Found::Nothing, Found::from))
+    }
+}
+
+impl From<Contention> for Found {
+    fn from(held: Contention) -> Self {
+        let labels = || held.holders.iter().filter_map(Holder::label);
+        if let Some(first) = labels().find(|label| label.starts_with(MARK_LABEL)) {
+            let label = if labels().all(|label| label == first) { first } else { MARK_LABEL };
+            let is_lasting = held.retry_after.is_none_or(|left| left > MIN_REMAINDER);
+            Self::Mark { label: label.to_owned(), is_lasting }
+        } else if held.reason != ContentionReason::Lease || labels().any(|it| it == CHECK_LABEL) {
+            Self::Transient(held)
+        } else {
+            Self::Foreign(held)
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! One host's part in the run of one period: all that comes before and after the work.
+
+use std::{ops::ControlFlow, pin::pin, time::Duration};
+
+use futures::{FutureExt as _, future::BoxFuture};
+
+use super::{
+    JobOutcome,
+    mark::{Found, Mark},
+    settings::{MAX_WAIT, Settings},
+};
+use crate::{
+    Backoff, Effect, Error, ErrorKind, Guard, Lease, Result, Timestamp, locker::unless, observe,
+};
+
+/// The pauses after failed requests.
+const REQUEST_PAUSES: Backoff =
+    Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
+/// The pauses before work that has failed is repeated.
+const WORK_PAUSES: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(60));
+
+pub(super) struct Run {
+    job: Settings,
+    id: String,
+    mark: Mark,
+    /// The end of the period, as a time since 1970.
+    end: Duration,
+    /// The same on the runtime's clock, in case the wall clock is set back.
+    deadline: Timestamp,
+    /// The label of a mark that this host may have set, although it has not begun the work.
+    own_label: Option<String>,
+    /// The job's lock, while the work runs.
+    guard: Option<Guard>,
+    /// How often the work has failed here.
+    failures: u32,
+}
+
+impl Run {
+    pub(super) fn new(job: Settings, id: &str, end: Duration) -> Result<Self> {
+        let mark = Mark::new(&job.locker, &job.name, id)?;
+        let deadline = job.locker.runtime().now() + end.saturating_sub(job.wall_time());
+        let id = id.to_owned();
+        Ok(Self { job, id, mark, end, deadline, own_label: None, guard: None, failures: 0 })
+    }
+
+    /// A run whose period begins now.
+    pub(super) fn from_now(job: Settings, id: &str) -> Result<Self> {
+        if id.is_empty() {
+            return Err(Error::invalid("id", id, "at least 1 byte"));
+        }
+        let end = job.wall_time() + job.period;
+        Self::new(job, id, end)
+    }
+
+    /// Waits until this host is to work, or knows that it is not. `Ran` has the lease for the work,
+    /// after which [`end_turn`](Self::end_turn) must be called.
+    pub(super) fn turn(&mut self) -> BoxFuture<'_, Result<JobOutcome<Lease>>> {
+        Box::pin(async move {
+            let outcome = self.try_until_the_end().await;
+            let name = &self.job.name;
+            match &outcome {
+                Ok(JobOutcome::Ran(_)) => {}
+                Ok(JobOutcome::DoneElsewhere) => observe::job::done_elsewhere(name, &self.id),
+                Ok(JobOutcome::Blocked(by)) => {
+                    observe::job::missed(name, &self.id, &format_args!("it was blocked, {by}"));
+                }
+                // The run is left to the other hosts, unless this one may have marked it.
+                Err(_) if self.job.is_stopped() && self.own_label.is_none() => {}
+                Err(error) => observe::job::missed(name, &self.id, error),
+            }
+            outcome
+        })
+    }
+
+    /// As [`turn`](Self::turn), for a loop over periods. It fails only if the next one would too.
+    pub(super) fn scheduled_turn(&mut self) -> BoxFuture<'_, Result<Option<Lease>>> {
+        Box::pin(async move {
+            match self.turn().await {
+                Ok(JobOutcome::Ran(lease)) => Ok(Some(lease)),
+                Err(error) if !error.may_pass() && !self.job.is_stopped() => Err(error),
+                Ok(_) | Err(_) => Ok(None),
+            }
+        })
+    }
+
+    /// Passes the turn on after the work, and returns whether to try again.
+    pub(super) fn end_turn(&mut self, failure: Option<String>) -> BoxFuture<'_, ControlFlow<()>> {
+        Box::pin(async move {
+            let Some(guard) = self.guard.take() else { return ControlFlow::Break(()) };
+            let Some(failure) = failure else {
+                observe::job::completed(&self.job.name, &self.id);
+                if self.job.until_done
+                    && let Err(error) = self.mark_as_done(&guard).await
+                {
+                    observe::job::unmarked(&self.job.name, &self.id, &error);
+                }
+                release(guard).await;
+                return ControlFlow::Break(());
+            };
+            self.report_failure(&failure);
+            release(guard).await;
+            if !self.job.until_done {
+                return ControlFlow::Break(());
+            }
+            self.pause(WORK_PAUSES, self.failures).await;
+            self.failures = self.failures.saturating_add(1);
+            if !self.left().is_zero() {
+                return ControlFlow::Continue(());
+            }
+            if self.is_done_elsewhere().await {
+                observe::job::done_elsewhere(&self.job.name, &self.id);
+            } else {
+                observe::job::missed(&self.job.name, &self.id, &failure);
+            }
+            ControlFlow::Break(())
+        })
+    }
+
+    async fn try_until_the_end(&mut self) -> Result<JobOutcome<Lease>> {
+        self.job.locker.runtime().ready()?;
+        let mut tries = 0;
+        let error = loop {
+            let error = match self.try_once().await {
+                Err(error) if error.may_pass() => error,
+                outcome => return outcome,
+            };
+            self.pause(REQUEST_PAUSES, tries).await;
+            if self.left().is_zero() {
+                break error;
+            }
+            tries = tries.saturating_add(1);
+        };
+        match error.held().filter(|_| error.is_contended()) {
+            // The holder may be working on this very period.
+            Some(_) if self.is_done_elsewhere().await => Ok(JobOutcome::DoneElsewhere),
+            Some(held) => Ok(JobOutcome::Blocked(held.clone())),
+            None => Err(error),
+        }
+    }
+
+    async fn try_once(&mut self) -> Result<JobOutcome<Lease>> {
+        let request = self.job.locker.lock(&self.job.name).keep_alive();
+        let acquiring = request.wait(self.left().min(MAX_WAIT)).acquire();
+        let guard = unless(self.job.stopped(), pin!(acquiring)).await??;
+        let outcome = unless(loss_of(&guard), pin!(self.decide(&guard))).await??;
+        match outcome {
+            JobOutcome::Ran(_) => {
+                self.own_label = None;
+                self.guard = Some(guard);
+            }
+            JobOutcome::DoneElsewhere | JobOutcome::Blocked(_) => release(guard).await,
+        }
+        Ok(outcome)
+    }
+
+    /// Decides in this host's turn whether it is to work.
+    async fn decide(&mut self, turn: &Lease) -> Result<JobOutcome<Lease>> {
+        let mut found = unless(self.job.stopped(), pin!(self.mark.check())).await??;
+        if matches!(found, Found::Nothing) {
+            if self.left().is_zero() {
+                return Err(unavailable("the period was over when the server had answered"));
+            }
+            if !self.job.until_done {
+                let left = self.left();
+                let label = self.own_label.get_or_insert_with(|| Mark::label(turn.token()));
+                found = self.mark.set(label, left).await?;
+            }
+        }
+        match found {
+            Found::Nothing => Ok(JobOutcome::Ran(turn.clone())),
+            // Its author does not begin before the mark lasts, so nobody may ever do this run.
+            Found::Mark { is_lasting: false, .. } if !self.job.until_done => {
+                Err(unavailable("the mark of the period is not confirmed yet"))
+            }
+            // An earlier try has set it, and the answer was lost.
+            Found::Mark { label, .. } if self.is_own(&label) => Ok(JobOutcome::Ran(turn.clone())),
+            Found::Mark { label, .. } => {
+                // A Redis that loses its data gets the mark back from any host that has a copy.
+                if self.mark.is_shared() {
+                    let copying = pin!(self.mark.set(&label, self.left()));
+                    let _the_original_stays = unless(self.job.stopped(), copying).await;
+                }
+                Ok(JobOutcome::DoneElsewhere)
+            }
+            Found::Transient(held) => Err(mark_is_held().with_held(held)),
+            Found::Foreign(held) => Ok(JobOutcome::Blocked(held)),
+        }
+    }
+
+    /// Sets the mark after the work. It tries for a ttl, also during a shutdown, and then goes on
+    /// while the server is away and the period lasts.
+    async fn mark_as_done(&self, turn: &Lease) -> Result<()> {
+        let runtime = self.job.locker.runtime();
+        let grace_end = runtime.now() + self.job.locker.config().ttl().get();
+        let label = Mark::label(turn.token());
+        let mut tries = 0;
+        loop {
+            let error = match self.mark.set(&label, self.left()).await {
+                Ok(Found::Nothing | Found::Mark { is_lasting: true, .. }) => return Ok(()),
+                Ok(Found::Mark { .. }) => mark_is_held(),
+                // The turn is kept meanwhile, so a foreign holder that wants it skips the period.
+                Ok(Found::Transient(held) | Found::Foreign(held)) => mark_is_held().with_held(held),
+                Err(error) if error.may_pass() => error,
+                Err(error) => return Err(error),
+            };
+            runtime.sleep(REQUEST_PAUSES.delay(tries, runtime.entropy())).await;
+            tries = tries.saturating_add(1);
+            let has_grace = turn.is_valid() && runtime.now() < grace_end;
+            if !has_grace
+                && (error.is_contended() || self.job.is_stopped() || self.left().is_zero())
+            {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Looks for the mark out of turn. Only a mark that is found means anything then.
+    async fn is_done_elsewhere(&self) -> bool {
+        let found = unless(self.job.stopped(), pin!(self.mark.check())).await;
+        matches!(found, Ok(Ok(Found::Mark { label, is_lasting: true })) if !self.is_own(&label))
+    }
+
+    fn is_own(&self, label: &str) -> bool {
+        self.own_label.as_deref() == Some(label)
+    }
+
+    /// For how much longer the run may begin.
+    fn left(&self) -> Duration {
+        let by_wall_clock = self.end.saturating_sub(self.job.wall_time());
+        by_wall_clock.min(self.deadline.since(self.job.locker.runtime().now()))
+    }
+
+    /// The pause after so many earlier ones. It ends with the period at the latest.
+    async fn pause(&self, pauses: Backoff, earlier: u32) {
+        let delay = pauses.delay(earlier, self.job.locker.runtime().entropy());
+        self.job.pause(delay.min(self.left())).await;
+    }
+
+    fn report_failure(&self, cause: &str) {
+        let is_final = !self.job.until_done;
+        observe::job::failed(&self.job.name, &self.id, cause, is_final);
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        if self.guard.is_some() {
+            self.report_failure("its work was dropped, or has panicked");
+        }
+    }
+}
+
+/// Ready once the lease is lost, with the error for the job's caller.
+pub(super) fn loss_of(lease: &Lease) -> BoxFuture<'static, Error> {
+    let key = lease.key().clone();
+    lease.lost().map(move |loss| Error::from((key, loss))).boxed()
+}
+
+async fn release(guard: Guard) {
+    let _a_failure_is_repeated_in_the_background = guard.release().await;
+}
+
+fn unavailable(message: &'static str) -> Error {
+    Error::new(ErrorKind::Unavailable, Effect::None, message)
+}
+
+fn mark_is_held() -> Error {
+    Error::new(ErrorKind::Contended, Effect::None, "the key of the period's mark is held")
+}

@@ -1,0 +1,69 @@
+//! A lease that nobody works under: it is released at once, and leaves only its minimum hold.
+
+use std::time::Duration;
+
+use super::{Locker, contention::quarantine_error, core::Core};
+use crate::{
+    Contention, ContentionReason, Effect, Result,
+    backend::{AcquireRequest, TryAcquire},
+    lease::{Terms, record::Record},
+    observe,
+};
+
+impl Locker {
+    /// Tries once for the lease and releases it, or returns what is in its way. After `Ok(None)`
+    /// its minimum hold is in effect.
+    ///
+    /// Unlike a try for a guard, this waits for slow answers, and works during a shutdown.
+    pub(crate) async fn touch(&self, request: AcquireRequest) -> Result<Option<Contention>> {
+        let core = &*self.core;
+        let key = request.key();
+        let timeout = core.config().op_timeout_for(request.ttl()).max(request.ttl().get() / 3);
+        let mut cleanup = Cleanup { core, request: Some(&request) };
+
+        let answer = core.within(timeout, "acquire", core.try_in_order(&request)).await;
+        let refusal = match answer {
+            Ok(TryAcquire::Granted(_)) => {
+                let releasing = core.backend().release(key, request.id());
+                let answer = core.within(timeout, "release", releasing).await;
+                let released = observe::report_error("release", Some(key), answer)?;
+                cleanup.dismiss();
+                return released.or_lost().map(|()| None).map_err(|error| error.with_key(key));
+            }
+            Ok(TryAcquire::Held(held)) if held.reason == ContentionReason::Quarantine => {
+                Err(quarantine_error(key, held))
+            }
+            Ok(TryAcquire::Held(held)) => Ok(Some(held)),
+            Err(error) => Err(error.with_key_if_missing(key)),
+        };
+        if !refusal.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
+            cleanup.dismiss();
+        }
+        observe::report_error("acquire", Some(key), refusal)
+    }
+}
+
+/// Releases in the background what the request may hold, unless it is dismissed.
+struct Cleanup<'a> {
+    core: &'a Core,
+    request: Option<&'a AcquireRequest>,
+}
+
+impl Cleanup<'_> {
+    const fn dismiss(&mut self) {
+        self.request = None;
+    }
+}
+
+impl Drop for Cleanup<'_> {
+    fn drop(&mut self) {
+        let Some(request) = self.request else { return };
+        let terms = Terms {
+            ttl: request.ttl(),
+            drift: self.core.config().drift(),
+            expiring_before: Duration::ZERO,
+            keep_alive: None,
+        };
+        self.core.release_orphaned(&Record::new(request.clone(), terms, None, 1));
+    }
+}

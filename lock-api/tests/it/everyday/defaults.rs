@@ -1,0 +1,51 @@
+//! Who runs into a default is told which one it was.
+
+use std::future::pending;
+
+use leasehold::Locker;
+use leasehold_memory::MemoryBackend;
+use leasehold_test_servers::Log;
+
+#[tokio::test(start_paused = true)]
+async fn only_a_lease_without_renewal_that_runs_out_names_its_ttl_and_keep_alive() {
+    const ADVICE: &str = "ask for `keep_alive`, or a ttl above 30s";
+    let log = Log::start();
+    let server = MemoryBackend::new();
+    let locker = Locker::new(server.clone());
+    let guard = locker.acquire("a").await.unwrap();
+    for error in [
+        locker.with("b", |_| pending::<()>()).await.unwrap_err(),
+        locker.lock_all(["c", "d"]).with(|_| pending::<()>()).await.unwrap_err(),
+        guard.finish().await.unwrap_err(),
+    ] {
+        assert!(error.to_string().contains(ADVICE), "{error}");
+    }
+
+    let revoked = locker.acquire("e").await.unwrap();
+    locker.revoke("e").await.unwrap();
+    let renewed = locker.lock("f").keep_alive().await.unwrap();
+    server.set_down(true);
+    renewed.lost().await;
+    for guard in [revoked, renewed] {
+        assert!(!guard.finish().await.unwrap_err().to_string().contains("keep_alive"));
+    }
+    assert_eq!(log.count(ADVICE), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_that_ends_says_how_long_it_was() {
+    let locker = Locker::new(MemoryBackend::new());
+    let _held = locker.lock("b").keep_alive().await.unwrap();
+    let scope = locker.reentrant();
+    let (first, second) = tokio::join!(scope.acquire("b"), scope.acquire("b"));
+    for error in [
+        first.unwrap_err(),
+        second.unwrap_err(),
+        locker.acquire("b").await.unwrap_err(),
+        locker.lock_all(["a", "b"]).await.unwrap_err(),
+    ] {
+        assert!(error.to_string().contains("wait=`10s`"), "{error}");
+        assert!(format!("{error:?}").contains("wait: 10s"), "{error:?}");
+    }
+    assert!(!locker.lock("b").fail_fast().await.unwrap_err().to_string().contains("wait="));
+}

@@ -1,0 +1,109 @@
+//! A periodic job in the simulator, on the wall clocks of its clients.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use leasehold::{Config, Locker, Timestamp};
+#[cfg(feature = "redis")]
+use leasehold_testkit::harness::SimRedis;
+use leasehold_testkit::harness::{Harness, Kinds, Node, Scenario, Sim, SimStore};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::{TTL, once_each};
+
+const PERIOD: Duration = Duration::from_secs(100);
+
+/// Three clients take part in three periods, of which the second begins at 100 s. The work takes
+/// 5 s. Each period must be completed once.
+#[track_caller]
+fn completes_each_period(sim: Sim, until_done: bool, plan: &str) {
+    let completed = Arc::new(Mutex::new(Vec::new()));
+    let client = |node: Node| {
+        let completed = Arc::clone(&completed);
+        async move {
+            let stop = CancellationToken::new();
+            let job = node.locker_with(Config::default()).job("report", PERIOD).stop_on(&stop);
+            let job = if until_done { job.until_done() } else { job };
+            let running = job.run(async |lease, start| {
+                node.watch(&lease);
+                node.point("work").await;
+                sleep(Duration::from_secs(5)).await;
+                let start = start.duration_since(UNIX_EPOCH);
+                start.map(|start| completed.lock().unwrap().push(start.as_secs() % 86_400))
+            });
+            let stopping = async {
+                sleep((Timestamp::ORIGIN + PERIOD * 5 / 2).since(node.true_time())).await;
+                stop.cancel();
+            };
+            tokio::join!(running, stopping).0.unwrap();
+        }
+    };
+    let sim = sim.clients(3).ttl(TTL).clock_offset(Duration::from_secs(2));
+    let run = sim.plan(plan.parse().unwrap()).run(client);
+    assert_eq!((run.findings, run.missed), (vec![], vec![]), "{plan}");
+    assert_eq!(*completed.lock().unwrap(), [0, 100, 200], "{plan}");
+}
+
+#[test]
+fn under_the_harness_no_run_begins_twice() {
+    let start = |node: Node, store| async move { (node.locker_with(Config::default()), store) };
+    let call = |host: Arc<(Locker, SimStore<Vec<u32>>)>, id: u32| async move {
+        let (locker, store) = &*host;
+        let work = |_| store.try_access("write", move |runs| runs.push(id));
+        locker.job("report", PERIOD).once(&id.to_string(), work).await.ok().map(drop)
+    };
+    let scenario =
+        Scenario::new(Vec::new, start, 1..=3_u32, call).holds(|end| once_each(end.store));
+    let harness = Harness::new(scenario).ttl(TTL).kinds(Kinds::Survivable).points(&["write"]);
+    harness.check(30);
+    #[cfg(feature = "redis")]
+    harness.on_redis(SimRedis::one_server()).check(2);
+}
+
+#[test]
+fn a_job_outlasts_outages_clock_steps_and_on_request_a_crash() {
+    for plan in [
+        "restart server with data for 20s at 95s",
+        "step clock of client 1 by -150s at 120s",
+        "pause client 1 for 130s at 90s",
+    ] {
+        completes_each_period(Sim::new(1), false, plan);
+    }
+    completes_each_period(Sim::new(1), true, "crash holder for 10s before work 2");
+}
+
+#[cfg(feature = "redis")]
+#[test]
+fn on_redis_a_mark_outlasts_its_author_and_the_data() {
+    // The author comes back as a new process, and asks for the same period.
+    let plan = "crash holder for 40s before work 2 plus 15s; restart server without data at 130s";
+    completes_each_period(Sim::new(1).on_redis(SimRedis::one_server()), false, plan);
+}
+
+#[cfg(feature = "redis")]
+#[test]
+fn a_job_runs_on_each_setup_of_redis() {
+    let restart = "restart server without data for 13s at 95s";
+    for (redis, until_done, plan) in [
+        (SimRedis::one_server().on_plain_keys(), true, restart),
+        (SimRedis::one_server().settings(|config| config.full_quarantine()), false, restart),
+        (SimRedis::sentinels(), false, "stop server for 60s at 95s"),
+        (SimRedis::cluster(), true, "stop server for 60s at 95s"),
+    ] {
+        completes_each_period(Sim::new(1).on_redis(redis), until_done, plan);
+    }
+}
+
+#[cfg(feature = "redis")]
+#[test]
+fn a_quorum_refuses_a_job_at_once() {
+    let run = Sim::new(1).ttl(TTL).on_redis(SimRedis::quorum()).run(|node: Node| async move {
+        let running = node.locker().job("report", PERIOD).run(async |_, _| Err("it ran"));
+        let error = futures::FutureExt::now_or_never(running).unwrap().unwrap_err();
+        assert_eq!(error.kind(), leasehold::ErrorKind::Unsupported);
+    });
+    assert_eq!(run.findings, []);
+}
