@@ -1,7 +1,6 @@
 //! A shop that runs as several instances. This file has its settings, its routes and its shutdown.
 
 mod books;
-mod clock;
 mod shop;
 #[cfg(test)]
 mod tests;
@@ -20,7 +19,7 @@ use leasehold_postgres::PostgresBackend;
 use leasehold_redis::RedisBackend;
 use tokio::{net::TcpListener, task::JoinSet};
 
-use crate::{books::Database, clock::WallClock, shop::Shop};
+use crate::{books::Database, shop::Shop};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -30,11 +29,10 @@ async fn main() -> anyhow::Result<()> {
     let books = Database::open(&variable("DATABASE_URL")?, &locker).await?;
     let period = setting::read("report_every", &setting::environment("SHOP_"))?;
     let period = period.unwrap_or(Duration::from_secs(3_600));
-    let wall_clock = Arc::new(WallClock(locker.runtime().clone()));
     let shop = Shop::new(locker.clone(), Arc::new(books));
 
     let mut background = JoinSet::new();
-    background.spawn(shop.clone().report_every(period, wall_clock));
+    background.spawn(shop.clone().report_every(period));
     background.spawn(shop.clone().ship_while_leading());
 
     let routes = Router::new().route("/orders/{order}/pay", post(pay)).route("/ready", get(ready));
@@ -43,11 +41,16 @@ async fn main() -> anyhow::Result<()> {
     tracing::info!("listening on {}", listener.local_addr()?);
     tokio::select! {
         // First the requests end, which may still need locks.
-        served = axum::serve(listener, routes.with_state(shop)).with_graceful_shutdown(stop) => served?,
+        served = axum::serve(listener, routes.with_state(shop.clone())).with_graceful_shutdown(stop) => served?,
         Some(failed) = background.join_next() => failed??,
     }
-    // Then the leader is stopped, so that the next one leads at once. A running job has 10 s.
-    let report = locker.shutdown(Duration::from_secs(10)).await;
+    // Then the job and the leader have 10 s to finish what they have begun.
+    shop.stop.cancel();
+    tokio::select! {
+        ended = background.join_all() => ended.into_iter().collect::<anyhow::Result<()>>()?,
+        () = locker.runtime().sleep(Duration::from_secs(10)) => tracing::warn!("work was cut off"),
+    }
+    let report = locker.shutdown(Duration::from_secs(5)).await;
     if !report.is_clean() {
         tracing::warn!(?report, "not all locks were released");
     }

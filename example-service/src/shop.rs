@@ -1,25 +1,33 @@
 //! What the shop does under locks.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
-use anyhow::{Result, ensure};
-use leasehold::{Clock, Election, Lease, Locker, Timestamp};
+use anyhow::Result;
+use leasehold::{Election, Lease, Locker};
+use tokio_util::sync::CancellationToken;
 
 use crate::books::Books;
-
-/// The wall clocks of two instances differ by less than this.
-const CLOCK_DIFFERENCE: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
 pub(crate) struct Shop {
     pub(crate) locker: Locker,
     pub(crate) shipping: Election,
+    /// Ends the job and the leader, each after the work that it has begun.
+    pub(crate) stop: CancellationToken,
     books: Arc<dyn Books>,
 }
 
 impl Shop {
     pub(crate) fn new(locker: Locker, books: Arc<dyn Books>) -> Self {
-        Self { shipping: locker.election("shipping"), locker, books }
+        Self {
+            shipping: locker.election("shipping"),
+            locker,
+            stop: CancellationToken::new(),
+            books,
+        }
     }
 
     /// Pays an order once, however many instances are asked to. `false`: it was paid before.
@@ -36,50 +44,28 @@ impl Shop {
         self.locker.lock(format!("order:{order}")).keep_alive().with(paying).await?
     }
 
-    /// Every instance asks at the beginning of each period, as its `wall_clock` shows it.
-    pub(crate) async fn report_every(
-        self,
-        length: Duration,
-        wall_clock: Arc<dyn Clock>,
-    ) -> Result<()> {
-        let seconds = length.as_secs();
-        ensure!(seconds > 0, "the period of the report must be at least 1s, value=`{length:?}`");
-        let current = || wall_clock.now().since(Timestamp::ORIGIN).as_secs() / seconds * seconds;
-        loop {
-            let next = Timestamp::ORIGIN + Duration::from_secs(current() + seconds);
-            wall_clock.sleep_until(next).await;
-            // The clock is read again, since a process that was paused wakes in a later period.
-            let period = current();
-            if let Err(error) = self.report(period.try_into()?, length).await {
-                tracing::warn!(period, "no report: {error:#}");
-            }
-        }
-    }
-
-    /// Writes the report of the period that begins at this second, unless another instance does or
-    /// did. Fails if the report of an earlier period is still being written.
-    pub(crate) async fn report(&self, period: i64, length: Duration) -> Result<()> {
-        // The key of the period stays taken until the period is over on every clock. With a ttl as
-        // long as the hold, that is so even if the release is lost.
-        let hold = length.saturating_add(CLOCK_DIFFERENCE);
-        let once = self.locker.lock(format!("report:{period}")).min_hold(hold).ttl(hold);
-        // All periods share this key, so a slow report never runs beside the next one.
-        let alone = self.locker.lock("report").fail_fast().keep_alive();
-        let writing = async |lease: Lease| self.books.write_report(&lease, period).await;
-        match once.keep_alive().with(|_| alone.with(writing)).await {
-            Err(error) if error.is_contended() => Ok(()),
-            written => written??,
-        }
+    /// One instance writes the report of each period.
+    pub(crate) async fn report_every(self, period: Duration) -> Result<()> {
+        let job = self.locker.job("report", period).stop_on(&self.stop);
+        let reporting = job.run(async |lease, start| {
+            let second = start.duration_since(UNIX_EPOCH)?.as_secs();
+            self.books.write_report(&lease, second.try_into()?).await
+        });
+        Ok(reporting.await?)
     }
 
     /// One instance ships. If it loses its lease, its loop is dropped and it campaigns again.
     pub(crate) async fn ship_while_leading(self) -> Result<()> {
-        let shipping = async |lease: Lease| loop {
-            if let Err(error) = self.books.ship_paid_orders(&lease).await {
-                tracing::warn!("nothing was shipped: {error:#}");
+        let shipping = async |lease: Lease| {
+            while !self.stop.is_cancelled() {
+                if let Err(error) = self.books.ship_paid_orders(&lease).await {
+                    tracing::warn!("nothing was shipped: {error:#}");
+                }
+                let pause = self.locker.runtime().sleep(Duration::from_secs(1));
+                self.stop.run_until_cancelled(pause).await;
             }
-            self.locker.runtime().sleep(Duration::from_secs(1)).await;
         };
-        self.shipping.run(shipping).await?
+        self.shipping.run_until(&self.stop, shipping).await?;
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The shop in memory. Time is paused, so no test waits.
+//! The shop in memory. The tests turn the clock, so no test waits.
 
 use std::{
     sync::{Arc, Mutex},
@@ -6,19 +6,19 @@ use std::{
 };
 
 use anyhow::Result;
-use leasehold::{Clock, Lease, Locker, Runtime, Sleep, Timestamp, async_trait};
+use leasehold::{Lease, Locker, VirtualClock, async_trait};
 use leasehold_memory::MemoryBackend;
 
 use crate::{books::Books, shop::Shop};
 
+const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// What was written, in order.
-#[derive(Default)]
 struct Entries {
     written: Mutex<Vec<String>>,
-    /// How long a report takes.
-    report_takes: Duration,
+    clock: VirtualClock,
+    report_time: Duration,
 }
 
 impl Entries {
@@ -49,77 +49,58 @@ impl Books for Entries {
     }
 
     async fn write_report(&self, _: &Lease, period: i64) -> Result<()> {
-        Runtime::tokio().sleep(self.report_takes).await;
+        leasehold::sleep(&self.clock, self.report_time).await;
         self.write(format!("report {period}")).await
     }
 }
 
-fn two_instances() -> ([Shop; 2], Arc<Entries>) {
-    two_instances_on(Entries::default())
-}
-
-fn two_instances_on(books: Entries) -> ([Shop; 2], Arc<Entries>) {
-    let (server, books) = (MemoryBackend::new(), Arc::new(books));
+/// The clock begins at midnight of 1 January 1970.
+fn two_instances(report_time: Duration) -> ([Shop; 2], Arc<Entries>) {
+    let (server, clock) = MemoryBackend::manual(1);
+    let books = Arc::new(Entries { written: Mutex::default(), clock, report_time });
     ([server.clone(), server].map(|it| Shop::new(Locker::new(it), Arc::clone(&books) as _)), books)
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn an_order_is_paid_once() {
-    let ([one, other], books) = two_instances();
+    let ([one, other], books) = two_instances(SECOND);
     let (first, second) = tokio::try_join!(one.pay(7), other.pay(7)).unwrap();
     assert_ne!(first, second);
     assert_eq!(books.all(), ["payment 7"]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_instance_whose_clock_is_late_writes_no_second_report() {
-    let ([early, late], books) = two_instances();
-    early.report(0, HOUR).await.unwrap();
-    late.locker.runtime().sleep(HOUR + Duration::from_secs(300)).await;
-    late.report(0, HOUR).await.unwrap();
-    late.report(3_600, HOUR).await.unwrap();
-    assert_eq!(books.all(), ["report 0", "report 3600"]);
-}
-
-/// A wall clock that shows the paused time of the test.
-#[derive(Debug)]
-struct TestClock(Runtime);
-
-impl Clock for TestClock {
-    fn now(&self) -> Timestamp {
-        self.0.now()
-    }
-
-    fn sleep_until(&self, deadline: Timestamp) -> Sleep {
-        self.0.clock().sleep_until(deadline)
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_report_that_outlasts_its_period_never_runs_beside_the_next() {
-    let slow = Entries { report_takes: HOUR * 5 / 2, ..Entries::default() };
-    let (shops, books) = two_instances_on(slow);
-    let runtime = shops[0].locker.runtime().clone();
-    let first = (runtime.now().since(Timestamp::ORIGIN).as_secs() / 3_600 + 1) * 3_600;
+#[tokio::test]
+async fn each_hour_of_a_day_has_one_report() {
+    let (shops, books) = two_instances(SECOND);
     for shop in shops {
-        tokio::spawn(shop.report_every(HOUR, Arc::new(TestClock(runtime.clone()))));
+        tokio::spawn(shop.report_every(HOUR));
     }
-    runtime.sleep_until(Timestamp::ORIGIN + Duration::from_secs(first) + HOUR * 9).await;
-    assert_eq!(books.all(), [0, 3, 6].map(|hour| format!("report {}", first + hour * 3_600)));
+    books.clock.advance(HOUR * 24).await;
+    assert_eq!(books.all(), Vec::from_iter((0..24).map(|hour| format!("report {}", hour * 3_600))));
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_next_instance_ships_when_the_leader_shuts_down() {
-    let ([leader, next], books) = two_instances();
-    let a_while = || next.locker.runtime().sleep(Duration::from_secs(5));
+#[tokio::test]
+async fn a_report_that_outlasts_its_period_never_runs_beside_the_next() {
+    let (shops, books) = two_instances(HOUR * 9 / 4);
+    for shop in shops {
+        tokio::spawn(shop.report_every(HOUR));
+    }
+    books.clock.advance(HOUR * 7).await;
+    assert_eq!(books.all(), [0, 2, 4].map(|hour| format!("report {}", hour * 3_600)));
+}
+
+#[tokio::test]
+async fn the_next_instance_ships_when_the_leader_stops() {
+    let ([leader, next], books) = two_instances(SECOND);
     for shop in [&leader, &next] {
         tokio::spawn(shop.clone().ship_while_leading());
-        a_while().await;
+        books.clock.advance(SECOND * 5).await;
     }
     assert!(leader.shipping.is_owner() && !next.shipping.is_owner());
 
-    assert!(leader.locker.shutdown(Duration::from_secs(10)).await.is_clean());
-    a_while().await;
+    leader.stop.cancel();
+    books.clock.settle().await;
     let term = next.shipping.owner_term().unwrap();
     assert_eq!(books.all().pop().unwrap(), format!("shipment in term {term}"));
+    assert!(leader.locker.shutdown(SECOND).await.is_clean());
 }

@@ -82,7 +82,7 @@ mod harness {
             let books = Arc::new(SimBooks { store, has_a_fence });
             let shop = Shop::new(node.locker_with(Config::default()), books);
             if has_jobs {
-                tokio::spawn(shop.clone().report_every(PERIOD, node.wall_clock()));
+                tokio::spawn(shop.clone().report_every(PERIOD));
                 tokio::spawn(shop.clone().ship_while_leading());
             }
             shop
@@ -95,8 +95,7 @@ mod harness {
         let scenario = Scenario::new(Tables::default, start, 1..=2_i64, customer)
             .holds(|end| once_each("paid", &end.store.payments))
             .holds(|end| once_each("reported", &end.store.reports));
-        // The longest lease, that of a period, lasts for less than 20 times this ttl.
-        Harness::new(scenario).ttl(Duration::from_secs(35)).clients(2).operations(2)
+        Harness::new(scenario).ttl(Duration::from_secs(30)).clients(2).operations(2)
     }
 
     #[test]
