@@ -20,7 +20,7 @@ use crate::{
 
 /// How the title of the table begins; the server follows.
 pub(crate) const TITLE: &str = "Free keys";
-/// The rows that the README and the plot show.
+/// The rows that the plot shows.
 pub(crate) const HEADLINE: [&str; 3] = ["`finish`", "`finish`, 0.5 ms added", "guard dropped"];
 /// How many tasks take locks at once: a column each.
 pub(crate) const TASKS: [usize; 4] = [1, 16, 64, 256];

@@ -13,12 +13,11 @@ pub(crate) use self::{
     machine::Machine,
     table::{Row, Table, Target},
 };
-use crate::{Outcome, acquire, service};
+use crate::{Outcome, acquire};
 
 const FIGURES: &str = "docs/performance.json";
 const PAGE: &str = "docs/performance.md";
 const PLOT: &str = "docs/performance.svg";
-const README: &str = "README.md";
 
 /// Tables, in the order of their titles.
 #[derive(Default, Serialize, Deserialize)]
@@ -58,8 +57,7 @@ impl Report {
         self.tables.iter().for_each(|table| all.put(table.clone()));
         all.write_json(&in_repository(FIGURES))?;
         all.write_markdown(&in_repository(PAGE))?;
-        all.write_svg(&in_repository(PLOT))?;
-        markdown::replace(&in_repository(README), &all.headline()?)
+        all.write_svg(&in_repository(PLOT))
     }
 
     pub(crate) fn write_json(&self, file: &Path) -> Outcome<()> {
@@ -76,13 +74,6 @@ impl Report {
 
     fn markdown(&self) -> String {
         self.tables.iter().map(Table::to_string).collect::<Vec<_>>().join("\n")
-    }
-
-    /// What the README shows.
-    fn headline(&self) -> Outcome<String> {
-        let table = self.tables.iter().find(|table| table.title == service::TITLE);
-        let service = table.ok_or("a service was not measured: run `service`")?;
-        Ok(format!("{}\n{}", service.grid(), self.rates()?.grid()))
     }
 
     /// The main rows for free keys, on the oldest Redis.
@@ -103,14 +94,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pages_show_the_figures_that_were_measured() -> Outcome<()> {
-        let report = Report::read(&in_repository(FIGURES))?;
-        for (page, text) in [(PAGE, report.markdown()), (README, report.headline()?)] {
-            assert!(
-                std::fs::read_to_string(in_repository(page))?.contains(&text),
-                "{page} lacks this; `leasehold-benches --from {FIGURES} --docs` writes it:\n{text}"
-            );
-        }
+    fn the_page_shows_the_figures_that_were_measured() -> Outcome<()> {
+        let text = Report::read(&in_repository(FIGURES))?.markdown();
+        assert!(
+            std::fs::read_to_string(in_repository(PAGE))?.contains(&text),
+            "{PAGE} lacks this; `leasehold-benches --from {FIGURES} --docs` writes it:\n{text}"
+        );
         Ok(())
     }
 

@@ -79,7 +79,7 @@ impl Table {
     }
 
     /// The columns and rows in Markdown.
-    pub(super) fn grid(&self) -> String {
+    fn grid(&self) -> String {
         let rule = "--:|".repeat(self.columns.len());
         let mut text = format!("| | {} |\n|---|{rule}\n", self.columns.join(" | "));
         for row in &self.rows {

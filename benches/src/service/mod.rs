@@ -18,16 +18,13 @@ use crate::{
 /// The hidden first argument of a worker process.
 pub(crate) const WORKER: &str = "service-worker";
 
-/// The title of the table that the README shows.
-pub(crate) const TITLE: &str = "A service on free keys";
-
 /// Requests a second, for how many seconds in a round, and the most processor time over that of the
 /// bare commands on free keys.
 const RATES: [(u32, f64, f64); 3] = [(100, 3.0, 2.0), (1_000, 1.0, 2.0), (10_000, 1.0, 1.4)];
 
 /// A title, how many processes share the requests, and whether all are for the same key.
 const SERVICES: [(&str, u32, bool); 3] = [
-    (TITLE, 1, false),
+    ("A service on free keys", 1, false),
     ("A service on one key, in one process", 1, true),
     ("A service on one key, in two processes", 2, true),
 ];
