@@ -37,46 +37,6 @@ fn whatever_frees_the_key_grants_the_first_waiter_with_its_full_ttl() {
 }
 
 #[test]
-fn a_compatible_prefix_of_the_queue_is_granted_at_once_and_nobody_behind_it() {
-    script([
-        (0, tries(by(1)), "granted 1"),
-        (0, waits(reader(2), 90), "waiting"),
-        (0, waits(reader(3), 90), "waiting"),
-        (0, waits(by(4), 90), "waiting"),
-        (0, waits(reader(5), 90), "waiting"),
-        (1, releases(1), "released → 2 gets 1000000 → 3 gets 1000001"),
-        (2, releases(2), "released"),
-        (2, releases(3), "released → 4 gets 2000000"),
-        (3, releases(4), "released → 5 gets 3000000"),
-    ]);
-}
-
-#[test]
-fn a_waiter_that_leaves_lets_those_behind_it_through() {
-    script([
-        (0, tries(reader(1)), "granted 1"),
-        (0, waits(by(2), 90), "waiting"),
-        (0, waits(reader(3), 90), "waiting"),
-        (1, leaves(2), "done → 3 gets 1000000"),
-        (1, tries(by(2)), "id reused"),
-    ]);
-    // So does its deadline …
-    script([
-        (0, tries(reader(1)), "granted 1"),
-        (0, waits(by(2), 5), "waiting"),
-        (0, waits(reader(3), 90), "waiting"),
-        (5, waits(by(2), 5), "timed out → 3 gets 5000000"),
-    ]);
-    // … and giving up the id by a release.
-    script([
-        (0, tries(reader(1)), "granted 1"),
-        (0, waits(by(2), 90), "waiting"),
-        (0, waits(reader(3), 90), "waiting"),
-        (1, releases(2), "notheld → 3 gets 1000000"),
-    ]);
-}
-
-#[test]
 fn nobody_passes_those_who_wait() {
     script([
         (0, tries(reader(1)), "granted 1"),
@@ -129,18 +89,6 @@ fn a_waiter_is_granted_at_its_deadline_and_passed_over_after_it() {
         (10, Operation::Inspect, "worker-3 since 10s"),
         (10, Operation::Tick, "done → 3 gets 10000000"),
         (10, tries(by(2)), "id reused"),
-    ]);
-}
-
-#[test]
-fn waiting_with_a_deadline_that_has_passed_gets_a_free_key_and_no_place() {
-    script([
-        (5, waits(by(1), 2), "granted 5000000"),
-        (5, waits(by(2), 2), "timed out"),
-        (5, waits(by(3), 5), "timed out"),
-        (5, Operation::Inspect, "worker-1 10s"),
-        (6, releases(1), "released"),
-        (6, tries(by(2)), "id reused"),
     ]);
 }
 

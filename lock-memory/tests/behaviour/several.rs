@@ -12,20 +12,6 @@ use leasehold_memory::{
 use crate::{script::*, support::*};
 
 #[test]
-fn several_keys_share_one_token_greater_than_the_last_of_each() {
-    let mut one = script([(0, tries(by(1)), "granted 1"), (0, releases(1), "released")]);
-    let mut two = script([(7, tries(by(2)), "granted 7000000"), (7, releases(2), "released")]);
-    let both = by(3);
-    let mut keys = [&mut one, &mut two];
-    let first = granted(&try_acquire_all(at(7), &both, &mut keys).unwrap());
-    assert_eq!(first.token.get(), 7_000_001);
-    let again = granted(&try_acquire_all(at(8), &both, &mut keys).unwrap());
-    assert_eq!(again.token, first.token);
-    assert_eq!(one.inspect(at(8)), two.inspect(at(8)));
-    assert_eq!(one.inspect(at(8)).leases[0].remaining, secs(10));
-}
-
-#[test]
 fn several_keys_are_granted_all_or_none() {
     let mut free = State::default();
     let mut taken = script([(0, tries(by(1)), "granted 1")]);

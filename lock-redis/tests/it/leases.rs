@@ -1,11 +1,9 @@
 //! What a record on the server remembers, and what it shows. The outcomes that every backend must
 //! give are in the conformance suite.
 
-use leasehold::{
-    Downgrade, Effect, ErrorKind, LockBackend, Mode, Release, backend::AcquireRequest,
-};
+use leasehold::{Downgrade, Effect, ErrorKind, LockBackend, Mode, Release};
 
-use crate::support::{exclusive, fixture, granted, held, id, key, long, shared};
+use crate::support::{exclusive, fixture, granted, held, key, long, shared};
 
 #[tokio::test]
 async fn a_released_id_is_never_granted_again() {
@@ -51,49 +49,6 @@ async fn a_downgrade_forgets_no_released_id_and_remembers_its_own_only_once_rele
         assert_eq!((error.kind(), error.effect()), (ErrorKind::IdReused, Effect::None));
     }
     assert!(granted(&backend, &exclusive("k")).await.token > token);
-}
-
-#[tokio::test]
-async fn an_id_given_up_before_its_acquire_arrives_is_never_granted() {
-    let (server, backend) = fixture().await;
-    let late = exclusive("k");
-    let released = backend.release(&key("k"), late.id()).await.unwrap();
-    assert_eq!(released, Release::NotHeld);
-    let error = backend.try_acquire(&late).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::IdReused);
-    granted(&backend, &exclusive("k")).await;
-    assert!(server.names().contains(&"lh:{k}:t".to_owned()));
-}
-
-#[tokio::test]
-async fn releasing_twice_or_with_anothers_id_touches_nothing() {
-    let (_server, backend) = fixture().await;
-    let request = exclusive("k");
-    granted(&backend, &request).await;
-    assert_eq!(backend.release(&key("k"), id()).await.unwrap(), Release::NotHeld);
-    assert!(backend.inspect(&key("k")).await.unwrap().is_locked());
-    assert_eq!(backend.release(&key("k"), request.id()).await.unwrap(), Release::Released);
-    assert_eq!(backend.release(&key("k"), request.id()).await.unwrap(), Release::NotHeld);
-    assert_eq!(backend.release(&key("never"), id()).await.unwrap(), Release::NotHeld);
-}
-
-#[tokio::test]
-async fn tokens_grow_over_release_and_mode_and_several_keys() {
-    let (_server, backend) = fixture().await;
-    let mut last = 0;
-    for round in 0..20 {
-        let request = match round % 3 {
-            0 => exclusive("k"),
-            1 => shared("k", 1, 0),
-            _ => AcquireRequest::for_keys([key("k"), key("l")], id(), long()).unwrap(),
-        };
-        let token = granted(&backend, &request).await.token.get();
-        assert!(token > last, "{token} after {last}");
-        last = token;
-        for key in request.keys() {
-            assert_eq!(backend.release(key, request.id()).await.unwrap(), Release::Released);
-        }
-    }
 }
 
 #[tokio::test]

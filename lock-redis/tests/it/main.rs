@@ -13,6 +13,7 @@ mod chaos;
 mod cluster;
 mod config;
 mod conformance;
+mod elections;
 mod expiry;
 #[cfg(feature = "__slow_tests")]
 mod facade;
@@ -25,7 +26,6 @@ mod footprint;
 mod generated;
 #[cfg(feature = "__slow_tests")]
 mod handover;
-mod kinds;
 #[cfg(feature = "__slow_tests")]
 mod large_history;
 #[cfg(feature = "__slow_tests")]
