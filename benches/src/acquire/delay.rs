@@ -1,4 +1,5 @@
-//! A network with latency. Unlike in the relay of the tests, no answer waits for an earlier delay.
+//! A network with latency. The relay of the tests would distort the figures: it searches each
+//! request, and sleeps in both directions.
 
 use std::{
     io::{self, Read as _, Write as _},

@@ -1,60 +1,12 @@
 //! A Cluster is known by its nodes, not by its addresses or its epoch.
 
-use std::{
-    io,
-    net::{Shutdown, TcpListener, TcpStream},
-    sync::{
-        Arc,
-        atomic::{AtomicU16, Ordering::SeqCst},
-    },
-    thread,
-};
-
 use leasehold::{ErrorKind, LockBackend, backend::TryAcquire};
 use leasehold_redis::RedisBackend;
+use leasehold_test_servers::Relay;
 
 use crate::support::{
-    RedisServer,
-    cluster::{Cluster, Node},
-    defaults, eventually, exclusive, granted, held,
-    server::until,
+    RedisServer, cluster::Cluster, defaults, eventually, exclusive, granted, held, server::until,
 };
-
-/// An address that can be pointed at another server, as a DNS name or a pod's address can.
-struct Name {
-    port: u16,
-    leads_to: Arc<AtomicU16>,
-}
-
-impl Name {
-    fn of(node: &Node) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (port, leads_to) = (listener.local_addr().unwrap().port(), Arc::new(node.port.into()));
-        let name = Self { port, leads_to: Arc::clone(&leads_to) };
-        thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let Ok(server) = TcpStream::connect(("127.0.0.1", leads_to.load(SeqCst))) else {
-                    continue;
-                };
-                for (from, to) in [(&client, &server), (&server, &client)] {
-                    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
-                    thread::spawn(move || {
-                        (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both))
-                    });
-                }
-            }
-        });
-        name
-    }
-
-    fn point_at(&self, node: &Node) {
-        self.leads_to.store(node.port, SeqCst);
-    }
-
-    fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}", self.port)
-    }
-}
 
 fn has_record(server: &RedisServer, key: &str) -> bool {
     server.names().contains(&format!("lh:{{{key}}}"))
@@ -67,11 +19,11 @@ fn drop_connections(server: &RedisServer) {
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_are_reclaimed_on_a_cluster_that_was_created_again_with_a_lower_epoch() {
     let (old, new) = (Cluster::start(3, false), Cluster::start(1, false));
-    let name = Name::of(&old.nodes[0]);
+    let name = Relay::to_port(old.nodes[0].port);
     let holder = defaults(name.url()).connect().await.unwrap();
     granted(&holder, &exclusive("a")).await;
 
-    name.point_at(&new.nodes[0]);
+    name.redirect(&new.nodes[0].server);
     drop(old);
     eventually("the lease is reclaimed", async || has_record(&new.nodes[0].server, "a")).await;
     held(&defaults(name.url()).connect().await.unwrap(), &exclusive("a")).await;
@@ -84,14 +36,14 @@ async fn another_cluster_at_a_known_address_is_not_used_while_a_known_node_answe
     let (seed, stranger) = (&own.nodes[0], &other.nodes[other.owner(other.slot("b"))]);
     assert_eq!(own.owner(own.slot("b")), 0);
     // The url and the slot map both name the first node by this address.
-    let name = Name::of(seed);
-    let (real, named) = (seed.port, name.port);
+    let name = Relay::to_port(seed.port);
+    let (real, named) = (seed.port, name.port());
     let config = RedisBackend::builder(name.url())
         .address_map(move |host, port| (host.to_owned(), if port == real { named } else { port }));
     let backend = config.clone().connect().await.unwrap();
     granted(&config.connect().await.unwrap(), &exclusive("b")).await;
 
-    name.point_at(stranger);
+    name.redirect(&stranger.server);
     drop_connections(&seed.server);
     let asked = stranger.server.calls("cluster|info");
     eventually("searches have found the other Cluster", async || {
@@ -102,7 +54,7 @@ async fn another_cluster_at_a_known_address_is_not_used_while_a_known_node_answe
     .await;
     assert!(other.nodes.iter().all(|node| node.server.names().is_empty()));
 
-    name.point_at(seed);
+    name.redirect(&seed.server);
     eventually("it is back on its own Cluster", async || {
         matches!(backend.try_acquire(&exclusive("b")).await, Ok(TryAcquire::Held(_)))
     })
