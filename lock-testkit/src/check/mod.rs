@@ -4,7 +4,6 @@
 //! - [`linear`]: the general linearizability checker over a [`Model`](crate::model::Model).
 //! - [`invariants`]: the guarantees one by one, for diagnosis.
 
-mod hash;
 pub mod invariants;
 mod limits;
 pub mod linear;

@@ -28,7 +28,7 @@ pub use crate::execute::{Stuck, run_until_done};
 pub use hunt::{Failure, Hunt, SearchResult, generate, hunt, shrink};
 pub use judge::{CheckedRun, Criteria, Finding};
 pub use network::Network;
-pub(crate) use network::mix;
+pub(crate) use network::{mix, split_mix};
 pub use play::Keys;
 pub use program::{Action, LeaseRef, LeaseSpec, Link, Program, Sharing, Step};
 pub use real_time::in_real_time;

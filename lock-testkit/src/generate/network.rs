@@ -46,8 +46,7 @@ impl<B: LockBackend> Network<B> {
 
     /// A number below `bound`.
     fn draw(&self, bound: u64) -> u64 {
-        let state = self.draws.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);
-        mix(state) % bound.max(1)
+        split_mix(&mut self.draws.fetch_add(STEP, Ordering::Relaxed)) % bound.max(1)
     }
 
     async fn call(&self, ask: Request) -> Result<Response> {
@@ -56,6 +55,12 @@ impl<B: LockBackend> Network<B> {
         self.message().await?;
         answer
     }
+}
+
+/// The next number of the SplitMix64 generator with this state.
+pub(crate) const fn split_mix(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(STEP);
+    mix(*state)
 }
 
 /// The finalizer of SplitMix64: Steele, Lea and Flood 2014.

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use crate::generate::mix;
+use crate::generate::split_mix;
 
 /// The choices of a run, in the order in which they were made. 0 is always the plainest choice:
 /// first come first served, no delay, no fault. After the last number, every choice is 0.
@@ -196,8 +196,7 @@ impl Chooser {
 
 /// Draws a number below `count`, and moves `state` on.
 fn draw(state: &mut u64, count: u32) -> u32 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let high = mix(*state) >> 32;
+    let high = split_mix(state) >> 32;
     // Lemire 2019: the high half of the product is uniform enough for a fault.
     u32::try_from((high * u64::from(count)) >> 32).unwrap_or(0)
 }

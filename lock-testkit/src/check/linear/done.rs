@@ -1,8 +1,8 @@
 //! The operations that a search has done.
 
-use std::hash::Hasher;
+use std::hash::BuildHasher as _;
 
-use crate::check::hash::FixedHasher;
+use foldhash::quality::FixedState;
 
 /// A set of operations, as bits. In a long history nearly all operations are either done or not yet
 /// possible, so two sets differ only in the few words in between.
@@ -53,8 +53,5 @@ impl Done {
 
 /// A scrambled number for each operation. Those of a set, combined by XOR, are its hash.
 fn mark(op: usize) -> u64 {
-    let mut hasher = FixedHasher::default();
-    hasher.write_usize(op + 1);
-    hasher.write_usize(op ^ 0x5555);
-    hasher.finish()
+    FixedState::default().hash_one(op)
 }

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
+use foldhash::fast::FixedState;
+
 use super::done::Done;
-use crate::check::hash::FixedState;
 
 /// A set of configurations. They are stored in common vectors, so that adding one rarely allocates.
 #[derive(Debug)]

@@ -1,10 +1,12 @@
 //! One configuration: a state that the backend may be in at this point of the history.
 
+use std::hash::{BuildHasher as _, Hasher};
+
+use foldhash::fast::FixedState;
 use smallvec::SmallVec;
 
 use super::part::{Op, Spec};
 use super::zone::Zone;
-use crate::check::hash::FixedHasher;
 use crate::model::lock::Span;
 
 /// A set of open operations, by their slots. Each open operation that is not
@@ -62,9 +64,9 @@ impl<const W: usize> Slots<W> {
         })
     }
 
-    fn hash(&self, hasher: &mut FixedHasher) {
+    fn hash(&self, hasher: &mut impl Hasher) {
         for word in self.0 {
-            hasher.mix(word);
+            hasher.write_u64(word);
         }
     }
 }
@@ -221,19 +223,19 @@ impl<const W: usize> Config<W> {
     /// A hash over what [`same`](Self::same) compares. `pure`: slots of operations that change
     /// nothing.
     pub(super) fn hash(&self, pure: &Slots<W>) -> u64 {
-        let mut hasher = FixedHasher::default();
+        let mut hasher = FixedState::default().build_hasher();
         for entry in &self.entries {
-            hasher.mix(u64::from(entry.key) << 32 | u64::from(entry.lease));
-            hasher.mix(entry.token << 1 | u64::from(entry.released));
+            hasher.write_u64(u64::from(entry.key) << 32 | u64::from(entry.lease));
+            hasher.write_u64(entry.token << 1 | u64::from(entry.released));
         }
         for tokens in &self.tokens {
-            hasher.mix(u64::from(tokens.granted));
+            hasher.write_u64(u64::from(tokens.granted));
         }
         for (key, lease) in &self.dead {
-            hasher.mix(u64::from(*key) << 32 | u64::from(*lease));
+            hasher.write_u64(u64::from(*key) << 32 | u64::from(*lease));
         }
         self.done.without(pure).hash(&mut hasher);
-        std::hash::Hasher::finish(&hasher)
+        hasher.finish()
     }
 
     /// Whether both are equal, apart from zones, pure operations, `used`, `ghosts` and last tokens.

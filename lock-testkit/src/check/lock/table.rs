@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
+use foldhash::fast::FixedState;
 use smallvec::SmallVec;
 
 use super::config::{Config, Slots};
-use crate::check::hash::FixedState;
 
 /// From this many configurations on, lookups go through a map.
 const LARGE: usize = 48;

@@ -1,6 +1,6 @@
 //! The steps of a sequence. A step names no lease, so any step can be left out.
 
-use crate::generate::mix;
+use crate::generate::{mix, split_mix};
 
 /// How many keys a sequence has.
 pub(super) const KEYS: usize = 3;
@@ -117,8 +117,7 @@ impl Dice {
     }
 
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.0)
+        split_mix(&mut self.0)
     }
 
     /// A number below `count`, or 0.

@@ -2,13 +2,14 @@
 
 mod candidates;
 
-use std::hash::{BuildHasher, Hasher};
+use std::hash::BuildHasher as _;
+
+use foldhash::fast::FixedState;
 
 use super::done::Done;
 use super::order::{Event, Order};
 use super::seen::Seen;
 use super::{Recorded, Refuted};
-use crate::check::hash::{FixedHasher, FixedState};
 use crate::model::{Model, Window};
 
 /// How many more configurations may be visited to find where the longest explanation ends, once
@@ -297,9 +298,7 @@ impl<'a, M: Model> Search<'a, M> {
 
     /// Whether this pair of done operations and state was not visited before.
     fn is_new(&mut self, state: &M::State) -> bool {
-        let mut hasher = FixedHasher::default();
-        hasher.write_u64(self.done.hash());
-        hasher.write_u64(FixedState::default().hash_one(state));
-        self.seen.insert(hasher.finish(), &self.done, state)
+        let hash = FixedState::default().hash_one((self.done.hash(), state));
+        self.seen.insert(hash, &self.done, state)
     }
 }
