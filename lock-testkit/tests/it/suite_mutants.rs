@@ -81,6 +81,11 @@ caught! { Broken, Bug:
     timed_out_wait_takes_the_key TimedOutWaiterIsGranted "g5",
     dropped_wait_goes_on DroppedWaiterIsGranted "g5",
     ended_lease_is_shown InspectShowsEnded "g1",
+    minimum_hold_ignored MinHoldIgnored "g1",
+    permits_count_as_one LimitCountsLeases "g1",
+    only_the_first_of_several_keys OnlyFirstKeyChecked "g1",
+    waiters_hidden InspectHidesWaiters "g6",
+    several_keys_one_by_one PartialGrantStays "g1",
 }
 
 caught! { Wrap, WrapperBug:
@@ -123,13 +128,8 @@ caught! { Wrap, WrapperBug:
     a_listing_forgets_the_waiters ListForgetsWaiters "g8",
     batch_answers_backwards BatchAnswersBackwards "g4",
     batch_stops_at_the_first_loss BatchStopsAtALoss "g4",
-    several_keys_one_by_one SeveralKeysOneByOne "g1",
-    only_the_first_of_several_keys OnlyTheFirstKey "g1",
-    minimum_hold_ignored MinHoldIgnored "g1",
-    permits_count_as_one PermitsCountAsOne "g1",
     limit_ignored LimitIgnored "g1",
     readers_exclude_each_other ReadersExcludeEachOther "g1",
-    waiters_hidden WaitersHidden "g6",
     inspect_shows_released_as_held ReleasedShownAsHeld "g1",
     batch_not_declared BatchNotDeclared "g8",
     long_ttls_cut_to_32_bits LongTtlsCutTo32Bits "g1",

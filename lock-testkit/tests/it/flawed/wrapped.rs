@@ -29,13 +29,8 @@ pub(crate) enum WrapperBug {
     ListForgetsWaiters,
     BatchAnswersBackwards,
     BatchStopsAtALoss,
-    SeveralKeysOneByOne,
-    OnlyTheFirstKey,
-    MinHoldIgnored,
-    PermitsCountAsOne,
     LimitIgnored,
     ReadersExcludeEachOther,
-    WaitersHidden,
     ReleasedShownAsHeld,
     BatchNotDeclared,
     LongTtlsCutTo32Bits,
@@ -108,16 +103,9 @@ impl Wrapped {
 
     /// What is really asked for.
     fn changed(&self, request: &AcquireRequest) -> Result<AcquireRequest> {
-        let plain = || -> Result<AcquireRequest> {
-            let keys = request.keys().iter().cloned();
-            let plain = AcquireRequest::for_keys(keys, request.id(), request.ttl())?;
-            Ok(plain.with_holder(request.holder().clone()))
-        };
         self.cut(request.ttl())?;
         let limited = |limit: Limit| limit.get().is_some();
         match (self.bug, request.mode()) {
-            (Some(WrapperBug::MinHoldIgnored), mode) => plain()?.with_mode(mode, request.permits()),
-            (Some(WrapperBug::PermitsCountAsOne), mode) => request.clone().with_mode(mode, 1),
             (Some(WrapperBug::LimitIgnored), Mode::Shared { limit }) if limited(limit) => {
                 request.clone().with_mode(Mode::READ, request.permits())
             }
@@ -125,10 +113,6 @@ impl Wrapped {
                 if !limited(limit) =>
             {
                 request.clone().with_mode(Mode::Exclusive, 1)
-            }
-            (Some(WrapperBug::OnlyTheFirstKey), _) => {
-                let first = AcquireRequest::new(request.key().clone(), request.id(), request.ttl());
-                Ok(first.with_holder(request.holder().clone()))
             }
             (Some(WrapperBug::LongTtlsCutTo32Bits), mode) => {
                 let (keys, ttl) = (request.keys().iter().cloned(), self.cut(request.ttl())?);
@@ -140,26 +124,11 @@ impl Wrapped {
             _ => Ok(request.clone()),
         }
     }
-
-    async fn one_by_one(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        let mut last = None;
-        for key in request.keys() {
-            let one = AcquireRequest::new(key.clone(), request.id(), request.ttl());
-            match self.inner.try_acquire(&one).await? {
-                TryAcquire::Granted(grant) => last = Some(grant),
-                held @ TryAcquire::Held(_) => return Ok(held),
-            }
-        }
-        Ok(TryAcquire::Granted(last.unwrap()))
-    }
 }
 
 #[async_trait]
 impl LockBackend for Wrapped {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        if self.is(WrapperBug::SeveralKeysOneByOne) && request.keys().len() > 1 {
-            return self.one_by_one(request).await;
-        }
         let outcome = self.inner.try_acquire(&self.stored(&self.changed(request)?)?).await?;
         let outcome = self.after_try(request, outcome).await?;
         self.let_in(request, outcome).await
@@ -199,9 +168,6 @@ impl LockBackend for Wrapped {
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
         let mut state = self.shown(key).await?;
-        if self.is(WrapperBug::WaitersHidden) {
-            state.waiters.clear();
-        }
         if self.is(WrapperBug::ReleasedShownAsHeld) {
             state.leases.iter_mut().for_each(|lease| lease.released = false);
         }
