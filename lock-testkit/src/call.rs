@@ -232,8 +232,37 @@ macro_rules! backend_by_call {
             }
         }
     };
+    // A backend that inherits no default of the trait.
     (
         impl $(<$inner:ident: LockBackend $(+ ?$sized:ident)?>)? LockBackend for $backend:ty {
+            $($accessors:tt)*
+        }
+        $($watch_revocations:tt)*
+    ) => {
+        $crate::call::backend_by_call! {
+            #[deny(clippy::missing_trait_methods)]
+            operations of $(<$inner: LockBackend $(+ ?$sized)?>)? ($backend) {
+                $($accessors)*
+
+                async fn check_health(&self) -> Result<leasehold::HealthReport> {
+                    leasehold::HealthReport::of(self).await
+                }
+
+                fn fence_name(&self, key: &LockKey) -> String {
+                    self.inner_backend().map_or_else(|| key.as_str().to_owned(), |it| it.fence_name(key))
+                }
+
+                fn first_connection(&self) -> Option<leasehold::backend::Connecting<'_>> {
+                    self.inner_backend()?.first_connection()
+                }
+            }
+            $($watch_revocations)*
+        }
+    };
+    // Only the operations. The backends of tests use this, and include this file by its path.
+    (
+        $(#[$lint:meta])?
+        operations of $(<$inner:ident: LockBackend $(+ ?$sized:ident)?>)? ($backend:ty) {
             $($accessors:tt)*
         }
         $($watch_revocations:tt)*
@@ -246,7 +275,7 @@ macro_rules! backend_by_call {
             use $crate::call::Request;
 
             #[async_trait]
-            #[deny(clippy::missing_trait_methods)]
+            $(#[$lint])?
             impl $(<$inner: LockBackend $(+ ?$sized)?>)? LockBackend for $backend {
                 $($accessors)*
 
@@ -277,18 +306,6 @@ macro_rules! backend_by_call {
 
                 async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
                     self.call(Request::Summary(key.clone())).await?.try_into()
-                }
-
-                async fn check_health(&self) -> Result<leasehold::HealthReport> {
-                    leasehold::HealthReport::of(self).await
-                }
-
-                fn fence_name(&self, key: &LockKey) -> String {
-                    self.inner_backend().map_or_else(|| key.as_str().to_owned(), |it| it.fence_name(key))
-                }
-
-                fn first_connection(&self) -> Option<leasehold::backend::Connecting<'_>> {
-                    self.inner_backend()?.first_connection()
                 }
             }
 

@@ -6,17 +6,16 @@ use std::{
 };
 
 use leasehold::{
-    Capabilities, Effect, Error, ErrorKind, Extension, HealthReport, KeyState, LeaseId,
-    LockBackend, LockKey, Locker, Release, Result, Runtime, Timestamp, Ttl, async_trait,
-    backend::{
-        Acquire, AcquireRequest, AdminBackend, BatchBackend, Connecting, DowngradeBackend,
-        TryAcquire, VotingBackend,
-    },
+    Effect, Error, ErrorKind, HealthReport, LockBackend, Locker, Result, Timestamp,
+    backend::Connecting,
     wrap::{Prefix, QuorumBackend, Timeout},
 };
 use leasehold_memory::MemoryBackend;
 
-use crate::support::{Faulty, ms, secs};
+use crate::{
+    call::{Request, Response, backend_by_call},
+    support::{Faulty, ms, secs},
+};
 
 /// A backend that is connected from an instant on, and has a health check of its own.
 #[derive(Debug)]
@@ -42,66 +41,52 @@ impl Server {
         self.runtime().sleep_until(self.connected_at).await;
         &self.memory
     }
+
+    async fn call(&self, call: Request) -> Result<Response> {
+        call.send_to(self.connected().await).await
+    }
 }
 
-#[async_trait]
-impl LockBackend for Server {
-    async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        self.connected().await.try_acquire(request).await
-    }
+backend_by_call! {
+    operations of (Server) {
+        async fn check_health(&self) -> Result<HealthReport> {
+            self.connected().await;
+            let Some(quarantine) = self.quarantine.lock().unwrap().clone() else {
+                return std::future::pending().await;
+            };
+            Ok(HealthReport::new(ms(1), quarantine?))
+        }
 
-    async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        self.connected().await.acquire(request, deadline).await
-    }
+        fn first_connection(&self) -> Option<Connecting<'_>> {
+            let runtime = self.runtime();
+            (runtime.now() < self.connected_at).then(|| runtime.sleep_until(self.connected_at))
+        }
 
-    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        self.connected().await.extend(key, id, ttl).await
-    }
+        fn capabilities(&self) -> Capabilities {
+            self.memory.capabilities()
+        }
 
-    async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        self.connected().await.release(key, id).await
-    }
+        fn runtime(&self) -> &Runtime {
+            self.memory.runtime()
+        }
 
-    async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        self.connected().await.inspect(key).await
-    }
+        fn batch(&self) -> Option<&dyn BatchBackend> {
+            None
+        }
 
-    async fn check_health(&self) -> Result<HealthReport> {
-        self.connected().await;
-        let Some(quarantine) = self.quarantine.lock().unwrap().clone() else {
-            return std::future::pending().await;
-        };
-        Ok(HealthReport::new(ms(1), quarantine?))
-    }
+        fn admin(&self) -> Option<&dyn AdminBackend> {
+            None
+        }
 
-    fn first_connection(&self) -> Option<Connecting<'_>> {
-        let runtime = self.runtime();
-        (runtime.now() < self.connected_at).then(|| runtime.sleep_until(self.connected_at))
-    }
+        fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+            None
+        }
 
-    fn capabilities(&self) -> Capabilities {
-        self.memory.capabilities()
+        fn voter(&self) -> Option<&dyn VotingBackend> {
+            self.memory.voter()
+        }
     }
-
-    fn runtime(&self) -> &Runtime {
-        self.memory.runtime()
-    }
-
-    fn batch(&self) -> Option<&dyn BatchBackend> {
-        None
-    }
-
-    fn admin(&self) -> Option<&dyn AdminBackend> {
-        None
-    }
-
-    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
-        None
-    }
-
-    fn voter(&self) -> Option<&dyn VotingBackend> {
-        self.memory.voter()
-    }
+    fn watch_revocations(&self, _: Weak<dyn RevocationListener>) {}
 }
 
 fn wrapped(server: &Arc<Server>) -> Locker {

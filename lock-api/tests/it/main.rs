@@ -6,6 +6,9 @@ mod asking_again;
 mod background;
 mod backoff;
 mod batching;
+#[allow(dead_code, reason = "the testkit uses the rest")]
+#[path = "../../../lock-testkit/src/call.rs"]
+mod call;
 mod cancelling;
 mod config;
 mod contention;

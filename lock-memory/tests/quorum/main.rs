@@ -2,6 +2,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests fail the test")]
 #![cfg_attr(not(feature = "__slow_tests"), allow(unused, reason = "the slow tests use it"))]
 
+#[allow(dead_code, reason = "the testkit uses the rest")]
+#[path = "../../../lock-testkit/src/call.rs"]
+mod call;
 #[cfg(feature = "__slow_tests")]
 mod chaos;
 #[cfg(feature = "__slow_tests")]

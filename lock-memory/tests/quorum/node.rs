@@ -6,16 +6,14 @@ use std::{
 };
 
 use leasehold::{
-    Capabilities, Clock, ContentionReason, Effect, Error, ErrorKind, Extension, FencingToken, Held,
-    KeyState, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Sleep, Timestamp, Ttl,
-    async_trait,
-    backend::{
-        Acquire, AcquireRequest, AdminBackend, BatchBackend, DowngradeBackend, Raise, TryAcquire,
-        VotingBackend, poll_acquire,
-    },
+    Clock, ContentionReason, Effect, Error, ErrorKind, Held, LockBackend, Release, Result, Runtime,
+    Sleep, Timestamp,
+    backend::{Raise, TryAcquire, poll_acquire},
 };
 use leasehold_memory::MemoryBackend;
 use tokio::sync::Notify;
+
+use crate::call::{Request, Response, backend_by_call};
 
 /// Why a server doesn't answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,14 +160,17 @@ impl Node {
         self.state().data.clone()
     }
 
-    async fn call<T, F>(
-        &self,
-        operation: impl FnOnce(Self, MemoryBackend) -> F + Send + 'static,
-    ) -> Result<T>
-    where
-        T: Send + 'static,
-        F: Future<Output = Result<T>> + Send,
-    {
+    async fn call(&self, call: Request) -> Result<Response> {
+        match call {
+            Request::Acquire { request, deadline } => {
+                Ok(poll_acquire(self, &request, deadline).await?.into())
+            }
+            Request::Raise { .. } if self.state().forgets_tokens => Ok(Raise::Raised.into()),
+            call => self.send(call).await,
+        }
+    }
+
+    async fn send(&self, call: Request) -> Result<Response> {
         self.state().calls += 1;
         let (server, sent) = (self.clone(), self.state().life);
         let arriving = tokio::spawn(async move {
@@ -191,8 +192,7 @@ impl Node {
                     Some(Away::Stopped) => turned.await,
                 }
             }
-            let data = server.data();
-            let answer = operation(server.clone(), data).await;
+            let answer = server.serve(call).await;
             if !delay.is_zero() {
                 server.0.runtime.sleep(delay / 2).await;
             }
@@ -200,79 +200,48 @@ impl Node {
         });
         arriving.await.unwrap()
     }
-}
 
-#[async_trait]
-impl LockBackend for Node {
-    async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        let request = request.clone();
-        self.call(async move |server, data| {
-            if server.0.own.now() < server.state().closed_until {
-                return Ok(TryAcquire::Held(Held::because(ContentionReason::Quarantine)));
+    async fn serve(&self, call: Request) -> Result<Response> {
+        let data = self.data();
+        let is_closed = self.0.own.now() < self.state().closed_until;
+        let forgets = self.state().forgets_released_ids;
+        match &call {
+            Request::TryAcquire(_) if is_closed => {
+                Ok(TryAcquire::Held(Held::because(ContentionReason::Quarantine)).into())
             }
-            data.try_acquire(&request).await
-        })
-        .await
-    }
-
-    async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        poll_acquire(self, request, deadline).await
-    }
-
-    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        let key = key.clone();
-        self.call(async move |_, data| data.extend(&key, id, ttl).await).await
-    }
-
-    async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        let key = key.clone();
-        self.call(async move |server, data| {
-            let forgets = server.state().forgets_released_ids;
-            if forgets && !data.inspect(&key).await?.is_locked() {
-                return Ok(Release::NotHeld);
+            Request::Release { key, .. } if forgets && !data.inspect(key).await?.is_locked() => {
+                Ok(Release::NotHeld.into())
             }
-            data.release(&key, id).await
-        })
-        .await
-    }
-
-    async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        let key = key.clone();
-        self.call(async move |_, data| data.inspect(&key).await).await
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        Capabilities::new(Duration::ZERO)
-    }
-
-    fn runtime(&self) -> &Runtime {
-        &self.0.runtime
-    }
-
-    fn batch(&self) -> Option<&dyn BatchBackend> {
-        None
-    }
-
-    fn admin(&self) -> Option<&dyn AdminBackend> {
-        None
-    }
-
-    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
-        None
-    }
-
-    fn voter(&self) -> Option<&dyn VotingBackend> {
-        Some(self)
-    }
-}
-
-#[async_trait]
-impl VotingBackend for Node {
-    async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
-        if self.state().forgets_tokens {
-            return Ok(Raise::Raised);
+            _ => call.send_to(&data).await,
         }
-        let key = key.clone();
-        self.call(async move |_, data| data.voter().unwrap().raise(&key, id, token).await).await
     }
+}
+
+backend_by_call! {
+    operations of (Node) {
+        fn capabilities(&self) -> Capabilities {
+            Capabilities::new(Duration::ZERO)
+        }
+
+        fn runtime(&self) -> &Runtime {
+            &self.0.runtime
+        }
+
+        fn batch(&self) -> Option<&dyn BatchBackend> {
+            None
+        }
+
+        fn admin(&self) -> Option<&dyn AdminBackend> {
+            None
+        }
+
+        fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+            None
+        }
+
+        fn voter(&self) -> Option<&dyn VotingBackend> {
+            Some(self)
+        }
+    }
+    fn watch_revocations(&self, _: Weak<dyn RevocationListener>) {}
 }

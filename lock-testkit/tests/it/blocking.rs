@@ -1,70 +1,52 @@
 //! Backends that block the thread they are called on: a file, a database without an async client.
 
-use leasehold::{
-    Capabilities, Capability, Extension, KeyState, LeaseId, LockBackend, LockKey, Release, Result,
-    Runtime, Timestamp, Ttl, async_trait,
-    backend::{
-        Acquire, AcquireRequest, AdminBackend, BatchBackend, DowngradeBackend, TryAcquire,
-        poll_acquire,
-    },
-};
+use leasehold::{Capability, Result, backend::poll_acquire};
 use leasehold_memory::MemoryBackend;
 use leasehold_testkit::suite::{Erased, Fixture, InArc, InBox, Running, Suite};
 use tokio::{runtime::Handle, task::block_in_place};
+
+use crate::call::{Request, Response, backend_by_call};
 
 /// Blocks a thread in each operation.
 #[derive(Debug)]
 struct Blocking(MemoryBackend);
 
-/// Does it where the runtime allows that: it has other threads.
-fn blocking<T>(operation: impl Future<Output = T>) -> T {
-    block_in_place(|| Handle::current().block_on(operation))
+impl Blocking {
+    async fn call(&self, call: Request) -> Result<Response> {
+        if let Request::Acquire { request, deadline } = &call {
+            return Ok(poll_acquire(self, request, *deadline).await?.into());
+        }
+        // The runtime allows this only if it has other threads.
+        block_in_place(|| Handle::current().block_on(call.send_to(&self.0)))
+    }
 }
 
-#[async_trait]
-impl LockBackend for Blocking {
-    async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        blocking(self.0.try_acquire(request))
-    }
+backend_by_call! {
+    operations of (Blocking) {
+        fn capabilities(&self) -> Capabilities {
+            let [queue, revoke] = [Capability::Queue, Capability::Admin];
+            let [batch, downgrade] = [Capability::Batch, Capability::Downgrade];
+            let all = self.0.capabilities().without(queue).without(revoke);
+            all.without(batch).without(downgrade)
+        }
 
-    async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        poll_acquire(self, request, deadline).await
-    }
+        fn runtime(&self) -> &Runtime {
+            self.0.runtime()
+        }
 
-    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        blocking(self.0.extend(key, id, ttl))
-    }
+        fn batch(&self) -> Option<&dyn BatchBackend> {
+            None
+        }
 
-    async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        blocking(self.0.release(key, id))
-    }
+        fn admin(&self) -> Option<&dyn AdminBackend> {
+            None
+        }
 
-    async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        blocking(self.0.inspect(key))
+        fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+            None
+        }
     }
-
-    fn capabilities(&self) -> Capabilities {
-        let [queue, revoke] = [Capability::Queue, Capability::Admin];
-        let [batch, downgrade] = [Capability::Batch, Capability::Downgrade];
-        let all = self.0.capabilities().without(queue).without(revoke);
-        all.without(batch).without(downgrade)
-    }
-
-    fn runtime(&self) -> &Runtime {
-        self.0.runtime()
-    }
-
-    fn batch(&self) -> Option<&dyn BatchBackend> {
-        None
-    }
-
-    fn admin(&self) -> Option<&dyn AdminBackend> {
-        None
-    }
-
-    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
-        None
-    }
+    fn watch_revocations(&self, _: Weak<dyn RevocationListener>) {}
 }
 
 /// On virtual time or real, with so many threads.

@@ -8,6 +8,9 @@ mod bad_moments;
 mod blocking;
 #[cfg(feature = "__slow_tests")]
 mod broken;
+#[allow(dead_code, reason = "the testkit uses the rest")]
+#[path = "../../src/call.rs"]
+mod call;
 #[cfg(feature = "__slow_tests")]
 mod differential;
 mod downgrades;

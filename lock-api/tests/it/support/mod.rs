@@ -7,10 +7,10 @@
 )]
 
 use std::{
-    future::Future,
+    future::{Future, pending},
     pin::pin,
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker},
@@ -19,15 +19,14 @@ use std::{
 
 use futures::FutureExt as _;
 use leasehold::{
-    Capabilities, Downgrade, Extension, KeyPage, KeyState, LeaseId, ListRequest, LockBackend,
-    LockKey, Locker, Release, Result, Revoked, Runtime, Timestamp, Ttl, VirtualClock, async_trait,
-    backend::{
-        Acquire, AcquireRequest, AdminBackend, BatchBackend, DowngradeBackend, ExtendRequest,
-        HandoverBackend, Resume, ResumeRequest, RevocationListener, TryAcquire,
-    },
+    ContentionReason, Extension, Held, KeyState, LockBackend, LockKey, Locker, Release, Result,
+    Ttl, VirtualClock,
+    backend::{Acquire, AcquireRequest, ExtendRequest, TryAcquire},
 };
 use leasehold_memory::MemoryBackend;
 use tokio::task::JoinHandle;
+
+use crate::call::{Request, Response, backend_by_call};
 
 pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -65,6 +64,8 @@ pub(crate) struct Faults {
     pub(crate) refusing: std::sync::Mutex<Option<leasehold::Error>>,
     /// Operations take effect but never answer.
     pub(crate) mute: AtomicBool,
+    /// The server has just lost its data, and grants nothing.
+    pub(crate) quarantined: AtomicBool,
     /// The id of the next try is given up before it.
     pub(crate) spent: AtomicBool,
     /// What is done to each grant on its way back.
@@ -148,20 +149,20 @@ impl Faults {
 
     async fn reach(&self, key: &LockKey) {
         if self.cut_off.lock().unwrap().as_ref() == Some(key) {
-            std::future::pending::<()>().await;
+            pending::<()>().await;
         }
     }
 
     async fn before(&self) {
         if self.frozen.load(Ordering::SeqCst) {
-            std::future::pending::<()>().await;
+            pending::<()>().await;
         }
         self.come_round().await;
     }
 
     async fn after(&self) {
         if self.mute.load(Ordering::SeqCst) {
-            std::future::pending::<()>().await;
+            pending::<()>().await;
         }
         self.come_round().await;
     }
@@ -184,123 +185,73 @@ impl Faulty {
         Self { memory, faults: Arc::default() }
     }
 
-    async fn through<T>(
-        &self,
-        counter: &AtomicUsize,
-        inner: impl Future<Output = Result<T>> + Send,
-    ) -> Result<T> {
+    async fn call(&self, call: Request) -> Result<Response> {
+        let faults = &self.faults;
+        let is = |fault: &AtomicBool| fault.load(Ordering::SeqCst);
+        let quarantine = Held::because(ContentionReason::Quarantine);
+        if let Some(request) = call.acquire_request() {
+            faults.refuse_several(request)?;
+        }
+        match &call {
+            Request::TryAcquire(_) if is(&faults.quarantined) => {
+                Ok(TryAcquire::Held(quarantine).into())
+            }
+            Request::Acquire { .. } if is(&faults.quarantined) => {
+                Ok(Acquire::TimedOut(quarantine).into())
+            }
+            Request::TryAcquire(request) => {
+                if faults.spent.swap(false, Ordering::SeqCst) {
+                    self.memory.release(request.key(), request.id()).await?;
+                }
+                let mut answer = self.counted(&faults.tries, &call).await?;
+                if let (Some(grant), Some(tamper)) =
+                    (answer.grant_mut(), *faults.tamper.lock().unwrap())
+                {
+                    tamper(grant);
+                }
+                Ok(answer)
+            }
+            Request::Acquire { .. } | Request::Resume(_) => {
+                self.counted(&faults.tries, &call).await
+            }
+            Request::Extend(lease) if faults.silent.get() == Some(&lease.key) => pending().await,
+            Request::Extend(_) | Request::Detach(_) => self.counted(&faults.extends, &call).await,
+            Request::ExtendMany { leases, .. } => Ok(self.extend_each(leases).await.into()),
+            Request::Release { key, .. } => {
+                let gate = faults.release_gate.lock().unwrap().take();
+                if let Some(gate) = gate {
+                    gate.wait();
+                    gate.wait();
+                }
+                faults.reach(key).await;
+                let answer = self.counted(&faults.releases, &call).await?;
+                Ok(if is(&faults.trusting) { Release::Released.into() } else { answer })
+            }
+            Request::Downgrade { key, .. } | Request::KeepPermits { key, .. } => {
+                faults.reach(key).await;
+                self.send(&call).await
+            }
+            Request::Inspect(_) | Request::Summary(_) if is(&faults.blind) => pending().await,
+            _ => call.send_to(&self.memory).await,
+        }
+    }
+
+    async fn counted(&self, counter: &AtomicUsize, call: &Request) -> Result<Response> {
         counter.fetch_add(1, Ordering::SeqCst);
         if let Some(error) = self.faults.refusing.lock().unwrap().clone() {
             return Err(error);
         }
+        self.send(call).await
+    }
+
+    async fn send(&self, call: &Request) -> Result<Response> {
         self.faults.before().await;
-        let answer = inner.await;
+        let answer = call.send_to(&self.memory).await;
         self.faults.after().await;
         answer
     }
-}
 
-#[async_trait]
-impl LockBackend for Faulty {
-    async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        self.faults.refuse_several(request)?;
-        if self.faults.spent.swap(false, Ordering::SeqCst) {
-            self.memory.release(request.key(), request.id()).await?;
-        }
-        let mut answer = self.through(&self.faults.tries, self.memory.try_acquire(request)).await;
-        if let (Ok(TryAcquire::Granted(grant)), Some(tamper)) =
-            (&mut answer, *self.faults.tamper.lock().unwrap())
-        {
-            tamper(grant);
-        }
-        answer
-    }
-
-    async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
-        self.faults.refuse_several(request)?;
-        self.through(&self.faults.tries, self.memory.acquire(request, deadline)).await
-    }
-
-    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        if self.faults.silent.get() == Some(key) {
-            std::future::pending::<()>().await;
-        }
-        self.through(&self.faults.extends, self.memory.extend(key, id, ttl)).await
-    }
-
-    async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        let gate = self.faults.release_gate.lock().unwrap().take();
-        if let Some(gate) = gate {
-            gate.wait();
-            gate.wait();
-        }
-        self.faults.reach(key).await;
-        let answer = self.through(&self.faults.releases, self.memory.release(key, id)).await?;
-        Ok(if self.faults.trusting.load(Ordering::SeqCst) { Release::Released } else { answer })
-    }
-
-    async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        if self.faults.blind.load(Ordering::SeqCst) {
-            std::future::pending::<()>().await;
-        }
-        self.memory.inspect(key).await
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        let mut all = self.memory.capabilities();
-        if self.faults.detects_silence.load(Ordering::SeqCst) {
-            all = all.with_silence_detection();
-        }
-        let one = self.faults.one_key.load(Ordering::SeqCst);
-        let none = self.faults.no_downgrades.load(Ordering::SeqCst);
-        let all = if none { all.without(leasehold::Capability::Downgrade) } else { all };
-        let all = match self.faults.longest_ttl.get() {
-            Some(longest) => all.with_longest_ttl(*longest),
-            None => all,
-        };
-        if one { all.without(leasehold::Capability::SeveralKeys) } else { all }
-    }
-
-    fn runtime(&self) -> &Runtime {
-        self.memory.runtime()
-    }
-
-    fn batch(&self) -> Option<&dyn BatchBackend> {
-        self.faults.silent.get().is_none().then_some(self as &dyn BatchBackend)
-    }
-
-    fn admin(&self) -> Option<&dyn AdminBackend> {
-        Some(self)
-    }
-
-    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
-        let can = !self.faults.no_downgrades.load(Ordering::SeqCst);
-        can.then_some(self as &dyn DowngradeBackend)
-    }
-
-    fn handover(&self) -> Option<&dyn HandoverBackend> {
-        Some(self)
-    }
-}
-
-#[async_trait]
-impl HandoverBackend for Faulty {
-    async fn detach(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        self.through(&self.faults.extends, self.memory.detach(key, id, ttl)).await
-    }
-
-    async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
-        self.through(&self.faults.tries, self.memory.resume(request)).await
-    }
-}
-
-#[async_trait]
-impl BatchBackend for Faulty {
-    async fn extend_many(
-        &self,
-        leases: &[ExtendRequest],
-        _deadline: Timestamp,
-    ) -> Vec<Result<Extension>> {
+    async fn extend_each(&self, leases: &[ExtendRequest]) -> Vec<Result<Extension>> {
         let faults = &self.faults;
         faults.batches.fetch_add(1, Ordering::SeqCst);
         faults.extends.fetch_add(leases.len(), Ordering::SeqCst);
@@ -324,44 +275,54 @@ impl BatchBackend for Faulty {
     }
 }
 
-struct Done<'a>(&'a AtomicUsize);
+backend_by_call! {
+    operations of (Faulty) {
+        fn capabilities(&self) -> Capabilities {
+            let mut all = self.memory.capabilities();
+            if self.faults.detects_silence.load(Ordering::SeqCst) {
+                all = all.with_silence_detection();
+            }
+            let one = self.faults.one_key.load(Ordering::SeqCst);
+            let none = self.faults.no_downgrades.load(Ordering::SeqCst);
+            let all = if none { all.without(leasehold::Capability::Downgrade) } else { all };
+            let all = match self.faults.longest_ttl.get() {
+                Some(longest) => all.with_longest_ttl(*longest),
+                None => all,
+            };
+            if one { all.without(leasehold::Capability::SeveralKeys) } else { all }
+        }
 
-impl Drop for Done<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
+        fn runtime(&self) -> &Runtime {
+            self.memory.runtime()
+        }
+
+        fn batch(&self) -> Option<&dyn BatchBackend> {
+            self.faults.silent.get().is_none().then_some(self as &dyn BatchBackend)
+        }
+
+        fn admin(&self) -> Option<&dyn AdminBackend> {
+            Some(self)
+        }
+
+        fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+            let can = !self.faults.no_downgrades.load(Ordering::SeqCst);
+            can.then_some(self as &dyn DowngradeBackend)
+        }
+
+        fn handover(&self) -> Option<&dyn HandoverBackend> {
+            Some(self)
+        }
     }
-}
-
-#[async_trait]
-impl AdminBackend for Faulty {
-    async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
-        self.memory.admin().unwrap().revoke(key).await
-    }
-
-    async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
-        self.memory.admin().unwrap().list(request).await
-    }
-
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
         self.memory.admin().unwrap().watch_revocations(listener);
     }
 }
 
-#[async_trait]
-impl DowngradeBackend for Faulty {
-    async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
-        self.faults.reach(key).await;
-        self.faults.before().await;
-        let answer = self.memory.downgrader().unwrap().downgrade(key, id).await;
-        self.faults.after().await;
-        answer
-    }
+struct Done<'a>(&'a AtomicUsize);
 
-    async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
-        self.faults.before().await;
-        let answer = self.memory.downgrader().unwrap().keep_permits(key, id, permits).await;
-        self.faults.after().await;
-        answer
+impl Drop for Done<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

@@ -6,10 +6,7 @@ use std::{
 };
 
 use leasehold::{
-    Capabilities, Clock as _, ContentionReason, Effect, Error, ErrorKind, Extension, Held,
-    KeyState, LeaseId, LockBackend, LockKey, Locker, Release, Runtime, Timestamp, Ttl, async_trait,
-    backend::{Acquire, AcquireRequest, AdminBackend, BatchBackend, DowngradeBackend, TryAcquire},
-    with_lock,
+    Clock as _, ContentionReason, Effect, Error, ErrorKind, Locker, Timestamp, with_lock,
 };
 use leasehold_memory::MemoryBackend;
 
@@ -107,57 +104,12 @@ async fn a_handler_learns_the_key_and_who_holds_it_and_answers_for_the_function(
     assert_eq!(shop.tick_or_busy().await.unwrap(), "");
 }
 
-/// A server that has just lost its data.
-#[derive(Debug)]
-struct Quarantined(MemoryBackend);
-
-#[async_trait]
-impl LockBackend for Quarantined {
-    async fn try_acquire(&self, _: &AcquireRequest) -> leasehold::Result<TryAcquire> {
-        Ok(TryAcquire::Held(Held::because(ContentionReason::Quarantine)))
-    }
-
-    async fn acquire(&self, _: &AcquireRequest, _: Timestamp) -> leasehold::Result<Acquire> {
-        Ok(Acquire::TimedOut(Held::because(ContentionReason::Quarantine)))
-    }
-
-    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> leasehold::Result<Extension> {
-        self.0.extend(key, id, ttl).await
-    }
-
-    async fn release(&self, key: &LockKey, id: LeaseId) -> leasehold::Result<Release> {
-        self.0.release(key, id).await
-    }
-
-    async fn inspect(&self, key: &LockKey) -> leasehold::Result<KeyState> {
-        self.0.inspect(key).await
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.0.capabilities()
-    }
-
-    fn runtime(&self) -> &Runtime {
-        self.0.runtime()
-    }
-
-    fn batch(&self) -> Option<&dyn BatchBackend> {
-        self.0.batch()
-    }
-
-    fn admin(&self) -> Option<&dyn AdminBackend> {
-        self.0.admin()
-    }
-
-    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
-        self.0.downgrader()
-    }
-}
-
 /// A quarantined server has nobody at work: what is skipped then would not be done at all.
 #[tokio::test]
 async fn a_quarantine_is_an_error_and_not_contention() {
-    let locker = Locker::new(Quarantined(MemoryBackend::new()));
+    let backend = crate::support::Faulty::new(MemoryBackend::new());
+    backend.faults.quarantined.store(true, Ordering::SeqCst);
+    let locker = Locker::new(backend);
     let ran = AtomicBool::new(false);
     let error = nightly(&locker, &ran).await.unwrap_err();
     assert_eq!(error.held().unwrap().reason, ContentionReason::Quarantine);

@@ -7,13 +7,12 @@ use std::{
 };
 
 use leasehold::{
-    Capabilities, Downgrade, Extension, FencingToken, KeyState, KeySummary, LeaseId, LockBackend,
-    LockKey, Release, Result, Runtime, Timestamp, Ttl, async_trait,
-    backend::{
-        Acquire, AcquireRequest, AdminBackend, BatchBackend, DowngradeBackend, ExtendRequest,
-        Grant, Raise, TryAcquire, VotingBackend,
-    },
+    Extension, FencingToken, KeyState, KeySummary, LeaseId, LockBackend, LockKey, Result, Runtime,
+    Timestamp, Ttl,
+    backend::{Acquire, AcquireRequest, ExtendRequest, Grant, TryAcquire},
 };
+
+use crate::call::{Request, Response, backend_by_call};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientBug {
@@ -72,11 +71,51 @@ impl Client {
         }
         Ok(())
     }
-}
 
-#[async_trait]
-impl LockBackend for Client {
-    async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
+    async fn call(&self, mut call: Request) -> Result<Response> {
+        match &mut call {
+            Request::TryAcquire(request) => return Ok(self.try_once(request).await?.into()),
+            Request::Acquire { request, deadline } => {
+                return Ok(self.wait(request, *deadline).await?.into());
+            }
+            Request::ExtendMany { leases, .. } => return Ok(self.extend_each(leases).await.into()),
+            Request::Extend(_) if self.is(ClientBug::ExtendsTwice) => {
+                let client = self.clone();
+                let call = call.clone();
+                tokio::spawn(async move {
+                    client.runtime.sleep(Duration::from_millis(25)).await;
+                    call.send_to(&client.server()).await
+                });
+            }
+            Request::Release { key, id } if self.is(ClientBug::ReleaseRenewsTheOtherReaders) => {
+                let asked = self.asked.lock().unwrap().clone();
+                for (key, other) in asked.iter().filter(|(of, other)| of == key && other != id) {
+                    self.renew_if(ClientBug::ReleaseRenewsTheOtherReaders, key, *other).await?;
+                }
+            }
+            Request::Summary(key) if self.is(ClientBug::SummaryCountsLeases) => {
+                let mut state = self.inspect(key).await?;
+                state.leases.iter_mut().for_each(|lease| lease.permits = 1);
+                return Ok(KeySummary::from(&state).into());
+            }
+            Request::Downgrade { key, id } => {
+                self.renew_if(ClientBug::DowngradeRenews, key, *id).await?;
+            }
+            Request::KeepPermits { key, id, .. } => {
+                self.renew_if(ClientBug::KeepPermitsRenews, key, *id).await?;
+            }
+            Request::Raise { token, .. } if self.is(ClientBug::RaiseOvershoots) => {
+                *token = FencingToken::new(token.get() + 1).unwrap();
+            }
+            Request::Raise { key, id, .. } => {
+                self.renew_if(ClientBug::RaiseRenews, key, *id).await?;
+            }
+            _ => {}
+        }
+        call.send_to(&self.server()).await
+    }
+
+    async fn try_once(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         self.asked.lock().unwrap().push((request.key().clone(), request.id()));
         if !self.is(ClientBug::NoMutexOnTheServer) {
             return self.server().try_acquire(request).await;
@@ -93,7 +132,7 @@ impl LockBackend for Client {
         })
     }
 
-    async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
+    async fn wait(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
         if self.is(ClientBug::DeadWaitersStay) {
             let long = AcquireRequest::new(request.key().clone(), request.id(), Ttl::MAX);
             return self.server().acquire(&long, deadline).await;
@@ -105,68 +144,7 @@ impl LockBackend for Client {
         outcome
     }
 
-    async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
-        if self.is(ClientBug::ExtendsTwice) {
-            let (client, key) = (self.clone(), key.clone());
-            tokio::spawn(async move {
-                client.runtime.sleep(Duration::from_millis(25)).await;
-                client.server().extend(&key, id, ttl).await
-            });
-        }
-        self.server().extend(key, id, ttl).await
-    }
-
-    async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        let released = self.server().release(key, id).await;
-        if self.is(ClientBug::ReleaseRenewsTheOtherReaders) {
-            let asked = self.asked.lock().unwrap().clone();
-            for (key, other) in asked.iter().filter(|(of, _)| of == key) {
-                self.renew_if(ClientBug::ReleaseRenewsTheOtherReaders, key, *other).await?;
-            }
-        }
-        released
-    }
-
-    async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
-        self.server().inspect(key).await
-    }
-
-    async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
-        let mut state = self.inspect(key).await?;
-        if self.is(ClientBug::SummaryCountsLeases) {
-            state.leases.iter_mut().for_each(|lease| lease.permits = 1);
-        }
-        Ok(KeySummary::from(&state))
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.server().capabilities().without(leasehold::Capability::Admin)
-    }
-
-    fn runtime(&self) -> &Runtime {
-        &self.runtime
-    }
-
-    fn batch(&self) -> Option<&dyn BatchBackend> {
-        self.server().batch().map(|_| self as _)
-    }
-
-    fn admin(&self) -> Option<&dyn AdminBackend> {
-        None
-    }
-
-    fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
-        self.server().downgrader().map(|_| self as _)
-    }
-
-    fn voter(&self) -> Option<&dyn VotingBackend> {
-        self.server().voter().map(|_| self as _)
-    }
-}
-
-#[async_trait]
-impl BatchBackend for Client {
-    async fn extend_many(&self, all: &[ExtendRequest], _: Timestamp) -> Vec<Result<Extension>> {
+    async fn extend_each(&self, all: &[ExtendRequest]) -> Vec<Result<Extension>> {
         let mut answers = Vec::new();
         for (place, ExtendRequest { key, id, ttl }) in all.iter().enumerate() {
             let repeated = all[..place].iter().any(|before| before.key == *key);
@@ -181,24 +159,31 @@ impl BatchBackend for Client {
     }
 }
 
-#[async_trait]
-impl DowngradeBackend for Client {
-    async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
-        self.renew_if(ClientBug::DowngradeRenews, key, id).await?;
-        self.server().downgrader().unwrap().downgrade(key, id).await
-    }
+backend_by_call! {
+    operations of (Client) {
+        fn capabilities(&self) -> Capabilities {
+            self.server().capabilities().without(leasehold::Capability::Admin)
+        }
 
-    async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
-        self.renew_if(ClientBug::KeepPermitsRenews, key, id).await?;
-        self.server().downgrader().unwrap().keep_permits(key, id, permits).await
-    }
-}
+        fn runtime(&self) -> &Runtime {
+            &self.runtime
+        }
 
-#[async_trait]
-impl VotingBackend for Client {
-    async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
-        self.renew_if(ClientBug::RaiseRenews, key, id).await?;
-        let token = token.get() + u64::from(self.is(ClientBug::RaiseOvershoots));
-        self.server().voter().unwrap().raise(key, id, FencingToken::new(token).unwrap()).await
+        fn batch(&self) -> Option<&dyn BatchBackend> {
+            self.server().batch().map(|_| self as _)
+        }
+
+        fn admin(&self) -> Option<&dyn AdminBackend> {
+            None
+        }
+
+        fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
+            self.server().downgrader().map(|_| self as _)
+        }
+
+        fn voter(&self) -> Option<&dyn VotingBackend> {
+            self.server().voter().map(|_| self as _)
+        }
     }
+    fn watch_revocations(&self, _: Weak<dyn RevocationListener>) {}
 }
