@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use futures::future::BoxFuture;
+
 use crate::{
     Error, Guard, IntoLockKey, Lease, Limit, LockBackend, LockKey, LockRequest, Locker, Mode,
     Result,
@@ -186,18 +188,27 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
     /// # Cancellation safety
     /// Changes nothing.
     pub async fn available(&self) -> Result<u32> {
-        let (limit, key) = (self.limit.clone()?, self.key.clone()?);
-        let (per_permit, backend_limit) = self.at_backend(1, limit)?;
-        let summary = self.locker.summary(&key).await?;
-        summary
-            .check(backend_limit)
-            .map_err(|error| error.with_operation("available").with_key(&key))?;
-        if summary.exclusive.is_some() {
-            return Ok(0);
-        }
-        let taken = u32::try_from(summary.permits).unwrap_or(u32::MAX);
-        let free = backend_limit.get().unwrap_or(u32::MAX).saturating_sub(taken);
-        Ok((free / per_permit).min(limit.get().unwrap_or(u32::MAX)))
+        let Self { locker, key, limit, resizable } = self.clone();
+        Semaphore { locker: locker.erased(), key, limit, resizable }.available_boxed().await
+    }
+}
+
+impl Semaphore {
+    fn available_boxed(self) -> BoxFuture<'static, Result<u32>> {
+        Box::pin(async move {
+            let (limit, key) = (self.limit.clone()?, self.key.clone()?);
+            let (per_permit, backend_limit) = self.at_backend(1, limit)?;
+            let summary = self.locker.summary(&key).await?;
+            summary
+                .check(backend_limit)
+                .map_err(|error| error.with_operation("available").with_key(&key))?;
+            if summary.exclusive.is_some() {
+                return Ok(0);
+            }
+            let taken = u32::try_from(summary.permits).unwrap_or(u32::MAX);
+            let free = backend_limit.get().unwrap_or(u32::MAX).saturating_sub(taken);
+            Ok((free / per_permit).min(limit.get().unwrap_or(u32::MAX)))
+        })
     }
 }
 
