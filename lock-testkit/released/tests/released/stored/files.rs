@@ -6,10 +6,10 @@ use leasehold_testkit::{
     check::lock::{Options, check},
     generate::Program,
     history::History,
-    sim::{FaultPlan, SimReplay},
+    sim::{FaultPlan, Sim, SimReplay},
 };
 
-use super::text;
+use super::{replayed, text};
 
 /// Each line is read, and means the same as what is written today.
 fn every_line<T: FromStr<Err: fmt::Display> + fmt::Display + fmt::Debug + PartialEq>(file: &str) {
@@ -41,11 +41,21 @@ fn a_history() {
 fn fault_plans() {
     every_line::<FaultPlan>("plans.txt");
     every_line::<FaultPlan>("plans-c414c05.txt");
+    every_line::<FaultPlan>("plans-264d818.txt");
 }
 
 #[test]
 fn replay_lines() {
     every_line::<SimReplay>("replays.txt");
+}
+
+#[test]
+fn replay_lines_do_what_they_did() {
+    for line in text("runs-264d818.txt").lines() {
+        let (replay, seen) = line.split_once('\t').unwrap();
+        let replay: SimReplay = replay.parse().unwrap();
+        assert_eq!(replayed::run(Sim::new(0).again(replay.clone())), (replay, seen.to_owned()));
+    }
 }
 
 #[test]

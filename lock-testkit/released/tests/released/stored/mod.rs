@@ -2,6 +2,7 @@
 
 mod files;
 mod records;
+mod replayed;
 
 use std::{fs, path::PathBuf};
 

@@ -16,9 +16,9 @@ use super::text;
 use crate::server::Server;
 
 const MINUTE: Duration = Duration::from_secs(60);
-const RELEASES: [&str; 3] = ["fc650c2", "f339d2c", "c414c05"];
+const RELEASES: [&str; 4] = ["fc650c2", "f339d2c", "c414c05", "264d818"];
 /// Those whose samples have plain keys and notes.
-const WITH_NOTES: [&str; 2] = ["f339d2c", "c414c05"];
+const WITH_NOTES: [&str; 3] = ["f339d2c", "c414c05", "264d818"];
 
 struct Opened {
     config: RedisConfig,
@@ -291,6 +291,21 @@ async fn the_leases_of_an_absent_process_are_restated_from_its_note() {
             assert_eq!(opened.held(&ask(name, 1)).await, HeldReason::Lease, "{name}");
             opened.released(name, byte).await;
         }
+    }
+}
+
+/// The server has restarted empty under a large fleet. One process has returned, and has reclaimed for those that it can name.
+#[tokio::test]
+async fn an_epoch_that_awaits_unnamed_processes_stays_closed() {
+    let opened = opened("264d818-fleet").await;
+    let deadline = opened.backend.runtime().now() + Duration::from_secs(5);
+    let waited = opened.backend.acquire(&ask("free", 1), deadline).await.unwrap();
+    assert!(
+        matches!(&waited, Acquire::TimedOut(held) if held.reason == HeldReason::Quarantine),
+        "{waited:?}"
+    );
+    for (name, byte) in [("held", 0x10), ("known", 0x11)] {
+        opened.released(name, byte).await;
     }
 }
 
