@@ -8,7 +8,7 @@ use rustls::{
         BadCertificate, CertificateExpired, CertificateRequired, CertificateRevoked, UnknownCA,
     },
     ClientConfig, InconsistentKeys, RootCertStore,
-    crypto::ring,
+    crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     sign::{CertifiedKey, SingleCertAndKey},
 };
@@ -55,7 +55,8 @@ impl Tls {
     }
 
     pub(in crate::connect) fn handshake(&self) -> Result<Handshake> {
-        let (provider, outcome) = (Arc::new(ring::default_provider()), Arc::default());
+        let provider = provider();
+        let outcome = Arc::default();
         let verifier = Verifier {
             trust: self.trust.clone(),
             algorithms: provider.signature_verification_algorithms,
@@ -63,7 +64,9 @@ impl Tls {
         };
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(|error| Error::unsupported(error.to_string()))?
+            .map_err(|error| {
+                Error::unsupported("the process's rustls provider can't be used").with_source(error)
+            })?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match &self.identity {
@@ -83,6 +86,11 @@ impl Tls {
 
 const CERTIFICATE: &str = "a certificate in PEM form";
 
+/// The provider that the program has installed, or else one that is not installed for it.
+fn provider() -> Arc<CryptoProvider> {
+    CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()))
+}
+
 /// What the file has now.
 fn current(pem: &Pem) -> Result<Pem> {
     pem.file.as_ref().map_or_else(|| Ok(pem.clone()), |file| Pem::read(pem.field, file))
@@ -95,7 +103,7 @@ fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>> {
 
 fn certified(certificate: &Pem, key: &Pem) -> Result<CertifiedKey> {
     let signer = PrivateKeyDer::from_pem_slice(&key.content).ok();
-    let signer = signer.and_then(|key| ring::sign::any_supported_type(&key).ok());
+    let signer = signer.and_then(|key| provider().key_provider.load_private_key(key).ok());
     let signer = signer.ok_or_else(|| key.refused("a key in PEM form, without a passphrase"))?;
     let certified = CertifiedKey::new(certificates(certificate)?, signer);
     // Any other failure is about a certificate that only the server must understand.
@@ -122,4 +130,20 @@ pub(crate) fn is_refused_certificate(error: &io::Error) -> bool {
                 )
         )
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No other test of this process uses TLS.
+    #[test]
+    fn the_provider_that_the_program_has_installed_is_used() {
+        let tls =
+            Tls::new(TlsSettings { mode: Mode::NoVerify, root: None, identity: None }).unwrap();
+        assert!(tls.handshake().is_ok() && CryptoProvider::get_default().is_none());
+        let useless = CryptoProvider { cipher_suites: Vec::new(), ..ring::default_provider() };
+        useless.install_default().unwrap();
+        assert!(tls.handshake().is_err_and(|error| error.to_string().contains("rustls provider")));
+    }
 }
