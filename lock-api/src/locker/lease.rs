@@ -102,6 +102,9 @@ impl<B: ?Sized> Lease<B> {
     /// [`key`](Self::key) with the prefixes of the backend. All who contend for the lock have the
     /// same name, also if their keys differ by a [`Prefix`](crate::wrap::Prefix).
     ///
+    /// **Of a lease on several keys, this names only the first.** Under `lock_all`, fence each key
+    /// by [`LeaseSet::fence_name`](crate::LeaseSet::fence_name).
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
     /// # use leasehold::{Locker, wrap::Prefix};

@@ -239,3 +239,30 @@ async fn under_prefixes_each_lock_has_one_name_to_fence_and_no_other_has_it() {
     let both = under("shop:").lock_all(["a", "b"]).acquire().await.unwrap();
     assert_eq!(both.fence_name("b").as_deref(), Some("shop:b"));
 }
+
+#[tokio::test]
+async fn the_transfer_of_the_guide_fences_both_keys() -> Result<(), Box<dyn std::error::Error>> {
+    let url = Database::new().url();
+    let locker = Locker::new(connect(&url).await);
+    let mut client = session(&url).await;
+    client.batch_execute("CREATE TABLE accounts (name text, balance int)").await?;
+    let late = locker.lock("account:b").await?.token();
+
+    let set = locker.lock_all(["account:a", "account:b"]).await?;
+    let transaction = client.transaction().await?;
+    // The keys come in sorted order, so two transfers can't deadlock.
+    for (key, token) in set.tokens() {
+        let name = set.fence_name(key.as_str());
+        transaction
+            .execute("SELECT leasehold.fence($1, $2)", &[&name, &i64::try_from(token)?])
+            .await?;
+    }
+    transaction.execute("UPDATE accounts SET balance = balance - 10 WHERE name = 'a'", &[]).await?;
+    transaction.execute("UPDATE accounts SET balance = balance + 10 WHERE name = 'b'", &[]).await?;
+    transaction.commit().await?;
+
+    let refused =
+        client.batch_execute(&format!("SELECT leasehold.fence('account:b', {late})")).await;
+    assert_eq!(refused.unwrap_err().code().unwrap().code(), STALE_FENCE);
+    Ok(())
+}

@@ -177,6 +177,9 @@ impl<B: ?Sized> LeaseSet<B> {
     }
 
     /// The [name to fence](Lease::fence_name) for this key; `None` if it is not in the set.
+    ///
+    /// **Don't take the name from [`lease`](Self::lease).** That may hold several keys, and then
+    /// names only the first.
     #[must_use]
     pub fn fence_name(&self, key: &str) -> Option<String> {
         Some(self.lease(key)?.fence_name_of(&LockKey::new(key).ok()?))
