@@ -6,7 +6,9 @@ DO $install$ DECLARE
     caller text := pg_catalog.current_setting('role');
     owner name; version int; missing text[]; routine text;
 BEGIN
-PERFORM pg_catalog.pg_advisory_xact_lock(1279806540, 0); -- one installer at a time
+-- One installer of a schema at a time. Older scripts take the first lock alone, and exclusively.
+PERFORM pg_catalog.pg_advisory_xact_lock_shared(1279806540, 0);
+PERFORM pg_catalog.pg_advisory_xact_lock(1279806542, pg_catalog.hashtext('leasehold'));
 -- IF NOT EXISTS would need the right to create schemas also where this one exists.
 IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = 'leasehold') THEN
     CREATE SCHEMA leasehold;

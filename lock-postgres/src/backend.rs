@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use leasehold::{
     __internal::is_unawaited,
     Capabilities, Capability, Cursor, Downgrade, Effect, Error, ErrorKind, Extension, HealthReport,
@@ -22,7 +22,7 @@ use leasehold::{
 
 use crate::{
     PostgresConfig,
-    connect::{BATCH, Pipeline},
+    connect::Pipeline,
     error::unexpected,
     protocol::{Answer, By, Op, Page, key_state},
     wait,
@@ -67,14 +67,21 @@ impl PostgresBackend {
     /// # Errors
     /// The server can't be reached, does not answer, or is not fit for locks.
     pub async fn health(&self) -> Result<Health> {
-        let sent = self.runtime().now();
-        match self.pipeline.call(Op::named("health")).await? {
-            Answer::Quarantine(left) => Ok(Health {
-                round_trip: self.runtime().now().since(sent),
-                quarantine: Duration::from_micros(left),
-            }),
-            other => Err(unexpected(&other)),
-        }
+        self.asking_for_health().await
+    }
+
+    /// The body of a public `async fn` is compiled in each crate that awaits it, and this is not.
+    fn asking_for_health(&self) -> BoxFuture<'_, Result<Health>> {
+        Box::pin(async move {
+            let sent = self.runtime().now();
+            match self.pipeline.call(Op::named("health")).await? {
+                Answer::Quarantine(left) => Ok(Health {
+                    round_trip: self.runtime().now().since(sent),
+                    quarantine: Duration::from_micros(left),
+                }),
+                other => Err(unexpected(&other)),
+            }
+        })
     }
 
     pub(crate) fn new(pipeline: Pipeline) -> Self {
@@ -210,18 +217,14 @@ impl BatchBackend for PostgresBackend {
         leases: &[ExtendRequest],
         deadline: Timestamp,
     ) -> Vec<Result<Extension>> {
-        let (runtime, mut answers) = (self.runtime(), Vec::with_capacity(leases.len()));
+        let runtime = self.runtime();
         let late = Error::no_answer("extend", deadline.since(runtime.now()));
-        // A batch at a time, so that other calls don't wait for all of them.
-        for batch in leases.chunks(BATCH) {
+        let mut answers = vec![Err(late); leases.len()];
+        let each = leases.iter().zip(&mut answers).map(|(lease, answer)| async move {
             let is_patient = true;
-            let each = batch.iter().map(|it| self.prolong(&it.key, it.id, it.ttl, is_patient));
-            match timeout_at(runtime.clock(), deadline, join_all(each)).await {
-                Some(more) => answers.extend(more),
-                None => break,
-            }
-        }
-        answers.resize(leases.len(), Err(late));
+            *answer = self.prolong(&lease.key, lease.id, lease.ttl, is_patient).await;
+        });
+        timeout_at(runtime.clock(), deadline, join_all(each)).await;
         answers
     }
 }

@@ -97,6 +97,17 @@ fn broken(error: &tokio_postgres::Error) -> Error {
     Error::new(kind, Effect::Unknown, with_remedy(&message))
 }
 
+/// Whether a statement has given way to another transaction, which says nothing against its server.
+pub(crate) fn is_conflict(error: &Error) -> bool {
+    matches!(error.code(), Some("55P03" | "40P01"))
+}
+
+/// With the code by which the server says the same of a whole batch.
+pub(crate) fn busy() -> Error {
+    let message = "another transaction keeps the key locked";
+    Error::new(ErrorKind::Unavailable, Effect::None, message).with_code("55P03")
+}
+
 /// Whether a notice says that a commit has stopped waiting for a synchronous standby, because of a
 /// `statement_timeout` or a cancellation. Its code is that of any warning, and its text is
 /// translated.

@@ -30,6 +30,9 @@ pub(crate) struct Op<'a> {
     /// Whether its caller also waits for an answer that is overdue.
     #[serde(skip)]
     pub(crate) is_patient: bool,
+    /// Whether it comes from a waiter who has asked before.
+    #[serde(skip)]
+    pub(crate) is_repeated: bool,
 }
 
 /// What only a request for a lease has.
@@ -41,7 +44,7 @@ pub(crate) struct Terms<'a> {
     holder: String,
     client: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    wait: Option<u64>,
+    pub(crate) wait: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     old: Option<String>,
 }
@@ -100,6 +103,7 @@ impl<'a> Op<'a> {
             terms: Some(Terms { lim, hold, holder, client, wait, old }),
             page: None,
             is_patient: wait.is_some_and(|wait| wait > 0),
+            is_repeated: false,
         }
     }
 }
@@ -113,9 +117,31 @@ fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1000)).unwrap_or(u64::MAX)
 }
 
+/// The operations of one transaction.
+pub(crate) struct Batch {
+    /// An array, as every version of the schema takes it.
+    pub(crate) json: String,
+    pub(crate) size: usize,
+}
+
+impl Batch {
+    /// Of operations in JSON.
+    pub(crate) fn new<'a>(ops: impl IntoIterator<Item = &'a String>) -> Self {
+        let ops: Vec<_> = ops.into_iter().map(String::as_str).collect();
+        Self { json: format!("[{}]", ops.join(",")), size: ops.len() }
+    }
+
+    /// The form for schema 3, in which an operation can be answered with [`Answer::Busy`].
+    pub(crate) fn as_line(&self) -> String {
+        format!(r#"{{"ops":{}}}"#, self.json)
+    }
+}
+
 /// The result of a batch: that of `leasehold.apply`.
 #[derive(Deserialize)]
 pub(crate) struct Reply {
+    /// Of the schema, from version 3 on, if the batch was sent as for an earlier one.
+    pub(crate) version: Option<i32>,
     pub(crate) now: u64,
     pub(crate) quarantine: u64,
     pub(crate) failover_wait: u64,
@@ -129,6 +155,8 @@ pub(crate) struct Reply {
 pub(crate) enum Answer {
     Granted(Granted),
     Held(Held),
+    /// Nothing was done, since another transaction has one of its keys.
+    Busy,
     IdReused,
     LimitMismatch(u32),
     /// Whether the lease was live; for a sweep, whether it has deleted all that it could.
@@ -155,8 +183,9 @@ impl TryFrom<u64> for Token {
 #[derive(Debug, Deserialize)]
 pub(crate) struct Granted {
     token: Token,
-    /// How long before the operation the lease began: a waiter's begins with the offer.
-    age: u64,
+    /// How long before the operation the lease began: a waiter's begins with the offer. Before
+    /// schema 3 it is negative if the server's clock was set back in between.
+    age: i64,
     /// When its batch was sent, so that a wait for the connection costs the lease no time.
     #[serde(skip, default = "origin")]
     pub(crate) sent: Timestamp,
@@ -168,7 +197,7 @@ const fn origin() -> Timestamp {
 
 impl Granted {
     pub(crate) fn grant(&self, ttl: Ttl) -> Grant {
-        let age = Duration::from_micros(self.age);
+        let age = Duration::from_micros(self.age.try_into().unwrap_or(0));
         let (since, until) = (self.sent.before(age), (self.sent + ttl.get()).before(age));
         // Shorter only if the lease began before the origin of this process's clock.
         let ttl = Ttl::new(until.since(since)).unwrap_or(Ttl::MIN);

@@ -44,6 +44,7 @@ async fn wait(
     // How many wait ahead, and since when that is so.
     let mut position: Option<(u16, Timestamp)> = None;
     let (mut cause, mut failures, mut unsure) = (Cause::Other, 0, false);
+    let mut is_repeated = false;
     loop {
         let left = deadline.since(runtime.now());
         let (by, priority) = match cause {
@@ -51,7 +52,9 @@ async fn wait(
             Cause::Turn if has_ticket == Some(true) => (By::Polling(left), Priority::Waiting),
             Cause::Turn | Cause::Other => (By::Waiting(left), Priority::Waiting),
         };
-        let answer = pipeline.call_as(priority, Op::request(request, &inbox.client, by)).await;
+        let op = Op { is_repeated, ..Op::request(request, &inbox.client, by) };
+        let answer = pipeline.call_as(priority, op).await;
+        is_repeated = true;
         let now = runtime.now();
         let (standing, pause) = match answer {
             Ok(Answer::Granted(granted)) => {

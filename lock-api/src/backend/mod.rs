@@ -211,10 +211,11 @@ pub trait LockBackend: Any + Debug + Send + Sync {
         HealthReport::of(self).await
     }
 
-    /// `Some` for as long as a backend that connects lazily has never been connected, and so has
-    /// sent no operation. The future is ready once the first attempt has ended, whatever came of
-    /// it, and that must take bounded time. A [`Locker`](crate::Locker) awaits it before it starts
-    /// the timeout of an operation. By default that of the [inner backend](Self::inner_backend).
+    /// `Some` for as long as a backend that connects lazily has not been connected, and so has sent
+    /// no operation: since it was made, or since it closed an idle connection. The future waits a
+    /// bounded time for the attempt to connect, whatever comes of it. A [`Locker`](crate::Locker)
+    /// awaits it before it starts the timeout of an operation. By default that of the
+    /// [inner backend](Self::inner_backend).
     fn first_connection(&self) -> Option<Connecting<'_>> {
         self.inner_backend()?.first_connection()
     }

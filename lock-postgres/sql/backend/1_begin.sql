@@ -1,4 +1,4 @@
--- The backend, version 2. The files of this folder, in order, are one statement that installs,
+-- The backend, version 3. The files of this folder, in order, are one statement that installs,
 -- upgrades or repairs it. Leases, settings and grants stay, and clients go on working meanwhile.
 -- Instants are microseconds since 1970 on the server's clock, and durations are microseconds.
 DO $install$ DECLARE
@@ -6,7 +6,9 @@ DO $install$ DECLARE
     callers_timeout text := pg_catalog.current_setting('lock_timeout');
     owner name; stored int; lost_claims boolean; missing text[]; routine text;
 BEGIN
-PERFORM pg_catalog.pg_advisory_xact_lock(1279806540, 0); -- one installer at a time
+-- One installer of a schema at a time, as for the fence.
+PERFORM pg_catalog.pg_advisory_xact_lock_shared(1279806540, 0);
+PERFORM pg_catalog.pg_advisory_xact_lock(1279806542, pg_catalog.hashtext('leasehold'));
 
 owner := coalesce(
     (SELECT pg_get_userbyid(proowner) FROM pg_catalog.pg_proc
@@ -25,9 +27,9 @@ PERFORM set_config('role', owner, true);
 SET LOCAL lock_timeout = '300ms';
 
 IF to_regclass('leasehold.meta') IS NOT NULL THEN
-    SELECT version INTO stored FROM leasehold.meta;
+    SELECT max(version) INTO stored FROM leasehold.meta;
 END IF;
-IF stored > 2 THEN
+IF stored > 3 THEN
     PERFORM set_config('role', caller, true), set_config('lock_timeout', callers_timeout, true);
     RETURN;
 END IF;

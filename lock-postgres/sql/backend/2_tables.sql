@@ -1,6 +1,6 @@
 -- Tables and types. Each is created as version 1 had it, and then gets what later versions added.
 
--- One row.
+-- One row. A copy of another database's data brings a second: see `merge_settings`.
 IF to_regclass('leasehold.meta') IS NULL THEN
     CREATE TABLE leasehold.meta (
         version       int PRIMARY KEY DEFAULT 1,
@@ -44,7 +44,7 @@ IF to_regclass('leasehold.claims') IS NULL THEN
         low     bigint NOT NULL, -- see `older`
         ends    bigint NOT NULL, -- of the lease, the offer, the wait, or the memory of the id
         since   bigint,
-        ttl     bigint,
+        ttl     bigint,          -- 0: it has lapsed, and its id is free whatever the clock says
         hold    bigint,          -- the minimum hold
         permits bigint,
         lim     bigint,          -- the limit of permits; 0: exclusive; null: no limit
@@ -90,6 +90,12 @@ IF to_regclass('leasehold.clients') IS NULL THEN
 END IF;
 IF to_regclass('leasehold.clients_by_end') IS NULL THEN
     CREATE INDEX clients_by_end ON leasehold.clients ((until / 1000000));
+END IF;
+
+-- See `flush`. Whoever could dump the schema without it still can.
+IF to_regclass('leasehold.flushes') IS NULL THEN
+    CREATE SEQUENCE leasehold.flushes;
+    GRANT SELECT ON SEQUENCE leasehold.flushes TO PUBLIC;
 END IF;
 
 -- An operation as a client sends it. Each kind uses some of the fields.

@@ -78,6 +78,7 @@ BEGIN
         END IF;
         IF c.ends <= t THEN
             UPDATE leasehold.claims SET open = false,
+                ttl = CASE state WHEN 'released' THEN ttl ELSE 0 END,
                 ends = t + CASE state WHEN 'released' THEN leasehold.memory() ELSE 0 END
             WHERE id = c.id AND key = k;
             CONTINUE;

@@ -33,7 +33,8 @@ DECLARE
     own bigint[]; lowest bigint; in_use bigint; ahead bigint; start bigint; drawn bigint := t;
 BEGIN
     FOREACH k IN ARRAY o.keys LOOP
-        SELECT * INTO c FROM leasehold.claims WHERE id = o.id AND key = k AND (open OR ends > t);
+        SELECT * INTO c FROM leasehold.claims
+        WHERE id = o.id AND key = k AND (open OR ends > t AND ttl IS DISTINCT FROM 0);
         -- Who has its lease needs nothing of the others.
         IF o.op = 'poll' OR (c.open AND c.ends > t AND c.state IN ('held', 'offered')) IS NOT TRUE
         THEN
@@ -83,7 +84,7 @@ BEGIN
                 UPDATE leasehold.claims SET state = 'held', ends = greatest(ends, start + o.ttl)
                 WHERE id = o.id AND key = k;
             END LOOP;
-            r := (leasehold.granted(c.token, t - start), true, r.messages);
+            r := (leasehold.granted(c.token, greatest(t - start, 0)), true, r.messages);
         END IF;
         RETURN;
     END IF;

@@ -20,7 +20,7 @@ BEGIN
         r.messages := leasehold.wake_first(k, c.token);
         RETURN;
     END IF;
-    UPDATE leasehold.claims SET open = false, ends = t + leasehold.memory()
+    UPDATE leasehold.claims SET open = false, ends = t + leasehold.memory(), ttl = nullif(ttl, 0)
     WHERE id = o.id AND key = k;
     IF NOT FOUND THEN
         INSERT INTO leasehold.claims (id, key, token, low, open, ends)
@@ -74,7 +74,8 @@ CREATE OR REPLACE FUNCTION leasehold.resume(o leasehold.op, t bigint, quarantine
     OUT r leasehold.result) LANGUAGE plpgsql AS $$
 DECLARE k text := o.keys[1]; c leasehold.claims; drawn bigint; place bigint; waiter uuid;
 BEGIN
-    SELECT * INTO c FROM leasehold.claims WHERE id = o.id AND key = k AND ends > t;
+    SELECT * INTO c FROM leasehold.claims
+    WHERE id = o.id AND key = k AND ends > t AND ttl IS DISTINCT FROM 0;
     IF FOUND THEN
         r.answer := '"id_reused"';
         IF c.open AND c.state = 'held' AND c.lim = 0 THEN
@@ -125,6 +126,7 @@ CREATE OR REPLACE FUNCTION leasehold.revoke(k text, t bigint, quarantine bigint,
 BEGIN
     WITH revoked AS (
         UPDATE leasehold.claims SET open = false,
+            ttl = CASE state WHEN 'released' THEN ttl ELSE 0 END,
             ends = t + CASE state WHEN 'released' THEN leasehold.memory() ELSE 0 END
         WHERE key = k AND id = ANY (ARRAY(
             SELECT id FROM leasehold.live_claims(k, t) WHERE state <> 'waiting'))

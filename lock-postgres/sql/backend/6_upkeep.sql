@@ -1,4 +1,18 @@
--- The sweep, and the quarantine after a failover.
+-- The sweep, the settings after a copy, and the quarantine after a failover.
+
+-- A restore or a subscription puts its row of `meta` beside that of the installation. A constraint
+-- would make that copy fail. So calls use the newest row, which here gets the safest of all values.
+CREATE OR REPLACE FUNCTION leasehold.merge_settings() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF (SELECT count(*) FROM leasehold.meta) < 2 THEN RETURN; END IF;
+    PERFORM FROM leasehold.meta ORDER BY swept FOR UPDATE;
+    UPDATE leasehold.meta own
+    SET (version, oldest_client, failover_wait, timeline, closed_until, floor, unswept) = (
+        SELECT max(version), max(oldest_client), max(failover_wait),
+            coalesce(own.timeline, max(timeline)), max(closed_until), max(floor), min(unswept)
+        FROM leasehold.meta);
+    DELETE FROM leasehold.meta WHERE swept < (SELECT max(swept) FROM leasehold.meta);
+END $$;
 
 -- Deletes claims and tickets that are over, and says whether there are more. It waits for nobody,
 -- and of all clients only one does it every few seconds.
@@ -70,6 +84,7 @@ END $$;
 CREATE OR REPLACE FUNCTION leasehold.begin_quarantine(old_timeline text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
+    PERFORM leasehold.merge_settings();
     UPDATE leasehold.meta SET timeline = leasehold.timeline(),
         closed_until = greatest(closed_until, leasehold.clock()
             + (date_part('epoch', failover_wait - leasehold.primary_for()) * 1000000)::bigint),
@@ -77,7 +92,7 @@ BEGIN
             + 60000000
     WHERE timeline = old_timeline;
     IF FOUND THEN
-        UPDATE leasehold.claims SET open = false, ends = leasehold.clock()
+        UPDATE leasehold.claims SET open = false, ttl = 0, ends = leasehold.clock()
         WHERE open AND state IN ('waiting', 'offered');
     END IF;
 END $$;

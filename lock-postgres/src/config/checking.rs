@@ -48,7 +48,7 @@ impl PostgresConfig {
         let each: Vec<_> = servers.iter().map(|it| format!("{}:{}", it.host, it.port)).collect();
         Ok(Dialer {
             server: format!("{}/{}", each.join(","), url.get("dbname").unwrap_or_default()),
-            balanced: url.get("load_balance_hosts") != Some("disable"),
+            balanced: url.get("load_balance_hosts") == Some("random"),
             config: url.driver(servers.len())?,
             servers,
             tls: Tls::new(tls)?,

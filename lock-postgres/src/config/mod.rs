@@ -10,6 +10,7 @@ mod url;
 
 use std::{error::Error as StdError, fmt, time::Duration};
 
+use futures::future::BoxFuture;
 use leasehold::{__internal::Timeout, Result, Runtime};
 
 use crate::{
@@ -60,7 +61,7 @@ impl PostgresConfig {
     /// | Url | Server |
     /// |---|---|
     /// | `postgres://USER:PASSWORD@HOST:5432/DATABASE` | a server or a pooler; `postgresql://` is the same |
-    /// | `postgres://USER@HOST,HOST/DATABASE` | whichever of them is the primary |
+    /// | `postgres://USER@HOST,HOST/DATABASE` | the first of them that is a primary |
     /// | `postgres://USER@/DATABASE?host=/run/postgresql` | a server's socket |
     /// | `…?sslmode=require&sslrootcert=FILE` | with verified TLS; the file is optional |
     /// | `…?sslcert=FILE&sslkey=FILE` | with a client certificate |
@@ -96,7 +97,8 @@ impl PostgresConfig {
     /// in transaction mode. Without a pooler, it is the url of [`new`](Self::new).
     ///
     /// By default waiters poll, in their order: the first one notices a release in another process
-    /// within 100 ms. A holder notices a revocation at its next renewal.
+    /// within 100 ms. A holder notices a revocation at its next renewal. The same holds while this
+    /// url can't be reached, which does not keep a process from starting.
     pub fn listen(mut self, url: impl Into<String>) -> Self {
         self.listen_url = Some(url.into());
         self
@@ -174,8 +176,9 @@ impl PostgresConfig {
     /// effect: 1 ms to 60 s. By default that is 2 s, and longer on a server that has lately been
     /// slow.
     ///
-    /// Renewals and requests that wait are not bound by it. The connection is replaced only when it
-    /// has been silent for 4 s, or for twice this time if that is longer.
+    /// Renewals and requests that wait are not bound by it. After this time the backend asks on
+    /// a second connection whether the server is working on the call, and moves there if it is not.
+    /// In any case it leaves a connection that is silent for 4 s, or twice this time if longer.
     pub const fn response_timeout(mut self, timeout: Duration) -> Self {
         self.response_timeout = Timeout::Set(timeout);
         self
@@ -229,9 +232,16 @@ impl PostgresConfig {
     /// [`Unsupported`](leasehold::ErrorKind::Unsupported) for any other refusal of the
     /// [`preflight`](Self::preflight).
     pub async fn connect(self) -> Result<PostgresBackend> {
-        let pipeline = Pipeline::new(self.checked()?);
-        pipeline.connect().await?;
-        Ok(PostgresBackend::new(pipeline))
+        self.connecting().await
+    }
+
+    /// The body of a public `async fn` is compiled in each crate that awaits it, and this is not.
+    fn connecting(self) -> BoxFuture<'static, Result<PostgresBackend>> {
+        Box::pin(async move {
+            let pipeline = Pipeline::new(self.checked()?);
+            pipeline.connect().await?;
+            Ok(PostgresBackend::new(pipeline))
+        })
     }
 
     /// A backend that connects at its first operation, with the checks of
@@ -245,16 +255,23 @@ impl PostgresConfig {
 
     /// Checks whether the database is fit for locks: the server's version, role, `fsync` and
     /// replication, the encoding, the schema, this user's privileges, and the encryption. It takes
-    /// and releases a lock of its own, and sends a test message to `listen`. The worst finding
-    /// comes first. It installs nothing.
+    /// and releases a lock of its own, sends a test message to `listen`, and asks each host of the
+    /// url whether it is a primary. The worst finding comes first. It installs nothing.
     ///
     /// # Errors
     /// As [`validate`](Self::validate); or the server can't be reached, or refuses the login.
     pub async fn preflight(&self) -> Result<Vec<Finding>> {
-        let settings = self.checked()?;
-        let schema_option = Address::parse("url", &self.url)?.schema_option();
-        self.runtime.ready()?;
-        self.runtime.run(async move { preflight::check(&settings, schema_option).await }).await
+        self.checking().await
+    }
+
+    /// In a box for the same reason as [`connecting`](Self::connecting).
+    fn checking(&self) -> BoxFuture<'_, Result<Vec<Finding>>> {
+        Box::pin(async move {
+            let settings = self.checked()?;
+            let schema_option = Address::parse("url", &self.url)?.schema_option();
+            self.runtime.ready()?;
+            self.runtime.run(async move { preflight::check(&settings, schema_option).await }).await
+        })
     }
 }
 

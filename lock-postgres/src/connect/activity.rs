@@ -1,13 +1,13 @@
 //! Whether this process has anything to do with the server.
 //!
 //! Some databases sleep when they get no query, and are billed by the time that they are awake. So
-//! an idle process sends nothing, and makes no connection.
+//! an idle process sends nothing, and keeps no connection, which a proxy might end without a word.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use leasehold::{LeaseId, Timestamp};
 
-use super::backlog::Job;
+use super::job::Job;
 use crate::protocol::Answer;
 
 /// By then a sweep deletes the rows of a lease or a waiter that is gone. The server remembers them
@@ -18,7 +18,7 @@ const SWEPT_AFTER: Duration = Duration::from_secs(20);
 pub(super) struct Activity {
     /// The end of each lease that was not released.
     held: BTreeMap<LeaseId, Timestamp>,
-    /// When a lease was last held, or asked for.
+    /// When a lease was last held, or a call was made.
     last: Timestamp,
 }
 
@@ -27,11 +27,15 @@ impl Activity {
         Self { held: BTreeMap::new(), last: now }
     }
 
-    /// Takes note of a job that was sent, with its answer if it has one. Returns whether it may
-    /// have left a row.
-    pub(super) fn sent(&mut self, job: &Job, answer: Option<&Answer>, now: Timestamp) -> bool {
-        let Some(id) = job.id else { return false };
+    /// Takes note of a job that has come.
+    pub(super) fn came(&mut self, job: &Job) {
+        self.last = self.last.max(job.came);
+    }
+
+    /// Takes note of a job that was sent, with its answer if it has one.
+    pub(super) fn sent(&mut self, job: &Job, answer: Option<&Answer>, now: Timestamp) {
         self.last = now;
+        let Some(id) = job.id else { return };
         match (job.op, job.ttl, answer) {
             ("release" | "leave", ..) | (_, _, Some(Answer::Done(false))) => {
                 self.held.remove(&id);
@@ -42,7 +46,10 @@ impl Activity {
             }
             _ => {}
         }
-        true
+    }
+
+    pub(super) fn holds_leases(&self) -> bool {
+        !self.held.is_empty()
     }
 
     /// Whether a sweep that began at this instant was the last one that is needed.

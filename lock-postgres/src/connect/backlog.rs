@@ -1,123 +1,141 @@
 //! The operations that wait for the connection, and which of them go next.
 
-use std::collections::VecDeque;
+use std::{cmp::Reverse, collections::VecDeque, time::Duration};
 
-use leasehold::{Error, LeaseId, Result, Timestamp};
-use tokio::sync::oneshot;
+use leasehold::{Error, Timestamp};
 
-use crate::{
-    error::unexpected,
-    protocol::{Answer, Op},
-};
+use super::job::{BATCH, Job};
 
-/// A batch is full with this many keys. Each takes one of the server's limited number of locks.
-pub(crate) const BATCH: usize = 64;
+/// For how long a job whose key was busy stays out of the batches, each of which would wait for it.
+const POSTPONEMENT: Duration = Duration::from_millis(100);
 
-/// Who goes first if not all fit into a batch. So no crowd of waiters costs a holder its lease.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Priority {
-    Renewal,
-    /// All else, also a waiter that was woken.
-    Usual,
-    /// Joining a queue, polling, and leaving it.
-    Waiting,
-}
-
-pub(super) struct Job {
-    pub(super) json: String,
-    pub(super) ttl: Option<u64>,
-    pub(super) came: Timestamp,
-    pub(super) op: &'static str,
-    pub(super) id: Option<LeaseId>,
-    is_patient: bool,
-    priority: Priority,
-    keys: usize,
-    caller: Option<oneshot::Sender<Result<Answer>>>,
-}
-
-impl Job {
-    pub(super) fn new(
-        priority: Priority,
-        op: &Op<'_>,
-        caller: Option<oneshot::Sender<Result<Answer>>>,
-        now: Timestamp,
-    ) -> Result<Self> {
-        let json = serde_json::to_string(op).map_err(|error| unexpected(&error))?;
-        let keys = op.page.as_ref().map_or(op.keys.len().max(1), |_| BATCH);
-        let &Op { op, id, ttl, is_patient, .. } = op;
-        Ok(Self { json, ttl, came: now, op, id, is_patient, priority, keys, caller })
-    }
-
-    fn is_wanted(&self) -> bool {
-        self.caller.as_ref().is_none_or(|caller| !caller.is_closed())
-    }
-
-    /// Lets its caller go on without the answer, unless that is patient.
-    pub(super) fn overdue(&mut self, error: &Error) {
-        if let Some(caller) = self.caller.take_if(|_| !self.is_patient) {
-            let _caller_may_be_gone = caller.send(Err(error.clone()));
-        }
-    }
-
-    pub(super) fn answer(self, answer: Result<Answer>) {
-        let _caller_may_be_gone = self.caller.map(|caller| caller.send(answer));
-    }
-}
+/// How often the whole backlog is read at most. A caller who gives up after waiting longer than
+/// this for its turn is a sign of overload.
+const TRIAGE_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// One for each priority. A job has the number of its arrival.
-    queues: [VecDeque<(u64, Job)>; 3],
+    /// One for each priority.
+    queues: [VecDeque<Job>; 3],
+    postponed: Vec<Job>,
+    /// When these go back into the queues.
+    postponement_end: Option<Timestamp>,
     arrivals: u64,
+    next_triage: Timestamp,
+    /// Whether there was a sign of overload since the last triage.
+    is_overloaded: bool,
 }
 
 impl Backlog {
-    pub(super) fn is_empty(&self) -> bool {
-        self.queues.iter().all(VecDeque::is_empty)
+    /// When there is a job to send, unless another one comes. That may be in the past.
+    pub(super) fn next_due(&self) -> Timestamp {
+        match self.len() {
+            0 => self.postponement_end.unwrap_or(Timestamp::MAX),
+            _ => Timestamp::ORIGIN,
+        }
     }
 
     /// Whether there are enough jobs for a whole batch.
     pub(super) fn fills_batch(&self) -> bool {
-        self.queues.iter().map(VecDeque::len).sum::<usize>() >= BATCH
+        self.len() >= BATCH
     }
 
-    pub(super) fn push(&mut self, job: Job) {
+    fn len(&self) -> usize {
+        self.queues.iter().map(VecDeque::len).sum()
+    }
+
+    pub(super) fn push(&mut self, mut job: Job) {
         self.arrivals += 1;
-        self.queues[job.priority as usize].push_back((self.arrivals, job));
+        job.number = self.arrivals;
+        self.queues[job.priority as usize].push_back(job);
+    }
+
+    /// Takes back jobs for which the server had no time. They are the next to go.
+    pub(super) fn put_back(&mut self, jobs: impl DoubleEndedIterator<Item = Job>) {
+        jobs.rev().for_each(|job| self.queues[job.priority as usize].push_front(job));
+    }
+
+    /// Takes back a job whose key was busy.
+    pub(super) fn postpone(&mut self, job: Job, now: Timestamp) {
+        self.postponement_end.get_or_insert(now + POSTPONEMENT);
+        self.postponed.push(job);
+    }
+
+    /// The jobs for one round trip, in at most so many batches.
+    pub(super) fn take(&mut self, batches: usize, now: Timestamp) -> Vec<Vec<Job>> {
+        if self.postponement_end.take_if(|end| *end <= now).is_some() {
+            for job in self.postponed.drain(..) {
+                self.queues[job.priority as usize].push_back(job);
+            }
+        }
+        if now >= self.next_triage {
+            self.next_triage = now + TRIAGE_INTERVAL;
+            self.triage(batches * BATCH, now);
+        }
+        (0..batches).map(|_| self.take_batch(now)).take_while(|batch| !batch.is_empty()).collect()
+    }
+
+    /// Drops what nobody waits for. Under overload, the callers of the oldest requests would be
+    /// gone before their answers came, so the newest requests go first then.
+    fn triage(&mut self, room: usize, now: Timestamp) {
+        for queue in &mut self.queues {
+            queue.retain(|job| is_kept(job, now, &mut self.is_overloaded));
+        }
+        if std::mem::take(&mut self.is_overloaded) && self.len() > room {
+            for queue in &mut self.queues {
+                let rank = |job: &Job| job.is_new_request.then_some(Reverse(job.number));
+                queue.make_contiguous().sort_by_key(rank);
+            }
+        }
     }
 
     /// Each priority gets a quarter of the batch, so that none starves, and the rest goes to the
     /// first. Within the batch, jobs are in the order of their arrival.
-    pub(super) fn take_batch(&mut self) -> Vec<Job> {
-        let (mut batch, mut keys) = (Vec::new(), 0);
+    fn take_batch(&mut self, now: Timestamp) -> Vec<Job> {
+        let mut batch = Vec::new();
+        let mut keys = 0;
         for share in [BATCH / 4, BATCH] {
-            for priority in [Priority::Renewal, Priority::Usual, Priority::Waiting] {
+            for queue in &mut self.queues {
                 let most = if share < BATCH { keys + share } else { BATCH };
-                while keys < most {
-                    let Some((arrival, job)) = self.queues[priority as usize].pop_front() else {
-                        break;
-                    };
-                    if job.is_wanted() {
+                while keys < most
+                    && let Some(job) = queue.pop_front()
+                {
+                    if is_kept(&job, now, &mut self.is_overloaded) {
                         keys += job.keys;
-                        batch.push((arrival, job));
+                        batch.push(job);
                     }
                 }
             }
         }
-        batch.sort_by_key(|(arrival, _)| *arrival);
-        batch.into_iter().map(|(_, job)| job).collect()
+        batch.sort_by_key(|job| job.number);
+        batch
+    }
+
+    /// Fails the jobs that came before this instant, unless their callers are patient.
+    pub(super) fn fail_overdue(&mut self, came_before: Timestamp, error: &Error) {
+        let jobs = self.queues.iter_mut().flatten().chain(&mut self.postponed);
+        jobs.filter(|job| job.came <= came_before).for_each(|job| job.overdue(error));
     }
 
     /// Answers every job with this error.
     pub(super) fn fail(&mut self, error: &Error) {
+        self.postponement_end = None;
         let jobs = self.queues.iter_mut().flat_map(|queue| queue.drain(..));
-        jobs.for_each(|(_, job)| job.answer(Err(error.clone())));
+        jobs.chain(self.postponed.drain(..)).for_each(|job| job.answer(Err(error.clone())));
     }
+}
+
+/// Whether somebody still wants the job. If not, this may be a sign of overload.
+fn is_kept(job: &Job, now: Timestamp, is_overloaded: &mut bool) -> bool {
+    let is_wanted = job.is_wanted();
+    *is_overloaded |= !is_wanted && now.since(job.came) > TRIAGE_INTERVAL;
+    is_wanted
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{connect::Priority, protocol::Op};
 
     #[test]
     fn renewals_go_first_and_every_priority_has_a_quarter() {
@@ -130,7 +148,7 @@ mod tests {
             }
         }
         let mut shares = || {
-            let batch = backlog.take_batch();
+            let batch = backlog.take_batch(Timestamp::ORIGIN);
             [0, 1, 2].map(|n| batch.iter().filter(|job| job.priority as usize == n).count())
         };
         assert_eq!([shares(), shares(), shares()], [[32, 16, 16], [32, 16, 16], [0, 32, 32]]);

@@ -1,12 +1,15 @@
 //! Finds the primary among the hosts of a url, and logs in.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use leasehold::{
     __internal::Timeout, Effect, Error, ErrorKind, Result, Runtime, observe, timeout_at,
 };
-use tokio_postgres::{Config, config::SslMode};
+use tokio_postgres::{
+    Config,
+    config::{SslMode, TargetSessionAttrs},
+};
 
 use super::{Encryption, Inherited, Link, Login, Mode, Tls};
 
@@ -68,6 +71,28 @@ impl Dialer {
                 error.with_context(format_args!("can't use {}", self.server))
             },
         )
+    }
+
+    /// How long the server may wait for a lock while a connection is prepared. It gives up before
+    /// [`dial`](Self::dial) does, so that no session is left behind.
+    pub(crate) fn lock_timeout(&self) -> Duration {
+        self.timeout.get() * 4 / 5
+    }
+
+    /// A dialer for each address of one host. They accept a standby too.
+    pub(crate) async fn for_each_address(&self, server: &Server) -> Result<Vec<Self>> {
+        let only = |address: Option<IpAddr>| {
+            let host = address.map_or(server.host.clone(), |address| address.to_string());
+            let mut dialer = self.clone();
+            dialer.config.target_session_attrs(TargetSessionAttrs::Any);
+            dialer.server = format!("{host}:{}", server.port);
+            dialer.servers = vec![Server { address, ..server.clone() }];
+            dialer
+        };
+        if server.is_socket() {
+            return Ok(vec![only(None)]);
+        }
+        Ok(server.addresses().await?.into_iter().map(Some).map(only).collect())
     }
 
     async fn connect(&self) -> Result<Link> {

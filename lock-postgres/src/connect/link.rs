@@ -6,9 +6,9 @@ use futures::{
     FutureExt as _, StreamExt as _,
     stream::{self, BoxStream},
 };
-use leasehold::{Error, Result, Runtime, timeout_at};
+use leasehold::{Effect, Error, Result, Runtime, timeout_at};
 use serde::de::DeserializeOwned;
-use tokio_postgres::{AsyncMessage, Client, Config, types::Type};
+use tokio_postgres::{AsyncMessage, Client, Config, SimpleQueryMessage, types::Type};
 
 use super::{
     cancel::Peer,
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     error::{failed, is_about_standby, not_replicated, unexpected},
-    protocol::Reply,
+    protocol::{Batch, Reply},
 };
 
 /// Polling this does the connection's reading and writing.
@@ -29,6 +29,11 @@ const CANCEL_EVERY: Duration = Duration::from_millis(500);
 /// can harm a pooler.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// A call carries a batch for each such part of its latency, up to the maximum. So a slow server
+/// gets enough work, and on a quick one nobody waits behind a long call.
+const LATENCY_PER_BATCH: Duration = Duration::from_millis(50);
+const MAX_BATCHES: usize = 16;
+
 pub(crate) struct Link {
     client: Client,
     socket: Socket,
@@ -36,6 +41,22 @@ pub(crate) struct Link {
     pub(crate) encryption: Encryption,
     /// Why the connection is in clear text, if the server has offered TLS.
     pub(crate) tls_failure: Option<Error>,
+    /// The version of the schema, as far as it is known.
+    pub(crate) version: Option<i32>,
+    pub(super) latency: Latency,
+}
+
+/// How long calls have taken. Where commits are slow, calls that need none are still quick.
+#[derive(Default)]
+pub(super) struct Latency {
+    pub(super) last: Duration,
+    pub(super) last_commit: Duration,
+}
+
+impl Latency {
+    pub(super) fn expected(&self) -> Duration {
+        self.last.max(self.last_commit)
+    }
 }
 
 impl Link {
@@ -44,7 +65,15 @@ impl Link {
         let (client, mut connection) = config.connect(tls.clone()).await.map_err(failed)?;
         let socket = stream::poll_fn(move |context| connection.poll_message(context)).boxed();
         let peer = Peer::of(config, tls);
-        Ok(Self { client, socket, peer, encryption: Encryption::None, tls_failure: None })
+        Ok(Self {
+            client,
+            socket,
+            peer,
+            encryption: Encryption::None,
+            tls_failure: None,
+            version: None,
+            latency: Latency::default(),
+        })
     }
 
     /// Asks for one JSON text in one round trip. The statement has no name, so a pooler can pass it
@@ -61,11 +90,65 @@ impl Link {
         serde_json::from_str(text).map_err(|error| unexpected(&error))
     }
 
-    /// Does a batch of operations, each in JSON, by the statement `run`. The reply has an answer
-    /// for each.
-    pub(crate) async fn run(&mut self, run: &str, client: &str, ops: &[String]) -> Result<Reply> {
-        let reply: Reply = self.ask(run, &[client, &format!("[{}]", ops.join(","))]).await?;
-        if reply.answers.len() == ops.len() { Ok(reply) } else { Err(unexpected(&reply.answers)) }
+    /// As [`ask`](Self::ask), but the server waits for a lock only for `patience`. A session that
+    /// waits for one does not notice that its client has gone.
+    pub(crate) async fn read<T: DeserializeOwned>(
+        &mut self,
+        sql: &str,
+        patience: Duration,
+    ) -> Result<T> {
+        let sql = format!("SET LOCAL lock_timeout = {}; {sql}", patience.as_millis().max(1));
+        let messages = driven(&mut self.socket, self.client.simple_query(&sql)).await?;
+        let text = messages.iter().find_map(|message| match message {
+            SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
+            _ => None,
+        });
+        let text = text.ok_or_else(|| unexpected(&"no row"))?;
+        serde_json::from_str(text).map_err(|error| unexpected(&error))
+    }
+
+    /// How many batches the next call should carry at most.
+    pub(super) fn capacity(&self) -> usize {
+        let batches = self.latency.expected().as_millis() / LATENCY_PER_BATCH.as_millis();
+        let most = if self.takes_several_batches() { MAX_BATCHES } else { 1 };
+        usize::try_from(batches).unwrap_or(most).clamp(1, most)
+    }
+
+    fn takes_several_batches(&self) -> bool {
+        self.version >= Some(3)
+    }
+
+    /// Does batches of operations by the statement `run`: the first, and as many more as the server
+    /// has time for. A reply has an answer for each operation of its batch.
+    pub(crate) async fn run(
+        &mut self,
+        run: &str,
+        client: &str,
+        batches: &[Batch],
+    ) -> Result<Vec<Reply>> {
+        let replies = match batches {
+            [first, ..] if !self.takes_several_batches() => {
+                let reply: Reply = self.ask(run, &[client, &first.json]).await?;
+                self.version = reply.version;
+                vec![reply]
+            }
+            _ => {
+                let lines: Vec<_> = batches.iter().map(Batch::as_line).collect();
+                let replies = self.ask(run, &[client, &lines.join("\n")]).await;
+                // An error rolls back only the batch in which it happens.
+                replies.map_err(|error| match batches.len() {
+                    1 => error,
+                    _ => error.with_effect(Effect::Unknown),
+                })?
+            }
+        };
+        let fit =
+            replies.iter().zip(batches).all(|(reply, batch)| reply.answers.len() == batch.size);
+        if fit && (1..=batches.len()).contains(&replies.len()) {
+            Ok(replies)
+        } else {
+            Err(unexpected(&"not one answer for each operation"))
+        }
     }
 
     /// Cancels a statement that got no answer until it has ended, or for `timeout`, and only then

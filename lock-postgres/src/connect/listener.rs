@@ -15,25 +15,33 @@ use crate::inbox::Inbox;
 /// How often a test message is sent, until one arrives.
 const TEST_EVERY: Duration = Duration::from_secs(5);
 
-/// Listens until it is dropped. While it receives nothing, waiters poll. It connects and asks for
-/// test messages only while the process `is_active`.
+/// Listens whenever the process `is_active`. While it receives nothing, waiters poll.
 pub(super) async fn listen(
     dialer: &Dialer,
     inbox: &Inbox,
     test_wanted: &Notify,
     mut is_active: watch::Receiver<bool>,
 ) {
+    while is_active.wait_for(|is_active| *is_active).await.is_ok() {
+        tokio::select! {
+            () = stay_subscribed(dialer, inbox, test_wanted) => {}
+            _ = is_active.wait_for(|is_active| !is_active) => {}
+        }
+        inbox.receives.store(false, Ordering::Relaxed);
+    }
+}
+
+async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
     let mut redial = Redial::new(dialer, Purpose::Subscription);
     loop {
         redial.pause().await;
-        until_active(&mut is_active).await;
         let link = subscribe(dialer, &inbox.client).await;
         redial.attempted(link.as_ref().err());
         inbox.listening.send_replace(Some(link.as_ref().map(drop).map_err(Error::clone)));
         let Ok(mut link) = link else { continue };
         redial.works();
         inbox.revocations.notify_may_have_missed();
-        let mut next = first_message(&mut link, dialer, test_wanted, &mut is_active).await;
+        let mut next = first_message(&mut link, dialer, test_wanted).await;
         inbox.receives.store(true, Ordering::Relaxed);
         while let Some(message) = next {
             inbox.deliver(&message);
@@ -49,15 +57,9 @@ pub(super) async fn listen(
 
 /// A pooler in transaction mode accepts `LISTEN`, and so does another database. Only a message
 /// shows that it works. `None` if the connection has ended.
-async fn first_message(
-    link: &mut Link,
-    dialer: &Dialer,
-    test_wanted: &Notify,
-    is_active: &mut watch::Receiver<bool>,
-) -> Option<String> {
+async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -> Option<String> {
     let (runtime, mut warned) = (&dialer.runtime, false);
     loop {
-        until_active(is_active).await;
         test_wanted.notify_one();
         let deadline = runtime.now() + TEST_EVERY;
         if let Some(message) = timeout_at(runtime.clock(), deadline, link.notification()).await {
@@ -71,10 +73,6 @@ async fn first_message(
             );
         }
     }
-}
-
-async fn until_active(is_active: &mut watch::Receiver<bool>) {
-    let _both_end_together = is_active.wait_for(|is_active| *is_active).await;
 }
 
 /// Connects, and listens on the channel of this client.

@@ -3,21 +3,26 @@
 mod activity;
 mod backlog;
 mod cancel;
+mod connection;
 mod dialer;
 mod gathering;
 mod inherited;
+mod job;
 mod link;
 mod listener;
 mod login;
 mod pipeline;
+mod probe;
+mod readiness;
 mod redial;
 mod settings;
 mod tls;
+mod unsent;
 mod worker;
 
-pub(crate) use backlog::{BATCH, Priority};
 pub(crate) use dialer::{Dialer, Server};
 pub(crate) use inherited::Inherited;
+pub(crate) use job::Priority;
 pub(crate) use link::Link;
 pub(crate) use listener::{send_test, subscribe};
 pub use login::Credentials;

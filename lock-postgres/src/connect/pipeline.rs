@@ -1,20 +1,21 @@
 //! Passes the operations of all tasks to the one task that has the connection.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::Arc;
 
-use leasehold::{__internal::Mutex, Error, LockKey, Result, Runtime, backend::Connecting};
+use leasehold::{
+    __internal::Mutex, Error, LockKey, Result, Runtime, backend::Connecting, observe, timeout_at,
+};
 use tokio::{
-    sync::{OnceCell, mpsc, oneshot},
+    sync::{mpsc, oneshot},
     task::unconstrained,
 };
 
 use super::{
-    backlog::{Job, Priority},
+    connection::Shared,
+    job::{Job, Priority},
+    readiness::Readiness,
     settings::Checked,
-    worker::{self, Shared},
+    worker,
 };
 use crate::{
     error::{id_reused, stopped},
@@ -28,15 +29,14 @@ use crate::{
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
     jobs: Mutex<Option<mpsc::UnboundedSender<Job>>>,
-    first_attempt: OnceCell<()>,
 }
 
 impl Pipeline {
     /// Connects at the first operation.
     pub(crate) fn new(settings: Checked) -> Self {
         let inbox = Inbox::new(&settings.dialer.runtime, settings.listener.is_some());
-        let shared = Arc::new(Shared { settings, inbox, was_connected: AtomicBool::new(false) });
-        Self { shared, jobs: Mutex::new(None), first_attempt: OnceCell::new() }
+        let readiness = Readiness::new(settings.dialer.timeout.get());
+        Self { shared: Arc::new(Shared { settings, inbox, readiness }), jobs: Mutex::new(None) }
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {
@@ -55,26 +55,42 @@ impl Pipeline {
         &self.shared.inbox
     }
 
-    /// Connects now, and waits until both connections work.
+    /// Connects now, and fails also if the listener is refused for a reason that lasts.
     pub(crate) async fn connect(&self) -> Result<()> {
         self.ask(Priority::Usual, &Op { is_patient: true, ..Op::named("sweep") }).await?;
-        if self.shared.settings.listener.is_none() {
-            return Ok(());
-        }
+        let Some(listener) = &self.shared.settings.listener else { return Ok(()) };
         let mut listening = self.inbox().listening.subscribe();
-        let attempt =
-            unconstrained(listening.wait_for(Option::is_some)).await.map_err(|_| stopped())?;
-        attempt.clone().unwrap_or(Ok(())).map_err(|error| error.with_context("listen_url"))
+        let attempt = async { listening.wait_for(Option::is_some).await.ok()?.clone() };
+        let wait = listener.timeout.get() / 5;
+        let deadline = self.runtime().now() + wait;
+        let attempt = timeout_at(self.runtime().clock(), deadline, unconstrained(attempt)).await;
+        match attempt.flatten().unwrap_or_else(|| Err(Error::no_answer("connect", wait))) {
+            Err(error) if error.is_retryable() => {
+                let error = &error as &dyn std::error::Error;
+                observe::warn!(
+                    server = listener.server,
+                    error,
+                    "waiters poll until listen_url works"
+                );
+                Ok(())
+            }
+            attempt => attempt.map_err(|error| error.with_context("listen_url")),
+        }
     }
 
-    /// Until there has been a connection: waits for the end of the first attempt to make one.
+    /// Until there has been a connection, also after a pause: waits a limited time for one.
     pub(crate) fn first_connection(&self) -> Option<Connecting<'_>> {
-        if self.shared.was_connected.load(Ordering::SeqCst) {
+        let readiness = &self.shared.readiness;
+        if readiness.was_connected() {
             return None;
         }
-        let health = || Op { is_patient: true, ..Op::named("health") };
-        let attempt = move || async move { drop(self.ask(Priority::Usual, &health()).await) };
-        Some(Box::pin(async move { *unconstrained(self.first_attempt.get_or_init(attempt)).await }))
+        Some(Box::pin(readiness.wait(self.runtime(), || {
+            // The task connects for this job, but does not send it, since its caller is gone.
+            let (caller, _) = oneshot::channel();
+            if self.push(Priority::Usual, &Op::named("health"), Some(caller)).is_err() {
+                readiness.attempted(false);
+            }
+        })))
     }
 
     /// Does an operation once. If the future is dropped before its turn, nothing is sent.

@@ -23,8 +23,9 @@ impl<'a> Redial<'a> {
         Self { dialer, purpose, was_connected: false, failures: 0, next, logged: None }
     }
 
-    pub(super) const fn was_connected(&self) -> bool {
-        self.was_connected
+    /// Takes note that the connection was closed on purpose, so that the next is a first one.
+    pub(super) const fn closed(&mut self) {
+        self.was_connected = false;
     }
 
     /// Waits until it is time for another attempt.

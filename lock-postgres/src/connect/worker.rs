@@ -1,73 +1,51 @@
-//! The task that has the connection: it sends what has arrived as one batch, and answers each
-//! caller.
+//! The task that has the connection: it sends what has arrived, and answers each caller.
 
-use std::{
-    future::pending,
-    ops::ControlFlow,
-    pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{future::pending, ops::ControlFlow, sync::Arc, time::Duration};
 
-use futures::{
-    FutureExt as _,
-    future::{OptionFuture, select},
-};
-use leasehold::{
-    __internal::Patience,
-    Error, Result, Timestamp,
-    backend::ServerClock,
-    observe::{self, backend::Link as Purpose},
-    timeout_at,
-};
+use futures::FutureExt as _;
+use leasehold::{Effect, Error, Result, Timestamp, backend::ServerClock, observe, timeout_at};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::{
     Link,
     activity::Activity,
-    backlog::{Backlog, Job, Priority},
+    backlog::Backlog,
+    connection::{Connection, Shared},
     gathering::Gathering,
-    listener::{listen, send_test},
-    redial::Redial,
+    job::{Job, Priority},
+    listener::listen,
     settings::Checked,
+    unsent::Unsent,
 };
 use crate::{
+    error::busy,
     inbox::Inbox,
-    preflight,
-    protocol::{Answer, Op, Reply},
+    protocol::{Answer, Batch, Op, Reply},
 };
 
 /// How often claims that are over are deleted, unless this process is idle. This also finds a
 /// connection that has gone silent.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
-pub(super) struct Shared {
-    pub(super) settings: Checked,
-    pub(super) inbox: Inbox,
-    /// Set before the first operation is sent.
-    pub(super) was_connected: AtomicBool,
-}
-
 /// Runs until all jobs are done and no more can come.
-pub(super) async fn run(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>) {
-    let Shared { settings, inbox, was_connected } = &*shared;
-    let (test_wanted, (is_active, while_active)) = (&Notify::new(), watch::channel(true));
+pub(super) async fn run(shared: Arc<Shared>, arrivals: mpsc::UnboundedReceiver<Job>) {
+    let Shared { settings, inbox, .. } = &*shared;
+    let test_wanted = &Notify::new();
+    let (is_active, while_active) = watch::channel(true);
+    let jobs = Jobs {
+        arrivals,
+        backlog: Backlog::default(),
+        unsent: Unsent::default(),
+        gathering: Gathering::default(),
+        activity: Activity::new(settings.dialer.runtime.now()),
+    };
     let worker = Worker {
         settings,
         inbox,
-        was_connected,
         jobs,
-        backlog: Backlog::default(),
-        gathering: Gathering::default(),
-        activity: Activity::new(settings.dialer.runtime.now()),
         is_active,
         test_wanted,
-        patience: Patience::new(settings.response_timeout),
-        link: None,
-        redial: Redial::new(&settings.dialer, Purpose::Commands),
+        connection: Connection::new(&shared),
         clock: ServerClock::default(),
         in_quarantine: false,
         warned_of_ttl: false,
@@ -84,20 +62,41 @@ pub(super) async fn run(shared: Arc<Shared>, jobs: mpsc::UnboundedReceiver<Job>)
     }
 }
 
+/// The jobs that are not sent yet, and all that keeps track of jobs.
+struct Jobs {
+    arrivals: mpsc::UnboundedReceiver<Job>,
+    backlog: Backlog,
+    unsent: Unsent,
+    gathering: Gathering,
+    activity: Activity,
+}
+
+impl Jobs {
+    fn add(&mut self, job: Job) {
+        self.activity.came(&job);
+        if self.unsent.admits(&job) {
+            self.gathering.came(job.came);
+            self.backlog.push(job);
+        } else {
+            job.answer(Ok(Answer::Done(false)));
+        }
+    }
+
+    fn add_arrivals(&mut self) {
+        while let Ok(job) = self.arrivals.try_recv() {
+            self.add(job);
+        }
+    }
+}
+
 struct Worker<'a> {
     settings: &'a Checked,
     inbox: &'a Inbox,
-    was_connected: &'a AtomicBool,
-    jobs: mpsc::UnboundedReceiver<Job>,
-    backlog: Backlog,
-    gathering: Gathering,
-    activity: Activity,
+    jobs: Jobs,
     is_active: watch::Sender<bool>,
     /// The listener's request for a test message.
     test_wanted: &'a Notify,
-    patience: Patience,
-    link: Option<Link>,
-    redial: Redial<'a>,
+    connection: Connection<'a>,
     clock: ServerClock,
     in_quarantine: bool,
     warned_of_ttl: bool,
@@ -105,183 +104,172 @@ struct Worker<'a> {
 
 impl Worker<'_> {
     async fn serve(mut self) {
+        while self.serve_until_idle().await.is_continue() {
+            self.is_active.send_replace(false);
+            self.connection.close();
+            let Some(job) = self.jobs.arrivals.recv().await else { break };
+            self.jobs.add(job);
+            self.is_active.send_replace(true);
+        }
+        self.connection.close();
+    }
+
+    /// Breaks if no more jobs can come.
+    async fn serve_until_idle(&mut self) -> ControlFlow<()> {
         let runtime = &self.settings.dialer.runtime;
         let mut sweep_at = runtime.now() + SWEEP_EVERY;
         loop {
-            if self.backlog.is_empty() {
-                let until = if *self.is_active.borrow() { sweep_at } else { Timestamp::MAX };
-                let idle = timeout_at(runtime.clock(), until, self.wait_for_work()).await;
-                if idle == Some(ControlFlow::Break(())) {
-                    break;
+            let due = self.jobs.backlog.next_due();
+            if due > runtime.now() {
+                let waiting = timeout_at(runtime.clock(), due.min(sweep_at), self.wait_for_work());
+                waiting.await.unwrap_or(ControlFlow::Continue(()))?;
+            }
+            if self.jobs.backlog.next_due() <= runtime.now() {
+                self.send_jobs().await;
+            }
+            if self.test_wanted.notified().now_or_never().is_some()
+                && let Ok(link) = self.link().await
+            {
+                self.connection.send_test(link).await;
+            }
+            // A sweep that leaves something takes turns with the jobs.
+            let now = runtime.now();
+            if now >= sweep_at && self.sweep().await {
+                sweep_at = runtime.now() + SWEEP_EVERY;
+                self.jobs.add_arrivals();
+                if self.jobs.activity.is_over(now) && self.jobs.backlog.next_due() == Timestamp::MAX
+                {
+                    return ControlFlow::Continue(());
                 }
             }
-            if !*self.is_active.borrow() {
-                sweep_at = runtime.now() + SWEEP_EVERY;
-            }
-            if !self.backlog.is_empty() {
-                self.send_batch().await;
-            }
-            if self.test_wanted.notified().now_or_never().is_some() {
-                self.send_test().await;
-            }
-            // A sweep that leaves something takes turns with the batches.
-            let now = runtime.now();
-            if now >= sweep_at && *self.is_active.borrow() && self.sweep().await {
-                sweep_at = runtime.now() + SWEEP_EVERY;
-                let is_over = self.activity.is_over(now);
-                self.set_active(!is_over);
-            }
         }
-        self.link.into_iter().for_each(Link::close);
     }
 
     /// Breaks if no more can come. Notices meanwhile if the server closes the connection.
     async fn wait_for_work(&mut self) -> ControlFlow<()> {
-        loop {
-            let connected = self.link.as_mut().map(Link::notification);
-            tokio::select! {
-                biased;
-                Some(message) = OptionFuture::from(connected) => {
-                    if message.is_none() {
-                        self.link = None;
-                    }
-                    continue;
-                }
-                job = self.jobs.recv() => match job {
-                    Some(job) => self.add(job),
-                    None => return ControlFlow::Break(()),
-                },
-                () = self.test_wanted.notified() => self.test_wanted.notify_one(),
-            }
-            return ControlFlow::Continue(());
+        tokio::select! {
+            biased;
+            () = self.connection.watch() => {}
+            job = self.jobs.arrivals.recv() => match job {
+                Some(job) => self.jobs.add(job),
+                None => return ControlFlow::Break(()),
+            },
+            () = self.test_wanted.notified() => self.test_wanted.notify_one(),
         }
+        ControlFlow::Continue(())
     }
 
-    fn set_active(&self, is_active: bool) {
-        self.is_active.send_if_modified(|was| std::mem::replace(was, is_active) != is_active);
-    }
-
-    fn add(&mut self, job: Job) {
-        self.gathering.came(job.came);
-        self.backlog.push(job);
+    async fn link(&mut self) -> Result<Link> {
+        self.connection.take(self.jobs.activity.holds_leases()).await
     }
 
     /// Adds the jobs that have come, and those that are worth a short wait.
     async fn gather(&mut self) {
         let clock = self.settings.dialer.runtime.clock();
+        let jobs = &mut self.jobs;
         loop {
-            while let Ok(job) = self.jobs.try_recv() {
-                self.add(job);
-            }
-            let until = self.gathering.waits_until().filter(|_| !self.backlog.fills_batch());
+            jobs.add_arrivals();
+            let until = jobs.gathering.waits_until().filter(|_| !jobs.backlog.fills_batch());
             let Some(until) = until else { return };
-            let Some(Some(job)) = timeout_at(clock, until, self.jobs.recv()).await else { return };
-            self.add(job);
+            let Some(Some(job)) = timeout_at(clock, until, jobs.arrivals.recv()).await else {
+                return;
+            };
+            jobs.add(job);
         }
     }
 
-    async fn send_batch(&mut self) {
-        let link = self.connection().await;
+    async fn send_jobs(&mut self) {
+        let link = self.link().await;
         self.gather().await;
         let link = match link {
             Ok(link) => link,
             // All of them, so that nothing piles up while the server is away.
-            Err(error) => return self.backlog.fail(&error),
+            Err(error) => return self.jobs.backlog.fail(&error),
         };
-        let mut batch = self.backlog.take_batch();
-        if batch.is_empty() {
-            self.link = Some(link);
-            return;
-        }
         let runtime = &self.settings.dialer.runtime;
         let sent = runtime.now();
-        let (answers, now) = (self.call(link, &mut batch).await, runtime.now());
-        for (place, job) in batch.iter().enumerate() {
-            if self.activity.sent(job, answers.as_ref().ok().and_then(|it| it.get(place)), now) {
-                self.set_active(true);
-            }
+        let mut batches = self.jobs.backlog.take(link.capacity(), sent);
+        if batches.is_empty() {
+            return self.connection.put_back(link);
         }
+        let answers = self.call(link, &mut batches).await;
+        let now = runtime.now();
+        let mut jobs = batches.into_iter().flatten();
         match answers {
             Ok(answers) => {
-                self.gathering.answered(batch.len(), now.since(sent), now);
-                batch.into_iter().zip(answers).for_each(|(job, it)| job.answer(Ok(it)));
+                self.jobs.gathering.answered(answers.len(), now.since(sent), now);
+                for (answer, job) in answers.into_iter().zip(&mut jobs) {
+                    self.settle(job, answer, now);
+                }
+                self.jobs.backlog.put_back(jobs.inspect(|job| self.jobs.unsent.returned(job)));
             }
-            Err(error) => batch.into_iter().for_each(|job| job.answer(Err(error.clone()))),
+            Err(error) => {
+                for job in jobs {
+                    self.jobs.activity.sent(&job, None, now);
+                    job.answer(Err(error.clone()));
+                }
+            }
         }
     }
 
-    /// Sends the listener a message. If none arrives, it asks again.
-    async fn send_test(&mut self) {
-        let Checked { dialer, response_timeout, .. } = self.settings;
-        let Ok(mut link) = self.connection().await else { return };
-        let deadline = dialer.runtime.now() + response_timeout.silence();
-        let sending = send_test(&mut link, &self.inbox.client);
-        if let Some(Ok(())) = timeout_at(dialer.runtime.clock(), deadline, sending).await {
-            self.link = Some(link);
+    /// Passes an answer on, or tries again later if the key was busy.
+    fn settle(&mut self, job: Job, answer: Answer, now: Timestamp) {
+        self.jobs.activity.sent(&job, Some(&answer), now);
+        self.jobs.unsent.answered(&job, &answer);
+        if job.id.is_some() && matches!(answer, Answer::Granted(_) | Answer::Done(true)) {
+            self.connection.note_commit();
+        }
+        match answer {
+            Answer::Busy if now.since(job.came) < self.settings.response_timeout.get() => {
+                self.jobs.backlog.postpone(job, now);
+            }
+            Answer::Busy => job.answer(Err(busy())),
+            answer => job.answer(Ok(answer)),
         }
     }
 
     /// Says whether there is nothing more to do for now.
     async fn sweep(&mut self) -> bool {
         let job = Job::new(Priority::Usual, &Op::named("sweep"), None, Timestamp::ORIGIN);
-        let (Ok(job), Ok(link)) = (job, self.connection().await) else { return true };
-        !matches!(self.call(link, &mut [job]).await.as_deref(), Ok([Answer::Done(false)]))
+        let (Ok(job), Ok(link)) = (job, self.link().await) else { return true };
+        !matches!(self.call(link, &mut [vec![job]]).await.as_deref(), Ok([Answer::Done(false)]))
     }
 
-    /// Takes the connection, or makes one.
-    async fn connection(&mut self) -> Result<Link> {
-        if let Some(link) = self.link.take() {
-            return Ok(link);
-        }
-        self.redial.pause().await;
-        // A schema that is gone later took leases with it: installing it again would hide that.
-        let (settings, again) = (self.settings, self.redial.was_connected());
-        let install = settings.install && !again;
-        let link = settings.dialer.dial(|link| preflight::admit(link, settings, install)).await;
-        self.redial.attempted(link.as_ref().err());
-        self.was_connected.fetch_or(link.is_ok(), Ordering::SeqCst);
-        if link.is_ok() && again {
-            self.inbox.revocations.notify_may_have_missed();
-        }
-        link
-    }
-
-    /// One round trip. The connection is kept only if it succeeds: after a failure, the address may
-    /// lead to a better server.
-    async fn call(&mut self, mut link: Link, batch: &mut [Job]) -> Result<Vec<Answer>> {
-        let Checked { dialer, response_timeout, .. } = self.settings;
-        let ops: Vec<_> = batch.iter_mut().map(|job| std::mem::take(&mut job.json)).collect();
-        let sent = dialer.runtime.now();
-        let reply = {
-            let asking = pin!(link.run(&self.settings.run, &self.inbox.client, &ops));
-            let waiting = pin!(self.patience.wait(dialer.runtime.clock(), asking, || false));
-            let overdue = pin!(async {
-                self.patience.overdue().await;
-                let error = Error::no_answer("batch", response_timeout.get());
-                batch.iter_mut().for_each(|job| job.overdue(&error));
-                pending().await
-            });
-            select(waiting, overdue).await.factor_first().0
-        };
-        let reply = match reply {
-            Some(reply) => reply.map(|reply| (reply, link)),
-            None => {
-                let abandoning = link.abandon(dialer.runtime.clone(), dialer.timeout.get());
-                dialer.runtime.spawn(abandoning.boxed());
-                Err(Error::no_answer("batch", response_timeout.silence()))
+    /// One round trip. Returns the answers to the first jobs, as far as the server had time.
+    async fn call(&mut self, link: Link, jobs: &mut [Vec<Job>]) -> Result<Vec<Answer>> {
+        let runtime = &self.settings.dialer.runtime;
+        let timeout = self.settings.response_timeout.get();
+        let batch = |jobs: &Vec<Job>| Batch::new(jobs.iter().map(|job| &job.json));
+        let batches: Vec<_> = jobs.iter().map(batch).collect();
+        jobs.iter().flatten().for_each(|job| self.jobs.unsent.sending(job));
+        let when_overdue = async {
+            let error = Error::no_answer("batch", timeout);
+            jobs.iter_mut().flatten().for_each(|job| job.overdue(&error));
+            // Those behind this call don't wait for the end of a long stall either.
+            let error = error.with_effect(Effect::None);
+            loop {
+                let began = runtime.now();
+                runtime.sleep(timeout).await;
+                self.jobs.add_arrivals();
+                self.jobs.backlog.fail_overdue(began, &error);
             }
         };
-        let (mut reply, link) = reply.inspect_err(|error| self.redial.failed(error))?;
-        self.link = Some(link);
-        self.redial.works();
-        self.take_note(&reply, sent, batch.iter().filter_map(|job| job.ttl).max());
-        reply.messages.iter().flatten().for_each(|message| self.inbox.deliver(message));
-        for answer in &mut reply.answers {
+        let sent = runtime.now();
+        let replies = self.connection.call(link, &batches, when_overdue).await?;
+        if let Some(last) = replies.last() {
+            self.take_note(last, sent, jobs.iter().flatten().filter_map(|job| job.ttl).max());
+        }
+        let mut answers = Vec::new();
+        for reply in replies {
+            reply.messages.iter().flatten().for_each(|message| self.inbox.deliver(message));
+            answers.extend(reply.answers);
+        }
+        for answer in &mut answers {
             if let Answer::Granted(granted) = answer {
                 granted.sent = sent;
             }
         }
-        Ok(reply.answers)
+        Ok(answers)
     }
 
     /// Reports what a reply says of the server.

@@ -4,8 +4,8 @@ use leasehold::Result;
 use serde::Deserialize;
 
 use crate::{
-    connect::Link,
-    schema::{FENCE_PARTS, FENCE_VERSION, LockSchema, PARTS, PARTS_SINCE_2, VERSION},
+    connect::{Checked, Link},
+    schema::{FENCE_PARTS, FENCE_VERSION, PARTS, PARTS_SINCE_2, PARTS_SINCE_3, VERSION},
 };
 
 /// What any user may ask. It names nothing in the schema, so it can't fail for lack of that.
@@ -20,6 +20,7 @@ SELECT pg_catalog.to_json(facts)::text FROM (SELECT
     current_setting('synchronous_standby_names') <> ''
         AND current_setting('synchronous_commit') <> 'local' AS synchronous,
     quote_ident(current_user) AS user,
+    EXISTS (SELECT FROM pg_publication) AS publishes,
     coalesce((SELECT has_schema_privilege(oid, 'CREATE') FROM pg_namespace
         WHERE nspname = 'leasehold'), has_database_privilege(current_database(), 'CREATE'))
         AS may_create,
@@ -59,6 +60,8 @@ pub(super) struct Facts {
     pub(super) autovacuum: bool,
     pub(super) synchronous: bool,
     pub(super) user: String,
+    /// Whether the database has any publication.
+    pub(super) publishes: bool,
     may_create: bool,
     /// Of the backend. This and the next two are `None` if it is not installed.
     pub(super) owner: Option<String>,
@@ -103,13 +106,15 @@ impl Schema {
 }
 
 impl Facts {
-    pub(super) async fn read(link: &mut Link, schema: &LockSchema) -> Result<Self> {
-        let mut facts: Self = link.ask(&schema.rewrite(FACTS), &[]).await?;
-        let all = PARTS.iter().chain(&PARTS_SINCE_2).chain(&FENCE_PARTS);
+    pub(super) async fn read(link: &mut Link, settings: &Checked) -> Result<Self> {
+        let schema = &settings.schema;
+        let patience = settings.dialer.lock_timeout();
+        let mut facts: Self = link.read(&schema.rewrite(FACTS), patience).await?;
+        let all = PARTS.iter().chain(&PARTS_SINCE_2).chain(&PARTS_SINCE_3).chain(&FENCE_PARTS);
         let present = all.filter(|part| facts.parts.contains(&schema.part(part)));
         facts.parts = present.map(ToString::to_string).collect();
         if facts.shows_status() {
-            facts.status = link.ask(&schema.rewrite(STATUS), &[]).await?;
+            facts.status = link.read(&schema.rewrite(STATUS), patience).await?;
         }
         Ok(facts)
     }
@@ -122,6 +127,11 @@ impl Facts {
     pub(super) fn repair_makes_wait(&self) -> bool {
         let waits = self.status.as_ref().map_or(!self.shows_status(), |status| status.waits);
         waits && self.lacking(&["meta", "claims"]) == ["claims"]
+    }
+
+    /// Whether the script would create a table.
+    pub(super) fn lacks_a_table(&self) -> bool {
+        !self.lacking(&["meta", "claims", "clients", "fences"]).is_empty()
     }
 
     /// Whether the script has work to do, and would do it for this user.
@@ -137,7 +147,8 @@ impl Facts {
         match version {
             _ if self.owner.is_none() => return Schema::Missing,
             Some(later) if later > VERSION => return Schema::Current,
-            Some(VERSION) => lacking.extend(self.lacking(&PARTS_SINCE_2)),
+            Some(2) => lacking.extend(self.lacking(&PARTS_SINCE_2)),
+            Some(3) => lacking.extend(self.lacking(&[&PARTS_SINCE_2[..], &PARTS_SINCE_3].concat())),
             None if lacking.is_empty() => return Schema::LacksSettings,
             _ => {}
         }

@@ -9,7 +9,8 @@ pub enum Severity {
     Note,
     /// Usable, with the risk that the finding describes.
     Warn,
-    /// Not fit for locks as it is: connecting fails.
+    /// Not fit for locks as it is. Connecting fails too, unless the finding is about `hosts` or the
+    /// trial `lock`.
     Refuse,
 }
 
@@ -29,7 +30,7 @@ impl fmt::Display for Severity {
 #[non_exhaustive]
 pub struct Finding {
     /// What was looked at: `version`, `role`, `encoding`, `persistence`, `schema`, `permissions`,
-    /// `replicas`, `vacuum`, `encryption`, `lock` or `listen`.
+    /// `replicas`, `hosts`, `publication`, `vacuum`, `encryption`, `lock`, `clock` or `listen`.
     pub check: &'static str,
     /// How bad it is.
     pub severity: Severity,

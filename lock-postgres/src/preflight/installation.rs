@@ -53,9 +53,12 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
             (lacks(format!("the row of {}", name.qualified("meta"))), "repairs", Refuse)
         }
         Schema::Old => {
+            let flaw = match version {
+                1 => "a crowd of waiters is not served",
+                _ => "slow commits can cost leases",
+            };
             let reason = format!(
-                "the schema has version {version}, on which a crowd of waiters is not served; \
-                 the current one is {VERSION}"
+                "the schema has version {version}, on which {flaw}; the current one is {VERSION}"
             );
             (reason, "upgrades", Warn)
         }

@@ -54,21 +54,33 @@ pub(super) fn judge(facts: &Facts, settings: &Checked, install: bool) -> Vec<Fin
 
 fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding> {
     let synchronous = "replicate synchronously, and promote only a synchronous standby";
+    let meta = name.qualified("meta");
+    let wait = &status.failover_wait;
     let (severity, reason, remedy) = if !status.sees_failovers {
         let reason = "the server does not show its timeline, so a failover goes unnoticed: if it \
                       loses commits, two processes can hold one key";
         (Warn, reason.to_owned(), synchronous.to_owned())
+    } else if facts.synchronous && status.waits {
+        let reason = format!(
+            "new locks wait {wait} after a failover, although a synchronous standby loses no grant"
+        );
+        let remedy = format!(
+            "if only a synchronous standby is ever promoted, UPDATE {meta} SET failover_wait = '0'"
+        );
+        (Note, reason, remedy)
     } else if facts.synchronous {
         return None;
     } else if status.waits {
-        let wait = &status.failover_wait;
         let reason =
             format!("a failover can lose the last grants, so new locks wait {wait} after one");
-        (Note, reason, format!("keep every ttl within that time, or {synchronous}"))
+        let remedy = format!(
+            "keep every ttl within that time, or {synchronous}; then, or for the time of a planned \
+             switchover, UPDATE {meta} SET failover_wait = '0'"
+        );
+        (Note, reason, remedy)
     } else {
         let reason = "failover_wait is 0, but commits wait for no synchronous standby: after a \
                       failover, two processes can hold one key";
-        let meta = name.qualified("meta");
         let remedy = format!("UPDATE {meta} SET failover_wait = '30s', or {synchronous}");
         (Warn, reason.to_owned(), remedy)
     };

@@ -2,11 +2,13 @@
 
 mod facts;
 mod finding;
+mod hosts;
 mod installation;
 mod judge;
+mod publications;
 mod trial;
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, time::Duration};
 
 use facts::Facts;
 pub use finding::{Finding, Severity};
@@ -18,14 +20,21 @@ use crate::{
     schema,
 };
 
+/// How long a connection waits for another installer, if it can use the schema as it is.
+const UPGRADE_WAIT: Duration = Duration::from_millis(300);
+
 /// All findings, the worst first. This installs nothing. `schema_option` is an option of the url
 /// that looks as if it chose the schema.
 pub(crate) async fn check(settings: &Checked, schema_option: Option<&str>) -> Result<Vec<Finding>> {
-    let read =
-        |mut link: Link| async move { Ok((Facts::read(&mut link, &settings.schema).await?, link)) };
-    let (facts, mut link) = settings.dialer.dial(read).await?;
+    let read = |mut link: Link| async move {
+        let facts = Facts::read(&mut link, settings).await?;
+        let published = publications::check(&mut link, &facts, settings).await?;
+        Ok((facts, published, link))
+    };
+    let (facts, published, mut link) = settings.dialer.dial(read).await?;
     let mut findings = judge(&facts, settings, settings.install);
     let is_fit = or_refuse(&findings).is_ok();
+    findings.extend(published);
     findings.extend(judge::encryption(&link));
     findings.extend(schema_option.map(|option| judge::schema_option(option, &settings.schema)));
     if is_fit {
@@ -36,6 +45,7 @@ pub(crate) async fn check(settings: &Checked, schema_option: Option<&str>) -> Re
     } else {
         link.close();
     }
+    findings.extend(hosts::check(&settings.dialer).await);
     findings.sort_by_key(|finding| Reverse(finding.severity));
     Ok(findings)
 }
@@ -43,16 +53,25 @@ pub(crate) async fn check(settings: &Checked, schema_option: Option<&str>) -> Re
 /// Refuses a new connection that is not fit for locks. With `install`, it first installs, upgrades
 /// or repairs the schema, if this user may.
 pub(crate) async fn admit(mut link: Link, settings: &Checked, install: bool) -> Result<Link> {
-    let mut facts = Facts::read(&mut link, &settings.schema).await?;
+    let mut facts = Facts::read(&mut link, settings).await?;
     or_refuse(&judge(&facts, settings, install))?;
+    if install
+        && facts.can_improve()
+        && facts.lacks_a_table()
+        && let Some(found) = publications::check(&mut link, &facts, settings).await?
+    {
+        observe::warn!(server = settings.dialer.server, "{} -> {}", found.reason, found.remedy);
+    }
     // Of processes that start together, one installs and the others only wait for it. If that one
     // fails, each has a try of its own.
     for unless_under_way in [true, false] {
         if !install || !facts.can_improve() {
             break;
         }
-        match link.script(&schema::installation(&settings.schema, unless_under_way)).await {
-            Ok(()) => facts = Facts::read(&mut link, &settings.schema).await?,
+        let longest = settings.dialer.lock_timeout();
+        let wait = if facts.schema().is_whole() { longest.min(UPGRADE_WAIT) } else { longest };
+        match link.script(&schema::installation(&settings.schema, unless_under_way, wait)).await {
+            Ok(()) => facts = Facts::read(&mut link, settings).await?,
             Err(error) if facts.schema().is_whole() && error.code().is_some() => {
                 let (server, error) = (&settings.dialer.server, &error as &dyn std::error::Error);
                 observe::warn!(server, error, "can't upgrade the schema now, using it as it is");
@@ -66,6 +85,7 @@ pub(crate) async fn admit(mut link: Link, settings: &Checked, install: bool) -> 
     }
     // Another user, or another version, may have been faster.
     or_refuse(&judge(&facts, settings, false))?;
+    link.version = facts.status.map(|status| status.version);
     Ok(link)
 }
 

@@ -12,8 +12,11 @@ use crate::{
     connect::{Checked, Link, send_test, subscribe},
     error::unexpected,
     inbox::Inbox,
-    protocol::{By, Op},
+    protocol::{Answer, Batch, By, Op, Reply},
 };
+
+/// The fence refuses a token that is further ahead of the server's clock.
+const FENCE_MARGIN: Duration = Duration::from_secs(3_600);
 
 /// Takes, renews and releases a key of its own in one batch, whose commit is like any other. Closes
 /// the connection.
@@ -28,7 +31,7 @@ pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Fi
         Op::on_lease("release", &key, id),
     ];
     let ops = ops.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>();
-    let ops = ops.map_err(|error| unexpected(&error))?;
+    let ops = [Batch::new(&ops.map_err(|error| unexpected(&error))?)];
 
     let response_timeout = response_timeout.get();
     let deadline = runtime.now() + response_timeout;
@@ -41,12 +44,7 @@ pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Fi
     };
     link.close();
     Ok(match reply {
-        Ok(reply) if reply.quarantine == 0 => None,
-        Ok(reply) => {
-            let left = reply.quarantine.div_ceil(1_000_000);
-            let reason = format!("leases may have been lost, so new locks wait {left} s more");
-            Some(Finding::new("lock", Warn, &reason, "wait for that"))
-        }
+        Ok(replies) => replies.iter().find_map(|it| quarantine(it).or_else(|| clock(it, ttl))),
         Err(error) => {
             let repair = "as the owner of the schema, run what `leasehold schema` prints";
             let remedy = if error.is_retryable() { slow } else { repair };
@@ -55,12 +53,39 @@ pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Fi
     })
 }
 
+fn quarantine(reply: &Reply) -> Option<Finding> {
+    let left = reply.quarantine.div_ceil(1_000_000);
+    let reason = format!("leases may have been lost, so new locks wait {left} s more");
+    (left > 0).then(|| Finding::new("lock", Warn, &reason, "wait for that"))
+}
+
+/// Tokens never fall, so they stay ahead of a clock that was set back.
+fn clock(reply: &Reply, ttl: Ttl) -> Option<Finding> {
+    let Answer::Granted(granted) = reply.answers.first()? else { return None };
+    let ahead = Duration::from_micros(granted.grant(ttl).token.get().checked_sub(reply.now)?);
+    let left = ahead.checked_sub(FENCE_MARGIN)?.as_secs() + 1;
+    let reason = format!(
+        "tokens are {} s ahead of the server's clock, which must have been set back: the fence \
+         refuses them for {left} s more",
+        ahead.as_secs()
+    );
+    let remedy = "wait for that; or stop every process that locks, and reset the tokens as \
+                  \"A step of the clock\" in docs/postgres.md shows";
+    Some(Finding::new("clock", Warn, &reason, remedy))
+}
+
 /// Listens at `listen_url`, and sends a message there from `link`.
 pub(super) async fn listen(link: &mut Link, settings: &Checked) -> Result<Option<Finding>> {
     let Some(dialer) = settings.listener.as_ref() else { return Ok(None) };
     let (runtime, client) = (&dialer.runtime, Inbox::new(&dialer.runtime, true).client);
-    let listener = subscribe(dialer, &client).await;
-    let mut listener = listener.map_err(|error| error.with_context("listen_url"))?;
+    let mut listener = match subscribe(dialer, &client).await {
+        Ok(listener) => listener,
+        Err(error) if error.is_retryable() => {
+            let reason = format!("listen_url does not work, so waiters poll: {error}");
+            return Ok(Some(Finding::new("listen", Warn, &reason, "let it lead to the primary")));
+        }
+        Err(error) => return Err(error.with_context("listen_url")),
+    };
     let test = Box::pin(async {
         send_test(link, &client).await.is_ok() && listener.notification().await.is_some()
     });

@@ -2,11 +2,13 @@
 
 mod name;
 
+use std::time::Duration;
+
 use leasehold::Result;
 pub(crate) use name::{DEFAULT, LockSchema};
 
-/// The version of the schema that this client installs. It also works on version 1.
-pub(crate) const VERSION: i32 = 2;
+/// The version of the schema that this client installs. It also works on the earlier ones.
+pub(crate) const VERSION: i32 = 3;
 
 /// The version of the fence that it installs.
 pub(crate) const FENCE_VERSION: i32 = 2;
@@ -26,6 +28,9 @@ pub(crate) const PARTS_SINCE_2: [&str; 11] = [
     "meta_swept_pkey", "claims_by_end", "claims_by_client", "clients", "clients_by_end", "settings",
     "has_ticket", "locate", "open_claims", "live_claims",  "primary_for",
 ];
+
+/// Those that version 3 has added.
+pub(crate) const PARTS_SINCE_3: [&str; 4] = ["flushes", "flush", "wait_for_key", "merge_settings"];
 
 /// Those of the fence.
 pub(crate) const FENCE_PARTS: [&str; 5] =
@@ -58,8 +63,9 @@ pub const BACKEND_SQL: &str = concat!(
     include_str!("../../sql/backend/4_acquire.sql"),
     include_str!("../../sql/backend/5_leases.sql"),
     include_str!("../../sql/backend/6_upkeep.sql"),
-    include_str!("../../sql/backend/7_run.sql"),
-    include_str!("../../sql/backend/8_end.sql"),
+    include_str!("../../sql/backend/7_apply.sql"),
+    include_str!("../../sql/backend/8_run.sql"),
+    include_str!("../../sql/backend/9_end.sql"),
 );
 
 /// [`FENCE_SQL`] for another schema, whose function is then `SCHEMA.fence`. The name is taken as it
@@ -81,20 +87,29 @@ pub fn backend_sql(lock_schema: &str) -> Result<String> {
 }
 
 /// [`BACKEND_SQL`] as one transaction. With `unless_under_way`, it only waits if another process is
-/// installing.
+/// installing. The server ends that wait after `patience`, whatever its own timeouts are.
 ///
 /// One that waited must see what the other has installed, whatever the default isolation level is.
 /// The commit has all tables locked, so it waits for no standby; the first grant does.
-pub(crate) fn installation(schema: &LockSchema, unless_under_way: bool) -> String {
+pub(crate) fn installation(
+    schema: &LockSchema,
+    unless_under_way: bool,
+    patience: Duration,
+) -> String {
     let script = schema.rewrite(BACKEND_SQL);
+    let lock = schema.rewrite("1279806542, pg_catalog.hashtext('leasehold')");
+    let millis = patience.as_millis().max(1);
     format!(
         "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
         SET LOCAL synchronous_commit = local;
+        SET LOCAL lock_timeout = {millis};
+        SET LOCAL statement_timeout = '1min';
         DO $once$ BEGIN
-            IF pg_catalog.pg_try_advisory_xact_lock(1279806540, 0) OR NOT {unless_under_way} THEN
+            PERFORM pg_catalog.pg_advisory_xact_lock_shared(1279806540, 0);
+            IF pg_catalog.pg_try_advisory_xact_lock({lock}) OR NOT {unless_under_way} THEN
                 EXECUTE $script${script}$script$;
             ELSE
-                PERFORM pg_catalog.pg_advisory_xact_lock(1279806540, 0);
+                PERFORM pg_catalog.pg_advisory_xact_lock({lock});
             END IF;
         END $once$"
     )

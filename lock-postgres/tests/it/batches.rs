@@ -12,7 +12,7 @@ const LONG: u32 = 1_000;
 
 /// What `leasehold.apply` tells apart.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+pub(crate) enum Way {
     /// A second operation on the key leaves both to the general functions.
     General,
     Lone,
@@ -21,7 +21,7 @@ enum Way {
 }
 
 /// A database whose clock moves only when the test says so.
-async fn database() -> Client {
+pub(crate) async fn database() -> Client {
     let session = session(&Database::new().url()).await;
     session.batch_execute(BACKEND_SQL).await.unwrap();
     let clock = "CREATE OR REPLACE FUNCTION leasehold.clock() RETURNS bigint LANGUAGE sql AS
@@ -36,7 +36,7 @@ async fn ask(session: &Client, sql: &str, parameter: &str) -> Vec<Value> {
 }
 
 /// The answers to these operations, which have a key each.
-async fn answers(session: &Client, way: Way, ops: &[Value]) -> Vec<Value> {
+pub(crate) async fn answers(session: &Client, way: Way, ops: &[Value]) -> Vec<Value> {
     let batches = match way {
         Way::General => {
             let looks = ops.iter().map(|op| json!({"op": "health", "keys": op["keys"]}));

@@ -53,7 +53,11 @@ async fn a_failure_to_connect_names_the_server_and_the_cause() {
         (patient(&unreachable), ErrorKind::Unavailable, format!("can't use {nobody}/shop: ")),
         (patient(server.url_of("who:secret", "postgres")), ErrorKind::Denied, "\"who\"".into()),
         (patient(server.url_of("postgres", "nowhere")), ErrorKind::Denied, "\"nowhere\"".into()),
-        (patient(server.url()).listen(&unreachable), ErrorKind::Unavailable, "listen_url: ".into()),
+        (
+            patient(server.url()).listen(server.url_of("who:secret", "postgres")),
+            ErrorKind::Denied,
+            "listen_url: ".into(),
+        ),
     ] {
         let error = config.connect().await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (kind, Effect::None), "{error}");

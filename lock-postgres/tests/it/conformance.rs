@@ -12,7 +12,10 @@ use leasehold_testkit::{
     suite::{Case, Fixture, Running},
 };
 
-use crate::{support::patient, upgrade::SCHEMA_1};
+use crate::{
+    support::patient,
+    upgrade::{SCHEMA_1, SCHEMA_2},
+};
 
 /// A server, and the way to it.
 struct Setup {
@@ -28,14 +31,18 @@ impl Setup {
     fn start() -> Self {
         let name = env::var("LEASEHOLD_POSTGRES_SETUP").unwrap_or("default".into());
         let isolation: &[&str] = match &*name {
-            "default" | "pooled" | "schema-1" => &[],
+            "default" | "pooled" | "schema-1" | "schema-2" => &[],
             "serializable" => &["default_transaction_isolation=serializable"],
             other => {
-                panic!("there is no setup `{other}`: default, pooled, serializable or schema-1")
+                panic!("there is no setup `{other}`: default, pooled, serializable, schema-1 or -2")
             }
         };
         let server = PostgresServer::start_with(isolation);
-        let schema = if name == "schema-1" { SCHEMA_1 } else { BACKEND_SQL };
+        let schema = match &*name {
+            "schema-1" => SCHEMA_1,
+            "schema-2" => SCHEMA_2,
+            _ => BACKEND_SQL,
+        };
         server.sql(&format!(
             "{schema} CREATE ROLE application LOGIN;
             GRANT USAGE ON SCHEMA leasehold TO application;

@@ -211,6 +211,22 @@ async fn a_cancellation_stays_open_for_pgbouncer_after_its_statement_has_ended()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_session_joins_a_commit_that_has_long_waited_for_a_missing_standby() {
+    let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
+    let first = connect(server.url()).await;
+    let second = connect(server.url()).await;
+    let watcher = session(&server.url()).await;
+    tokio::spawn(async move { first.try_acquire(&request("a", LONG)).await });
+    let stuck = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    until("it waits", || async { number(&watcher, stuck).await == 1 }).await;
+
+    run(&server.url(), &format!("SET synchronous_commit = local; {}", shifted_clock(60))).await;
+    let error = second.try_acquire(&request("b", LONG)).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
+    assert_eq!(number(&watcher, stuck).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_whose_wait_for_the_standby_is_cut_short_has_an_unknown_effect() {
     let settings = ["synchronous_standby_names=missing", "client_min_messages=error"];
     let server = PostgresServer::start_with(&settings);
@@ -231,14 +247,6 @@ async fn a_commit_whose_wait_for_the_standby_is_cut_short_has_an_unknown_effect(
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
         assert!(error.to_string().contains("no synchronous standby has confirmed"), "{error}");
     }
-}
-
-#[tokio::test]
-async fn one_silent_host_of_two_costs_no_connect() {
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let (name, port) = (Database::new().name, PostgresServer::shared().port());
-    let hosts = format!("{},127.0.0.1:{port}", silent.local_addr().unwrap());
-    connect(format!("postgres://postgres@{hosts}/{name}?load_balance_hosts=disable")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

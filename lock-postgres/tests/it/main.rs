@@ -4,9 +4,16 @@
 
 mod address;
 mod batches;
+#[cfg(feature = "__slow_tests")]
+mod busy;
+#[cfg(feature = "__slow_tests")]
+mod clock;
+#[cfg(feature = "__slow_tests")]
+mod commits;
 mod config;
 mod conformance;
 #[cfg(feature = "__slow_tests")]
+mod copies;
 mod cost;
 #[cfg(feature = "__slow_tests")]
 mod crowd;
@@ -16,12 +23,20 @@ mod failover;
 mod faults;
 mod fence;
 mod holding;
+#[cfg(feature = "__slow_tests")]
+mod hosts;
 mod install;
+#[cfg(feature = "__slow_tests")]
+mod load;
 mod login;
 #[cfg(feature = "__slow_tests")]
 mod lost_updates;
 mod preflight;
 mod schemas;
+#[cfg(feature = "__slow_tests")]
+mod sequences;
+#[cfg(feature = "__slow_tests")]
+mod silence;
 #[cfg(feature = "__slow_tests")]
 mod slow;
 mod support;

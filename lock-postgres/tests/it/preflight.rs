@@ -58,11 +58,11 @@ async fn another_encoding_and_a_read_only_database_are_refused() {
 async fn a_newer_schema_is_used_as_long_as_it_serves_this_client() {
     let url = Database::new().url();
     connect(&url).await;
-    run(&url, "UPDATE leasehold.meta SET version = 3").await;
+    run(&url, "UPDATE leasehold.meta SET version = 4").await;
     connect(&url).await;
     run(&url, BACKEND_SQL).await;
-    run(&url, "UPDATE leasehold.meta SET oldest_client = 3").await;
-    is_refused(patient(&url), "schema", "has version 3", ErrorKind::Unsupported).await;
+    run(&url, "UPDATE leasehold.meta SET oldest_client = 4").await;
+    is_refused(patient(&url), "schema", "has version 4", ErrorKind::Unsupported).await;
 }
 
 #[tokio::test]
@@ -102,7 +102,7 @@ async fn the_preflight_fails_if_a_lock_would() {
     let server = PostgresServer::start_with(&["synchronous_standby_names=missing"]);
     connect(server.url()).await;
     let config = patient(server.url()).response_timeout(Duration::from_secs(1));
-    assert_eq!(findings(&config).await, [("lock", Severity::Refuse)]);
+    assert_eq!(findings(&config).await, [("lock", Severity::Refuse), ("replicas", Severity::Note)]);
     assert_eq!(
         server.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"),
         "0"

@@ -9,7 +9,7 @@ use std::{
 };
 
 use leasehold::{
-    LockBackend, LockKey, Runtime, Ttl,
+    LockBackend, LockKey, Locker, Runtime, Ttl,
     backend::{AcquireRequest, Grant, TryAcquire},
     timeout_at,
 };
@@ -19,6 +19,8 @@ use tokio_postgres::{Client, NoTls};
 
 /// Longer than anything takes on a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
+
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(Runtime::tokio);
 
@@ -74,6 +76,11 @@ pub(crate) fn patient(url: impl Into<String>) -> PostgresConfig {
 
 pub(crate) async fn connect(url: impl Into<String>) -> PostgresBackend {
     patient(url).connect().await.unwrap()
+}
+
+/// A locker with its own connection, and the default settings.
+pub(crate) async fn process(url: impl Into<String>) -> Locker {
+    Locker::new(PostgresBackend::connect(url).await.unwrap())
 }
 
 /// A connection for the test's own SQL.

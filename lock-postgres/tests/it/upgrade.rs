@@ -1,5 +1,5 @@
-//! What `f339d2c` stored, and its clients, on today's schema; and today's client on the schemas of
-//! `f339d2c` (1) and `c414c05` (2).
+//! What the releases stored, and their clients, on today's schema; and today's client on the
+//! schemas of `f339d2c` (1), `c414c05` (2) and `264d818` (2, in another schema).
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 
@@ -18,6 +18,7 @@ use crate::{
 };
 
 pub(crate) const SCHEMA_1: &str = include_str!("released/schema_1.sql");
+pub(crate) const SCHEMA_2: &str = include_str!("released/schema_2.sql");
 const VERSION: &str = "SELECT version::bigint FROM leasehold.meta";
 
 /// The released schema with its data, which belongs to one user and is granted to another.
@@ -30,6 +31,10 @@ struct Released {
 impl Released {
     async fn new() -> Self {
         Self::with(SCHEMA_1, include_str!("released/data_1.sql")).await
+    }
+
+    async fn second() -> Self {
+        Self::with(SCHEMA_2, include_str!("released/data_2.sql")).await
     }
 
     async fn with(schema: &str, data: &str) -> Self {
@@ -78,7 +83,10 @@ impl OldClient {
 
 /// The settings, leases and fences of the stored data, as a user with the stored grants.
 async fn all_is_there(it: &Released) {
-    let found = patient(&it.application).preflight().await.unwrap();
+    let mut found = patient(&it.application).preflight().await.unwrap();
+    if it.version().await == 2 {
+        assert!(found.remove(0).reason.contains("slow commits can cost leases"));
+    }
     assert!(found[0].reason.contains("wait 00:00:45") && found.len() == 2, "{found:?}");
 
     let (backend, key) = (connect(&it.application).await, LockKey::new("held").unwrap());
@@ -108,7 +116,7 @@ async fn leases_fences_settings_and_grants_outlast_an_upgrade_by_the_owner_or_a_
         assert_eq!(findings(&patient(&it.owner)).await[0], ("schema", Severity::Note));
         assert_eq!(it.version().await, 1);
         connect(if by_superuser { &it.superuser } else { &it.owner }).await;
-        assert_eq!(it.version().await, 2);
+        assert_eq!(it.version().await, 3);
         all_is_there(&it).await;
     }
 }
@@ -116,9 +124,7 @@ async fn leases_fences_settings_and_grants_outlast_an_upgrade_by_the_owner_or_a_
 #[tokio::test]
 async fn the_released_schema_2_serves_as_it_is_and_after_the_script_of_today() {
     for runs_script in [false, true] {
-        let (schema, data) =
-            (include_str!("released/schema_2.sql"), include_str!("released/data_2.sql"));
-        let it = Released::with(schema, data).await;
+        let it = Released::second().await;
         if runs_script {
             run(&it.owner, BACKEND_SQL).await;
         }
@@ -128,7 +134,11 @@ async fn the_released_schema_2_serves_as_it_is_and_after_the_script_of_today() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_clients_take_turns_without_an_error_before_during_and_after_the_upgrade() {
-    let it = Released::new().await;
+    old_clients_take_turns(Released::new().await, SCHEMA_1).await;
+    old_clients_take_turns(Released::second().await, SCHEMA_2).await;
+}
+
+async fn old_clients_take_turns(it: Released, old_script: &str) {
     let (turns, is_held, done) =
         (AtomicU32::new(0), AtomicBool::new(false), AtomicBool::new(false));
     let take_turns = async |_| {
@@ -148,7 +158,7 @@ async fn old_clients_take_turns_without_an_error_before_during_and_after_the_upg
         // It gives way if a call is slow.
         until("it is upgraded", || async {
             connect(&it.owner).await;
-            it.version().await == 2
+            it.version().await == 3
         })
         .await;
         turns.store(0, SeqCst);
@@ -161,7 +171,7 @@ async fn old_clients_take_turns_without_an_error_before_during_and_after_the_upg
     };
     tokio::join!(join_all((0..3).map(take_turns)), upgrade);
 
-    run(&it.owner, SCHEMA_1).await;
+    run(&it.owner, old_script).await;
     OldClient::connect(&it.application).await;
     assert_eq!(findings(&patient(&it.application)).await, [("replicas", Severity::Note)]);
 }
@@ -200,7 +210,7 @@ async fn an_upgrade_gives_way_to_a_dump_and_the_client_works_meanwhile() {
     assert_eq!(it.version().await, 1);
     dump.batch_execute("COMMIT").await.unwrap();
     run(&it.owner, BACKEND_SQL).await;
-    assert_eq!(it.version().await, 2);
+    assert_eq!(it.version().await, 3);
 }
 
 #[tokio::test]
@@ -216,6 +226,28 @@ async fn the_fence_is_upgraded_alone_and_the_script_leaves_the_session_as_it_was
     let unchanged = "SELECT count(*)
         WHERE current_user = 'postgres' AND current_setting('lock_timeout') = '0'";
     assert_eq!(number(&migration, unchanged).await, 1);
+}
+
+/// The sample was restored beside the settings of an installation, and then a standby was promoted.
+#[tokio::test]
+async fn a_released_schema_of_another_name_that_a_restore_has_broken_is_repaired() {
+    let url = Database::new().url();
+    run(&url, include_str!("released/schema_2_shop.sql")).await;
+    run(&url, include_str!("released/data_2_shop.sql")).await;
+    let config = patient(&url).lock_schema("shop");
+    let running = config.clone().without_install().connect().await.unwrap();
+    run(&url, "UPDATE shop.leasehold_meta SET timeline = '0'").await;
+    assert_eq!(running.health().await.unwrap_err().code(), Some("P0003"));
+
+    config.connect().await.unwrap();
+    let released =
+        running.release(&LockKey::new("held").unwrap(), LeaseId::from_bytes([0x11; 16])).await;
+    assert_eq!(released.unwrap(), Release::Released);
+    let sql = session(&url).await;
+    let wait = "SELECT sum(date_part('epoch', failover_wait))::bigint FROM shop.leasehold_meta";
+    assert_eq!(number(&sql, wait).await, 45);
+    let refused = sql.batch_execute(r#"SELECT shop.fence('"shop".held', 8)"#).await;
+    assert_eq!(refused.unwrap_err().code().unwrap().code(), STALE_FENCE);
 }
 
 #[test]

@@ -116,6 +116,12 @@ impl PostgresServer {
         output(psql.args(["-XAtq", "--dbname", &self.url(), "--command", sql]))
     }
 
+    /// Runs a program of PostgreSQL, such as `pg_dump`, in its folder; an error is a panic.
+    #[doc(hidden)]
+    pub fn run(&self, name: &str, arguments: &[&str]) {
+        output(self.folder.command(program(name)).args(arguments)).unwrap();
+    }
+
     /// Writes a file that only the server can read, such as `data/pg_hba.conf`.
     pub fn write(&self, name: &str, content: &str) -> PathBuf {
         self.folder.write(name, content)

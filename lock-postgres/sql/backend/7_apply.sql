@@ -1,33 +1,96 @@
--- What clients call. These three keep their arguments and results, and with them their grants.
+-- A batch of operations in one transaction.
 
--- Does a batch of operations. Its keys are locked first, in one order, and the clock is read after
--- that. The settings keep plans on the indexes, whatever the statistics of the moment say.
+-- Locks a key that another call has. With a time to give up at, says whether that has succeeded.
+CREATE OR REPLACE FUNCTION leasehold.wait_for_key(k text, give_up timestamptz) RETURNS boolean
+LANGUAGE plpgsql SET lock_timeout = '1s' AS $$
+DECLARE millis int := ceil(date_part('epoch', give_up - clock_timestamp()) * 1000);
+BEGIN
+    IF millis <= 0 THEN RETURN false; END IF;
+    PERFORM set_config('lock_timeout', least(millis, 1000)::text, true);
+    PERFORM pg_advisory_xact_lock(1279806541, hashtext(k));
+    RETURN true;
+EXCEPTION WHEN lock_not_available THEN
+    IF give_up IS NULL THEN RAISE; END IF;
+    RETURN false;
+END $$;
+
+-- A commit waits for the disk and the standbys only if its transaction has written to the WAL. This
+-- does so without a dead row.
+--
+-- While a synchronous standby is away, the session of a process that has ended waits on. So one of
+-- the waiting commits holds a lock, and stores when it began. Once that is longer ago than any
+-- client waits, further calls fail at this lock, and their sessions don't pile up.
+CREATE OR REPLACE FUNCTION leasehold.flush() RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT pg_try_advisory_xact_lock(1279806543, hashtext('leasehold')) THEN
+        PERFORM setval('leasehold.flushes', last_value) FROM leasehold.flushes
+        WHERE last_value > leasehold.clock() - 30000000;
+        IF FOUND THEN RETURN true; END IF;
+        PERFORM pg_advisory_xact_lock(1279806543, hashtext('leasehold'));
+    END IF;
+    RETURN setval('leasehold.flushes', leasehold.clock()) > 0;
+EXCEPTION WHEN OTHERS THEN -- its own code would tell a client that the batch was rolled back
+    RAISE 'no disk or synchronous standby has confirmed the commit: %', SQLERRM
+        USING ERRCODE = 'transaction_resolution_unknown';
+END $$;
+
+-- Does a batch with the rights of the owner. Its keys are locked first, in one order, and the clock
+-- is read after that. It leaves `synchronous_commit` off unless the result must survive a crash.
+-- The settings keep plans on the indexes, whatever the statistics of the moment say. `batch` is:
+-- - an array of operations, which fails as a whole if a key stays locked;
+-- - an object with that array as `ops`: the operations on such a key are answered with `busy`;
+-- - null for a `flush`, so that the grants of earlier versions are enough for that.
 CREATE OR REPLACE FUNCTION leasehold.apply(batch json, OUT now bigint, OUT quarantine bigint,
     OUT failover_wait bigint, OUT answers json[], OUT messages text[])
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 SET plan_cache_mode = force_generic_plan SET lock_timeout = '1s' AS $$
 DECLARE
-    ops jsonb := batch; size int := jsonb_array_length(ops);
+    ops jsonb := batch; size int; give_up timestamptz;
     lone jsonb;      -- the only operation, if it has only the key `lone_key`
     lone_key text;
     keys text[];     -- otherwise the first key of each operation
     repeated text[]; -- the keys of more than one
-    locked boolean; durable boolean; timeline text; closed_until bigint; floor bigint;
+    busy text[];     -- the keys that could not be locked
+    durable boolean; timeline text; closed_until bigint; floor bigint;
     present text; n int; drawn bigint; o leasehold.op; r leasehold.result;
 BEGIN
+    -- Only a warning says that a commit has stopped waiting for a synchronous standby.
+    IF current_setting('client_min_messages') = 'error' THEN
+        SET LOCAL client_min_messages = warning;
+    END IF;
+    IF ops IS NULL THEN
+        durable := leasehold.flush();
+        RETURN;
+    END IF;
+    -- All schemas share the locks on keys, so none is held during a wait for a table.
+    LOCK leasehold.meta, leasehold.claims, leasehold.clients IN ROW EXCLUSIVE MODE;
+    IF jsonb_typeof(ops) = 'object' THEN
+        ops := ops -> 'ops';
+        give_up := clock_timestamp() + '100ms';
+    END IF;
+    size := jsonb_array_length(ops);
     IF size = 1 AND ops #> '{0,keys,1}' IS NULL THEN -- an expression costs a fraction of a query
         lone := ops -> 0;
         lone_key := lone #>> '{keys,0}';
-        locked := pg_advisory_xact_lock(1279806541, hashtext(lone_key)) IS NOT NULL;
+        IF NOT pg_try_advisory_xact_lock(1279806541, hashtext(lone_key)) THEN
+            IF NOT leasehold.wait_for_key(lone_key, give_up) THEN busy := ARRAY[lone_key]; END IF;
+        END IF;
     ELSE
         keys := ARRAY(SELECT jsonb_array_elements(ops) #>> '{keys,0}');
         SELECT array_agg(k) FILTER (WHERE uses > 1),
-            bool_and(pg_advisory_xact_lock(1279806541, hashtext(k)) IS NOT NULL)
-        INTO repeated, locked
+            array_agg(k) FILTER (WHERE CASE WHEN NOT pg_try_advisory_xact_lock(1279806541,
+                hashtext(k)) THEN NOT leasehold.wait_for_key(k, give_up) END)
+        INTO repeated, busy
         FROM (SELECT k COLLATE "C", count(*) AS uses
             FROM jsonb_array_elements_text(jsonb_path_query_array(ops, '$[*].keys[*]')) AS k
             GROUP BY 1 ORDER BY hashtext(k COLLATE "C")) AS sorted;
+    END IF;
+    IF busy IS NOT NULL THEN
+        lone := NULL;
+        ops := to_jsonb(ARRAY(
+            SELECT CASE WHEN jsonb_exists_any(op -> 'keys', busy) THEN '{"op":"busy"}' ELSE op END
+            FROM jsonb_array_elements(ops) AS op));
     END IF;
     -- `settings` is written out in this function, which saves each query a step of its plan.
     SELECT m.timeline, m.closed_until, m.floor,
@@ -37,7 +100,7 @@ BEGIN
     IF timeline IS NOT NULL THEN -- otherwise even preparing the next line may be refused
         IF timeline <> leasehold.timeline() THEN
             PERFORM leasehold.begin_quarantine(timeline);
-            SELECT m.closed_until, true INTO STRICT closed_until, durable FROM leasehold.meta m;
+            SELECT max(m.closed_until), true INTO closed_until, durable FROM leasehold.meta m;
         END IF;
     END IF;
     now := leasehold.clock();
@@ -152,6 +215,7 @@ BEGIN
         WHEN 'list' THEN r.answer := leasehold.list(o, now);
         WHEN 'health' THEN r.answer := json_build_object('quarantine', quarantine);
         WHEN 'sweep' THEN r.answer := json_build_object('done', NOT leasehold.sweep(now));
+        WHEN 'busy' THEN r.answer := '"busy"';
         END CASE;
         answers[n] := r.answer;
         messages := messages || r.messages;
@@ -162,37 +226,5 @@ BEGIN
     ELSIF current_setting('synchronous_commit') = 'off' THEN
         SET LOCAL synchronous_commit = on;
     END IF;
-    -- Only a warning says that the commit has stopped waiting for a synchronous standby.
-    IF current_setting('client_min_messages') = 'error' THEN
-        SET LOCAL client_min_messages = warning;
-    END IF;
 END $$;
-
--- A procedure can choose its isolation level, and commits without waiting for its client.
-CREATE OR REPLACE PROCEDURE leasehold.run(client text, INOUT batch text) LANGUAGE plpgsql AS $$
-DECLARE done record;
-BEGIN
-    IF current_setting('transaction_isolation') <> 'read committed' THEN
-        COMMIT;
-        SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
-    END IF;
-    done := leasehold.apply(batch::json);
-    batch := to_json(done)::text;
-    -- Before the commit, since the first expression of a transaction costs most.
-    IF done.messages IS NULL THEN
-        COMMIT;
-    ELSE
-        COMMIT;
-        -- NOTIFY locks the whole server until its commit, which must not wait for a disk.
-        SET LOCAL synchronous_commit = off;
-        SET LOCAL lock_timeout = 0;
-        PERFORM pg_notify(split_part(message, ' ', 1), message) FROM unnest(done.messages) message
-        WHERE starts_with(message, 'leasehold_listens_') AND NOT starts_with(message, client);
-    END IF;
-END $$;
-
-CREATE OR REPLACE FUNCTION leasehold.status(OUT version int, OUT oldest_client int,
-    OUT failover_wait text, OUT sees_failovers boolean)
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS
-$$ SELECT version, oldest_client, failover_wait::text, timeline IS NOT NULL FROM leasehold.meta $$;
 

@@ -1,0 +1,67 @@
+-- What clients call. These and `apply` keep their arguments and results, and so their grants.
+
+-- A procedure can choose its isolation level, and commits without waiting for its client.
+--
+-- A batch commits without waiting for a disk or a standby, and so frees its keys at once. A last
+-- transaction then waits for both, before the client gets its answer. Another call may build on a
+-- batch that is not durable yet, but the WAL is in order: its own wait covers that batch too.
+--
+-- `batch` is one array, or lines with an object each: see `apply`. Lines are answered with an
+-- array. That has fewer results if they take long, and the client sends the rest again.
+CREATE OR REPLACE PROCEDURE leasehold.run(client text, INOUT batch text) LANGUAGE plpgsql AS $$
+DECLARE
+    has_lines boolean := starts_with(batch, '{');
+    lines text[] := CASE WHEN has_lines THEN string_to_array(batch, chr(10)) ELSE ARRAY[batch] END;
+    line text; done record; results text[]; messages text[]; durability text;
+BEGIN
+    FOREACH line IN ARRAY lines LOOP
+        IF current_setting('transaction_isolation') <> 'read committed' THEN
+            COMMIT;
+            SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+        END IF;
+        done := leasehold.apply(line::json);
+        results := results || to_json(done)::text;
+        messages := messages || done.messages;
+        durability := coalesce(nullif(current_setting('synchronous_commit'), 'off'), durability);
+        SET LOCAL synchronous_commit = off;
+        COMMIT;
+        EXIT WHEN clock_timestamp() > statement_timestamp() + '250ms';
+    END LOOP;
+    -- The version tells a client that was connected before the upgrade that it may send lines.
+    batch := CASE WHEN has_lines THEN '[' || array_to_string(results, ',') || ']'
+        ELSE '{"version": 3,' || substr(results[1], 2) END;
+    IF messages IS NOT NULL THEN
+        -- NOTIFY locks the whole server until its commit, which must not wait for a disk.
+        SET LOCAL synchronous_commit = off;
+        SET LOCAL lock_timeout = 0;
+        PERFORM pg_notify(split_part(message, ' ', 1), message) FROM unnest(messages) message
+        WHERE starts_with(message, 'leasehold_listens_') AND NOT starts_with(message, client);
+        COMMIT;
+    END IF;
+    IF durability IS NOT NULL THEN
+        durability := set_config('synchronous_commit', durability, true);
+        done := leasehold.apply(NULL);
+        COMMIT;
+    END IF;
+END $$;
+
+-- Clients of every version ask this of each new connection, so the rows of a copy are merged here.
+CREATE OR REPLACE FUNCTION leasehold.status(OUT version int, OUT oldest_client int,
+    OUT failover_wait text, OUT sees_failovers boolean)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '1s' AS $$
+DECLARE copies int;
+BEGIN
+    SELECT max(m.version), max(m.oldest_client), max(m.failover_wait)::text,
+        bool_or(timeline IS NOT NULL), count(*) - 1
+    INTO version, oldest_client, failover_wait, sees_failovers, copies FROM leasehold.meta m;
+    IF copies > 0 THEN
+        BEGIN
+            PERFORM leasehold.merge_settings();
+            SET LOCAL synchronous_commit = local;
+        EXCEPTION WHEN read_only_sql_transaction OR transaction_rollback THEN
+            NULL; -- a standby, or another connection was faster
+        END;
+    END IF;
+END $$;
+

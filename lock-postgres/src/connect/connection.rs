@@ -1,0 +1,205 @@
+//! The connection for calls: when it is made, kept and replaced.
+
+use std::{
+    future::pending,
+    pin::pin,
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    time::Duration,
+};
+
+use futures::{FutureExt as _, future::select_all};
+use leasehold::{
+    __internal::{DIAL_INTERVAL, Patience, Timeout},
+    Error, Result,
+    observe::backend::Link as Purpose,
+    timeout_at,
+};
+
+use super::{Checked, Link, listener::send_test, probe, readiness::Readiness, redial::Redial};
+use crate::{
+    error::is_conflict,
+    inbox::Inbox,
+    preflight,
+    protocol::{Batch, Reply},
+};
+
+/// How many dials are under way at most while nothing answers.
+const MAX_DIALS: u32 = 5;
+
+/// After a pause, connecting may take this much longer than the last time.
+const WAKING_MARGIN: Duration = Duration::from_secs(1);
+
+/// What the callers share with the task that has the connection.
+pub(super) struct Shared {
+    pub(super) settings: Checked,
+    pub(super) inbox: Inbox,
+    pub(super) readiness: Readiness,
+}
+
+pub(super) struct Connection<'a> {
+    shared: &'a Shared,
+    /// `None` also while it is in use.
+    link: Option<Link>,
+    patience: Patience,
+    redial: Redial<'a>,
+    /// How long the last successful attempt to connect has taken.
+    connecting_time: Option<Duration>,
+}
+
+impl<'a> Connection<'a> {
+    pub(super) fn new(shared: &'a Shared) -> Self {
+        Self {
+            shared,
+            link: None,
+            patience: Patience::new(shared.settings.response_timeout),
+            redial: Redial::new(&shared.settings.dialer, Purpose::Commands),
+            connecting_time: None,
+        }
+    }
+
+    /// Takes the connection, or makes one.
+    pub(super) async fn take(&mut self, holds_leases: bool) -> Result<Link> {
+        if let Some(link) = self.link.take() {
+            return Ok(link);
+        }
+        self.redial.pause().await;
+        let Shared { settings, inbox, readiness } = self.shared;
+        let began = settings.dialer.runtime.now();
+        let was_connected = self.connecting_time.is_some();
+        // A schema that is gone later took leases with it: installing it again would hide that.
+        let install = settings.install && !was_connected;
+        let link = dial(settings, install, if holds_leases { MAX_DIALS } else { 1 }).await;
+        self.redial.attempted(link.as_ref().err());
+        readiness.attempted(link.is_ok());
+        let link = link?;
+        self.patience = Patience::new(settings.response_timeout);
+        self.connecting_time = Some(settings.dialer.runtime.now().since(began));
+        if was_connected {
+            inbox.revocations.notify_may_have_missed();
+        }
+        Ok(link)
+    }
+
+    pub(super) fn put_back(&mut self, link: Link) {
+        self.link = Some(link);
+    }
+
+    /// One round trip, which should take about `link.latency`. `when_overdue` runs from the time at
+    /// which the answer is overdue. The connection is not kept after a failure that a better server
+    /// would not have, since the address may lead to one.
+    pub(super) async fn call(
+        &mut self,
+        mut link: Link,
+        batches: &[Batch],
+        when_overdue: impl Future<Output = ()> + Send,
+    ) -> Result<Vec<Reply>> {
+        let Shared { settings, inbox, .. } = self.shared;
+        let runtime = &settings.dialer.runtime;
+        let patience = &self.patience;
+        let sent = runtime.now();
+        patience.note_latency(link.latency.expected());
+        let note_stall = || {
+            // A timeout that the user has set also limits the wait for a server that is at work.
+            let latest = match settings.response_timeout {
+                Timeout::Default(_) => runtime.now(),
+                set @ Timeout::Set(_) => (sent + set.silence()).before(DIAL_INTERVAL),
+            };
+            patience.note_stall(runtime.now().min(latest));
+        };
+        let probe =
+            || probe::answer_is_due(settings, note_stall).map(|it| it.unwrap_or(false)).boxed();
+        let replies = {
+            let asking = pin!(link.run(&settings.run, &inbox.client, batches));
+            tokio::select! {
+                biased;
+                replies = patience.wait(runtime.clock(), asking, || false) => replies,
+                () = patience.until_dead(runtime.clock(), probe) => None,
+                never = patience.overdue().then(|()| when_overdue).then(|()| pending()) => never,
+            }
+        };
+        let took = runtime.now().since(sent);
+        let replies = match replies {
+            Some(Err(error)) if !is_conflict(&error) => Err(error),
+            Some(replies) => {
+                link.latency.last = took;
+                self.put_back(link);
+                self.redial.works();
+                return replies;
+            }
+            None => {
+                self.abandon(link);
+                let whole_millis = Duration::new(took.as_secs(), took.subsec_millis() * 1_000_000);
+                Err(Error::no_answer("batch", whole_millis))
+            }
+        };
+        replies.inspect_err(|error| self.redial.failed(error))
+    }
+
+    /// Takes note that the last call has waited for a commit.
+    pub(super) fn note_commit(&mut self) {
+        if let Some(Link { latency, .. }) = &mut self.link {
+            latency.last_commit = latency.last;
+        }
+    }
+
+    /// Sends the listener a message. If none arrives, it asks again.
+    pub(super) async fn send_test(&mut self, mut link: Link) {
+        let Checked { dialer, response_timeout, .. } = &self.shared.settings;
+        let deadline = dialer.runtime.now() + response_timeout.silence();
+        let sending = send_test(&mut link, &self.shared.inbox.client);
+        match timeout_at(dialer.runtime.clock(), deadline, sending).await {
+            Some(Ok(())) => self.put_back(link),
+            Some(Err(_)) => {}
+            None => self.abandon(link),
+        }
+    }
+
+    fn abandon(&self, link: Link) {
+        let dialer = &self.shared.settings.dialer;
+        dialer.runtime.spawn(link.abandon(dialer.runtime.clone(), dialer.timeout.get()).boxed());
+    }
+
+    /// Notices if the server closes the connection between calls. This never ends.
+    pub(super) async fn watch(&mut self) {
+        if let Some(link) = &mut self.link {
+            while link.notification().await.is_some() {}
+            self.link = None;
+        }
+        pending::<()>().await;
+    }
+
+    /// Closes the connection, and gives the next call time to make one.
+    pub(super) fn close(&mut self) {
+        self.link.take().into_iter().for_each(Link::close);
+        self.redial.closed();
+        let longest = self.shared.settings.dialer.timeout;
+        self.shared.readiness.become_idle(match (longest, self.connecting_time) {
+            (Timeout::Default(longest), Some(last)) => longest.min(last + WAKING_MARGIN),
+            _ => longest.get(),
+        });
+    }
+}
+
+/// Until a login succeeds, further dials follow the first at intervals. The address may lead to
+/// another server by then, which an earlier dial never reaches.
+async fn dial(settings: &Checked, install: bool, dials: u32) -> Result<Link> {
+    let has_logged_in = &AtomicBool::new(false);
+    let attempt = |number: u32| async move {
+        if number > 0 {
+            settings.dialer.runtime.sleep(DIAL_INTERVAL * number).await;
+        }
+        if !has_logged_in.load(SeqCst) {
+            let admit = |link| {
+                has_logged_in.store(true, SeqCst);
+                preflight::admit(link, settings, install)
+            };
+            let link = settings.dialer.dial(admit).await;
+            // A full server refuses the further ones.
+            if number == 0 || link.is_ok() {
+                return link;
+            }
+        }
+        pending().await
+    };
+    select_all((0..dials).map(|number| attempt(number).boxed())).await.0
+}

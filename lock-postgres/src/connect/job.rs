@@ -1,0 +1,89 @@
+//! An operation on its way to the server, and its caller.
+
+use std::time::Duration;
+
+use leasehold::{Error, LeaseId, Result, Timestamp};
+use tokio::sync::oneshot;
+
+use crate::{
+    error::unexpected,
+    protocol::{Answer, Op},
+};
+
+/// A batch is full with this many keys. Each takes one of the server's limited number of locks.
+pub(super) const BATCH: usize = 64;
+
+/// Who goes first if not all fit into a batch. So no crowd of waiters costs a holder its lease.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Priority {
+    Renewal,
+    /// All else, also a waiter that was woken.
+    Usual,
+    /// Joining a queue, polling, and leaving it.
+    Waiting,
+}
+
+pub(super) struct Job {
+    pub(super) json: String,
+    pub(super) op: &'static str,
+    pub(super) id: Option<LeaseId>,
+    pub(super) ttl: Option<u64>,
+    pub(super) wait: Duration,
+    pub(super) came: Timestamp,
+    /// A job that arrives later has a greater number.
+    pub(super) number: u64,
+    pub(super) priority: Priority,
+    pub(super) keys: usize,
+    /// A try, or the first question of a waiter.
+    pub(super) is_new_request: bool,
+    is_patient: bool,
+    /// Whether its caller has gone on without the answer.
+    is_given_up: bool,
+    caller: Option<oneshot::Sender<Result<Answer>>>,
+}
+
+impl Job {
+    pub(super) fn new(
+        priority: Priority,
+        op: &Op<'_>,
+        caller: Option<oneshot::Sender<Result<Answer>>>,
+        now: Timestamp,
+    ) -> Result<Self> {
+        Ok(Self {
+            json: serde_json::to_string(op).map_err(|error| unexpected(&error))?,
+            op: op.op,
+            id: op.id,
+            ttl: op.ttl,
+            wait: Duration::from_micros(op.terms.as_ref().and_then(|it| it.wait).unwrap_or(0)),
+            came: now,
+            number: 0,
+            priority,
+            keys: op.page.as_ref().map_or(op.keys.len().max(1), |_| BATCH),
+            is_new_request: op.op == "acquire" && !op.is_repeated,
+            is_patient: op.is_patient,
+            is_given_up: false,
+            caller,
+        })
+    }
+
+    pub(super) fn is_wanted(&self) -> bool {
+        !self.is_given_up && self.caller.as_ref().is_none_or(|caller| !caller.is_closed())
+    }
+
+    /// Whether it tidies up after a request or a guard of this process that was dropped.
+    pub(super) fn is_cleanup(&self) -> bool {
+        self.op == "leave" || self.op == "release" && self.is_patient
+    }
+
+    /// Lets its caller go on without the answer, unless that is patient.
+    pub(super) fn overdue(&mut self, error: &Error) {
+        if let Some(caller) = self.caller.take_if(|_| !self.is_patient) {
+            self.is_given_up = true;
+            let _caller_may_be_gone = caller.send(Err(error.clone()));
+        }
+    }
+
+    pub(super) fn answer(self, answer: Result<Answer>) {
+        let _caller_may_be_gone = self.caller.map(|caller| caller.send(answer));
+    }
+}

@@ -1,0 +1,86 @@
+//! Knows which requests were never sent, since those need no release. Under overload, their
+//! releases would leave no room for anything else.
+//!
+//! An id that is not known here is always released.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use leasehold::{LeaseId, Timestamp};
+
+use super::job::Job;
+use crate::protocol::Answer;
+
+/// For how long after its wait a request is known: longer than a round trip or connecting can take,
+/// after which a try may be repeated under the same id.
+const MEMORY: Duration = Duration::from_secs(90);
+
+/// A wait without an end counts as this long.
+const LONGEST_WAIT: Duration = Duration::from_secs(600);
+
+/// How often requests are forgotten. One that was given up is known for this long, since it gets a
+/// release for each key, and one for its place.
+const PRUNING_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct Unsent {
+    requests: BTreeMap<LeaseId, Request>,
+    next_pruning: Timestamp,
+}
+
+#[derive(Default)]
+struct Request {
+    /// How often an operation with its id was sent.
+    sendings: u32,
+    expiry: Timestamp,
+}
+
+impl Unsent {
+    /// Takes note of a job that has come, and says whether the server needs it.
+    pub(super) fn admits(&mut self, job: &Job) -> bool {
+        if job.came >= self.next_pruning {
+            self.next_pruning = job.came + PRUNING_INTERVAL;
+            self.requests.retain(|_, request| request.expiry > job.came);
+        }
+        let Some(id) = job.id else { return true };
+        if job.is_new_request {
+            let expiry = job.came + job.wait.min(LONGEST_WAIT) + MEMORY;
+            self.requests.entry(id).or_default().expiry = expiry;
+        } else if let Some(request) = self.requests.get_mut(&id)
+            && request.sendings == 0
+            && job.is_cleanup()
+        {
+            request.expiry = job.came + PRUNING_INTERVAL;
+            return false;
+        } else {
+            self.requests.remove(&id);
+        }
+        true
+    }
+
+    /// Takes note of a job just before it is sent.
+    pub(super) fn sending(&mut self, job: &Job) {
+        if let Some(request) = self.request_of(job) {
+            request.sendings = request.sendings.saturating_add(1);
+        }
+    }
+
+    /// Takes note that the server had no time for a job that was sent.
+    pub(super) fn returned(&mut self, job: &Job) {
+        if let Some(request) = self.request_of(job) {
+            request.sendings = request.sendings.saturating_sub(1);
+        }
+    }
+
+    /// Forgets a request that was refused at its only attempt, for which no release may follow.
+    pub(super) fn answered(&mut self, job: &Job, answer: &Answer) {
+        if let (Some(id), Answer::Held(_)) = (job.id, answer)
+            && self.request_of(job).is_some_and(|request| request.sendings == 1)
+        {
+            self.requests.remove(&id);
+        }
+    }
+
+    fn request_of(&mut self, job: &Job) -> Option<&mut Request> {
+        self.requests.get_mut(&job.id?)
+    }
+}

@@ -1,0 +1,63 @@
+//! Asks every host of the url for its role.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use leasehold::Result;
+
+use super::{
+    Finding,
+    Severity::{Note, Refuse},
+};
+use crate::connect::{Dialer, Link};
+
+/// When a primary was started, which is the same under each of its addresses; `null` for a server
+/// that takes no writes.
+const STARTED: &str = "
+SELECT CASE current_setting('transaction_read_only') WHEN 'on' THEN 'null'
+    ELSE (date_part('epoch', pg_postmaster_start_time()) * 1000000)::bigint::text END";
+
+/// Reports two primaries, and each host that could not be asked.
+pub(super) async fn check(dialer: &Dialer) -> Vec<Finding> {
+    let hosts = join_all(dialer.servers.iter().map(|it| dialer.for_each_address(it))).await;
+    if matches!(&hosts[..], [Ok(addresses)] if addresses.len() == 1) {
+        return Vec::new();
+    }
+    let mut findings = Vec::new();
+    let mut primaries = BTreeMap::new();
+    let answers = join_all(hosts.into_iter().map(primaries_among)).await;
+    for (server, answer) in dialer.servers.iter().zip(answers) {
+        match answer {
+            Ok(found) => primaries.extend(found),
+            Err(error) => {
+                let reason = format!("the role of {} is unknown: {error}", server.host);
+                let remedy = "make sure that it does not come back as a second primary";
+                findings.push(Finding::new("hosts", Note, &reason, remedy));
+            }
+        }
+    }
+    if primaries.len() > 1 {
+        let names = primaries.into_values().collect::<Vec<_>>().join(" and ");
+        let reason = format!("{names} are primaries at once: two processes can hold one key");
+        let remedy = "stop the old primary, make it a standby, or take it out of the url";
+        findings.push(Finding::new("hosts", Refuse, &reason, remedy));
+    }
+    findings
+}
+
+/// Start and name of each primary at the addresses of one host. Fails if none of them answers.
+async fn primaries_among(addresses: Result<Vec<Dialer>>) -> Result<Vec<(i64, String)>> {
+    let addresses = addresses?;
+    let answers = join_all(addresses.iter().map(|dialer| dialer.dial(started))).await;
+    if let Some(Err(error)) = answers.iter().min_by_key(|answer| answer.is_err()) {
+        return Err(error.clone());
+    }
+    let each = answers.into_iter().zip(addresses);
+    Ok(each.filter_map(|(started, dialer)| Some((started.ok()??, dialer.server))).collect())
+}
+
+async fn started(mut link: Link) -> Result<Option<i64>> {
+    let started = link.ask(STARTED, &[]).await;
+    link.close();
+    started
+}

@@ -1,0 +1,44 @@
+//! Finds the publications that take in every new table of the schema. A subscriber that lacks such
+//! a table stops at its first row, and then gets none of the application's tables either.
+
+use leasehold::Result;
+
+use super::{
+    Finding,
+    Severity::{Note, Warn},
+    facts::Facts,
+};
+use crate::connect::{Checked, Link};
+
+const OF_ALL_TABLES: &str = "
+SELECT coalesce(pg_catalog.json_agg(quote_ident(pubname) ORDER BY pubname), '[]')::text
+FROM pg_publication WHERE puballtables";
+
+/// From PostgreSQL 15 on.
+const OR_OF_THE_SCHEMA: &str = "
+    OR oid IN (SELECT pnpubid FROM pg_publication_namespace
+        WHERE pnnspid = to_regnamespace(quote_ident('leasehold')))";
+
+/// A warning while tables are still to be created. Later the subscribers may well have them.
+pub(super) async fn check(
+    link: &mut Link,
+    facts: &Facts,
+    settings: &Checked,
+) -> Result<Option<Finding>> {
+    if !facts.publishes {
+        return Ok(None);
+    }
+    let Checked { schema, dialer, .. } = settings;
+    let sql = [OF_ALL_TABLES, if facts.version < 15 { "" } else { OR_OF_THE_SCHEMA }].concat();
+    let names: Vec<String> = link.read(&schema.rewrite(&sql), dialer.lock_timeout()).await?;
+    let reason = format!(
+        "the publication {} includes Leasehold's tables in the schema `{schema}`: a subscriber \
+         that lacks them stops replicating all tables",
+        names.join(", ")
+    );
+    let remedy = "on each subscriber, run what `leasehold schema` prints, and once the tables are \
+                  here too, ALTER SUBSCRIPTION ... REFRESH PUBLICATION; or publish only your own \
+                  tables";
+    let severity = if facts.lacks_a_table() { Warn } else { Note };
+    Ok((!names.is_empty()).then(|| Finding::new("publication", severity, &reason, remedy)))
+}
