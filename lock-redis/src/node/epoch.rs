@@ -1,29 +1,41 @@
 //! Finds out which epoch the server of a connection is in, and runs the rounds of recovery that
 //! belong to no operation.
 
+use futures::FutureExt as _;
 use leasehold::{Effect, Result};
 
 use super::link::Link;
-use crate::{error::unavailable, info::ServerInfo, recovery::Round, reply};
+use crate::{error::unavailable, info::ServerInfo, recovery::Session, reply};
 
 /// Takes the place of an epoch id that could not be stored. No script grants a lock under it.
 const NO_STORED_ID: &str = "000000000000000000000000";
 
 impl Link {
-    /// Runs a round on this connection. Without quarantine there is nothing to do.
-    pub(crate) async fn recover(&self, round: Box<Round>) -> Result<()> {
-        let Some(registration) = self.registration() else { return Ok(()) };
-        registration.run(self, &self.epoch(), round).await.map(drop)
+    /// For the rounds of recovery on this connection. `None` without quarantine.
+    fn session(&self) -> Option<Session<'_>> {
+        Some(Session::new(self.registration()?, self, &self.epoch()))
+    }
+
+    /// Sends the regular heartbeat, and does all work that can wait for one.
+    pub(super) async fn beat(&self) -> Result<()> {
+        let Some(session) = self.session() else { return Ok(()) };
+        session.beat().boxed().await
+    }
+
+    /// Writes the manifest.
+    pub(super) async fn publish(&self) -> Result<()> {
+        let Some(session) = self.session() else { return Ok(()) };
+        session.publish().boxed().await
     }
 
     /// Turns to the epoch that the server is in, and reclaims the leases of this process there.
     pub(super) async fn enter_epoch(&self, info: &ServerInfo) -> Result<()> {
+        let Some(session) = self.session() else { return Ok(()) };
         let id = match info.epoch_id().filter(|_| !self.dialect().stored_epoch_id) {
-            _ if self.registration().is_none() => return Ok(()),
             Some(id) => id,
             None => self.stored_epoch_id().await?,
         };
-        self.recover(Round::connect(id)).await
+        session.connect(&id).boxed().await
     }
 
     /// Asks the server again for its epoch. `INFO` shows a restart, and the heartbeat a flush.
@@ -35,8 +47,8 @@ impl Link {
             return Err(unavailable("the server has become a replica"));
         }
         self.enter_epoch(&info).await?;
-        let checked = self.recover(Round::notice_flush(began)).await;
-        checked.map_err(|error| error.with_effect(Effect::None))
+        let Some(session) = self.session() else { return Ok(()) };
+        session.notice_flush(began).await.map_err(|error| error.with_effect(Effect::None))
     }
 
     /// The epoch id of a server whose `INFO` shows none: a random value, stored by the first

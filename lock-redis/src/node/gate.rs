@@ -14,7 +14,7 @@ use super::link::Link;
 use crate::{
     connection::Epoch,
     error::Again,
-    recovery::{Intent, Outcome, Registration, Round, Verdict},
+    recovery::{Intent, Outcome, Registration, Session, Verdict},
 };
 
 impl Link {
@@ -29,33 +29,44 @@ impl Link {
         send: impl FnOnce(Arc<Epoch>) -> F,
     ) -> impl Future<Output = Result<(T, Verdict)>> {
         async move {
-            let (epoch, registration) = (self.epoch(), self.registration());
-            if let Some(registration) = registration
-                && let Some(round) = registration.admit(&epoch, intent)?
+            let epoch = self.epoch();
+            if let Some(registration) = self.registration()
+                && !registration.admits(&epoch, intent)?
             {
-                let admitted = self.await_round(registration, &epoch, intent, round).await;
+                let admitted = self
+                    .run_round(registration, &epoch, intent, move |it| Box::pin(it.admit(intent)))
+                    .await;
                 if epoch.is_over() {
                     return Err(Again::Unsent.error());
                 }
                 admitted.map_err(|error| error.with_effect(Effect::None))?;
             }
-            let (answer, outcome) = match send(Arc::clone(&epoch)).await {
+            let (answer, judging) = match send(Arc::clone(&epoch)).await {
+                Ok((answer, outcome)) => (answer, self.judge(&epoch, intent, outcome)),
                 Err(error) if Again::Outdated.is_cause_of(&error) => {
                     self.refresh_in_background().await?;
                     return Err(error);
                 }
-                answered => answered?,
+                Err(error) => return Err(error),
             };
-            let Some(registration) = registration else { return Ok((answer, Verdict::Counts)) };
-            let Some(round) = registration.judge(&epoch, outcome) else {
-                return Ok((answer, Verdict::Counts));
-            };
-            match self.await_round(registration, &epoch, intent, round).await {
+            let Some(judging) = judging else { return Ok((answer, Verdict::Counts)) };
+            match judging.await {
                 Ok(Verdict::Outdated) => Err(Again::Outdated.error()),
                 Ok(verdict) => Ok((answer, verdict)),
                 Err(error) => Err(error.with_effect(Effect::Unknown)),
             }
         }
+    }
+
+    /// `None` if the caller may have the answer at once.
+    fn judge(
+        &self,
+        epoch: &Arc<Epoch>,
+        intent: Intent,
+        outcome: Outcome,
+    ) -> Option<BoxFuture<'_, Result<Verdict>>> {
+        let registration = self.registration().filter(|it| !it.record(epoch, &outcome))?;
+        Some(self.run_round(registration, epoch, intent, |it| Box::pin(it.judge(outcome))))
     }
 
     fn refresh_in_background(&self) -> BoxFuture<'_, Result<()>> {
@@ -64,17 +75,19 @@ impl Link {
 
     /// Other rounds may wait for this one, so it runs where no blocked caller can hold it up. All
     /// operations but acquires are there already.
-    fn await_round<'a>(
+    fn run_round<'a, T: Send + 'static>(
         &'a self,
         registration: &'a Arc<Registration>,
         epoch: &Arc<Epoch>,
         intent: Intent,
-        round: Box<Round>,
-    ) -> BoxFuture<'a, Result<Verdict>> {
+        round: impl FnOnce(Session<'_>) -> BoxFuture<'_, T> + Send + 'static,
+    ) -> BoxFuture<'a, T> {
         if intent != Intent::Acquire {
-            return registration.run(self, epoch, round);
+            return round(Session::new(registration, self, epoch));
         }
         let (registration, epoch) = (Arc::clone(registration), Arc::clone(epoch));
-        self.in_background(|link| async move { registration.run(&link, &epoch, round).await })
+        self.in_background(
+            |link| async move { round(Session::new(&registration, &link, &epoch)).await },
+        )
     }
 }

@@ -17,7 +17,7 @@ use super::{
     outage::OutageLog,
     pool::{self, pool},
 };
-use crate::recovery::{Registration, Round};
+use crate::recovery::Registration;
 
 /// A few connections to a server. A key always uses the same one, so a later command for it never
 /// overtakes an earlier one.
@@ -81,9 +81,14 @@ impl Node {
         self.nth(0).await
     }
 
-    /// Runs a round of recovery on that connection.
-    pub(crate) async fn recover(&self, round: Box<Round>) -> Result<()> {
-        self.first_link().await?.recover(round).await
+    /// Sends a heartbeat on that connection.
+    pub(crate) async fn beat(&self) -> Result<()> {
+        self.first_link().await?.beat().await
+    }
+
+    /// Writes the manifest on that connection.
+    pub(super) async fn publish(&self) -> Result<()> {
+        self.first_link().await?.publish().await
     }
 
     /// Waits for the first connection, until the attempts to make one have failed for a while.

@@ -6,7 +6,7 @@ use leasehold::{observe, timeout_at};
 
 use super::server::Node;
 use crate::{
-    recovery::{Duty, Round, Timer},
+    recovery::{Duty, Timer},
     timing::{BEAT, FOR_REPLICAS},
 };
 
@@ -14,7 +14,7 @@ impl Node {
     /// Writes the manifest of this process now. If that fails, its timer tries again in a moment.
     pub(crate) async fn update_manifest(&self) {
         if self.registration().is_some_and(|it| it.publishes_manifest())
-            && let Err(error) = self.recover(Round::publish()).await
+            && let Err(error) = self.publish().await
         {
             observe::debug!(%error, "the manifest was not updated");
         }
@@ -52,7 +52,7 @@ pub(super) async fn keep_confirmed(weak: Weak<Node>) -> Option<()> {
         let mut due = node.registration()?.replicas_need_heartbeat().unwrap_or(now + BEAT);
         if due <= now {
             // The usual heartbeat deals with a failure.
-            let _failed = node.recover(Round::publish()).await;
+            let _failed = node.publish().await;
             due = now + FOR_REPLICAS;
         }
         drop(node);

@@ -25,7 +25,7 @@ use super::{
 use crate::{
     connection::Ended,
     error::may_have_another_server,
-    recovery::{Round, Setup, Timer},
+    recovery::{Setup, Timer},
     timing::BEAT,
 };
 
@@ -83,7 +83,7 @@ impl Node {
             // The server may have moved just now. A new connection reclaims this process's leases.
             let link = self.first_link().await?;
             *ended = Some(link.ended());
-            link.recover(Round::beat()).await?;
+            link.beat().await?;
             // An idle process has nothing to lose, and reads the settings with its next acquire.
             if !self.is_idle() {
                 link.check_settings(link.runtime().now()).await?;

@@ -3,7 +3,7 @@
 use leasehold::observe;
 use redis::ConnectionAddr;
 
-use super::machine::Log;
+use super::decisions::Log;
 use crate::{key::Keyspace, timing::DOUBT};
 
 pub(super) fn write(log: Log, server: &ConnectionAddr, keyspace: &Keyspace) {
@@ -56,7 +56,6 @@ pub(super) fn write(log: Log, server: &ConnectionAddr, keyspace: &Keyspace) {
                 observe::debug!(server, error, "can't reclaim for an absent process");
             }
         }
-        Log::Harmless(error, words) => observe::debug!(%error, "{words}"),
     }
 }
 

@@ -13,24 +13,28 @@
 //! | [`leases`] | the one table of this process's leases, on all servers |
 //! | [`manifest`] | the manifest of this process, and its copies of the others' |
 //! | [`server`] | all else that this process knows of one server |
-//! | [`machine`] | the protocol, which takes an event and the time, and returns what to do |
+//! | [`decisions`] | what an answer changes, and what to send next |
 //!
 //! [`Process`] keeps all of that behind one mutex. A [`Registration`] is the handle for one server,
-//! and its [`driver`] does what the machine returns.
+//! and the [`rounds`] are the async functions that talk to it.
 
-mod driver;
+mod decisions;
 mod leases;
 mod log;
-mod machine;
 mod majority;
 mod manifest;
 mod process;
 mod registration;
+mod rounds;
 mod server;
 
+pub(crate) use decisions::{
+    admission::{Intent, Outcome, Verdict},
+    timers::{Duty, Timer},
+};
 pub(crate) use leases::{Ending, Releasing};
-pub(crate) use machine::{Duty, Intent, Outcome, Round, Timer, Verdict};
 pub(crate) use majority::Majority;
 pub(crate) use process::Process;
 pub(crate) use registration::{Registration, SHORT_QUARANTINE};
+pub(crate) use rounds::Session;
 pub(crate) use server::{Confirmation, Setup};

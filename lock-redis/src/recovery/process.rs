@@ -13,8 +13,8 @@ use leasehold::{
 };
 
 use super::{
+    decisions::broken_invariant,
     leases::{Ending, Leases, Releasing},
-    machine::broken_invariant,
     server::{Server, Settings},
 };
 use crate::{

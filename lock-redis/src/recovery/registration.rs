@@ -1,4 +1,4 @@
-//! The handle for the registration at one server. It passes questions and answers to the machine,
+//! The handle for the registration at one server. It makes the decisions that need no round,
 //! and lets callers wait for the end of a grace period.
 
 use std::{mem, sync::Arc, time::Duration};
@@ -7,12 +7,16 @@ use leasehold::{__internal::Mutex, Holder, Result, Timestamp, backend::Grant, ti
 use tokio::sync::{self, Notify};
 
 use super::{
+    decisions::{
+        admission::{self, Intent, Outcome},
+        idle,
+        timers::{self, Duty, Timer},
+    },
     leases::Leases,
     log,
-    machine::{self, Duty, Intent, Outcome, Round, Timer},
     majority::Majority,
     process::{Process, State},
-    server::{Grants, Phase, Server, Settings},
+    server::{Grants, Phase, Server, Settings, Setup},
 };
 use crate::{
     args::AcquireArgs,
@@ -99,21 +103,36 @@ impl Registration {
         self.process.runtime.now()
     }
 
-    /// See [`machine::admit`].
-    pub(crate) fn admit(&self, epoch: &Epoch, intent: Intent) -> Result<Option<Box<Round>>> {
-        self.with(|server, _| machine::admit(server, epoch.number(), intent))
+    /// Lets the majority confirm the primary. Callers at the same time share one question.
+    pub(crate) async fn ask_majority(&self) {
+        if self.settings.setup == Setup::Address {
+            return;
+        }
+        let began = self.now();
+        let mut answered = self.majority_answered.lock().await;
+        let primary = self.with(|server, _| Some(server.trust.as_ref()?.primary.clone()));
+        let Some(primary) = primary.filter(|_| *answered <= began) else { return };
+        if let Some(confirmation) = self.majority.confirm(&primary, &self.address).await {
+            self.with(|server, _| server.confirm(&primary, confirmation));
+        }
+        *answered = self.now();
     }
 
-    /// See [`machine::judge`].
-    pub(crate) fn judge(&self, epoch: &Epoch, outcome: Outcome) -> Option<Box<Round>> {
+    /// See [`admission::admits`].
+    pub(crate) fn admits(&self, epoch: &Epoch, intent: Intent) -> Result<bool> {
+        self.with(|server, _| admission::admits(server, epoch.number(), intent))
+    }
+
+    /// See [`admission::record`].
+    pub(crate) fn record(&self, epoch: &Epoch, outcome: &Outcome) -> bool {
         self.process.with(|state| {
             state.has_voted |= matches!(outcome, Outcome::Raised(..));
             let (known, leases) = state.at(self.number);
-            machine::judge(&mut known.server, leases, epoch.number(), outcome, self.now())
+            admission::record(&mut known.server, leases, epoch.number(), outcome, self.now())
         })
     }
 
-    /// See [`machine::granted`].
+    /// See [`admission::granted`].
     pub(crate) fn granted(
         &self,
         epoch: &Epoch,
@@ -121,17 +140,17 @@ impl Registration {
         is_plain: bool,
     ) -> Result<()> {
         let (epoch, now) = (epoch.number(), || self.now());
-        self.with(|server, leases| machine::granted(server, leases, epoch, lease, is_plain, now))
+        self.with(|server, leases| admission::granted(server, leases, epoch, lease, is_plain, now))
     }
 
-    /// See [`machine::accepts_pushed`].
+    /// See [`admission::accepts_pushed`].
     pub(crate) fn accepts_pushed(
         &self,
         epoch_id: &str,
         lease: (&Arc<AcquireArgs>, &Grant),
     ) -> bool {
         self.with(|server, leases| {
-            machine::accepts_pushed(server, leases, epoch_id, lease, self.now())
+            admission::accepts_pushed(server, leases, epoch_id, lease, self.now())
         })
     }
 
@@ -145,7 +164,7 @@ impl Registration {
         let (alarm, notifies_holders) = self.process.with(|state: &mut State| {
             state.awaits_change = true;
             let (known, leases) = state.at(self.number);
-            (machine::ring(timer, &mut known.server, leases, self.now()), state.notifies_holders())
+            (timers::ring(timer, &mut known.server, leases, self.now()), state.notifies_holders())
         });
         if notifies_holders && !alarm.unconfirmed.is_empty() {
             log::giving_up(alarm.unconfirmed.len());
@@ -196,7 +215,7 @@ impl Registration {
 
     /// Whether this process has nothing to tell the server.
     pub(crate) fn is_idle(&self) -> bool {
-        self.with(|server, leases| machine::is_idle(server, leases, self.now()))
+        self.with(|server, leases| idle::is_idle(server, leases, self.now()))
     }
 
     /// Whether the registry may have an entry of this process.

@@ -23,7 +23,6 @@ use crate::{
     error::unavailable,
     key::slot,
     node::{Connector, Node},
-    recovery,
 };
 
 /// How old the map may become before it is read again.
@@ -241,7 +240,7 @@ impl Cluster {
     /// before it knew them, its replica could grant their keys to others.
     fn reclaim_at(&self, node: Arc<Node>) {
         self.runtime().spawn(Box::pin(async move {
-            if let Err(error) = node.recover(recovery::Round::beat()).await {
+            if let Err(error) = node.beat().await {
                 observe::debug!(%error, "leases that moved to a server are reclaimed there later");
             }
         }));

@@ -77,8 +77,8 @@ fn the_files_of_a_module_form_no_cycle() {
 }
 
 #[test]
-fn the_state_machine_of_recovery_has_no_socket_task_clock_or_mutex() {
-    const PARTS: [&str; 4] = ["leases", "manifest", "server", "machine"];
+fn the_state_and_the_decisions_of_recovery_have_no_socket_task_clock_or_mutex() {
+    const PARTS: [&str; 4] = ["leases", "manifest", "server", "decisions"];
     const OUTSIDE: [&str; 7] =
         ["async", "Mutex", "Atomic", "Runtime", "tokio", "connection::", "observe"];
     for (rank, part) in PARTS.iter().enumerate() {

@@ -4,7 +4,7 @@ use std::mem;
 
 use super::{
     context::Context,
-    step::{Heartbeat, Reason},
+    statement::{Heartbeat, Reason},
 };
 use crate::{
     args::micros,

@@ -1,28 +1,27 @@
-//! What a step works on.
+//! What a decision works on, and the requests that it prepares.
 
-use leasehold::{Effect, Error, Timestamp, runtime::Entropy};
+use leasehold::{Effect, Error, Result, Timestamp, runtime::Entropy};
 use redis::ConnectionAddr;
 
-use super::{
-    io::{Action, Log, Notice, Request},
-    round::Round,
-    step::{Call, Step},
-};
+use super::notice::{Log, Notice};
 use crate::{
     error::unavailable,
     key::Keyspace,
     recovery::{leases::Leases, server::Server},
+    scripts::Op,
 };
 
 pub(crate) struct Context<'a> {
     pub(crate) now: Timestamp,
     pub(crate) server: &'a mut Server,
     pub(crate) leases: &'a mut Leases,
-    pub(crate) round: &'a mut Round,
+    /// The number of the epoch that the connection is in.
+    pub(crate) epoch: u64,
+    pub(crate) notices: &'a mut Vec<Notice>,
     pub(crate) around: &'a Surroundings<'a>,
 }
 
-/// What the driver has just read from the other parts of the backend.
+/// What the session has just read from the other parts of the backend.
 pub(crate) struct Surroundings<'a> {
     /// The names on this server.
     pub(crate) keyspace: &'a Keyspace,
@@ -37,6 +36,20 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) entropy: &'a dyn Entropy,
 }
 
+#[derive(Debug)]
+pub(crate) enum Request {
+    Script {
+        op: Op,
+        keys: Vec<String>,
+        args: Vec<String>,
+    },
+    /// A command that is no script, and its arguments.
+    Command(&'static str, Vec<String>),
+}
+
+/// A request, and what is needed to record its answer.
+pub(crate) type Call<T> = (Request, T);
+
 impl Context<'_> {
     pub(super) fn shard(&self) -> usize {
         self.server.settings.shard
@@ -44,34 +57,16 @@ impl Context<'_> {
 
     /// Whether the answers on the connection of this round count.
     pub(super) fn is_current(&self) -> bool {
-        self.server.epoch.counts(self.round.epoch)
+        self.server.epoch.counts(self.epoch)
     }
 
-    /// Puts these steps before the rest of the round.
-    pub(super) fn plan(&mut self, steps: impl IntoIterator<Item = Step>) {
-        self.round.plan(steps);
-    }
-
-    /// The round goes on when this request is answered.
-    pub(super) fn send(&mut self, request: Request, call: Call) {
-        self.round.action = Some(match call {
-            Call::Idle(..) => Action::SendWhileIdle(request),
-            _ => Action::Send(request),
-        });
-        self.round.calls.push_back(call);
-    }
-
-    /// The round goes on when all of these are answered. `at_once` are in flight at a time.
-    pub(super) fn send_all(&mut self, all: Vec<(Request, Call)>, at_once: usize) {
-        if !all.is_empty() {
-            let requests;
-            (requests, self.round.calls) = all.into_iter().unzip();
-            self.round.action = Some(Action::SendAll(requests, at_once));
-        }
+    /// Fails unless they do.
+    pub(crate) fn ensure_current(&self) -> Result<()> {
+        if self.is_current() { Ok(()) } else { Err(epoch_over()) }
     }
 
     pub(super) fn notify(&mut self, notice: Notice) {
-        self.round.notices.push(notice);
+        self.notices.push(notice);
     }
 
     pub(super) fn log(&mut self, log: Log) {

@@ -1,14 +1,11 @@
-//! What each operation needs of recovery before it is sent, and before its answer counts.
+//! Whether an operation needs a round of recovery before it is sent, or before its answer counts.
+//! Most need none.
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::{FencingToken, LeaseId, Result, Timestamp, Ttl, backend::Grant};
+use leasehold::{FencingToken, Holder, LeaseId, Result, Timestamp, Ttl, backend::Grant};
 
-use super::{
-    context::epoch_over,
-    round::Round,
-    step::{Catch, Check, Need, Reliance, Step},
-};
+use super::context::epoch_over;
 use crate::{
     args::AcquireArgs,
     error::Again,
@@ -19,7 +16,7 @@ use crate::{
 };
 
 /// How much later than a waiter's last call its lease may begin.
-const ON_ITS_WAY: Duration = Duration::from_secs(1);
+pub(super) const ON_ITS_WAY: Duration = Duration::from_secs(1);
 
 /// What an operation is about to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,78 +60,58 @@ pub(crate) enum Outcome {
     Revoked(Vec<LeaseId>, Duration),
 }
 
-/// What must be done before an operation is sent in the epoch with this number. `None` if nothing.
-pub(crate) fn admit(server: &Server, epoch: u64, intent: Intent) -> Result<Option<Box<Round>>> {
+/// What an answer means for its operation, if the round for it has not failed.
+#[derive(Debug)]
+pub(crate) enum Verdict {
+    /// The caller gets it as it is.
+    Counts,
+    /// These leases are lost, though the server has them: it has missed them for a time.
+    Lost(Vec<LeaseId>),
+    /// The grace period goes on for so long at most, and waits for these processes among others.
+    Closed(Duration, Vec<Holder>),
+    /// The grace period that has refused the operation is over.
+    Outdated,
+}
+
+/// Whether an operation may be sent at once in the epoch with this number.
+pub(crate) fn admits(server: &Server, epoch: u64, intent: Intent) -> Result<bool> {
     if !server.epoch.counts(epoch) {
         return Err(Again::Unsent.error());
     }
-    let checks = match intent {
-        Intent::Acquire if server.epoch.is_settled() && !server.is_unconfirmed => return Ok(None),
-        Intent::Acquire => vec![Check::Reclaimed, Check::Reconfirmed],
-        Intent::Extend => vec![Check::Reclaimed, Check::Reconfirmed, Check::Extendable],
-        Intent::Share(id) => vec![Check::Reclaimed, Check::DowngradePublished(id)],
-        Intent::Change => vec![Check::Reclaimed],
-        Intent::Revoke => return Ok(None),
-    };
-    Ok(Some(Round::of(checks.into_iter().map(Step::Check))))
+    Ok(match intent {
+        Intent::Acquire => server.epoch.is_settled() && !server.is_unconfirmed,
+        Intent::Revoke => true,
+        Intent::Extend | Intent::Share(_) | Intent::Change => false,
+    })
 }
 
-/// What must be done before the caller gets an answer from the epoch with this number. `None` if
-/// nothing.
-pub(crate) fn judge(
+/// Records an answer from the epoch with this number. Returns whether its caller may have it at
+/// once.
+pub(crate) fn record(
     server: &mut Server,
     leases: &mut Leases,
     epoch: u64,
-    outcome: Outcome,
+    outcome: &Outcome,
     now: Timestamp,
-) -> Option<Box<Round>> {
-    let (check, harmless) = (Step::Check, |words| Step::Catch(Catch::Harmless(words)));
-    Some(match outcome {
-        Outcome::Other => return None,
-        Outcome::Granted(id, Grant { ttl, since: sent, .. }) => {
-            if server.covers(sent, ttl.get(), now) && server.epoch.counts(epoch) {
-                return None;
-            }
-            let reliable = Check::Reliable(Reliance { sent, ttl: ttl.get(), ids: vec![id] });
-            let ungranted = Step::Catch(Catch::Ungranted(id));
-            Round::of([check(reliable), check(Check::StillHeld(id)), ungranted])
+) -> bool {
+    match *outcome {
+        Outcome::Other => true,
+        Outcome::Granted(_, Grant { ttl, since: sent, .. }) => {
+            server.covers(sent, ttl.get(), now) && server.epoch.counts(epoch)
         }
         // A grant can be pushed to it only if it could rely on that at once.
         Outcome::Queued { sent, ttl, is_slow } => {
             let ttl = ttl.get() + ON_ITS_WAY;
             // On a slow server it would miss its offer meanwhile, or lose its place.
-            if (server.is_registered(sent + ttl) && server.accepts(sent, now)) || is_slow {
-                return None;
-            }
-            let reliable = Check::Reliable(Reliance { sent, ttl, ids: Vec::new() });
-            Round::of([check(reliable), harmless("a waiter will ask for its lease itself")])
+            (server.is_registered(sent + ttl) && server.accepts(sent, now)) || is_slow
         }
-        Outcome::Closed => Round::of([
-            check(Check::AskedWhetherOpen),
-            harmless("the server does not say whether it grants by now"),
-            check(Check::StillClosed),
-        ]),
-        Outcome::Extended { sent, extended, missing } => Round::of([
-            check(Check::NotFlushed(missing.clone())),
-            check(Check::Extended { sent, extended, missing }),
-            check(Check::SameEpoch),
-        ]),
-        Outcome::Downgraded { id, is_missing } => {
-            let missing = Vec::from_iter(is_missing.then_some(id));
-            Round::of([Check::NotFlushed(missing), Check::NotMissed(id)].map(check))
-        }
+        Outcome::Closed | Outcome::Extended { .. } | Outcome::Downgraded { .. } => false,
         Outcome::Raised(id, token) => {
             leases.raised(id, token, now);
-            Round::of([check(Check::SameEpoch)])
+            false
         }
-        Outcome::Revoked(ids, _) if ids.is_empty() || !server.settings.publishes_manifest => {
-            return None;
-        }
-        Outcome::Revoked(ids, left) => Round::of([
-            Step::ReportIf(Need::Revoked(ids, left)),
-            harmless("a revocation is registered with the next heartbeat"),
-        ]),
-    })
+        Outcome::Revoked(ref ids, _) => ids.is_empty() || !server.settings.publishes_manifest,
+    }
 }
 
 /// Puts a lease into the table that the server has granted in the epoch with this number.

@@ -7,9 +7,8 @@ use leasehold::Result;
 use redis::Value;
 
 use super::{
-    context::Context,
-    io::{Log, Notice, Request},
-    step::Call,
+    context::{Call, Context, Request},
+    notice::{Log, Notice},
 };
 use crate::{
     error::has_moved,
@@ -26,7 +25,13 @@ pub(super) const PER_SCRIPT: usize = 128;
 /// How many of these scripts are in flight at a time.
 pub(super) const IN_FLIGHT: usize = 32;
 
-pub(super) fn own(cx: &mut Context<'_>) {
+/// Calls of `reclaim.lua`, of which `window` are in flight at a time.
+pub(crate) struct Reclaims<T> {
+    pub(crate) calls: Vec<Call<T>>,
+    pub(crate) window: usize,
+}
+
+pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
     let (shard, epoch) = (cx.shard(), &cx.server.epoch);
     let mut claims = cx.leases.claim_held(shard, cx.now);
     if !epoch.is_settled() {
@@ -36,9 +41,9 @@ pub(super) fn own(cx: &mut Context<'_>) {
     }
     let scripts = whole_leases(&claims, per_script(cx)).map(|some| {
         let request = request(cx, some.iter().map(|own| (&own.claim, own.claimed)));
-        (request, Call::ReclaimOwn(some.to_vec()))
+        (request, some.to_vec())
     });
-    cx.send_all(scripts.collect(), IN_FLIGHT);
+    Reclaims { calls: scripts.collect(), window: IN_FLIGHT }
 }
 
 /// Chunks of about this size, each with all keys of its leases: one answer marks a lease as
@@ -51,7 +56,7 @@ fn whole_leases(mut rest: &[OwnClaim], size: usize) -> impl Iterator<Item = &[Ow
     })
 }
 
-pub(super) fn own_answered(
+pub(crate) fn own_answered(
     cx: &mut Context<'_>,
     claims: &[OwnClaim],
     answer: Result<Value>,
@@ -91,38 +96,28 @@ fn judge(cx: &mut Context<'_>, own: &OwnClaim, restored: Restored) {
     }
 }
 
-/// Exclusion does not depend on releases, so they come after the heartbeat, and leave the server
-/// time for those of other processes.
-pub(super) fn releases(cx: &mut Context<'_>) {
+/// The latest releases, once in each epoch. Each call has the number of its claims.
+pub(crate) fn releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
     if !cx.is_current() || cx.server.epoch.phase() != Phase::Settled {
-        return;
+        return None;
     }
-    let (claims, size) = (cx.leases.claim_released(cx.shard(), cx.now), per_script(cx));
+    let claims = cx.leases.claim_released(cx.shard(), cx.now);
     if claims.is_empty() {
-        cx.server.epoch.advance(Phase::Complete);
+        complete(cx);
+        return None;
     }
-    let scripts = (1..).zip(claims.chunks(size)).map(|(number, some)| {
-        let request = request(cx, some.iter().map(|claim| (claim, Claimed::Released)));
-        (
-            request,
-            Call::ReclaimReleases { count: some.len(), is_last: number * size >= claims.len() },
-        )
-    });
-    cx.send_all(scripts.collect(), (PER_SCRIPT / size).min(IN_FLIGHT));
+    let size = per_script(cx);
+    let scripts = claims
+        .chunks(size)
+        .map(|some| (request(cx, some.iter().map(|claim| (claim, Claimed::Released))), some.len()));
+    Some(Reclaims { calls: scripts.collect(), window: (PER_SCRIPT / size).min(IN_FLIGHT) })
 }
 
-pub(super) fn releases_answered(
-    cx: &mut Context<'_>,
-    count: usize,
-    is_last: bool,
-    answer: Result<Value>,
-) -> Result<()> {
-    // A release that fails on its key leaves only that key taken.
-    read(answer, count)?;
-    if is_last && cx.is_current() {
+/// Records that the server has the latest releases.
+pub(crate) fn complete(cx: &mut Context<'_>) {
+    if cx.is_current() {
         cx.server.epoch.advance(Phase::Complete);
     }
-    Ok(())
 }
 
 /// How many claims one script takes. In a Cluster, each key has a slot of its own.
@@ -146,7 +141,7 @@ pub(super) fn request<'a>(
 }
 
 /// The answer to each of so many claims. None if another server has their key now.
-pub(super) fn read(answer: Result<Value>, count: usize) -> Result<Vec<Result<Restored>>> {
+pub(crate) fn read(answer: Result<Value>, count: usize) -> Result<Vec<Result<Restored>>> {
     match answer {
         Ok(answer) => reply::reclaimed(&answer, count),
         Err(error) if has_moved(&error) => Ok(Vec::new()),

@@ -6,10 +6,10 @@ use leasehold::{Result, Timestamp};
 use redis::Value;
 
 use super::{
-    context::Context,
+    context::{Call, Context, Request},
     heartbeat_args::{ROOM, args, pieces_after},
-    io::{Log, Notice, Request},
-    step::{Call, Heartbeat, Reason, Statement},
+    notice::{Log, Notice},
+    statement::{Heartbeat, Reason, Statement},
 };
 use crate::{
     args::micros,
@@ -28,9 +28,7 @@ use crate::{
 /// If the migration of a slot takes longer than this, it was interrupted.
 const INTERRUPTED: Duration = Duration::from_secs(2);
 
-/// Sends a heartbeat, and further ones for as long as the server wants pieces of manifests that
-/// this process has.
-pub(super) fn begin(cx: &mut Context<'_>, reason: Reason) {
+pub(super) fn prepare(cx: &mut Context<'_>, reason: Reason) -> Call<Box<Heartbeat>> {
     let [lasts, lasts_beside_replicas] = next_entry(cx, reason);
     let (head, covers, names_leases) = next_manifest(cx, reason, lasts_beside_replicas);
     let writer = &cx.server.writer;
@@ -47,7 +45,7 @@ pub(super) fn begin(cx: &mut Context<'_>, reason: Reason) {
         names_leases,
         brings,
     };
-    send(cx, statement);
+    call(cx, statement)
 }
 
 /// For how long to register this process: on a server alone, and where an old primary may go on.
@@ -107,7 +105,7 @@ fn next_manifest(
     (manifest::head(number, rest, settings.stores, &pieces), covers, true)
 }
 
-fn send(cx: &mut Context<'_>, statement: Statement) {
+fn call(cx: &mut Context<'_>, statement: Statement) -> Call<Box<Heartbeat>> {
     let heartbeat = Heartbeat {
         reads_registry: statement.is_beat() && cx.server.copies.are_due(cx.now),
         statement,
@@ -117,14 +115,16 @@ fn send(cx: &mut Context<'_>, statement: Statement) {
     };
     let keys = cx.around.keyspace.heartbeat_keys(&cx.server.epoch.id);
     let request = Request::Script { op: Op::Heartbeat, keys, args: args(cx, &heartbeat) };
-    cx.send(request, Call::Heartbeat(Box::new(heartbeat)));
+    (request, Box::new(heartbeat))
 }
 
-pub(super) fn answered(
+/// Records the answer. Returns a sequel if the server wants pieces of manifests that this process
+/// has.
+pub(crate) fn answered(
     cx: &mut Context<'_>,
     heartbeat: Heartbeat,
     answer: Result<Value>,
-) -> Result<()> {
+) -> Result<Option<Call<Box<Heartbeat>>>> {
     watch_migration(cx, heartbeat.sent, answer.as_ref().is_err_and(is_migrating));
     let HeartbeatReply::Registered(mut reply) = reply::heartbeat(&answer?)? else {
         // The connections are replaced, and the new ones find the next epoch.
@@ -220,7 +220,11 @@ fn log_grace(cx: &mut Context<'_>) {
 }
 
 /// Brings the pieces that the server still wants. When it wants none, it has the manifest.
-fn conclude(cx: &mut Context<'_>, heartbeat: Heartbeat, mut reply: Registered) -> Result<()> {
+fn conclude(
+    cx: &mut Context<'_>,
+    heartbeat: Heartbeat,
+    mut reply: Registered,
+) -> Result<Option<Call<Box<Heartbeat>>>> {
     let (Heartbeat { statement, sent, .. }, server) = (heartbeat, &mut *cx.server);
     let (reason, shard) = (statement.reason, server.settings.shard);
     let own = reply.wanted.iter().find(|(name, _)| *name == server.settings.name);
@@ -234,7 +238,7 @@ fn conclude(cx: &mut Context<'_>, heartbeat: Heartbeat, mut reply: Registered) -
             server.settings.publishes_manifest && matches!(reason, Reason::Beat | Reason::Update);
         cx.leases.published(shard, &statement.covers, is_whole);
         judge_primary(cx, &reply, is_whole.then_some(statement.covers), sent);
-        return Ok(());
+        return Ok(None);
     }
     // Renewals wait for a new connection, so a long manifest follows when that is in use.
     let lacking = server.writer.pieces.from(last_stored + 1).map(|(_, text)| text.len());
@@ -244,12 +248,13 @@ fn conclude(cx: &mut Context<'_>, heartbeat: Heartbeat, mut reply: Registered) -
     {
         cx.leases.outdate_manifest(shard);
         judge_primary(cx, &reply, None, sent);
+        Ok(None)
     } else if reply.wanted == statement.brings {
-        return Err(unavailable("the server does not store the pieces of a manifest"));
+        Err(unavailable("the server does not store the pieces of a manifest"))
     } else {
-        send(cx, Statement { is_sequel: true, brings: reply.wanted, ..statement });
+        let sequel = Statement { is_sequel: true, brings: reply.wanted, ..statement };
+        Ok(Some(call(cx, sequel)))
     }
-    Ok(())
 }
 
 /// Records what an answer says of the replicas. The heartbeat was sent at `sent`, with a manifest

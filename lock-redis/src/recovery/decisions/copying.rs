@@ -5,35 +5,15 @@ use leasehold::{LeaseId, Result};
 use redis::Value;
 
 use super::{
-    context::Context,
-    io::{Notice, Request},
-    step::{Call, Step},
+    context::{Call, Context, Request},
+    notice::Notice,
 };
 use crate::{reply, scripts::Op};
 
-pub(super) fn read_revocations(cx: &mut Context<'_>) {
-    if cx.server.revoked.has_unread() {
-        read(cx, Vec::new(), Vec::new());
-    }
-}
-
-/// Reads some of what the last heartbeat has shown to be new. If there may be more, `go_on` is
-/// done next.
-pub(super) fn what_is_missing(cx: &mut Context<'_>, go_on: Vec<Step>) {
+/// Asks for some of what the last heartbeat has shown to be new, if there is any.
+pub(crate) fn what_is_missing(cx: &Context<'_>) -> Option<Call<Vec<String>>> {
     let names = cx.server.copies.incomplete();
-    if !names.is_empty() || cx.server.revoked.has_unread() {
-        read(cx, names, go_on);
-    }
-}
-
-pub(super) fn manifests(cx: &mut Context<'_>, names: Vec<String>) {
-    if !names.is_empty() {
-        read(cx, names.clone(), vec![Step::CopyManifests(names)]);
-    }
-}
-
-fn read(cx: &mut Context<'_>, names: Vec<String>, go_on: Vec<Step>) {
-    cx.send(request(cx, &names), Call::Pieces { names, go_on });
+    (!names.is_empty() || cx.server.revoked.has_unread()).then(|| (request(cx, &names), names))
 }
 
 /// One call of `pieces.lua`, for the revocations and for the manifests of these processes.
@@ -50,7 +30,7 @@ pub(super) fn request(cx: &Context<'_>, names: &[String]) -> Request {
 }
 
 /// Records the answer to that call. Returns whether any piece came.
-pub(super) fn answered(cx: &mut Context<'_>, names: &[String], answer: &Value) -> Result<bool> {
+pub(crate) fn answered(cx: &mut Context<'_>, names: &[String], answer: &Value) -> Result<bool> {
     let read = reply::pieces(answer)?;
     let any = read.manifests.iter().any(|(_, _, pieces)| !pieces.is_empty());
     for (name, (manifest, first, pieces)) in names.iter().zip(read.manifests) {

@@ -5,9 +5,10 @@ use leasehold::{Result, Timestamp};
 use redis::Value;
 
 use super::{
-    context::{Context, get},
-    io::Notice,
-    step::{Call, Catch, ForAbsent, Reason, Step},
+    context::{Context, Request, get},
+    notice::Notice,
+    report::{self, ReportPart},
+    statement::Reason,
 };
 use crate::{
     error::unavailable,
@@ -15,41 +16,55 @@ use crate::{
     reply,
 };
 
+/// What a new connection has found.
+pub(crate) enum Meeting {
+    Joined(Joined),
+    /// An epoch that may be that of an old primary. The request asks when it began.
+    Undecided(Request, Timestamp),
+}
+
+/// A connection in the current epoch.
+pub(crate) struct Joined {
+    pub(crate) epoch: u64,
+    /// What must be sent before anything else uses the connection.
+    pub(crate) report: Option<ReportPart>,
+}
+
 /// An epoch that began before the last one of this process is that of an old primary. With
 /// Sentinels and in a Cluster the numbers of their failovers say so, since an old primary that
 /// restarts has the later epoch. Behind one address, the server is asked when its epoch began.
-pub(super) fn enter(cx: &mut Context<'_>, id: String) -> Result<()> {
-    let (epoch, last, now) = (&cx.server.epoch, &cx.server.last, cx.now);
-    if epoch.id == id && epoch.phase() != Phase::Over {
-        join(cx);
-    } else if cx.around.has_ended {
-        return Err(unavailable("the connection ended while it was made"));
-    } else if let Some(failover) = cx.around.failover {
-        let is_earlier = failover < last.failover;
-        turn_to(cx, id, now, is_earlier)?;
-    } else if last.epoch_id.is_empty() || last.epoch_id == id {
-        turn_to(cx, id, now, false)?;
-    } else {
-        cx.send(get(cx.around.keyspace.epoch()), Call::EpochBegin { id, met: now });
+pub(crate) fn meet(cx: &mut Context<'_>, id: &str) -> Result<Meeting> {
+    if cx.server.epoch.id == id && cx.server.epoch.phase() != Phase::Over {
+        return join(cx).map(Meeting::Joined);
     }
-    Ok(())
+    if cx.around.has_ended {
+        return Err(unavailable("the connection ended while it was made"));
+    }
+    let last = &cx.server.last;
+    let is_earlier = match cx.around.failover {
+        Some(failover) => failover < last.failover,
+        None if last.epoch_id.is_empty() || last.epoch_id == id => false,
+        None => return Ok(Meeting::Undecided(get(cx.around.keyspace.epoch()), cx.now)),
+    };
+    turn_to(cx, id, cx.now, is_earlier).map(Meeting::Joined)
 }
 
-pub(super) fn learns_begin(
+/// Decides by the answer to the request of [`Meeting::Undecided`].
+pub(crate) fn decide(
     cx: &mut Context<'_>,
-    id: String,
+    id: &str,
     met: Timestamp,
     answer: &Value,
-) -> Result<()> {
+) -> Result<Joined> {
     let mut words = reply::text(answer).unwrap_or_default().split(' ');
-    let is_recorded = words.next() == Some(&id);
+    let is_recorded = words.next() == Some(id);
     let began = words.next().and_then(|since| since.parse::<u64>().ok());
     let is_earlier = is_recorded && began.is_some_and(|began| began < cx.server.last.since);
     turn_to(cx, id, met, is_earlier)
 }
 
 /// Leaves the last epoch. Its answers no longer count, and the new one knows no lease yet.
-fn turn_to(cx: &mut Context<'_>, id: String, met: Timestamp, is_earlier: bool) -> Result<()> {
+fn turn_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> Result<Joined> {
     let (shard, server) = (cx.shard(), &mut *cx.server);
     let origin = if is_earlier {
         if met < server.last.sent + server.settings.margin {
@@ -66,19 +81,16 @@ fn turn_to(cx: &mut Context<'_>, id: String, met: Timestamp, is_earlier: bool) -
         cx.leases.forget_unconfirmed(shard, counted);
     }
     cx.leases.begin_epoch(shard);
-    server.epoch = Epoch::new(server.epoch.number + 1, id, origin, met);
-    join(cx);
-    Ok(())
+    server.epoch = Epoch::new(server.epoch.number + 1, id.to_owned(), origin, met);
+    join(cx)
 }
 
 /// Puts the connection into the current epoch.
-fn join(cx: &mut Context<'_>) {
-    cx.round.epoch = cx.server.epoch.number;
+fn join(cx: &mut Context<'_>) -> Result<Joined> {
+    cx.epoch = cx.server.epoch.number;
     cx.notify(Notice::Entered);
     // Only a heartbeat shows a flush. A repeated release would take that for its own work.
-    if !cx.server.epoch.is_settled() || cx.leases.is_releasing(cx.shard()) {
-        // This process may not live until its next heartbeat.
-        let for_absent = Step::ForAbsent(ForAbsent::Begin);
-        cx.plan([Step::Report(Reason::Beat), for_absent, Step::Catch(Catch::Refusal)]);
-    }
+    let must_report = !cx.server.epoch.is_settled() || cx.leases.is_releasing(cx.shard());
+    let report = must_report.then(|| report::begin(cx, Reason::Beat)).transpose()?;
+    Ok(Joined { epoch: cx.epoch, report })
 }

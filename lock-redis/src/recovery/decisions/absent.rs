@@ -1,0 +1,141 @@
+//! Reclaims the leases of the absent processes that the server has named, so that it need not wait
+//! for them. A process whose leases can't be reclaimed is awaited further.
+
+use std::{mem, sync::Arc};
+
+use leasehold::{Error, Result};
+use redis::Value;
+
+use super::{
+    context::{Call, Context},
+    copying, heartbeat,
+    notice::Log,
+    reclaim::{self, IN_FLIGHT, PER_SCRIPT, Reclaims},
+    statement::{Heartbeat, Reason},
+};
+use crate::recovery::{
+    leases::{Claim, Claimed},
+    server::{Server, who},
+};
+
+/// How many leases are reclaimed between two heartbeats. The operations of this process wait behind
+/// them.
+const SLICE: usize = 4 * PER_SCRIPT;
+/// After so many failed attempts in a row, that is a warning.
+const FAILS_REPEATEDLY: u32 = 3;
+
+/// One attempt to reclaim for the absent. Its methods return what is to be done next, or `None`
+/// when it has ended.
+pub(crate) struct Rescue {
+    /// While this lives, no other round makes an attempt.
+    _exclusion: Arc<()>,
+    /// The claims of the current slice that the server could not store.
+    refusals: Vec<Claim>,
+    /// Why some leases were not reclaimed.
+    failure: Option<Error>,
+}
+
+pub(crate) enum RescuePart {
+    /// Reads the manifests of the processes that the server has named.
+    Manifests(Call<Vec<String>>),
+    Slice(Vec<Claim>),
+    /// Tells the server of progress.
+    Progress(Call<Box<Heartbeat>>),
+}
+
+impl Rescue {
+    /// `None` if another round makes an attempt.
+    pub(crate) fn begin(cx: &mut Context<'_>) -> Option<Self> {
+        Some(Self { _exclusion: cx.server.absent.begin()?, refusals: Vec::new(), failure: None })
+    }
+
+    pub(crate) fn go_on(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
+        let names = cx.server.absent.unread();
+        if cx.is_current() && !names.is_empty() {
+            return Some(RescuePart::Manifests((copying::request(cx, &names), names)));
+        }
+        self.next_slice(cx)
+    }
+
+    pub(crate) fn record_manifests(
+        &mut self,
+        cx: &mut Context<'_>,
+        names: Vec<String>,
+        answer: &Value,
+    ) -> Result<Option<RescuePart>> {
+        if copying::answered(cx, &names, answer)? {
+            return Ok(Some(RescuePart::Manifests((copying::request(cx, &names), names))));
+        }
+        Ok(self.next_slice(cx))
+    }
+
+    fn next_slice(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
+        if !cx.is_current() {
+            return self.end(cx);
+        }
+        let Server { absent, copies, revoked, epoch, .. } = &mut *cx.server;
+        let slice = absent.next_slice(SLICE, copies, revoked, epoch.answer.at);
+        if slice.is_empty() {
+            return self.progress(cx).or_else(|| self.end(cx));
+        }
+        Some(RescuePart::Slice(slice))
+    }
+
+    /// Notes the claims that the server could not store. A lease that is over is not among them.
+    pub(crate) fn record_claims(
+        &mut self,
+        claims: Vec<Claim>,
+        answer: Result<Value>,
+    ) -> Result<()> {
+        let answers = reclaim::read(answer, claims.len())?;
+        for (claim, answer) in claims.into_iter().zip(answers) {
+            if let Err(error) = answer {
+                self.refusals.push(claim);
+                self.failure.get_or_insert(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// If a script of the slice has failed as a whole, the next attempt goes on from there.
+    pub(crate) fn record_slice(
+        &mut self,
+        cx: &mut Context<'_>,
+        sent: Result<()>,
+    ) -> Option<RescuePart> {
+        match sent {
+            _ if !cx.is_current() => self.end(cx),
+            Ok(()) => self.progress(cx).or_else(|| self.go_on(cx)),
+            Err(error) => {
+                self.failure = Some(error);
+                self.end(cx)
+            }
+        }
+    }
+
+    fn progress(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
+        for (name, leases) in cx.server.absent.reclaimed(&mem::take(&mut self.refusals)) {
+            cx.log(Log::ReclaimedForAbsent { process: who(&name), leases });
+        }
+        let has_news = cx.server.absent.has_news();
+        has_news.then(|| RescuePart::Progress(heartbeat::prepare(cx, Reason::Update)))
+    }
+
+    fn end(&mut self, cx: &mut Context<'_>) -> Option<RescuePart> {
+        let absent = &mut cx.server.absent;
+        absent.failures = if self.failure.is_some() { absent.failures + 1 } else { 0 };
+        if let Some(error) = self.failure.take() {
+            let is_lasting = absent.failures == FAILS_REPEATEDLY;
+            cx.log(Log::NotReclaimedForAbsent { error, is_lasting });
+        }
+        None
+    }
+}
+
+/// The scripts for a slice. There are none if the epoch is over.
+pub(crate) fn scripts(cx: &Context<'_>, slice: &[Claim]) -> Reclaims<Vec<Claim>> {
+    let scripts = slice.chunks(reclaim::per_script(cx)).filter(|_| cx.is_current()).map(|some| {
+        (reclaim::request(cx, some.iter().map(|claim| (claim, Claimed::Held))), some.to_vec())
+    });
+    Reclaims { calls: scripts.collect(), window: IN_FLIGHT }
+}

@@ -1,0 +1,136 @@
+//! A process that holds nothing sends no heartbeats to a server without replicas.
+//!
+//! It has no entry in the registry, and gets one again with its next acquire. It only reads the
+//! entries and manifests of the others, so that it can still bring them back if the server loses
+//! its data. That takes several round trips, which a first lock does not wait for.
+
+use std::time::Duration;
+
+use leasehold::{Result, Timestamp};
+use redis::Value;
+
+use super::{
+    context::{Context, Request, get},
+    copying,
+    report::{self, ReportPart},
+    statement::Reason,
+};
+use crate::{
+    recovery::{leases::Leases, server::Server},
+    reply,
+};
+
+/// How often an idle process checks that the server has not been flushed.
+const CHECK_EPOCH: Duration = Duration::from_secs(20);
+/// How often it sends a whole heartbeat anyway, which tells it the server's time and its replicas.
+const BEAT_ANYWAY: Duration = Duration::from_secs(300);
+/// Up to this many processes, reading their manifests takes fewer commands than a heartbeat.
+const FEW: usize = 16;
+
+/// Whether this process has nothing to tell the server.
+pub(crate) fn is_idle(server: &Server, leases: &Leases, now: Timestamp) -> bool {
+    server.entry.is_removed
+        && server.epoch.is_settled()
+        && !leases.has_waiters()
+        && !leases.has_any(server.settings.shard, now)
+}
+
+/// The next part of the regular check, ready to be sent.
+pub(crate) enum IdlePart {
+    Registry(Request, IdleRead),
+    Epoch(Request, IdleRead),
+    Manifests(Request, IdleRead),
+    /// This process is not idle, or something is not as expected. A heartbeat finds out why.
+    Report(Result<ReportPart>),
+    Done,
+}
+
+/// What an idle process has read so far in place of a heartbeat.
+pub(crate) struct IdleRead {
+    start: Timestamp,
+    /// The processes in the registry with their ends, if it was time to read them.
+    others: Option<Vec<(String, u64)>>,
+}
+
+pub(crate) fn begin(cx: &mut Context<'_>) -> IdlePart {
+    let (server, now) = (&*cx.server, cx.now);
+    let (read, is_due) = (IdleRead { start: now, others: None }, server.copies.are_due(now));
+    if !is_idle(server, cx.leases, now)
+        || now.since(server.last.sent) >= BEAT_ANYWAY
+        || server.last.had_another_name(&cx.around.keyspace.epoch())
+        || server.revoked.has_unsent()
+        || (is_due && server.copies.count() > FEW)
+    {
+        beat(cx)
+    } else if is_due {
+        let (registry, from) = (cx.around.keyspace.registry(), server.last.server_time(now));
+        let args = vec![registry, from.to_string(), "(inf".to_owned(), "WITHSCORES".to_owned()];
+        IdlePart::Registry(Request::Command("ZRANGEBYSCORE", args), read)
+    } else {
+        read.check_epoch(cx)
+    }
+}
+
+fn beat(cx: &mut Context<'_>) -> IdlePart {
+    IdlePart::Report(report::begin(cx, Reason::Beat))
+}
+
+impl IdleRead {
+    pub(crate) fn record_registry(self, cx: &mut Context<'_>, answer: Result<Value>) -> IdlePart {
+        match answer.ok().and_then(|answer| redis::from_redis_value(answer).ok()) {
+            Some(others) => Self { others: Some(others), ..self }.check_epoch(cx),
+            None => beat(cx),
+        }
+    }
+
+    fn check_epoch(self, cx: &mut Context<'_>) -> IdlePart {
+        let (server, now) = (&*cx.server, self.start);
+        // A process that is gone before its time has signed off, or the server was flushed.
+        let one_is_gone = self.others.as_ref().is_some_and(|all| server.copies.know_more(all, now));
+        let has_news = server.epoch_checked <= server.epoch_announced;
+        if one_is_gone || has_news || now.since(server.epoch_checked) >= CHECK_EPOCH {
+            return IdlePart::Epoch(get(cx.around.keyspace.epoch()), self);
+        }
+        self.read_manifests(cx)
+    }
+
+    pub(crate) fn record_epoch(self, cx: &mut Context<'_>, answer: Result<Value>) -> IdlePart {
+        if !answer.is_ok_and(|it| cx.server.last.was_in(reply::text(&it).unwrap_or_default())) {
+            return beat(cx);
+        }
+        cx.server.epoch_checked = self.start;
+        self.read_manifests(cx)
+    }
+
+    fn read_manifests(self, cx: &mut Context<'_>) -> IdlePart {
+        let names = self.names();
+        match names.len() {
+            0 => self.keep(cx),
+            1..=FEW => IdlePart::Manifests(copying::request(cx, &names), self),
+            _ => beat(cx),
+        }
+    }
+
+    pub(crate) fn record_manifests(self, cx: &mut Context<'_>, answer: Result<Value>) -> IdlePart {
+        match answer.and_then(|answer| copying::answered(cx, &self.names(), &answer)) {
+            Ok(_) => self.keep(cx),
+            Err(_) => beat(cx),
+        }
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.others.iter().flatten().map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Makes what was read the copy of the registry.
+    fn keep(self, cx: &mut Context<'_>) -> IdlePart {
+        if let Some(others) = self.others {
+            let entries = others.into_iter().map(|(name, ends)| {
+                let manifest = cx.server.copies.manifest(&name).to_owned();
+                (name, ends, manifest)
+            });
+            cx.server.copy_registry(entries.collect(), self.start);
+        }
+        IdlePart::Done
+    }
+}

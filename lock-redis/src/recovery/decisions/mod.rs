@@ -1,0 +1,25 @@
+//! The decisions of recovery for one server, without any I/O.
+//!
+//! A decision runs under the mutex of the process. It records an answer, and prepares the next
+//! request from the same state. The [rounds](super::rounds) do the sending and the waiting.
+
+pub(super) mod absent;
+pub(super) mod admission;
+pub(super) mod connect;
+mod context;
+pub(super) mod copying;
+pub(super) mod heartbeat;
+mod heartbeat_args;
+pub(super) mod idle;
+mod invariants;
+mod notice;
+pub(super) mod reclaim;
+pub(super) mod reliance;
+pub(super) mod report;
+mod statement;
+pub(super) mod timers;
+
+pub(super) use context::{Call, Context, Request, Surroundings};
+pub(super) use invariants::broken_invariant;
+pub(super) use notice::{Log, Notice};
+pub(super) use statement::{Heartbeat, Reason};

@@ -1,0 +1,52 @@
+//! What a decision announces. That must wait until the mutex is free again.
+
+use std::time::Duration;
+
+use leasehold::{Error, Holder, LeaseId};
+
+use crate::recovery::server::Grants;
+
+#[derive(Debug)]
+pub(crate) enum Notice {
+    /// The connection is in the current epoch from now on.
+    Entered,
+    /// A heartbeat was answered. Those who wait for the end of a grace period look again.
+    Answered(Grants),
+    /// The next heartbeat can't wait.
+    BeatIsDue,
+    /// The holder of this lease must stop.
+    Lost(LeaseId),
+    /// This lease was reclaimed on this record though nobody holds it, and is released again.
+    TakeBack(LeaseId, String),
+    Log(Log),
+}
+
+/// What the log and the metrics say.
+#[derive(Debug)]
+pub(crate) enum Log {
+    /// A grace period has begun, and lasts this long at most.
+    Closed(Duration),
+    StillClosed(Duration),
+    Opened {
+        reclaimed: usize,
+        took: Duration,
+    },
+    /// The grace period may need an operator.
+    Awaits {
+        awaited: usize,
+        some: Vec<Holder>,
+        left: Duration,
+    },
+    /// The server has refused to store a lease again on this record.
+    NotReclaimed(String),
+    /// A lease came back after the server had granted locks without it.
+    Missed,
+    ReclaimedForAbsent {
+        process: Holder,
+        leases: usize,
+    },
+    NotReclaimedForAbsent {
+        error: Error,
+        is_lasting: bool,
+    },
+}

@@ -1,0 +1,247 @@
+//! The checks of an operation. A holder relies on a lease only if this process is registered until
+//! its end, if the manifest names it in time, and if the server is still the primary.
+
+use std::time::Duration;
+
+use leasehold::{Error, LeaseId, Result, Timestamp, Ttl, backend::Grant};
+
+use super::{
+    admission::{Intent, ON_ITS_WAY, Verdict},
+    context::{Context, epoch_over},
+    statement::Reason,
+};
+use crate::{
+    error::{Again, unavailable},
+    recovery::server::Setup,
+    timing::PUBLISHED_AHEAD,
+};
+
+/// What an operation still needs before it is sent.
+pub(crate) enum Need {
+    Nothing,
+    /// The server may not know all leases of this process.
+    Settlement,
+    /// Nobody had confirmed the primary when that was last needed.
+    Confirmation(Reliance),
+    /// A manifest may name this lease as exclusive. Beside a later reader it would count as over.
+    Downgrade(LeaseId),
+}
+
+pub(crate) fn need(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
+    if cx.server.epoch.is_settled() { need_once_settled(cx, intent) } else { Ok(Need::Settlement) }
+}
+
+pub(crate) fn need_once_settled(cx: &mut Context<'_>, intent: Intent) -> Result<Need> {
+    let purpose = Purpose::Admission(intent);
+    match intent {
+        Intent::Acquire | Intent::Extend if cx.server.is_unconfirmed => {
+            let no_write = Timestamp::ORIGIN;
+            Ok(Need::Confirmation(Reliance::begin(
+                cx,
+                purpose,
+                no_write,
+                Duration::ZERO,
+                Vec::new(),
+            )))
+        }
+        Intent::Share(id) if cx.leases.may_be_published_as_exclusive(id) => Ok(Need::Downgrade(id)),
+        _ => purpose.check(cx).map(|()| Need::Nothing),
+    }
+}
+
+pub(crate) fn publish_downgrade(cx: &mut Context<'_>, id: LeaseId) -> Reason {
+    cx.server.writer.wanted.push(id);
+    Reason::Grant(Duration::ZERO)
+}
+
+/// The manifests of dead holders name revoked leases for some time, and would bring them back.
+pub(crate) fn publish_revoked(cx: &mut Context<'_>, ids: &[LeaseId], left: Duration) -> Reason {
+    let until = cx.now + left + PUBLISHED_AHEAD + cx.server.settings.margin;
+    ids.iter().for_each(|id| cx.server.revoked.add_own(id.expose_hex(), until));
+    Reason::Update
+}
+
+/// Whether these leases, which the server does not have, may have been lost in a flush.
+pub(crate) fn may_be_flushed(cx: &Context<'_>, missing: &[LeaseId]) -> bool {
+    missing.iter().filter_map(|id| cx.leases.held(*id)).any(|lease| lease.until > cx.now)
+}
+
+/// Whether no heartbeat of this epoch was sent after that instant.
+pub(crate) fn lacks_heartbeat_since(cx: &Context<'_>, instant: Timestamp) -> bool {
+    cx.server.last.sent <= instant || !cx.is_current()
+}
+
+/// The verdict on an acquire that the grace period has refused.
+pub(crate) fn refused(cx: &mut Context<'_>) -> Verdict {
+    if cx.server.epoch.is_open() {
+        return Verdict::Outdated;
+    }
+    Verdict::Closed(cx.server.closed_for(cx.now), cx.server.epoch.answer.some_awaited.clone())
+}
+
+pub(crate) fn granted(cx: &mut Context<'_>, id: LeaseId, grant: Grant) -> Result<Option<Reliance>> {
+    Reliance::if_needed(cx, Purpose::Grant(id), grant.since, grant.ttl.get(), vec![id])
+}
+
+pub(crate) fn queued(cx: &mut Context<'_>, sent: Timestamp, ttl: Ttl) -> Result<Option<Reliance>> {
+    Reliance::if_needed(cx, Purpose::Place, sent, ttl.get() + ON_ITS_WAY, Vec::new())
+}
+
+/// Records a renewal. A lease that the server has missed for a time becomes a lost one.
+pub(crate) fn renewed(
+    cx: &mut Context<'_>,
+    sent: Timestamp,
+    extended: &[(LeaseId, Ttl)],
+    missing: &[LeaseId],
+) -> Result<(Verdict, Option<Reliance>)> {
+    let mut kept = Vec::new();
+    let mut lost = Vec::new();
+    let mut longest = Duration::ZERO;
+    for &(id, ttl) in extended {
+        cx.leases.extended(id, sent, ttl);
+        if cx.leases.was_missed(id) {
+            lost.push(id);
+        } else {
+            kept.push(id);
+            longest = longest.max(ttl.get());
+        }
+    }
+    // The next epoch may have reclaimed them since.
+    if !missing.is_empty() {
+        cx.ensure_current()?;
+    }
+    missing.iter().for_each(|id| cx.leases.not_extended(*id));
+    if kept.is_empty() {
+        return cx.ensure_current().map(|()| (Verdict::Lost(lost), None));
+    }
+    Ok((Verdict::Lost(lost), Reliance::if_needed(cx, Purpose::Renewal, sent, longest, kept)?))
+}
+
+/// For what the server must be reliable.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Admission(Intent),
+    Grant(LeaseId),
+    /// A place in a queue.
+    Place,
+    Renewal,
+}
+
+impl Purpose {
+    /// What must hold at the moment at which it is.
+    fn check(self, cx: &Context<'_>) -> Result<()> {
+        match self {
+            // An old primary that goes on would miss the extension.
+            Self::Admission(Intent::Extend) if cx.now < cx.server.extends_from() => {
+                Err(Again::TooEarly.error())
+            }
+            // The next epoch may have refused the lease while its caller was blocked.
+            Self::Grant(id) if cx.leases.held(id).is_none() => Err(epoch_over()),
+            Self::Renewal => cx.ensure_current(),
+            Self::Admission(_) | Self::Grant(_) | Self::Place => Ok(()),
+        }
+    }
+
+    /// A lease that its caller does not get is set aside.
+    fn fail(self, cx: &mut Context<'_>) {
+        if let Self::Grant(id) = self {
+            cx.leases.set_aside(id);
+        }
+    }
+}
+
+/// Leases that holders are about to rely on for `ttl`. That takes one or two tries, each with a
+/// heartbeat and then a confirmation of the primary, as far as those are needed.
+pub(crate) struct Reliance {
+    purpose: Purpose,
+    /// When the call was sent that has granted or extended them.
+    write_time: Timestamp,
+    ttl: Duration,
+    ids: Vec<LeaseId>,
+    start: Timestamp,
+    /// Whether the manifest must name the leases before their holders get them.
+    needs_manifest: bool,
+    is_last_try: bool,
+}
+
+impl Reliance {
+    fn if_needed(
+        cx: &mut Context<'_>,
+        purpose: Purpose,
+        sent: Timestamp,
+        ttl: Duration,
+        ids: Vec<LeaseId>,
+    ) -> Result<Option<Self>> {
+        if !cx.server.covers(sent, ttl, cx.now) {
+            return Ok(Some(Self::begin(cx, purpose, sent, ttl, ids)));
+        }
+        purpose.check(cx).inspect_err(|_| purpose.fail(cx)).map(|()| None)
+    }
+
+    fn begin(
+        cx: &mut Context<'_>,
+        purpose: Purpose,
+        write_time: Timestamp,
+        ttl: Duration,
+        mut ids: Vec<LeaseId>,
+    ) -> Self {
+        if !cx.server.settings.publishes_manifest {
+            ids.clear();
+        }
+        // The heartbeat of an earlier round can take them along.
+        cx.server.writer.wanted.extend(&ids);
+        let needs_manifest = cx.server.needs_manifest_first(cx.now, ttl);
+        Self { purpose, write_time, ttl, ids, start: cx.now, needs_manifest, is_last_try: false }
+    }
+
+    /// `None` if the rounds that had the turn before have done what is needed.
+    pub(crate) fn heartbeat(&self, cx: &mut Context<'_>) -> Option<Reason> {
+        let is_needed = !cx.server.is_registered(self.start + self.ttl)
+            || self.lacks_manifest(cx)
+            || (!self.is_confirmed(cx) && cx.server.last.sent < self.start);
+        is_needed.then(|| {
+            // Again, since a heartbeat that failed may have taken them.
+            cx.server.writer.wanted.extend(&self.ids);
+            Reason::Grant(self.ttl)
+        })
+    }
+
+    pub(crate) fn is_confirmed(&self, cx: &mut Context<'_>) -> bool {
+        cx.server.accepts(self.write_time, cx.now)
+    }
+
+    fn lacks_manifest(&self, cx: &Context<'_>) -> bool {
+        self.needs_manifest && !cx.leases.are_published(&self.ids)
+    }
+
+    /// Returns whether holders may rely on the leases now. If not, it takes another try.
+    pub(crate) fn end_try(&mut self, cx: &mut Context<'_>) -> Result<bool> {
+        cx.server.is_unconfirmed = !self.is_confirmed(cx);
+        if cx.server.is_unconfirmed {
+            self.fail(cx);
+            return Err(unconfirmed(cx.server.settings.setup));
+        }
+        // A grant is published only once it has a confirmation, which this try may have brought.
+        if !self.is_last_try && self.lacks_manifest(cx) {
+            self.is_last_try = true;
+            cx.server.writer.wanted.extend(&self.ids);
+            return Ok(false);
+        }
+        self.purpose.check(cx).inspect_err(|_| self.fail(cx)).map(|()| true)
+    }
+
+    pub(crate) fn fail(&self, cx: &mut Context<'_>) {
+        self.purpose.fail(cx);
+    }
+}
+
+fn unconfirmed(setup: Setup) -> Error {
+    let who = match setup {
+        Setup::Cluster => "the Cluster's primaries",
+        Setup::Sentinels | Setup::Address => "the Sentinels",
+    };
+    unavailable(format!(
+        "this server may have been replaced: not all of its replicas follow it, and no majority of \
+         {who} names it as the primary"
+    ))
+}

@@ -1,0 +1,110 @@
+//! Which parts of a report a process needs, from its announcement to its heartbeat.
+
+use std::time::Duration;
+
+use leasehold::Result;
+
+use super::{
+    context::{Call, Context, Request},
+    copying, heartbeat,
+    notice::Log,
+    reclaim::{self, Reclaims},
+    statement::{Heartbeat, Reason},
+};
+use crate::{
+    recovery::{
+        leases::OwnClaim,
+        server::{COME_BACK, Grants, Phase},
+    },
+    timing::{DOUBT, GRACE},
+};
+
+/// The next part of a report, ready to be sent. The [`Reason`] is that of its last heartbeat.
+pub(crate) enum ReportPart {
+    /// Has this process awaited until it has reclaimed its leases.
+    Announcement(Call<Box<Heartbeat>>, Reason),
+    /// Learns what was revoked, since that must not be reclaimed.
+    Revocations(Request, Reason),
+    Leases(Reclaims<Vec<OwnClaim>>, Reason),
+    /// The heartbeat after which the server no longer awaits this process.
+    Settlement(Call<Box<Heartbeat>>),
+    /// The only part, if the server knows all leases of this process.
+    Heartbeat(Call<Box<Heartbeat>>),
+}
+
+pub(crate) fn begin(cx: &mut Context<'_>, reason: Reason) -> Result<ReportPart> {
+    cx.ensure_current()?;
+    // A server knows a lease that has moved there with its slot only once it is reclaimed.
+    Ok(if cx.server.epoch.is_settled() && !cx.leases.has_unreclaimed(cx.shard()) {
+        ReportPart::Heartbeat(heartbeat::prepare(cx, reason))
+    } else if !cx.server.epoch.has_answer() && cx.leases.has_any(cx.shard(), cx.now) {
+        ReportPart::Announcement(heartbeat::prepare(cx, Reason::Announce), reason)
+    } else {
+        leases(cx, reason)
+    })
+}
+
+pub(crate) fn revocations(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
+    if cx.server.revoked.has_unread() {
+        return ReportPart::Revocations(copying::request(cx, &[]), reason);
+    }
+    leases(cx, reason)
+}
+
+pub(crate) fn leases(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
+    let reclaims = reclaim::own(cx);
+    if reclaims.calls.is_empty() {
+        settlement(cx, reason)
+    } else {
+        ReportPart::Leases(reclaims, reason)
+    }
+}
+
+pub(crate) fn settlement(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
+    ReportPart::Settlement(heartbeat::prepare(cx, reason))
+}
+
+/// Records that the server knows all leases of this process. Returns what to read of the others'
+/// manifests at once, since this process may be the only witness of the next restart.
+pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
+    cx.server.epoch.advance(Phase::Settled);
+    cx.server.settled_since = cx.server.epoch.answer.since;
+    warn_of_awaited(cx);
+    copying::what_is_missing(cx)
+}
+
+/// Warns once in an epoch. A grace period that ends by the manifests of the absent needs no
+/// operator, and ending it early would drop their leases.
+pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
+    let (epoch, margin) = (&mut cx.server.epoch, cx.server.settings.margin);
+    let (answer, left) = (&epoch.answer, epoch.answer.left());
+    let needs_operator =
+        answer.grants() == Grants::Awaits && is_unusual(answer.age(), left, margin);
+    if needs_operator && !epoch.has_logged_awaited {
+        epoch.has_logged_awaited = true;
+        let (awaited, some) = (answer.awaited, answer.some_awaited.clone());
+        cx.log(Log::Awaits { awaited, some, left });
+    }
+}
+
+/// Whether a grace period that has lasted for `age` outlasts every one that ends by manifests.
+fn is_unusual(age: Duration, left: Duration, margin: Duration) -> bool {
+    age > COME_BACK && left > GRACE && age + left > margin + DOUBT + GRACE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_usual_grace_periods_need_no_operator() {
+        let unusual = |age, left| {
+            let [age, left, margin] = [age, left, 12].map(Duration::from_secs);
+            is_unusual(age, left, margin)
+        };
+        assert!(!unusual(6, 2), "Sentinels");
+        assert!(!unusual(6, 10), "replicas behind one address");
+        assert!(!unusual(2, 3_600), "the process may still come back");
+        assert!(unusual(6, 29));
+    }
+}

@@ -1,0 +1,112 @@
+//! The regular heartbeat, and all work that can wait for one.
+
+use std::pin::pin;
+
+use futures::future::{Either, select};
+use leasehold::Result;
+
+use super::session::{Session, Turn};
+use crate::recovery::decisions::{
+    absent::{self, Rescue, RescuePart},
+    copying,
+    idle::{self, IdlePart},
+    reclaim,
+};
+
+impl Session<'_> {
+    pub(crate) async fn beat(self) -> Result<()> {
+        self.renew_entry().await?;
+        self.reclaim_for_absent().await?;
+        self.reclaim_releases().await?;
+        self.copy_manifests().await
+    }
+
+    /// Renews the entry in the registry. An idle process only reads, and makes way for other rounds.
+    async fn renew_entry(self) -> Result<()> {
+        loop {
+            // Two idle reads would interrupt each other for ever.
+            let turn = self.turn_at_leisure().await?;
+            let interruption = self.registration.turn_is_wanted.notified();
+            let last = match select(pin!(self.read_while_idle(&turn)), pin!(interruption)).await {
+                Either::Left((last, _)) => last,
+                Either::Right(_) => continue,
+            };
+            let IdlePart::Report(report) = last else { return Ok(()) };
+            return self.report(&turn, report?).await;
+        }
+    }
+
+    async fn read_while_idle(self, _turn: &Turn<'_>) -> IdlePart {
+        let mut next = self.with(idle::begin);
+        if let IdlePart::Registry(request, read) = next {
+            let answer = self.send(request).await;
+            next = self.with(|cx| read.record_registry(cx, answer));
+        }
+        if let IdlePart::Epoch(request, read) = next {
+            let answer = self.send(request).await;
+            next = self.with(|cx| read.record_epoch(cx, answer));
+        }
+        if let IdlePart::Manifests(request, read) = next {
+            let answer = self.send(request).await;
+            next = self.with(|cx| read.record_manifests(cx, answer));
+        }
+        next
+    }
+
+    /// Reclaims the leases of the absent processes that the server has named, in slices.
+    pub(super) async fn reclaim_for_absent(self) -> Result<()> {
+        let Some(mut rescue) = self.with(Rescue::begin) else { return Ok(()) };
+        let mut turn = self.turn().await?;
+        let mut next = self.with(|cx| rescue.go_on(cx));
+        while let Some(part) = next {
+            next = match part {
+                RescuePart::Manifests((request, names)) => {
+                    let answer = self.send(request).await?;
+                    self.with(|cx| rescue.record_manifests(cx, names, &answer))?
+                }
+                RescuePart::Slice(slice) => {
+                    drop(turn);
+                    let scripts = self.with(|cx| absent::scripts(cx, &slice));
+                    let sending = self.reclaim(
+                        scripts,
+                        |_, claims, answer| rescue.record_claims(claims, answer),
+                        |_| {},
+                    );
+                    let sent = sending.await;
+                    turn = self.turn().await?;
+                    self.with(|cx| rescue.record_slice(cx, sent))
+                }
+                RescuePart::Progress(call) => {
+                    self.heartbeat(&turn, call, |cx| rescue.go_on(cx)).await?
+                }
+            };
+        }
+        // The round that gets the turn next may learn of further absent processes.
+        drop(rescue);
+        Ok(())
+    }
+
+    /// Exclusion does not depend on releases, so they come after the heartbeat, and leave the server
+    /// time for those of other processes.
+    async fn reclaim_releases(self) -> Result<()> {
+        let Some(scripts) = self.with(reclaim::releases) else { return Ok(()) };
+        // A release that fails on its key leaves only that key taken.
+        self.reclaim(
+            scripts,
+            |_, count, answer| reclaim::read(answer, count).map(drop),
+            reclaim::complete,
+        )
+        .await
+    }
+
+    /// Completes the copies of the others' manifests. Other rounds get the turn in between.
+    async fn copy_manifests(self) -> Result<()> {
+        loop {
+            let turn = self.turn().await?;
+            let Some(missing) = self.with(|cx| copying::what_is_missing(cx)) else { return Ok(()) };
+            if !self.copy(&turn, missing).await? {
+                return Ok(());
+            }
+        }
+    }
+}

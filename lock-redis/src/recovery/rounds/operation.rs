@@ -1,0 +1,132 @@
+//! The rounds before an operation is sent, and before its caller gets the answer.
+
+use std::time::Duration;
+
+use leasehold::{LeaseId, Result, observe};
+
+use super::session::Session;
+use crate::recovery::decisions::{
+    Context, Reason,
+    admission::{Intent, Outcome, Verdict},
+    reliance::{self, Need, Reliance},
+};
+
+impl Session<'_> {
+    /// Does what is needed before an operation is sent.
+    pub(crate) async fn admit(self, intent: Intent) -> Result<()> {
+        let mut need = self.with(|cx| reliance::need(cx, intent))?;
+        if let Need::Settlement = need {
+            let turn = self.turn().await?;
+            self.report_if(&turn, |cx| (!cx.server.epoch.is_settled()).then_some(Reason::Beat))
+                .await?;
+            drop(turn);
+            need = self.with(|cx| reliance::need_once_settled(cx, intent))?;
+        }
+        match need {
+            Need::Confirmation(reliance) => self.make_reliable(Some(reliance)).await,
+            Need::Downgrade(id) => {
+                let turn = self.turn().await?;
+                self.report_if(&turn, |cx| Some(reliance::publish_downgrade(cx, id))).await
+            }
+            Need::Nothing | Need::Settlement => Ok(()),
+        }
+    }
+
+    /// Does what is needed before the caller gets an answer, and says what that answer means.
+    pub(crate) async fn judge(self, outcome: Outcome) -> Result<Verdict> {
+        match outcome {
+            Outcome::Other => {}
+            Outcome::Granted(id, grant) => {
+                self.make_reliable(self.with(|cx| reliance::granted(cx, id, grant))?).await?;
+            }
+            Outcome::Queued { sent, ttl, .. } => {
+                let reliance = self.with(|cx| reliance::queued(cx, sent, ttl))?;
+                if let Err(error) = self.make_reliable(reliance).await {
+                    observe::debug!(%error, "a waiter will ask for its lease itself");
+                }
+            }
+            Outcome::Closed => return Ok(self.judge_refusal().await),
+            Outcome::Extended { sent, extended, missing } => {
+                let recording = self.unless_flushed(&missing, |cx| {
+                    reliance::renewed(cx, sent, &extended, &missing)
+                });
+                let (verdict, reliance) = recording.await??;
+                self.make_reliable(reliance).await?;
+                return Ok(verdict);
+            }
+            Outcome::Downgraded { id, is_missing } => {
+                let missing = is_missing.then_some(id);
+                if self.unless_flushed(missing.as_slice(), |cx| cx.leases.was_missed(id)).await? {
+                    return Ok(Verdict::Lost(vec![id]));
+                }
+            }
+            Outcome::Raised(..) => self.with(|cx| cx.ensure_current())?,
+            Outcome::Revoked(ids, left) => {
+                if let Err(error) = self.publish_revoked(&ids, left).await {
+                    observe::debug!(%error, "a revocation is registered with the next heartbeat");
+                }
+            }
+        }
+        Ok(Verdict::Counts)
+    }
+
+    /// Sends a heartbeat, and then has the primary confirmed, each only if it is needed.
+    async fn make_reliable(self, reliance: Option<Reliance>) -> Result<()> {
+        let Some(mut reliance) = reliance else { return Ok(()) };
+        loop {
+            let fail = |_: &_| self.with(|cx| reliance.fail(cx));
+            let turn = self.turn().await.inspect_err(fail)?;
+            // The turn is kept until it has failed, so that no other round reclaims its lease.
+            self.report_if(&turn, |cx| reliance.heartbeat(cx)).await.inspect_err(fail)?;
+            drop(turn);
+            let is_reliable =
+                match self.with(|cx| reliance.is_confirmed(cx).then(|| reliance.end_try(cx))) {
+                    Some(result) => result?,
+                    None => {
+                        self.registration.ask_majority().await;
+                        self.with(|cx| reliance.end_try(cx))?
+                    }
+                };
+            if is_reliable {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Finds out whether the grace period that has refused an acquire goes on.
+    async fn judge_refusal(self) -> Verdict {
+        let is_known = |cx: &Context<'_>| cx.server.knows_whether_open(cx.now);
+        if let Some(verdict) = self.with(|cx| is_known(cx).then(|| reliance::refused(cx))) {
+            return verdict;
+        }
+        let asking = async {
+            let turn = self.turn().await?;
+            self.report_if(&turn, |cx| (!is_known(cx)).then_some(Reason::Update)).await
+        };
+        if let Err(error) = asking.await {
+            observe::debug!(%error, "the server does not say whether it grants by now");
+        }
+        self.with(reliance::refused)
+    }
+
+    /// Records an answer by which the server lacks the `missing` leases. After a flush this fails,
+    /// and the operation is repeated in the next epoch.
+    async fn unless_flushed<T: Send>(
+        self,
+        missing: &[LeaseId],
+        mut record: impl FnMut(&mut Context<'_>) -> T + Send,
+    ) -> Result<T> {
+        let (now, recorded) =
+            self.with(|cx| (cx.now, (!reliance::may_be_flushed(cx, missing)).then(|| record(cx))));
+        if let Some(recorded) = recorded {
+            return Ok(recorded);
+        }
+        self.notice_flush(now).await?;
+        Ok(self.with(record))
+    }
+
+    async fn publish_revoked(self, ids: &[LeaseId], left: Duration) -> Result<()> {
+        let turn = self.turn().await?;
+        self.report_if(&turn, |cx| Some(reliance::publish_revoked(cx, ids, left))).await
+    }
+}

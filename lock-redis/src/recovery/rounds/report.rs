@@ -1,0 +1,116 @@
+//! How a process reports to a server: it has itself awaited, reclaims its leases, and only then
+//! says that it is present.
+
+use futures::future::BoxFuture;
+use leasehold::{Effect, Result, Timestamp, observe};
+
+use super::session::{Session, Turn};
+use crate::recovery::decisions::{
+    Call, Context, Reason,
+    connect::{self, Joined, Meeting},
+    copying, reclaim, reliance,
+    report::{self, ReportPart},
+};
+
+impl<'a> Session<'a> {
+    /// Prepares a connection to a server in the epoch with this id. It is not used before the
+    /// server knows all leases of this process.
+    pub(crate) async fn connect(mut self, id: &str) -> Result<()> {
+        let turn = self.turn().await?;
+        let Joined { epoch, report } = match self.with(|cx| connect::meet(cx, id))? {
+            Meeting::Joined(joined) => joined,
+            Meeting::Undecided(question, met) => {
+                let answer = self.send(question).await?;
+                self.with(|cx| connect::decide(cx, id, met, &answer))?
+            }
+        };
+        self.epoch = epoch;
+        let Some(report) = report else { return Ok(()) };
+        let reporting = async {
+            self.report(&turn, report).await?;
+            drop(turn);
+            // This process may not live until its next heartbeat.
+            self.reclaim_for_absent().await
+        };
+        match reporting.await {
+            // A server that refuses this refuses new locks too, and says why each time.
+            Err(error) if error.effect() == Effect::None && error.code().is_some() => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Writes the manifest.
+    pub(crate) async fn publish(self) -> Result<()> {
+        self.report_if(&self.turn().await?, |_| Some(Reason::Update)).await
+    }
+
+    /// Ends the epoch if the server was flushed before this instant.
+    pub(crate) async fn notice_flush(self, before: Timestamp) -> Result<()> {
+        let turn = self.turn().await?;
+        self.report_if(&turn, |cx| {
+            reliance::lacks_heartbeat_since(cx, before).then_some(Reason::Update)
+        })
+        .await
+    }
+
+    /// Reports if there is still a reason. The rounds that had the turn before may have done so.
+    pub(super) async fn report_if(
+        self,
+        turn: &Turn<'_>,
+        reason: impl FnOnce(&mut Context<'_>) -> Option<Reason> + Send,
+    ) -> Result<()> {
+        let first = self.with(|cx| reason(cx).map(|reason| report::begin(cx, reason)));
+        let Some(first) = first.transpose()? else { return Ok(()) };
+        self.report(turn, first).await
+    }
+
+    /// Sends a report from this part on. Each answer decides which parts can be left out.
+    pub(super) fn report<'t>(
+        self,
+        turn: &'t Turn<'_>,
+        mut next: ReportPart,
+    ) -> BoxFuture<'t, Result<()>>
+    where
+        'a: 't,
+    {
+        Box::pin(async move {
+            if let ReportPart::Heartbeat(call) = next {
+                return self.heartbeat(turn, call, report::warn_of_awaited).await;
+            }
+            if let ReportPart::Announcement(call, reason) = next {
+                next = self.heartbeat(turn, call, |cx| report::revocations(cx, reason)).await?;
+            }
+            if let ReportPart::Revocations(request, reason) = next {
+                let answer = self.send(request).await?;
+                next = self.with(|cx| {
+                    copying::answered(cx, &[], &answer).map(|_| report::leases(cx, reason))
+                })?;
+            }
+            if let ReportPart::Leases(reclaims, reason) = next {
+                let reclaiming = self.reclaim(
+                    reclaims,
+                    |cx, claims, answer| reclaim::own_answered(cx, &claims, answer),
+                    |cx| report::settlement(cx, reason),
+                );
+                next = reclaiming.await?;
+            }
+            if let ReportPart::Settlement(call) = next
+                && let Some(missing) = self.heartbeat(turn, call, report::settle).await?
+                && let Err(error) = self.copy(turn, missing).await
+            {
+                observe::debug!(%error, "the manifests of others are read with the next heartbeat");
+            }
+            Ok(())
+        })
+    }
+
+    /// Reads pieces of the others' manifests. Returns whether there may be more.
+    pub(super) async fn copy(
+        self,
+        _turn: &Turn<'_>,
+        (request, names): Call<Vec<String>>,
+    ) -> Result<bool> {
+        let answer = self.send(request).await?;
+        self.with(|cx| copying::answered(cx, &names, &answer))
+    }
+}

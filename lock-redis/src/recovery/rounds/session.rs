@@ -1,0 +1,209 @@
+//! What a round can do: decide under the mutex, take the turn, and send.
+
+use std::{
+    ops::ControlFlow::{Break, Continue},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{StreamExt as _, future::BoxFuture, stream};
+use leasehold::{LeaseId, Result, observe, timeout_at};
+use redis::Value;
+use tokio::sync::MutexGuard;
+
+use crate::{
+    connection::{Connection, Epoch},
+    error::unavailable,
+    key::Keyspace,
+    recovery::{
+        decisions::{
+            Call, Context, Heartbeat, Notice, Request, Surroundings, heartbeat, reclaim::Reclaims,
+        },
+        log,
+        process::Known,
+        registration::Registration,
+        server::Phase,
+    },
+    scripts::Op,
+};
+
+/// After this time, a release that was in flight has usually been answered.
+const AFTER_ITS_RELEASE: Duration = Duration::from_secs(1);
+
+/// A registration on one connection. Its public methods are the rounds.
+#[derive(Clone, Copy)]
+pub(crate) struct Session<'a> {
+    pub(super) registration: &'a Registration,
+    pub(super) connection: &'a Connection,
+    /// The number of the epoch that the connection is in.
+    pub(super) epoch: u64,
+}
+
+/// It lets one heartbeat be on its way at a time, and keeps the epoch from changing. Work that may
+/// take long, and needs neither, leaves the turn to others.
+pub(super) type Turn<'a> = MutexGuard<'a, ()>;
+
+impl<'a> Session<'a> {
+    pub(crate) const fn new(
+        registration: &'a Registration,
+        connection: &'a Connection,
+        epoch: &Epoch,
+    ) -> Self {
+        Self { registration, connection, epoch: epoch.number() }
+    }
+
+    /// Decides under one hold of the mutex, and then carries out the notices.
+    pub(super) fn with<T>(self, decide: impl FnOnce(&mut Context<'_>) -> T) -> T {
+        let Registration { process, majority, keyspace, number, .. } = self.registration;
+        let keyspace = keyspace.lock().clone();
+        let has_ended = self.connection.has_ended();
+        let failover = majority.failover();
+        let replicas = majority.replicas();
+        let mut notices = Vec::new();
+        let (decision, epoch) = process.with(|state| {
+            let around = &Surroundings {
+                keyspace: &keyspace,
+                address: self.connection.address(),
+                has_ended,
+                failover,
+                replicas,
+                notifies_holders: state.notifies_holders(),
+                entropy: process.runtime.entropy(),
+            };
+            let (known, leases) = state.at(*number);
+            let decision = decide(&mut Context {
+                // Read under the lock, the time is later than that of every grant in the table.
+                now: process.runtime.now(),
+                server: &mut known.server,
+                leases,
+                epoch: self.epoch,
+                notices: &mut notices,
+                around,
+            });
+            (decision, show_epoch(known))
+        });
+        self.carry_out(notices, &epoch, &keyspace);
+        decision
+    }
+
+    fn carry_out(self, notices: Vec<Notice>, epoch: &Arc<Epoch>, keyspace: &Keyspace) {
+        let Self { registration, connection, .. } = self;
+        for notice in notices {
+            match notice {
+                Notice::Entered => connection.set_epoch(Arc::clone(epoch)),
+                Notice::Answered(grants) => registration.grants.send_replace(grants),
+                Notice::BeatIsDue => registration.beat_is_due.notify_one(),
+                Notice::Lost(id) => registration.process.revocations.notify_revoked(id),
+                Notice::TakeBack(id, record) => take_back(connection.clone(), id, record),
+                Notice::Log(log) => log::write(log, connection.address(), keyspace),
+            }
+        }
+    }
+
+    /// Takes the turn. A round that only reads, since its process is idle, gives the turn up.
+    pub(super) async fn turn(self) -> Result<Turn<'a>> {
+        self.turn_or(|it| it.turn_is_wanted.notify_one()).await
+    }
+
+    /// Takes the turn, and interrupts nobody.
+    pub(super) async fn turn_at_leisure(self) -> Result<Turn<'a>> {
+        self.turn_or(|_| {}).await
+    }
+
+    async fn turn_or(self, if_taken: fn(&Registration)) -> Result<Turn<'a>> {
+        let registration = self.registration;
+        if let Ok(turn) = registration.turn.try_lock() {
+            return Ok(turn);
+        }
+        if_taken(registration);
+        let until = registration.now() + registration.patience;
+        let turn =
+            timeout_at(registration.process.runtime.clock(), until, registration.turn.lock()).await;
+        turn.ok_or_else(|| unavailable("timed out waiting for lease recovery"))
+    }
+
+    pub(super) fn send(self, request: Request) -> BoxFuture<'a, Result<Value>> {
+        send(self.connection, request)
+    }
+
+    /// Sends a heartbeat and its sequels. `then` runs in the hold that records the last answer.
+    pub(super) async fn heartbeat<T: Send>(
+        self,
+        _turn: &Turn<'_>,
+        (mut request, mut sent): Call<Box<Heartbeat>>,
+        mut then: impl FnMut(&mut Context<'_>) -> T + Send,
+    ) -> Result<T> {
+        loop {
+            let answer = self.send(request).await;
+            let next = self.with(|cx| {
+                let sequel = heartbeat::answered(cx, *sent, answer);
+                sequel.map(|it| it.map_or_else(|| Break(then(cx)), Continue))
+            });
+            match next? {
+                Continue(sequel) => (request, sent) = sequel,
+                Break(decision) => return Ok(decision),
+            }
+        }
+    }
+
+    /// Sends these scripts, and records their answers in order. `then` runs in the hold that
+    /// records the last one.
+    pub(super) async fn reclaim<S: Send, T: Send>(
+        self,
+        reclaims: Reclaims<S>,
+        mut record: impl FnMut(&mut Context<'_>, S, Result<Value>) -> Result<()> + Send,
+        then: impl FnOnce(&mut Context<'_>) -> T + Send,
+    ) -> Result<T> {
+        let (requests, subjects): (Vec<_>, Vec<_>) = reclaims.calls.into_iter().unzip();
+        let each = stream::iter(requests).map(move |request| self.send(request));
+        let mut answers = each.buffered(reclaims.window).boxed();
+        let mut subjects = subjects.into_iter();
+        while let Some((answer, subject)) = answers.next().await.zip(subjects.next()) {
+            if subjects.len() == 0 {
+                return self.with(|cx| record(cx, subject, answer).map(|()| then(cx)));
+            }
+            self.with(|cx| record(cx, subject, answer))?;
+        }
+        Ok(self.with(then))
+    }
+}
+
+/// Lets the connections see the epoch as it is known now, and returns what they see.
+fn show_epoch(Known { server, epoch: shown, .. }: &mut Known) -> Arc<Epoch> {
+    let epoch = &server.epoch;
+    if shown.number() != epoch.number {
+        shown.end();
+        *shown = Arc::new(Epoch::new(epoch.number, &epoch.id));
+    }
+    if epoch.has_answer() {
+        shown.update(epoch.answer.closed, &epoch.answer.name);
+    }
+    if epoch.phase() == Phase::Over {
+        shown.end();
+    }
+    Arc::clone(shown)
+}
+
+fn send(connection: &Connection, request: Request) -> BoxFuture<'_, Result<Value>> {
+    Box::pin(async move {
+        match request {
+            Request::Command(name, args) => connection.command(redis::cmd(name).arg(args)).await,
+            Request::Script { op, keys, args } => {
+                let args: Vec<_> = args.iter().map(String::as_bytes).collect();
+                connection.run(op, &keys, &args).await
+            }
+        }
+    })
+}
+
+/// Releases a lease that nobody holds, in the background.
+fn take_back(connection: Connection, id: LeaseId, record: String) {
+    connection.runtime().clone().spawn(Box::pin(async move {
+        connection.runtime().sleep(AFTER_ITS_RELEASE).await;
+        let args = vec![[&id.expose_hex(), " leave "].concat(), connection.epoch().release_arg()];
+        let request = Request::Script { op: Op::Release, keys: vec![record], args };
+        if let Err(error) = send(&connection, request).await {
+            observe::debug!(%error, "a lease that nobody holds ends with its ttl");
+        }
+    }));
+}
