@@ -13,8 +13,7 @@
 //! | to lock together with other libraries | [`PlainRedis`] |
 //! | a resource that refuses stale holders | [`FencedRedis`] |
 
-// The modules form layers, lowest first. Each imports only from those before it (see
-// ARCHITECTURE.md).
+// The modules form layers, with a group for each, lowest first (see ARCHITECTURE.md).
 mod args;
 mod config;
 mod error;
@@ -23,6 +22,7 @@ mod info;
 mod key;
 mod reply;
 mod scripts;
+mod timing;
 mod watch;
 
 mod connection;
@@ -31,7 +31,6 @@ mod recovery;
 
 mod node;
 
-mod timing;
 mod topology;
 
 mod ops;

@@ -27,7 +27,7 @@ pub(crate) use certificates::Certificates;
 pub use credentials::Credentials;
 pub(crate) use credentials::Provider;
 pub use machine::{Machine, Socket};
-pub(crate) use server::Server;
+pub(crate) use server::ServerSource;
 pub use unsafe_settings::UnsafeSettings;
 pub(crate) use url::Endpoints;
 
@@ -56,7 +56,7 @@ const MIN_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(Clone)]
 #[must_use = "settings do nothing until `connect` is called"]
 pub struct RedisConfig {
-    pub(crate) server: Server,
+    pub(crate) server: ServerSource,
     pub(crate) credentials: Option<Provider>,
     sentinel_user: Option<String>,
     sentinel_password: Option<String>,
@@ -100,10 +100,10 @@ impl RedisConfig {
     /// Other options after `?` have no effect. One that would decide database, login or encryption
     /// for another client, such as `?db=3` or `?ssl=true`, is refused unless the url says the same.
     pub fn new(url: impl Into<String>) -> Self {
-        Self::of(Server::Url(url.into()))
+        Self::of(ServerSource::Url(url.into()))
     }
 
-    fn of(server: Server) -> Self {
+    fn of(server: ServerSource) -> Self {
         Self {
             server,
             credentials: None,

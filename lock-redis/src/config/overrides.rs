@@ -9,7 +9,7 @@ use leasehold::{
     setting::{self, read},
 };
 
-use super::{RedisConfig, server::Server, unsafe_settings::UnsafeSettings};
+use super::{RedisConfig, server::ServerSource, unsafe_settings::UnsafeSettings};
 
 /// The settings that were given. A setting that is `None` here keeps its value.
 #[derive(Default)]
@@ -55,7 +55,7 @@ impl Given {
                 *field = given;
             }
         }
-        set(&mut config.server, self.url.map(Server::Url));
+        set(&mut config.server, self.url.map(ServerSource::Url));
         set(&mut config.sentinel_user, self.sentinel_user.map(Some));
         set(&mut config.sentinel_password, self.sentinel_password.map(Some));
         set(&mut config.client_name, self.client_name.map(Some));

@@ -11,14 +11,14 @@ const MAX_NAME: usize = 128;
 
 /// The server's address, and the login.
 #[derive(Clone)]
-pub(crate) enum Server {
+pub(crate) enum ServerSource {
     Url(String),
     /// The connection settings of a client of the `redis` crate.
     #[cfg(feature = "redis-1")]
     Info(leasehold::__internal::Opaque<ConnectionInfo>),
 }
 
-impl Server {
+impl ServerSource {
     /// Reads the address and the login, without connecting.
     pub(crate) fn endpoints(&self) -> Result<Endpoints> {
         match self {
@@ -79,6 +79,6 @@ impl RedisConfig {
     /// If it has certificates, the `redis` crate makes the connections with them. They can't be
     /// read from outside, so `root_certificate` or `client_certificate` replaces all of them.
     pub fn from_connection_info(info: ConnectionInfo) -> Self {
-        Self::of(Server::Info(leasehold::__internal::Opaque::new(info)))
+        Self::of(ServerSource::Info(leasehold::__internal::Opaque::new(info)))
     }
 }

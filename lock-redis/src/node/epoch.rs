@@ -40,7 +40,8 @@ impl Link {
 
     /// Asks the server again for its epoch. `INFO` shows a restart, and the heartbeat a flush.
     pub(super) async fn refresh_epoch(&self) -> Result<()> {
-        let (began, info) = (self.runtime().now(), self.server_info().await?);
+        let began = self.runtime().now();
+        let info = self.server_info().await?;
         if info.is_replica() {
             // It accepts writes, or the script would not have run. The next connection judges that.
             self.abandon();
@@ -54,8 +55,8 @@ impl Link {
     /// The epoch id of a server whose `INFO` shows none: a random value, stored by the first
     /// process that finds it missing. So the server has another one whenever it has lost its data.
     async fn stored_epoch_id(&self) -> Result<String> {
-        let (name, random) =
-            (self.keyspace().stored_epoch_id(), self.runtime().lease_id().expose_hex());
+        let name = self.keyspace().stored_epoch_id();
+        let random = self.runtime().lease_id().expose_hex();
         let mut store = redis::cmd("SET");
         store.arg(&name).arg(&random[..NO_STORED_ID.len()]).arg("NX");
         // A server that refuses this refuses new locks too, and says why each time.

@@ -85,7 +85,8 @@ impl Link {
         if intent != Intent::Acquire {
             return round(Session::new(registration, self, epoch));
         }
-        let (registration, epoch) = (Arc::clone(registration), Arc::clone(epoch));
+        let registration = Arc::clone(registration);
+        let epoch = Arc::clone(epoch);
         self.in_background(
             |link| async move { round(Session::new(&registration, &link, &epoch)).await },
         )

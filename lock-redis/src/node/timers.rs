@@ -48,7 +48,8 @@ pub(super) async fn keep_ringing(weak: Weak<Node>, timer: Timer) -> Option<()> {
 pub(super) async fn keep_confirmed(weak: Weak<Node>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
     loop {
-        let (node, now) = (weak.upgrade()?, runtime.now());
+        let node = weak.upgrade()?;
+        let now = runtime.now();
         let mut due = node.registration()?.replicas_need_heartbeat().unwrap_or(now + BEAT);
         if due <= now {
             // The usual heartbeat deals with a failure.

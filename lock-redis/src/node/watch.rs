@@ -31,15 +31,16 @@ use crate::{
 
 /// How long to wait after a failure. Many processes may fail at the same time, and all must be back
 /// within the shortest quarantine.
-const AWAY: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// How often the majority is asked while a check goes on. The server may be silent because it was
 /// replaced.
-const WHILE_CHECKING: Duration = Duration::from_secs(1);
+const MAJORITY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// For how long the heartbeat may fail on a connection before that is replaced. If this does not
 /// help, the next connection gets twice as long.
-const FAILING: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
+const FAILURE_TOLERANCE: RangeInclusive<Duration> =
+    Duration::from_secs(2)..=Duration::from_secs(60);
 
 impl Node {
     /// Starts the task, unless it runs. It ends with its executor, and the next operation starts it
@@ -48,7 +49,8 @@ impl Node {
         if self.is_watched.load(Relaxed) || self.is_watched.swap(true, Relaxed) {
             return;
         }
-        let (running, node) = (Running(Arc::clone(&self.is_watched)), Weak::clone(&self.me));
+        let running = Running(Arc::clone(&self.is_watched));
+        let node = Weak::clone(&self.me);
         let publishes_manifest = self.registration().is_some_and(|it| it.publishes_manifest());
         let has_sentinels = self.connector.resolver().setup() == Setup::Sentinels;
         let needs_confirmation = has_sentinels && self.registration().is_some();
@@ -73,7 +75,8 @@ impl Node {
 
     /// Checks the server once. `ended` is set to notice the end of the connection that was used.
     async fn check(&self, ended: &mut Option<Ended>) -> Result<()> {
-        let (resolver, address) = (self.connector.resolver(), self.connector.address());
+        let resolver = self.connector.resolver();
+        let address = self.connector.address();
         let checked = async {
             resolver.watch(address, &*self.first_link().await?).await;
             // The Sentinels were just asked where the primary is, which confirms it too.
@@ -93,7 +96,7 @@ impl Node {
         let asking = async {
             let Some(registration) = self.registration() else { return pending().await };
             loop {
-                self.connector.runtime().sleep(WHILE_CHECKING).await;
+                self.connector.runtime().sleep(MAJORITY_INTERVAL).await;
                 registration.ask_majority().await;
             }
         };
@@ -123,13 +126,15 @@ impl Failures {
             self.since = None;
             return;
         }
-        let (now, address) = (node.connector.runtime().now(), node.connector.address());
-        let allowed = FAILING.start().saturating_mul(2_u32.saturating_pow(self.replaced));
-        if now.since(*self.since.get_or_insert(now)) < allowed.min(*FAILING.end()) {
+        let now = node.connector.runtime().now();
+        let address = node.connector.address();
+        let allowed = FAILURE_TOLERANCE.start().saturating_mul(2_u32.saturating_pow(self.replaced));
+        if now.since(*self.since.get_or_insert(now)) < allowed.min(*FAILURE_TOLERANCE.end()) {
             return;
         }
         if self.replaced == 0 {
-            let (server, error) = (address.to_string(), error as &dyn std::error::Error);
+            let server = address.to_string();
+            let error = error as &dyn std::error::Error;
             observe::warn!(server, error, "the heartbeat keeps failing: connecting again");
         }
         (self.since, self.replaced) = (None, self.replaced.saturating_add(1));
@@ -154,7 +159,7 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
     let mut failures = None::<Failures>;
     loop {
         let usual = node.registration().map_or(BEAT, |it| it.pause());
-        let pause = if failures.is_some() { AWAY } else { usual };
+        let pause = if failures.is_some() { RETRY_PAUSE } else { usual };
         let jitter = if node.is_idle() { 0.0 } else { runtime.entropy().unit() * 0.2 };
         drop(node);
         let pause = runtime.sleep(pause.mul_f64(1.0 - jitter));

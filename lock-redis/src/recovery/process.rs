@@ -15,7 +15,7 @@ use leasehold::{
 use super::{
     decisions::broken_invariant,
     leases::{Ending, Leases, Releasing},
-    server::{Server, Settings},
+    server::{Enrolment, Server},
 };
 use crate::{
     args::ReleaseKind,
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// How many revocations are remembered at most, since their messages may never arrive.
-const MOST_ANNOUNCED: usize = 4096;
+const MAX_ANNOUNCEMENTS: usize = 4096;
 
 /// What the registrations of a backend share. Without quarantine no lease is recorded here.
 pub(crate) struct Process {
@@ -35,17 +35,17 @@ pub(crate) struct Process {
     /// The listeners that are notified of lost leases.
     pub(crate) revocations: RevocationListeners,
     pub(crate) runtime: Runtime,
-    state: Mutex<State>,
+    state: Mutex<ProcessState>,
     /// Wakes the timers when a lease has changed.
     changed: watch::Sender<()>,
     simulator: Option<Arc<dyn Machine>>,
 }
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct ProcessState {
     pub(super) leases: Leases,
     /// In the order of their numbers.
-    servers: Vec<Known>,
+    servers: Vec<ServerSlot>,
     /// Whether a timer waits for the next change of a lease. So most changes wake nobody.
     pub(super) awaits_change: bool,
     has_listener: bool,
@@ -56,29 +56,29 @@ pub(super) struct State {
 }
 
 /// A server, and its epoch as the connections see it.
-pub(super) struct Known {
+pub(super) struct ServerSlot {
     /// The number of its registration.
     number: u64,
     pub(super) server: Server,
     pub(super) epoch: Arc<Epoch>,
 }
 
-impl State {
+impl ProcessState {
     /// The server of the registration with this number, and the leases on all servers. A server
     /// stays for as long as its registration exists.
-    pub(super) fn at(&mut self, number: u64) -> (&mut Known, &mut Leases) {
+    pub(super) fn at(&mut self, number: u64) -> (&mut ServerSlot, &mut Leases) {
         let place = self.servers.partition_point(|known| known.number < number);
         (&mut self.servers[place], &mut self.leases)
     }
 
     /// Adds a server in place of the earlier ones of its shard that are no longer used. Returns the
     /// number of its registration.
-    pub(super) fn add(&mut self, settings: &Arc<Settings>) -> u64 {
+    pub(super) fn add(&mut self, settings: &Arc<Enrolment>) -> u64 {
         let number = self.servers.last().map_or(0, |last| last.number + 1);
         self.servers.retain(|it| it.is_used() || it.server.settings.shard != settings.shard);
         let server = Server::new(Arc::clone(settings));
         let epoch = Arc::new(Epoch::new(server.epoch.number, &server.epoch.id));
-        self.servers.push(Known { number, server, epoch });
+        self.servers.push(ServerSlot { number, server, epoch });
         number
     }
 
@@ -88,7 +88,7 @@ impl State {
     }
 
     fn announced(&mut self) -> &mut HashSet<LeaseId> {
-        if self.announced.len() >= MOST_ANNOUNCED {
+        if self.announced.len() >= MAX_ANNOUNCEMENTS {
             self.announced.clear();
         }
         &mut self.announced
@@ -96,12 +96,12 @@ impl State {
 }
 
 /// Until when the grants of the latest server of a shard have counted. `None` if none is known.
-fn counted(servers: &[Known], shard: usize) -> Option<Timestamp> {
+fn counted(servers: &[ServerSlot], shard: usize) -> Option<Timestamp> {
     let latest = servers.iter().rfind(|known| known.server.settings.shard == shard)?;
     Some(latest.server.counted_until().unwrap_or(Timestamp::MAX))
 }
 
-impl Known {
+impl ServerSlot {
     /// Whether its registration still exists, which shares the settings.
     fn is_used(&self) -> bool {
         Arc::strong_count(&self.server.settings) > 1
@@ -121,7 +121,7 @@ impl Process {
     }
 
     /// The only way to the state. `work` must not wait, log or call a listener.
-    pub(super) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+    pub(super) fn with<T>(&self, work: impl FnOnce(&mut ProcessState) -> T) -> T {
         let mut state = self.state.lock();
         let result = work(&mut state);
         let wakes = state.leases.take_change() && mem::take(&mut state.awaits_change);
@@ -142,7 +142,7 @@ impl Process {
         broken.into_iter().for_each(|invariant| simulator.report_broken(invariant));
     }
 
-    /// Is notified of the next change of a lease, once [`State::awaits_change`] is set.
+    /// Is notified of the next change of a lease, once [`ProcessState::awaits_change`] is set.
     pub(super) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
@@ -169,7 +169,7 @@ impl Process {
     /// may get the rest, so the lease must not be reclaimed with more. Returns what undoes that, in
     /// case the server refuses.
     pub(crate) fn narrow(&self, id: LeaseId, permits: Option<u32>) -> impl FnOnce() {
-        let before = self.with(|State { leases, .. }| {
+        let before = self.with(|ProcessState { leases, .. }| {
             let kept = leases.narrowed(id, permits)?;
             Some(leases.set_permits(id, Some(kept), self.runtime.now()))
         });
@@ -183,7 +183,7 @@ impl Process {
     /// Called before a release is sent.
     pub(crate) fn releasing(&self, id: LeaseId, key: &LockKey, kind: ReleaseKind) -> Releasing {
         let now = self.runtime.now();
-        self.with(|State { leases, .. }| {
+        self.with(|ProcessState { leases, .. }| {
             if kind == ReleaseKind::Abandon {
                 leases.abandoned(id);
             }
@@ -199,7 +199,7 @@ impl Process {
         kind: ReleaseKind,
         freed: Freed,
     ) -> Ending {
-        self.with(|State { leases, .. }| {
+        self.with(|ProcessState { leases, .. }| {
             if kind == ReleaseKind::Abandon {
                 // Again, since its grant may have been recorded after its caller was gone.
                 leases.abandoned(id);
@@ -222,11 +222,11 @@ impl Process {
     /// Called when keys have moved to other servers. `owner` says which shard has a record now.
     /// Returns the shards that must learn of a lease.
     pub(crate) fn move_to(&self, owner: impl Fn(&str) -> Option<usize>) -> BTreeSet<usize> {
-        self.with(|State { leases, servers, .. }| {
+        self.with(|ProcessState { leases, servers, .. }| {
             let counted = |shard| counted(servers, shard).unwrap_or_default();
             let moved = leases.move_to(owner, counted, self.runtime.now());
             // No further grant of these can come to count.
-            servers.retain(Known::is_used);
+            servers.retain(ServerSlot::is_used);
             moved
         })
     }

@@ -15,8 +15,8 @@ use super::{
     leases::Leases,
     log,
     majority::Majority,
-    process::{Process, State},
-    server::{Grants, Phase, Server, Settings, Setup},
+    process::{Process, ProcessState},
+    server::{Enrolment, Grants, Phase, Server, Setup},
 };
 use crate::{
     args::AcquireArgs,
@@ -36,7 +36,7 @@ pub(crate) struct Registration {
     pub(super) process: Arc<Process>,
     /// Its number among the registrations that the process has ever had.
     pub(super) number: u64,
-    pub(super) settings: Arc<Settings>,
+    pub(super) settings: Arc<Enrolment>,
     pub(super) keyspace: Arc<Mutex<Keyspace>>,
     pub(super) majority: Arc<dyn Majority>,
     pub(super) address: Arc<Address>,
@@ -62,9 +62,10 @@ impl Registration {
         address: &Arc<Address>,
         keyspace: &Arc<Mutex<Keyspace>>,
     ) -> Option<Self> {
-        let (whole, id) = (config.quarantine()?, config.runtime.lease_id().expose_hex());
+        let whole = config.quarantine()?;
+        let id = config.runtime.lease_id().expose_hex();
         let holder = config.machine.as_ref().map_or_else(Holder::this_process, |it| it.process());
-        let settings = Arc::new(Settings {
+        let settings = Arc::new(Enrolment {
             shard,
             setup: majority.setup(),
             name: format!("{} {}", &id[..16], holder.encode()),
@@ -137,10 +138,13 @@ impl Registration {
         &self,
         epoch: &Epoch,
         lease: (&Arc<AcquireArgs>, &Grant),
-        is_plain: bool,
+        by_fast_path: bool,
     ) -> Result<()> {
-        let (epoch, now) = (epoch.number(), || self.now());
-        self.with(|server, leases| admission::granted(server, leases, epoch, lease, is_plain, now))
+        let epoch = epoch.number();
+        let now = || self.now();
+        self.with(|server, leases| {
+            admission::granted(server, leases, epoch, lease, by_fast_path, now)
+        })
     }
 
     /// See [`admission::accepts_pushed`].
@@ -161,7 +165,7 @@ impl Registration {
         timer: Timer,
     ) -> (Option<Duty>, Option<Timestamp>, watch::Receiver<()>) {
         let change = self.process.changes();
-        let (alarm, notifies_holders) = self.process.with(|state: &mut State| {
+        let (alarm, notifies_holders) = self.process.with(|state: &mut ProcessState| {
             state.awaits_change = true;
             let (known, leases) = state.at(self.number);
             (timers::ring(timer, &mut known.server, leases, self.now()), state.notifies_holders())
@@ -175,7 +179,7 @@ impl Registration {
 
     /// Called when the server has announced a new epoch. Its id may be the same, as after a flush.
     pub(crate) fn hears_of_new_epoch(&self) {
-        self.with(|server, _| server.epoch_announced = self.now());
+        self.with(|server, _| server.last_announcement = self.now());
         self.beat_is_due.notify_one();
     }
 
@@ -261,7 +265,8 @@ impl Registration {
     }
 
     async fn wait_for(&self, until: Timestamp, is_wanted: fn(&Grants) -> bool) -> bool {
-        let (mut grants, clock) = (self.grants.subscribe(), self.process.runtime.clock());
+        let mut grants = self.grants.subscribe();
+        let clock = self.process.runtime.clock();
         timeout_at(clock, until, grants.wait_for(is_wanted)).await.is_some_and(|it| it.is_ok())
     }
 
@@ -269,7 +274,8 @@ impl Registration {
     pub(crate) async fn wait_to_extend(&self, until: Timestamp) -> bool {
         let mut answers = self.grants.subscribe();
         loop {
-            let (from, now) = (self.with(|server, _| server.extends_from()), self.now());
+            let from = self.with(|server, _| server.extends_from());
+            let now = self.now();
             if now >= from || now >= until {
                 return now >= from;
             }

@@ -26,13 +26,13 @@ use crate::{
 };
 
 /// How old the map may become before it is read again.
-const OLD: Duration = Duration::from_secs(2);
+const MAX_MAP_AGE: Duration = Duration::from_secs(2);
 /// For how long after a map was read an older one is refused.
-const FORGOTTEN: Duration = Duration::from_secs(30);
+const MAP_MEMORY: Duration = Duration::from_secs(30);
 /// The pause between two searches. In an outage, each connection asks for one many times a second.
-const BETWEEN_SEARCHES: Duration = Duration::from_millis(250);
+const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 /// How many known nodes a search asks at first. It asks the others only if none of these answers.
-const ASKED: usize = 6;
+const FIRST_NODES: usize = 6;
 
 impl Cluster {
     /// Reads the first map. If the server at `seed` does not know all slots, the host in the url
@@ -66,10 +66,11 @@ impl Cluster {
     /// Reads the map again if it is old, on an existing connection.
     pub(super) async fn refresh(&self, connection: &Connection) {
         let reads = {
-            let (now, mut state) = (self.runtime().now(), self.state.lock());
+            let now = self.runtime().now();
+            let mut state = self.state.lock();
             // The primary that was asked last may be silent.
             let is_asked = now.since(state.refreshed) < self.config.response_timeout.get();
-            if is_asked || now.since(state.updated) < OLD {
+            if is_asked || now.since(state.updated) < MAX_MAP_AGE {
                 return;
             }
             state.refreshed = now;
@@ -102,11 +103,13 @@ impl Cluster {
     /// is taken only if no known node answers, and only from a host in the url: the Cluster was
     /// then created again.
     pub(super) async fn search(&self, searched: &mut Option<Timestamp>, suspect: &ConnectionAddr) {
-        if searched.is_some_and(|ended| self.runtime().now().since(ended) < BETWEEN_SEARCHES) {
+        if searched.is_some_and(|ended| self.runtime().now().since(ended) < SEARCH_PAUSE) {
             return;
         }
         let (first, rest) = self.candidates(suspect);
-        let (mut known_answers, mut of_suspect, mut foreign) = (false, None, None);
+        let mut known_answers = false;
+        let mut of_suspect = None;
+        let mut foreign = None;
         'asking: for addresses in [first, rest] {
             let mut reports = self.ask_all(&addresses);
             while let Some(report) = reports.next().await {
@@ -117,7 +120,7 @@ impl Cluster {
                     continue;
                 }
                 known_answers = true;
-                reports.has_one();
+                reports.note_answer();
                 // It may be an old primary that does not know yet that it was replaced.
                 if report.from == *suspect {
                     of_suspect = Some(report);
@@ -155,7 +158,7 @@ impl Cluster {
             .filter(|address| address != suspect && !self.seeds.contains(address))
             .collect();
         members.sort_by_cached_key(|_| self.runtime().entropy().unit().to_bits());
-        let rest = members.split_off(ASKED.min(members.len()));
+        let rest = members.split_off(FIRST_NODES.min(members.len()));
         members.extend(self.seeds.iter().filter(|seed| *seed != suspect).cloned());
         members.push(suspect.clone());
         (members, rest)
@@ -193,7 +196,7 @@ impl Cluster {
             return Err(foreign_node());
         }
         state.reads += 1;
-        if report.epoch < state.epoch && self.runtime().now().since(state.updated) < FORGOTTEN {
+        if report.epoch < state.epoch && self.runtime().now().since(state.updated) < MAP_MEMORY {
             return Err(unavailable("this server does not know the latest change of its Cluster"));
         }
         self.install(&mut state, report)

@@ -37,12 +37,12 @@ impl<'a, S: Stream + Unpin + Send> Round<'a, S> {
     }
 
     /// Called when a server has answered, so that not all are slow.
-    pub(super) fn has_one(&mut self) {
+    pub(super) fn note_answer(&mut self) {
         self.until = self.until.min(self.usual_end.max(self.runtime.now() + FOR_THE_REST));
     }
 
     /// Called when the caller can do without further answers.
-    pub(super) fn has_enough(&mut self) {
+    pub(super) fn note_enough(&mut self) {
         self.until = self.until.min(self.runtime.now() + FOR_THE_REST);
     }
 }

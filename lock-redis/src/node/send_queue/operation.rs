@@ -109,9 +109,9 @@ impl Acquiring {
             && let Some(registration) = &server.registration
         {
             // Only the fast paths answer with the time alone.
-            let is_plain = !matches!(answer, Value::Array(_));
+            let by_fast_path = !matches!(answer, Value::Array(_));
             let grant = Grant { token, ttl, since: sent };
-            registration.granted(&self.epoch, (&self.args, &grant), is_plain)?;
+            registration.granted(&self.epoch, (&self.args, &grant), by_fast_path)?;
         }
         Ok(Decided { sent, reply })
     }

@@ -10,7 +10,7 @@ use super::{
     context::{Call, Context},
     copying, heartbeat,
     notice::Log,
-    reclaim::{self, IN_FLIGHT, PER_SCRIPT, Reclaims},
+    reclaim::{self, CLAIMS_PER_SCRIPT, Reclaims, SCRIPT_WINDOW},
     statement::{Heartbeat, Reason},
 };
 use crate::recovery::{
@@ -20,9 +20,9 @@ use crate::recovery::{
 
 /// How many leases are reclaimed between two heartbeats. The operations of this process wait behind
 /// them.
-const SLICE: usize = 4 * PER_SCRIPT;
+const SLICE: usize = 4 * CLAIMS_PER_SCRIPT;
 /// After so many failed attempts in a row, that is a warning.
-const FAILS_REPEATEDLY: u32 = 3;
+const FAILURES_BEFORE_WARNING: u32 = 3;
 
 /// One attempt to reclaim for the absent. Its methods return what is to be done next, or `None`
 /// when it has ended.
@@ -125,7 +125,7 @@ impl Rescue {
         let absent = &mut cx.server.absent;
         absent.failures = if self.failure.is_some() { absent.failures + 1 } else { 0 };
         if let Some(error) = self.failure.take() {
-            let is_lasting = absent.failures == FAILS_REPEATEDLY;
+            let is_lasting = absent.failures == FAILURES_BEFORE_WARNING;
             cx.log(Log::NotReclaimedForAbsent { error, is_lasting });
         }
         None
@@ -137,5 +137,5 @@ pub(crate) fn scripts(cx: &Context<'_>, slice: &[Claim]) -> Reclaims<Vec<Claim>>
     let scripts = slice.chunks(reclaim::per_script(cx)).filter(|_| cx.is_current()).map(|some| {
         (reclaim::request(cx, some.iter().map(|claim| (claim, Claimed::Held))), some.to_vec())
     });
-    Reclaims { calls: scripts.collect(), window: IN_FLIGHT }
+    Reclaims { calls: scripts.collect(), window: SCRIPT_WINDOW }
 }

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// How much later than a waiter's last call its lease may begin.
-pub(super) const ON_ITS_WAY: Duration = Duration::from_secs(1);
+pub(super) const GRANT_DELAY: Duration = Duration::from_secs(1);
 
 /// What an operation is about to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ pub(crate) fn record(
         }
         // A grant can be pushed to it only if it could rely on that at once.
         Outcome::Queued { sent, ttl, is_slow } => {
-            let ttl = ttl.get() + ON_ITS_WAY;
+            let ttl = ttl.get() + GRANT_DELAY;
             // On a slow server it would miss its offer meanwhile, or lose its place.
             (server.is_registered(sent + ttl) && server.accepts(sent, now)) || is_slow
         }
@@ -115,19 +115,19 @@ pub(crate) fn record(
 }
 
 /// Puts a lease into the table that the server has granted in the epoch with this number.
-/// `is_plain`: by a fast path, so that its record is known. No caller may get it if this fails.
+/// `by_fast_path`: by a fast path, so that its record is known. No caller may get it if this fails.
 pub(crate) fn granted(
     server: &Server,
     leases: &mut Leases,
     epoch: u64,
     (args, grant): (&Arc<AcquireArgs>, &Grant),
-    is_plain: bool,
+    by_fast_path: bool,
     now: impl FnOnce() -> Timestamp,
 ) -> Result<()> {
     if !server.epoch.counts(epoch) {
         return Err(epoch_over());
     }
-    let may_delete = is_plain && args.needs_no_record() && server.deletes_records(grant.since);
+    let may_delete = by_fast_path && args.needs_no_record() && server.deletes_records(grant.since);
     // A request that was sent in time may have been executed long after the last confirmation.
     let recorded = (server.settings.setup != Setup::Address).then(now);
     leases.granted(Lease::granted(server.settings.shard, args, grant, recorded, may_delete));
@@ -143,9 +143,10 @@ pub(crate) fn accepts_pushed(
     (args, grant): (&Arc<AcquireArgs>, &Grant),
     now: Timestamp,
 ) -> bool {
-    let (epoch, is_plain) = (server.epoch.number, false);
+    let epoch = server.epoch.number;
+    let by_fast_path = false;
     if server.epoch.id != epoch_id
-        || granted(server, leases, epoch, (args, grant), is_plain, || now).is_err()
+        || granted(server, leases, epoch, (args, grant), by_fast_path, || now).is_err()
     {
         return false;
     }

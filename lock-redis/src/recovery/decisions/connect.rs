@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     error::unavailable,
-    recovery::server::{Epoch, Origin, Phase},
+    recovery::server::{KnownEpoch, Origin, Phase},
     reply,
 };
 
@@ -37,14 +37,14 @@ pub(crate) fn meet(cx: &mut Context<'_>, id: &str) -> Result<Meeting> {
     if cx.server.epoch.id == id && cx.server.epoch.phase() != Phase::Over {
         return join(cx).map(Meeting::Joined);
     }
-    if cx.around.has_ended {
+    if cx.surroundings.has_ended {
         return Err(unavailable("the connection ended while it was made"));
     }
     let last = &cx.server.last;
-    let is_earlier = match cx.around.failover {
+    let is_earlier = match cx.surroundings.failover {
         Some(failover) => failover < last.failover,
         None if last.epoch_id.is_empty() || last.epoch_id == id => false,
-        None => return Ok(Meeting::Undecided(get(cx.around.keyspace.epoch()), cx.now)),
+        None => return Ok(Meeting::Undecided(get(cx.surroundings.keyspace.epoch()), cx.now)),
     };
     turn_to(cx, id, cx.now, is_earlier).map(Meeting::Joined)
 }
@@ -65,7 +65,8 @@ pub(crate) fn decide(
 
 /// Leaves the last epoch. Its answers no longer count, and the new one knows no lease yet.
 fn turn_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> Result<Joined> {
-    let (shard, server) = (cx.shard(), &mut *cx.server);
+    let shard = cx.shard();
+    let server = &mut *cx.server;
     let origin = if is_earlier {
         if met < server.last.sent + server.settings.margin {
             let message = "this address leads to a server that another one took over from";
@@ -81,7 +82,7 @@ fn turn_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> 
         cx.leases.forget_unconfirmed(shard, counted);
     }
     cx.leases.begin_epoch(shard);
-    server.epoch = Epoch::new(server.epoch.number + 1, id.to_owned(), origin, met);
+    server.epoch = KnownEpoch::new(server.epoch.number + 1, id.to_owned(), origin, met);
     join(cx)
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct Context<'a> {
     /// The number of the epoch that the connection is in.
     pub(crate) epoch: u64,
     pub(crate) notices: &'a mut Vec<Notice>,
-    pub(crate) around: &'a Surroundings<'a>,
+    pub(crate) surroundings: &'a Surroundings<'a>,
 }
 
 /// What the session has just read from the other parts of the backend.

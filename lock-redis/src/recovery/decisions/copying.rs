@@ -18,7 +18,8 @@ pub(crate) fn what_is_missing(cx: &Context<'_>) -> Option<Call<Vec<String>>> {
 
 /// One call of `pieces.lua`, for the revocations and for the manifests of these processes.
 pub(super) fn request(cx: &Context<'_>, names: &[String]) -> Request {
-    let (keyspace, mut args) = (cx.around.keyspace, vec![cx.server.revoked.last_read.clone()]);
+    let keyspace = cx.surroundings.keyspace;
+    let mut args = vec![cx.server.revoked.last_read.clone()];
     for name in names {
         args.extend([name.clone(), cx.server.copies.last_piece(name).to_string()]);
     }
@@ -37,7 +38,8 @@ pub(crate) fn answered(cx: &mut Context<'_>, names: &[String], answer: &Value) -
         cx.server.copies.add(name, manifest, first, pieces);
     }
     for (id, ends) in read.revoked {
-        let (lease, until) = (LeaseId::from_hex(&id), cx.server.last.local(ends));
+        let lease = LeaseId::from_hex(&id);
+        let until = cx.server.last.local(ends);
         // Its holder has missed the message.
         if cx.server.revoked.add(id, until)
             && let Some(lease) = lease.filter(|id| cx.leases.held(*id).is_some())

@@ -18,7 +18,7 @@ use crate::{
     recovery::{
         leases::Covered,
         manifest::{self, Absent, Drafting},
-        server::{Answer, LastHeartbeat, Phase, Replication, Setup, Trust},
+        server::{EpochStatus, LastHeartbeat, Phase, Replication, Setup, Trust},
     },
     reply::{self, HeartbeatReply, Registered, RegistrySummary},
     scripts::Op,
@@ -26,24 +26,24 @@ use crate::{
 };
 
 /// If the migration of a slot takes longer than this, it was interrupted.
-const INTERRUPTED: Duration = Duration::from_secs(2);
+const MAX_MIGRATION: Duration = Duration::from_secs(2);
 
 pub(super) fn prepare(cx: &mut Context<'_>, reason: Reason) -> Call<Box<Heartbeat>> {
-    let [lasts, lasts_beside_replicas] = next_entry(cx, reason);
-    let (head, covers, names_leases) = next_manifest(cx, reason, lasts_beside_replicas);
+    let [term, term_beside_replicas] = next_entry(cx, reason);
+    let (head, covers, names_leases) = next_manifest(cx, reason, term_beside_replicas);
     let writer = &cx.server.writer;
     let stored = writer.stored.max(writer.pieces.first() - 1);
-    let brings = Vec::from_iter(names_leases.then(|| (cx.server.settings.name.clone(), stored)));
+    let uploads = Vec::from_iter(names_leases.then(|| (cx.server.settings.name.clone(), stored)));
     let is_sequel = false;
     let statement = Statement {
         reason,
         is_sequel,
-        lasts,
-        lasts_beside_replicas,
+        term,
+        term_beside_replicas,
         head,
         covers,
         names_leases,
-        brings,
+        uploads,
     };
     call(cx, statement)
 }
@@ -51,7 +51,7 @@ pub(super) fn prepare(cx: &mut Context<'_>, reason: Reason) -> Call<Box<Heartbea
 /// For how long to register this process: on a server alone, and where an old primary may go on.
 fn next_entry(cx: &mut Context<'_>, reason: Reason) -> [Duration; 2] {
     let longer = |ttl: Duration, by| if ttl.is_zero() { ttl } else { ttl + by };
-    let lasts = match reason {
+    let term = match reason {
         // It can't shorten the entry, so it need not look at the other leases.
         Reason::Grant(ttl) if !ttl.is_zero() => ttl + REGISTERED_LONGER,
         _ => {
@@ -63,9 +63,9 @@ fn next_entry(cx: &mut Context<'_>, reason: Reason) -> [Duration; 2] {
     entry.is_removed = false;
     if reason == Reason::Beat {
         // A lease that is granted while this is on its way must not count on the longer entry.
-        entry.until = entry.until.min(cx.now + lasts);
+        entry.until = entry.until.min(cx.now + term);
     }
-    [lasts, longer(cx.leases.longest_ever(), cx.server.settings.margin).max(lasts)]
+    [term, longer(cx.leases.longest_ever(), cx.server.settings.margin).max(term)]
 }
 
 /// The head of the next manifest, the leases that it covers, and whether it names them. With
@@ -75,8 +75,10 @@ fn next_manifest(
     reason: Reason,
     registered: Duration,
 ) -> (String, Vec<Covered>, bool) {
-    let (counted, has_replicas) = (cx.server.counted_until(), cx.server.has_replicas());
-    let (settings, writer) = (&cx.server.settings, &mut cx.server.writer);
+    let counted = cx.server.counted_until();
+    let has_replicas = cx.server.has_replicas();
+    let settings = &cx.server.settings;
+    let writer = &mut cx.server.writer;
     if !settings.publishes_manifest {
         return Default::default();
     }
@@ -94,7 +96,7 @@ fn next_manifest(
     let (number, rest, pieces) = writer.head(drafting);
     // A holder that is not notified goes on with a lease that no manifest names. So the next
     // primary must wait for all that this process may hold.
-    if has_replicas && !cx.around.notifies_holders {
+    if has_replicas && !cx.surroundings.notifies_holders {
         let none = pieces.end() + 1..=*pieces.end();
         return (
             manifest::head(number, rest.max(registered), settings.stores, &none),
@@ -110,10 +112,10 @@ fn call(cx: &mut Context<'_>, statement: Statement) -> Call<Box<Heartbeat>> {
         reads_registry: statement.is_beat() && cx.server.copies.are_due(cx.now),
         statement,
         sent: cx.now,
-        name: cx.around.keyspace.epoch(),
-        failover: cx.around.failover,
+        name: cx.surroundings.keyspace.epoch(),
+        failover: cx.surroundings.failover,
     };
-    let keys = cx.around.keyspace.heartbeat_keys(&cx.server.epoch.id);
+    let keys = cx.surroundings.keyspace.heartbeat_keys(&cx.server.epoch.id);
     let request = Request::Script { op: Op::Heartbeat, keys, args: args(cx, &heartbeat) };
     (request, Box::new(heartbeat))
 }
@@ -143,7 +145,7 @@ pub(crate) fn answered(
 /// The registry can't be used while its slot is being migrated. If that does not end, it moves.
 fn watch_migration(cx: &mut Context<'_>, sent: Timestamp, is_migrating: bool) {
     let since = cx.server.migrating_since.take().unwrap_or(sent);
-    if is_migrating && sent.since(since) >= INTERRUPTED {
+    if is_migrating && sent.since(since) >= MAX_MIGRATION {
         cx.server.registry_is_stuck = true;
         cx.notify(Notice::BeatIsDue);
     } else if is_migrating {
@@ -165,13 +167,15 @@ fn meet_epoch(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) {
 }
 
 fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
-    let (server, sent) = (&mut *cx.server, heartbeat.sent);
+    let server = &mut *cx.server;
+    let sent = heartbeat.sent;
     server.entry.until = sent + Duration::from_micros(reply.until.saturating_sub(reply.now));
     server.entry.stored_end = reply.until.to_string();
     server.entry.is_removed = reply.until == 0 && reply.alone;
-    server.epoch.answer = Answer::of(reply, heartbeat.name.clone(), sent, cx.now);
-    server.epoch_checked = sent;
-    let (grants, flushes) = (server.epoch.answer.grants(), field(&reply.replication, "flushes"));
+    server.epoch.answer = EpochStatus::of(reply, heartbeat.name.clone(), sent, cx.now);
+    server.last_epoch_check = sent;
+    let grants = server.epoch.answer.grants();
+    let flushes = field(&reply.replication, "flushes");
     // The server may lose this too before its clock has caught up. Any epoch waits for a second.
     let awaited_time = server.last.latest_time(sent).min(reply.closed);
     server.last = LastHeartbeat {
@@ -209,7 +213,8 @@ fn copy_registry(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &mut Regist
 /// The beginning and the end of a grace period are logged once.
 fn log_grace(cx: &mut Context<'_>) {
     let epoch = &mut cx.server.epoch;
-    let (is_closed, left) = (!epoch.is_open(), epoch.remaining_grace(cx.now));
+    let is_closed = !epoch.is_open();
+    let left = epoch.remaining_grace(cx.now);
     let log = match (mem::replace(&mut epoch.is_logged_as_closed, is_closed), is_closed) {
         (false, false) => return,
         (false, true) => Log::Closed(left),
@@ -225,8 +230,10 @@ fn conclude(
     heartbeat: Heartbeat,
     mut reply: Registered,
 ) -> Result<Option<Call<Box<Heartbeat>>>> {
-    let (Heartbeat { statement, sent, .. }, server) = (heartbeat, &mut *cx.server);
-    let (reason, shard) = (statement.reason, server.settings.shard);
+    let Heartbeat { statement, sent, .. } = heartbeat;
+    let server = &mut *cx.server;
+    let reason = statement.reason;
+    let shard = server.settings.shard;
     let own = reply.wanted.iter().find(|(name, _)| *name == server.settings.name);
     let last_stored = own.map_or_else(|| server.writer.pieces.last(), |(_, last)| *last);
     if statement.names_leases {
@@ -249,10 +256,10 @@ fn conclude(
         cx.leases.outdate_manifest(shard);
         judge_primary(cx, &reply, None, sent);
         Ok(None)
-    } else if reply.wanted == statement.brings {
+    } else if reply.wanted == statement.uploads {
         Err(unavailable("the server does not store the pieces of a manifest"))
     } else {
-        let sequel = Statement { is_sequel: true, brings: reply.wanted, ..statement };
+        let sequel = Statement { is_sequel: true, uploads: reply.wanted, ..statement };
         Ok(Some(call(cx, sequel)))
     }
 }
@@ -265,13 +272,15 @@ fn judge_primary(
     covers: Option<Vec<Covered>>,
     sent: Timestamp,
 ) {
-    let (epoch, settings, known) = (&cx.server.epoch, &cx.server.settings, &mut cx.server.trust);
+    let epoch = &cx.server.epoch;
+    let settings = &cx.server.settings;
+    let known = &mut cx.server.trust;
     let before = known.take_if(|trust| trust.epoch_id != epoch.id);
     let trust = known.get_or_insert_with(|| {
-        Trust::new(&epoch.id, cx.around.address, settings.setup, sent, before)
+        Trust::new(&epoch.id, cx.surroundings.address, settings.setup, sent, before)
     });
     let seen = Replication::read(&reply.replication);
     let replicated =
-        trust.called(&seen, covers, cx.around.replicas, [sent, cx.now], settings.margin);
+        trust.called(&seen, covers, cx.surroundings.replicas, [sent, cx.now], settings.margin);
     cx.leases.replicated(&replicated.unwrap_or_default());
 }

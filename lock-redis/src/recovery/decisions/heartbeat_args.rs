@@ -17,10 +17,11 @@ pub(super) const ROOM: usize = 512 * 1024;
 
 /// For how many round trips, and a second more, a process that reclaims for the absent keeps its
 /// turn without a report of progress.
-const TURN: u32 = 4;
+const TURN_ROUND_TRIPS: u32 = 4;
 
 pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
-    let (Heartbeat { statement, name, reads_registry, .. }, now) = (heartbeat, cx.now);
+    let Heartbeat { statement, name, reads_registry, .. } = heartbeat;
+    let now = cx.now;
     let [setup, setup_with_replicas] = setups(cx.server);
     let Server { settings, epoch, last, entry, copies, revoked, absent, .. } = &mut *cx.server;
     // If the registry had a name in another slot until now, or the epoch is new, all that this
@@ -40,12 +41,12 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         knows,
         settings.name.clone(),
         if statement.is_beat() { stored_end } else { String::new() },
-        micros(statement.lasts).to_string(),
-        micros(statement.lasts_beside_replicas).to_string(),
+        micros(statement.term).to_string(),
+        micros(statement.term_beside_replicas).to_string(),
         micros(settings.grace.max(epoch.least_grace())).to_string(),
         last.latest_time(now).to_string(),
         micros(settings.older).to_string(),
-        if *reads_registry { copies.draw(cx.around.entropy) } else { String::new() },
+        if *reads_registry { copies.draw(cx.surroundings.entropy) } else { String::new() },
         statement.head.clone(),
         setup,
         setup_with_replicas,
@@ -54,10 +55,10 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         revoked.arg(brings_all, now),
         copies.origin.clone(),
         if brings_all { copies.fleet_arg(now) } else { String::new() },
-        micros(GRACE + last.round_trip * TURN).to_string(),
+        micros(GRACE + last.round_trip * TURN_ROUND_TRIPS).to_string(),
         if has_progressed { "1" } else { "" }.to_owned(),
     ];
-    let mut pieces = pieces(cx.server, &statement.brings);
+    let mut pieces = pieces(cx.server, &statement.uploads);
     args.push((pieces.len() / 3).to_string());
     args.append(&mut pieces);
     if brings_all {
@@ -79,9 +80,10 @@ fn setups(server: &Server) -> [String; 2] {
 }
 
 /// Three arguments for each piece that there is room for.
-fn pieces(server: &Server, brings: &[(String, u64)]) -> Vec<String> {
-    let (mut args, mut bytes) = (Vec::new(), 0);
-    for (name, last) in brings {
+fn pieces(server: &Server, uploads: &[(String, u64)]) -> Vec<String> {
+    let mut args = Vec::new();
+    let mut bytes = 0;
+    for (name, last) in uploads {
         for (number, text) in pieces_after(server, name, *last) {
             if bytes >= ROOM {
                 return args;

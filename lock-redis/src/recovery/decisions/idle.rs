@@ -21,11 +21,11 @@ use crate::{
 };
 
 /// How often an idle process checks that the server has not been flushed.
-const CHECK_EPOCH: Duration = Duration::from_secs(20);
+const EPOCH_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 /// How often it sends a whole heartbeat anyway, which tells it the server's time and its replicas.
-const BEAT_ANYWAY: Duration = Duration::from_secs(300);
+const IDLE_BEAT: Duration = Duration::from_secs(300);
 /// Up to this many processes, reading their manifests takes fewer commands than a heartbeat.
-const FEW: usize = 16;
+const MAX_IDLE_READS: usize = 16;
 
 /// Whether this process has nothing to tell the server.
 pub(crate) fn is_idle(server: &Server, leases: &Leases, now: Timestamp) -> bool {
@@ -53,17 +53,20 @@ pub(crate) struct IdleRead {
 }
 
 pub(crate) fn begin(cx: &mut Context<'_>) -> IdlePart {
-    let (server, now) = (&*cx.server, cx.now);
-    let (read, is_due) = (IdleRead { start: now, others: None }, server.copies.are_due(now));
+    let server = &*cx.server;
+    let now = cx.now;
+    let read = IdleRead { start: now, others: None };
+    let is_due = server.copies.are_due(now);
     if !is_idle(server, cx.leases, now)
-        || now.since(server.last.sent) >= BEAT_ANYWAY
-        || server.last.had_another_name(&cx.around.keyspace.epoch())
+        || now.since(server.last.sent) >= IDLE_BEAT
+        || server.last.had_another_name(&cx.surroundings.keyspace.epoch())
         || server.revoked.has_unsent()
-        || (is_due && server.copies.count() > FEW)
+        || (is_due && server.copies.count() > MAX_IDLE_READS)
     {
         beat(cx)
     } else if is_due {
-        let (registry, from) = (cx.around.keyspace.registry(), server.last.server_time(now));
+        let registry = cx.surroundings.keyspace.registry();
+        let from = server.last.server_time(now);
         let args = vec![registry, from.to_string(), "(inf".to_owned(), "WITHSCORES".to_owned()];
         IdlePart::Registry(Request::Command("ZRANGEBYSCORE", args), read)
     } else {
@@ -84,12 +87,13 @@ impl IdleRead {
     }
 
     fn check_epoch(self, cx: &mut Context<'_>) -> IdlePart {
-        let (server, now) = (&*cx.server, self.start);
+        let server = &*cx.server;
+        let now = self.start;
         // A process that is gone before its time has signed off, or the server was flushed.
         let one_is_gone = self.others.as_ref().is_some_and(|all| server.copies.know_more(all, now));
-        let has_news = server.epoch_checked <= server.epoch_announced;
-        if one_is_gone || has_news || now.since(server.epoch_checked) >= CHECK_EPOCH {
-            return IdlePart::Epoch(get(cx.around.keyspace.epoch()), self);
+        let has_news = server.last_epoch_check <= server.last_announcement;
+        if one_is_gone || has_news || now.since(server.last_epoch_check) >= EPOCH_CHECK_INTERVAL {
+            return IdlePart::Epoch(get(cx.surroundings.keyspace.epoch()), self);
         }
         self.read_manifests(cx)
     }
@@ -98,7 +102,7 @@ impl IdleRead {
         if !answer.is_ok_and(|it| cx.server.last.was_in(reply::text(&it).unwrap_or_default())) {
             return beat(cx);
         }
-        cx.server.epoch_checked = self.start;
+        cx.server.last_epoch_check = self.start;
         self.read_manifests(cx)
     }
 
@@ -106,7 +110,7 @@ impl IdleRead {
         let names = self.names();
         match names.len() {
             0 => self.keep(cx),
-            1..=FEW => IdlePart::Manifests(copying::request(cx, &names), self),
+            1..=MAX_IDLE_READS => IdlePart::Manifests(copying::request(cx, &names), self),
             _ => beat(cx),
         }
     }

@@ -21,9 +21,9 @@ use crate::{
 };
 
 /// How many claims one script takes, outside of a Cluster.
-pub(super) const PER_SCRIPT: usize = 128;
+pub(super) const CLAIMS_PER_SCRIPT: usize = 128;
 /// How many of these scripts are in flight at a time.
-pub(super) const IN_FLIGHT: usize = 32;
+pub(super) const SCRIPT_WINDOW: usize = 32;
 
 /// Calls of `reclaim.lua`, of which `window` are in flight at a time.
 pub(crate) struct Reclaims<T> {
@@ -32,7 +32,8 @@ pub(crate) struct Reclaims<T> {
 }
 
 pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
-    let (shard, epoch) = (cx.shard(), &cx.server.epoch);
+    let shard = cx.shard();
+    let epoch = &cx.server.epoch;
     let mut claims = cx.leases.claim_held(shard, cx.now);
     if !epoch.is_settled() {
         // A first replica or other settings end an epoch only for us: the server has lost nothing.
@@ -43,7 +44,7 @@ pub(super) fn own(cx: &mut Context<'_>) -> Reclaims<Vec<OwnClaim>> {
         let request = request(cx, some.iter().map(|own| (&own.claim, own.claimed)));
         (request, some.to_vec())
     });
-    Reclaims { calls: scripts.collect(), window: IN_FLIGHT }
+    Reclaims { calls: scripts.collect(), window: SCRIPT_WINDOW }
 }
 
 /// Chunks of about this size, each with all keys of its leases: one answer marks a lease as
@@ -110,7 +111,10 @@ pub(crate) fn releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
     let scripts = claims
         .chunks(size)
         .map(|some| (request(cx, some.iter().map(|claim| (claim, Claimed::Released))), some.len()));
-    Some(Reclaims { calls: scripts.collect(), window: (PER_SCRIPT / size).min(IN_FLIGHT) })
+    Some(Reclaims {
+        calls: scripts.collect(),
+        window: (CLAIMS_PER_SCRIPT / size).min(SCRIPT_WINDOW),
+    })
 }
 
 /// Records that the server has the latest releases.
@@ -122,7 +126,7 @@ pub(crate) fn complete(cx: &mut Context<'_>) {
 
 /// How many claims one script takes. In a Cluster, each key has a slot of its own.
 pub(super) fn per_script(cx: &Context<'_>) -> usize {
-    if cx.server.settings.setup == Setup::Cluster { 1 } else { PER_SCRIPT }
+    if cx.server.settings.setup == Setup::Cluster { 1 } else { CLAIMS_PER_SCRIPT }
 }
 
 /// One call of `reclaim.lua`.
@@ -130,7 +134,9 @@ pub(super) fn request<'a>(
     cx: &Context<'_>,
     claims: impl Iterator<Item = (&'a Claim, Claimed)>,
 ) -> Request {
-    let (mut keys, mut args, epoch) = (Vec::new(), Vec::new(), &cx.server.epoch);
+    let mut keys = Vec::new();
+    let mut args = Vec::new();
+    let epoch = &cx.server.epoch;
     for (claim, claimed) in claims {
         keys.push(claim.key.clone());
         args.extend(claim.args(claimed));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold::{Error, LeaseId, Result, Timestamp, Ttl, backend::Grant};
 
 use super::{
-    admission::{Intent, ON_ITS_WAY, Verdict},
+    admission::{GRANT_DELAY, Intent, Verdict},
     context::{Context, epoch_over},
     statement::Reason,
 };
@@ -84,7 +84,7 @@ pub(crate) fn granted(cx: &mut Context<'_>, id: LeaseId, grant: Grant) -> Result
 }
 
 pub(crate) fn queued(cx: &mut Context<'_>, sent: Timestamp, ttl: Ttl) -> Result<Option<Reliance>> {
-    Reliance::if_needed(cx, Purpose::Place, sent, ttl.get() + ON_ITS_WAY, Vec::new())
+    Reliance::if_needed(cx, Purpose::Place, sent, ttl.get() + GRANT_DELAY, Vec::new())
 }
 
 /// Records a renewal. A lease that the server has missed for a time becomes a lost one.

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     recovery::{
         leases::OwnClaim,
-        server::{COME_BACK, Grants, Phase},
+        server::{Grants, Phase, USUAL_RETURN},
     },
     timing::{DOUBT, GRACE},
 };
@@ -76,20 +76,23 @@ pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
 /// Warns once in an epoch. A grace period that ends by the manifests of the absent needs no
 /// operator, and ending it early would drop their leases.
 pub(crate) fn warn_of_awaited(cx: &mut Context<'_>) {
-    let (epoch, margin) = (&mut cx.server.epoch, cx.server.settings.margin);
-    let (answer, left) = (&epoch.answer, epoch.answer.left());
+    let epoch = &mut cx.server.epoch;
+    let margin = cx.server.settings.margin;
+    let answer = &epoch.answer;
+    let left = epoch.answer.left();
     let needs_operator =
         answer.grants() == Grants::Awaits && is_unusual(answer.age(), left, margin);
     if needs_operator && !epoch.has_logged_awaited {
         epoch.has_logged_awaited = true;
-        let (awaited, some) = (answer.awaited, answer.some_awaited.clone());
+        let awaited = answer.awaited;
+        let some = answer.some_awaited.clone();
         cx.log(Log::Awaits { awaited, some, left });
     }
 }
 
 /// Whether a grace period that has lasted for `age` outlasts every one that ends by manifests.
 fn is_unusual(age: Duration, left: Duration, margin: Duration) -> bool {
-    age > COME_BACK && left > GRACE && age + left > margin + DOUBT + GRACE
+    age > USUAL_RETURN && left > GRACE && age + left > margin + DOUBT + GRACE
 }
 
 #[cfg(test)]

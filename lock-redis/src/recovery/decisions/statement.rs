@@ -26,15 +26,15 @@ pub(super) struct Statement {
     /// Whether it only brings further pieces after the heartbeat that had this reason.
     pub(super) is_sequel: bool,
     /// For how long to register it on a server alone, and where an old primary may go on.
-    pub(super) lasts: Duration,
-    pub(super) lasts_beside_replicas: Duration,
+    pub(super) term: Duration,
+    pub(super) term_beside_replicas: Duration,
     /// The head of its manifest. Empty if it writes none.
     pub(super) head: String,
     /// The leases that the manifest covers, and whether it names them.
     pub(super) covers: Vec<Covered>,
     pub(super) names_leases: bool,
     /// The processes whose pieces it brings, each with the last one that the server has.
-    pub(super) brings: Vec<(String, u64)>,
+    pub(super) uploads: Vec<(String, u64)>,
 }
 
 /// A heartbeat on its way, with what was known when it was sent.

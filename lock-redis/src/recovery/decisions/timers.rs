@@ -7,19 +7,19 @@ use leasehold::{LeaseId, Timestamp};
 
 use crate::{
     recovery::{
-        leases::{Lack, Leases},
+        leases::{Leases, ManifestGap},
         server::{Server, Trust},
     },
     timing::DOUBT,
 };
 
 /// For how long the replicas are checked at full rate. A healthy replica takes a second.
-const REPLICATED_WITHIN: Duration = Duration::from_secs(2);
+const REPLICATION_TIME: Duration = Duration::from_secs(2);
 /// How often they are checked after that.
-const WHILE_UNREPLICATED: Duration = Duration::from_secs(1);
+const LAG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After this long without contact, the majority is asked. So a holder has most of its time left
 /// when it learns of the next primary.
-const OUT_OF_CONTACT: Duration = Duration::from_millis(500);
+const CONTACT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// They are two, since the second must be on time while the first waits for the server.
 #[derive(Clone, Copy, Debug)]
@@ -68,19 +68,20 @@ fn keep_manifest(server: &mut Server, leases: &Leases, now: Timestamp) -> Alarm 
     // If it has lacked nothing so far, a change has woken this timer.
     let mut changed = server.writer.changed.take().unwrap_or_else(|| now.before(Timer::TICK));
     let publishes = match lack {
-        Lack::Nothing => return Alarm::default(),
-        Lack::NewLease => false,
-        Lack::Replication => {
-            now.since(changed) < REPLICATED_WITHIN
-                || now.since(server.epoch.answer.sent) >= WHILE_UNREPLICATED
+        ManifestGap::Nothing => return Alarm::default(),
+        ManifestGap::NewLease => false,
+        ManifestGap::Replication => {
+            now.since(changed) < REPLICATION_TIME
+                || now.since(server.epoch.answer.sent) >= LAG_CHECK_INTERVAL
         }
-        Lack::Change => {
+        ManifestGap::Change => {
             changed = now;
             true
         }
     };
     server.writer.changed = Some(changed);
-    let (duty, next) = (publishes.then_some(Duty::Publish), Some(now + Timer::TICK));
+    let duty = publishes.then_some(Duty::Publish);
+    let next = Some(now + Timer::TICK);
     Alarm { duty, next, ..Alarm::default() }
 }
 
@@ -89,6 +90,6 @@ fn keep_contact(server: &Server, leases: &mut Leases, now: Timestamp) -> Alarm {
         return Alarm::default();
     };
     let (unconfirmed, next) = leases.doubt(server.settings.shard, now, trusted);
-    let duty = next.filter(|next| next.since(now) + OUT_OF_CONTACT < DOUBT).map(Duty::AskMajority);
+    let duty = next.filter(|next| next.since(now) + CONTACT_TIMEOUT < DOUBT).map(Duty::AskMajority);
     Alarm { unconfirmed, duty, next }
 }

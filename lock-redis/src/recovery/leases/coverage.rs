@@ -17,7 +17,7 @@ pub(crate) struct Covered {
 
 /// What the manifest at a server lacks, the least urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lack {
+pub(crate) enum ManifestGap {
     Nothing,
     /// A lease that is too young to tell whether it needs a manifest.
     NewLease,
@@ -83,20 +83,20 @@ impl Leases {
     }
 
     /// What the manifest at this server lacks.
-    pub(crate) fn lack(&self, shard: usize, now: Timestamp, has_replicas: bool) -> Lack {
+    pub(crate) fn lack(&self, shard: usize, now: Timestamp, has_replicas: bool) -> ManifestGap {
         if self.outdated.contains(&shard) || self.correcting.contains(&shard) {
-            return Lack::Change;
+            return ManifestGap::Change;
         }
         let each = self.all.values().filter(|lease| lease.is_live(shard, now)).map(|lease| {
             let Coverage { published, replicated, .. } = lease.coverage;
             match (lease.until > published, lease.until > replicated) {
-                (true, _) if lease.needs_manifest(shard, now) => Lack::Change,
-                (true, _) => Lack::NewLease,
-                (false, true) if has_replicas => Lack::Replication,
-                (false, _) => Lack::Nothing,
+                (true, _) if lease.needs_manifest(shard, now) => ManifestGap::Change,
+                (true, _) => ManifestGap::NewLease,
+                (false, true) if has_replicas => ManifestGap::Replication,
+                (false, _) => ManifestGap::Nothing,
             }
         });
-        each.max().unwrap_or(Lack::Nothing)
+        each.max().unwrap_or(ManifestGap::Nothing)
     }
 
     /// A lease can be relied on until `trusted`, or as long as a replicated manifest covers it.
@@ -108,7 +108,8 @@ impl Leases {
         now: Timestamp,
         trusted: Timestamp,
     ) -> (Vec<LeaseId>, Option<Timestamp>) {
-        let (mut doubted, mut next) = (Vec::new(), None::<Timestamp>);
+        let mut doubted = Vec::new();
+        let mut next = None::<Timestamp>;
         let is_relied_on = |lease: &Lease| lease.is_live(shard, now) && lease.loss.is_none();
         for (id, lease) in self.all.iter_mut().filter(|(_, lease)| is_relied_on(lease)) {
             let limit = lease.coverage.replicated.max(trusted);

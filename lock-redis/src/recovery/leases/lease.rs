@@ -25,7 +25,7 @@ pub(super) type Keys = u64;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Lease {
-    pub(super) state: State,
+    pub(super) state: LeaseState,
     /// The server that has the lease.
     pub(crate) shard: usize,
     pub(super) args: Arc<AcquireArgs>,
@@ -48,7 +48,7 @@ pub(crate) struct Lease {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum State {
+pub(super) enum LeaseState {
     Held,
     /// The release of some of its keys has begun, and the others are held.
     PartlyReleased(Release),
@@ -110,7 +110,7 @@ pub(crate) struct Coverage {
     pub(super) replicated: Timestamp,
 }
 
-impl State {
+impl LeaseState {
     pub(super) const fn release(&self) -> Option<&Release> {
         match self {
             Self::PartlyReleased(release) | Self::Releasing(release) => Some(release),
@@ -136,7 +136,7 @@ impl Lease {
         may_delete: bool,
     ) -> Self {
         Self {
-            state: State::Held,
+            state: LeaseState::Held,
             shard,
             args: Arc::clone(args),
             keys: Keys::MAX >> (64 - args.request.keys().len().clamp(1, 64)),
@@ -155,11 +155,11 @@ impl Lease {
     }
 
     pub(super) const fn is_held(&self) -> bool {
-        matches!(self.state, State::Held | State::PartlyReleased(_))
+        matches!(self.state, LeaseState::Held | LeaseState::PartlyReleased(_))
     }
 
     pub(super) const fn is_set_aside(&self) -> bool {
-        matches!(self.state, State::SetAside)
+        matches!(self.state, LeaseState::SetAside)
     }
 
     /// Whether it is held on this server, and has not run out.
@@ -170,9 +170,9 @@ impl Lease {
     /// Until when the server may have the lease or its minimum hold.
     pub(super) fn lasts_until(&self) -> Timestamp {
         match self.state {
-            State::Held | State::SetAside => self.until,
-            State::Releasing(Release { unanswered: 0, .. }) => self.since + self.hold(),
-            State::PartlyReleased(_) | State::Releasing(_) => {
+            LeaseState::Held | LeaseState::SetAside => self.until,
+            LeaseState::Releasing(Release { unanswered: 0, .. }) => self.since + self.hold(),
+            LeaseState::PartlyReleased(_) | LeaseState::Releasing(_) => {
                 self.until.max(self.since + self.hold())
             }
         }
@@ -255,7 +255,8 @@ pub(crate) mod tests {
 
     /// An exclusive lease of shard 0, for the first 30 s of the clock.
     pub(crate) fn lease(keys: &[&str], token: usize) -> Lease {
-        let (ttl, id) = (Ttl::new(Duration::from_secs(30)).unwrap(), Runtime::tokio().lease_id());
+        let ttl = Ttl::new(Duration::from_secs(30)).unwrap();
+        let id = Runtime::tokio().lease_id();
         let names = keys.iter().map(|key| LockKey::new(key).unwrap());
         let request = AcquireRequest::for_keys(names, id, ttl).unwrap();
         let args = Arc::new(AcquireArgs::new(&request, &Keyspace::new("lh").unwrap()));

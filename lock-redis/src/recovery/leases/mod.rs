@@ -1,18 +1,18 @@
 //! The leases of this process on all servers of a backend, in one table.
 //!
-//! A row is a [`Lease`], whose [`State`](lease::State) says how far it has come. A server is named
-//! by the number of its shard, which is 0 outside of a Cluster.
+//! A row is a [`Lease`], whose [`LeaseState`](lease::LeaseState) says how far it has come. A server
+//! is named by the number of its shard, which is 0 outside of a Cluster.
 
-mod answered;
 mod claim;
 mod coverage;
 mod lease;
+mod recent_releases;
 mod reclaiming;
 mod releasing;
 mod table;
 
 pub(super) use claim::{Claim, Claimed};
-pub(super) use coverage::{Covered, Lack};
+pub(super) use coverage::{Covered, ManifestGap};
 pub(super) use lease::{Lease, Storage};
 pub(super) use reclaiming::OwnClaim;
 pub(crate) use releasing::{Ending, Releasing};

@@ -6,7 +6,7 @@ use leasehold::{LeaseId, Timestamp};
 
 use super::{
     claim::{Claim, Claimed},
-    lease::{State, Storage},
+    lease::{LeaseState, Storage},
     table::Leases,
 };
 
@@ -39,12 +39,12 @@ impl Leases {
             self.all.extract_if(|_, it| !it.is_set_aside() && it.began_after(shard, counted));
         let published = gone.filter(|(_, lease)| lease.is_held() && lease.coverage.sent);
         self.outdated.extend(published.map(|_| shard));
-        self.answered.forget(shard, counted);
+        self.recent_releases.forget(shard, counted);
     }
 
     /// Forgets the answered releases of leases that were requested from this server after `since`.
     pub(crate) fn forget_releases(&mut self, shard: usize, since: Timestamp) {
-        self.answered.forget_since(shard, since);
+        self.recent_releases.forget_since(shard, since);
     }
 
     /// Called when keys have moved to other servers. `owner` says which server has a record now.
@@ -99,7 +99,8 @@ impl Leases {
                 Storage::Unknown => Claimed::Held,
                 Storage::Moved => Claimed::Moved,
             };
-            let (id, until) = (*id, lease.until);
+            let id = *id;
+            let until = lease.until;
             let each = lease.claims(lease.keys, now, until);
             claims.extend(each.map(|claim| OwnClaim { id, claim, claimed, until }));
         }
@@ -116,7 +117,8 @@ impl Leases {
     ) -> Vec<OwnClaim> {
         let mut claims = Vec::new();
         for (&id, lease) in self.all.iter_mut().filter(|(_, lease)| !lease.is_set_aside()) {
-            let (hold_ends, lasts) = (lease.hold_ends(now), lease.lasts_until() > now);
+            let hold_ends = lease.hold_ends(now);
+            let lasts = lease.lasts_until() > now;
             let Some(release) = lease.state.release_mut() else { continue };
             let is_unanswered = release.unanswered != 0;
             let was_used = is_unanswered && lost_at.is_some_and(|lost| release.began >= lost);
@@ -127,7 +129,8 @@ impl Leases {
             release.may_be_lost |= was_used && (is_claimed || has_moved);
             if is_claimed {
                 release.was_reclaimed = true;
-                let (keys, until) = (release.keys, hold_ends.unwrap_or(now));
+                let keys = release.keys;
+                let until = hold_ends.unwrap_or(now);
                 let claimed = match hold_ends {
                     Some(_) => Claimed::OnHold { was_used },
                     None => Claimed::Releasing { was_used },
@@ -141,7 +144,7 @@ impl Leases {
 
     /// The answered releases that this server may have lost.
     pub(crate) fn claim_released(&mut self, shard: usize, now: Timestamp) -> Vec<Claim> {
-        self.answered.claims(shard, now)
+        self.recent_releases.claims(shard, now)
     }
 
     /// Records that a server has answered these claims, unless their leases have moved on. If an
@@ -166,7 +169,7 @@ impl Leases {
         let Some(lease) = self.all.get_mut(&id) else { return true };
         let hold_is_over = lease.hold_ends(now).is_none();
         match &mut lease.state {
-            State::Releasing(release) if hold_is_over => {
+            LeaseState::Releasing(release) if hold_is_over => {
                 release.was_reclaimed = true;
                 true
             }
@@ -181,7 +184,8 @@ mod tests {
 
     #[test]
     fn the_answer_of_a_server_that_a_lease_has_left_does_not_count_for_the_next() {
-        let (mut leases, now) = (Leases::default(), Timestamp::ORIGIN);
+        let mut leases = Leases::default();
+        let now = Timestamp::ORIGIN;
         leases.granted(lease(&["k"], 1));
         leases.begin_epoch(0);
         let claims = leases.claim_held(0, now);

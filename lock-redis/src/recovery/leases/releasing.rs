@@ -6,7 +6,7 @@ use std::{collections::hash_map::Entry, sync::Arc, time::Duration};
 use leasehold::{LeaseId, LockKey, Timestamp};
 
 use super::{
-    lease::{Keys, Lease, Loss, Release, State},
+    lease::{Keys, Lease, LeaseState, Loss, Release},
     table::Leases,
 };
 use crate::{
@@ -40,12 +40,14 @@ impl Leases {
     pub(crate) fn releasing(&mut self, id: LeaseId, key: &LockKey, now: Timestamp) -> Releasing {
         self.has_changed = true;
         let Some(lease) = self.all.get_mut(&id) else { return Releasing::default() };
-        let (shard, key) = (lease.shard, lease.bit(key));
+        let shard = lease.shard;
+        let key = lease.bit(key);
         let is_published = lease.is_held() && lease.coverage.sent;
         if lease.keys & key != 0 {
             lease.begin_release(key, now);
         }
-        let deletes = key != 0 && lease.may_delete && matches!(lease.state, State::Releasing(_));
+        let deletes =
+            key != 0 && lease.may_delete && matches!(lease.state, LeaseState::Releasing(_));
         let deletes =
             deletes.then(|| AsGranted { args: Arc::clone(&lease.args), token: lease.token });
         if is_published {
@@ -77,13 +79,14 @@ impl Leases {
         };
         release.unanswered &= !key;
         if is_first_answer && release.unanswered == 0 {
-            let (keys, hold) = (release.keys, lease.hold());
-            self.answered.push(lease, keys, hold);
+            let keys = release.keys;
+            let hold = lease.hold();
+            self.recent_releases.push(lease, keys, hold);
             if !hold.is_zero() && lease.hold_ends(now()).is_some() {
                 return ending;
             }
             match lease.is_held() {
-                true => lease.state = State::Held,
+                true => lease.state = LeaseState::Held,
                 false => drop(row.remove()),
             }
         }
@@ -94,7 +97,7 @@ impl Leases {
     pub(crate) fn abandoned(&mut self, id: LeaseId) {
         if let Some(lease) = self.remove(id) {
             let released = lease.state.release().map_or(0, |release| release.keys);
-            self.answered.push(&lease, lease.keys | released, Duration::ZERO);
+            self.recent_releases.push(&lease, lease.keys | released, Duration::ZERO);
         }
     }
 
@@ -121,8 +124,8 @@ impl Lease {
         release.began = now;
         self.keys &= !key;
         self.state = match self.keys {
-            0 => State::Releasing(release),
-            _ => State::PartlyReleased(release),
+            0 => LeaseState::Releasing(release),
+            _ => LeaseState::PartlyReleased(release),
         };
         // Others could reclaim a published lease after its release, if nothing remembered that.
         self.may_delete &= !self.coverage.sent && now < self.until;
@@ -142,8 +145,11 @@ mod tests {
 
     #[test]
     fn a_lease_of_two_keys_is_held_until_both_are_released() {
-        let (mut leases, both, now) = (Leases::default(), lease(&["a", "b"], 1), Timestamp::ORIGIN);
-        let (id, keys) = (both.args.request.id(), both.args.request.keys().to_vec());
+        let mut leases = Leases::default();
+        let both = lease(&["a", "b"], 1);
+        let now = Timestamp::ORIGIN;
+        let id = both.args.request.id();
+        let keys = both.args.request.keys().to_vec();
         leases.granted(both);
         for (key, stays_held) in keys.iter().zip([true, false]) {
             leases.releasing(id, key, now);
@@ -153,6 +159,6 @@ mod tests {
             assert!(!leases.is_releasing(0) && leases.are_consistent());
             assert_eq!(leases.has_any(0, now), stays_held);
         }
-        assert_eq!(leases.answered.claims(0, now).len(), 2);
+        assert_eq!(leases.recent_releases.claims(0, now).len(), 2);
     }
 }

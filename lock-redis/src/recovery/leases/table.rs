@@ -10,14 +10,14 @@ use foldhash::fast::FixedState;
 use leasehold::{FencingToken, LeaseId, Mode, Timestamp, Ttl};
 
 use super::{
-    answered::Answered,
-    lease::{Lease, Loss, State, Storage},
+    lease::{Lease, LeaseState, Loss, Storage},
+    recent_releases::RecentReleases,
 };
 
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     pub(super) all: HashMap<LeaseId, Lease, FixedState>,
-    pub(super) answered: Answered,
+    pub(super) recent_releases: RecentReleases,
     /// The servers whose manifest names a lease that is no longer held there.
     pub(super) outdated: BTreeSet<usize>,
     /// The servers at which the heartbeat that corrects such a manifest has no answer.
@@ -74,7 +74,8 @@ impl Leases {
 
     /// Adds a lease that was granted, for the first time or to a repeated acquire.
     pub(crate) fn granted(&mut self, lease: Lease) {
-        let (id, shard) = (lease.args.request.id(), lease.shard);
+        let id = lease.args.request.id();
+        let shard = lease.shard;
         (self.longest_ever, self.has_changed) = (self.longest_ever.max(lease.ttl), true);
         if let Some(first) = self.all.insert(id, lease).filter(Lease::is_held) {
             // A caller may have the first grant only if that has counted.
@@ -139,7 +140,7 @@ impl Leases {
         if let Some(lease) = self.remove(id)
             && let Some(&release) = lease.state.release()
         {
-            self.all.insert(id, Lease { state: State::Releasing(release), keys: 0, ..lease });
+            self.all.insert(id, Lease { state: LeaseState::Releasing(release), keys: 0, ..lease });
         }
     }
 
@@ -148,11 +149,11 @@ impl Leases {
         self.remove(id);
     }
 
-    /// Stops reclaiming a lease that is not over: see [`State::SetAside`].
+    /// Stops reclaiming a lease that is not over: see [`LeaseState::SetAside`].
     pub(crate) fn set_aside(&mut self, id: LeaseId) {
         let may_be_reclaimed = |lease: &Lease| lease.is_held() && lease.storage != Storage::Stored;
         if let Some(lease) = self.remove(id).filter(may_be_reclaimed) {
-            self.all.insert(id, Lease { state: State::SetAside, keys: 0, ..lease });
+            self.all.insert(id, Lease { state: LeaseState::SetAside, keys: 0, ..lease });
         }
     }
 
@@ -168,7 +169,7 @@ impl Leases {
     /// Removes all that has run out.
     pub(crate) fn expire(&mut self, now: Timestamp) {
         self.all.retain(|_, lease| lease.lasts_until() > now);
-        self.answered.expire(now);
+        self.recent_releases.expire(now);
     }
 
     /// The longest ttl of the leases on this server, and of what this process may be waiting for

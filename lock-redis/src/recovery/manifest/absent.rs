@@ -143,7 +143,8 @@ impl Left {
     /// Lets the times count from `now`, and drops the leases that are over.
     fn age_to(&mut self, now: u64, revoked: &Revoked) {
         let passed = Duration::from_micros(now.saturating_sub(self.at));
-        let (mut place, refused) = (0, mem::take(&mut self.refused));
+        let mut place = 0;
+        let refused = mem::take(&mut self.refused);
         self.claims.retain_mut(|claim| {
             (claim.left, claim.age) = (claim.left.saturating_sub(passed), claim.age + passed);
             let lasts = !claim.left.is_zero() && !revoked.contains(claim.id());
@@ -158,7 +159,8 @@ impl Left {
 /// The leases in a manifest at `now` on the server's clock. `None` if they are not known: pieces
 /// are missing, and the leases may still last.
 fn read(copies: &Copies, name: &str, text: &str, now: u64) -> Option<Left> {
-    let (manifest, copy) = (Manifest::read(text)?, copies.pieces(name)?);
+    let manifest = Manifest::read(text)?;
+    let copy = copies.pieces(name)?;
     let claims = match manifest.pieces.clone() {
         Some(numbers) if copy.has_all(&numbers) => {
             let pieces = copy.from(*numbers.start()).take_while(|it| numbers.contains(&it.0));

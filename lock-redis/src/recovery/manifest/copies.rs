@@ -17,10 +17,10 @@ const READERS: u32 = 32;
 
 /// How old the remembered registry is at least before it is read again. In a grace period,
 /// heartbeats come much faster.
-const FRESH: Duration = Duration::from_secs(2);
+const MAX_ANSWER_AGE: Duration = Duration::from_secs(2);
 
 /// For how long an older version counts as present after it was last in the registry.
-const OLDER_VERSIONS_STAY: Duration = Duration::from_secs(3600);
+const OLDER_VERSIONS_MEMORY: Duration = Duration::from_secs(3600);
 
 /// The other processes, by their names.
 #[derive(Debug, Default)]
@@ -79,7 +79,7 @@ impl Copy {
 impl Copies {
     /// Whether to read the registry or its summary again.
     pub(crate) fn are_due(&self, now: Timestamp) -> bool {
-        self.read.is_none_or(|read| now.since(read) >= FRESH)
+        self.read.is_none_or(|read| now.since(read) >= MAX_ANSWER_AGE)
     }
 
     /// How many processes the registry had when it was read.
@@ -119,7 +119,7 @@ impl Copies {
         let mut known = mem::take(&mut self.all);
         for (name, until, manifest) in entries {
             if Manifest::read(&manifest).is_none_or(|it| it.pieces.is_none()) {
-                self.older_versions_until = now + OLDER_VERSIONS_STAY;
+                self.older_versions_until = now + OLDER_VERSIONS_MEMORY;
             }
             let mut copy = known.remove(&name).unwrap_or_default();
             copy.until = until;

@@ -71,8 +71,9 @@ impl<'a> Manifest<'a> {
             Some((first, last)) => Some(first.parse().ok()?..=last.parse().ok()?),
             None => None,
         };
-        let (written, number, rest) =
-            (written.parse().ok()?, number.parse().ok()?, rest.parse().ok()?);
+        let written = written.parse().ok()?;
+        let number = number.parse().ok()?;
+        let rest = rest.parse().ok()?;
         Some(Self { written, number, rest, pieces, lines })
     }
 

@@ -29,7 +29,7 @@ pub(crate) struct Writer {
     pub(crate) changed: Option<Timestamp>,
     /// The text of the next piece.
     open: String,
-    entries: HashMap<LeaseId, Entry, FixedState>,
+    entries: HashMap<LeaseId, WrittenLease, FixedState>,
     /// The length of all pieces, and of the lines that still count.
     bytes: usize,
     live_bytes: usize,
@@ -41,7 +41,7 @@ pub(crate) struct Writer {
 
 /// What the manifest says of a lease. The margin is not included.
 #[derive(Clone, Copy, Debug)]
-struct Entry {
+struct WrittenLease {
     piece: u64,
     bytes: usize,
     revision: u32,
@@ -122,9 +122,10 @@ impl Writer {
     /// Writes the lines of a lease, unless the manifest has them. A renewal changes them only if
     /// the ttl is longer than what is published ahead.
     fn enter(&mut self, id: LeaseId, held: &mut Lease, it: Drafting) -> Covered {
-        let (first, ahead) = (self.pieces.first(), held.ttl.min(PUBLISHED_AHEAD));
+        let first = self.pieces.first();
+        let ahead = held.ttl.min(PUBLISHED_AHEAD);
         let was_sent = mem::replace(&mut held.coverage.sent, true);
-        let is_current = |entry: &Entry| {
+        let is_current = |entry: &WrittenLease| {
             (entry.revision, entry.keys, entry.ahead) == (held.coverage.revision, held.keys, ahead)
                 && (held.ttl <= PUBLISHED_AHEAD || held.until <= entry.until)
                 && entry.piece >= first
@@ -138,9 +139,13 @@ impl Writer {
                 let claims = held.claims(held.keys, it.now, held.until + it.margin);
                 let lines: String =
                     claims.map(|claim| text::lines(&claim, it.now, ahead + it.margin)).collect();
-                let (bytes, revision, keys) = (lines.len(), held.coverage.revision, held.keys);
-                let (piece, until, seen) = (self.write(&lines), held.until, self.number);
-                let entry = Entry { piece, bytes, revision, keys, until, ahead, seen };
+                let bytes = lines.len();
+                let revision = held.coverage.revision;
+                let keys = held.keys;
+                let piece = self.write(&lines);
+                let until = held.until;
+                let seen = self.number;
+                let entry = WrittenLease { piece, bytes, revision, keys, until, ahead, seen };
                 self.live_bytes += bytes;
                 self.live_bytes -= self.entries.insert(id, entry).map_or(0, |before| before.bytes);
                 entry

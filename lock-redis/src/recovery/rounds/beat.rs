@@ -21,7 +21,8 @@ impl Session<'_> {
         self.copy_manifests().await
     }
 
-    /// Renews the entry in the registry. An idle process only reads, and makes way for other rounds.
+    /// Renews the entry in the registry. An idle process only reads, and makes way for other
+    /// rounds.
     async fn renew_entry(self) -> Result<()> {
         loop {
             // Two idle reads would interrupt each other for ever.
@@ -86,8 +87,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Exclusion does not depend on releases, so they come after the heartbeat, and leave the server
-    /// time for those of other processes.
+    /// Exclusion does not depend on releases, so they come after the heartbeat, and leave the
+    /// server time for those of other processes.
     async fn reclaim_releases(self) -> Result<()> {
         let Some(scripts) = self.with(reclaim::releases) else { return Ok(()) };
         // A release that fails on its key leaves only that key taken.

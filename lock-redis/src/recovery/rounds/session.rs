@@ -20,7 +20,7 @@ use crate::{
             Call, Context, Heartbeat, Notice, Request, Surroundings, heartbeat, reclaim::Reclaims,
         },
         log,
-        process::Known,
+        process::ServerSlot,
         registration::Registration,
         server::Phase,
     },
@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// After this time, a release that was in flight has usually been answered.
-const AFTER_ITS_RELEASE: Duration = Duration::from_secs(1);
+const TAKE_BACK_DELAY: Duration = Duration::from_secs(1);
 
 /// A registration on one connection. Its public methods are the rounds.
 #[derive(Clone, Copy)]
@@ -61,7 +61,7 @@ impl<'a> Session<'a> {
         let replicas = majority.replicas();
         let mut notices = Vec::new();
         let (decision, epoch) = process.with(|state| {
-            let around = &Surroundings {
+            let surroundings = &Surroundings {
                 keyspace: &keyspace,
                 address: self.connection.address(),
                 has_ended,
@@ -78,7 +78,7 @@ impl<'a> Session<'a> {
                 leases,
                 epoch: self.epoch,
                 notices: &mut notices,
-                around,
+                surroundings,
             });
             (decision, show_epoch(known))
         });
@@ -169,7 +169,7 @@ impl<'a> Session<'a> {
 }
 
 /// Lets the connections see the epoch as it is known now, and returns what they see.
-fn show_epoch(Known { server, epoch: shown, .. }: &mut Known) -> Arc<Epoch> {
+fn show_epoch(ServerSlot { server, epoch: shown, .. }: &mut ServerSlot) -> Arc<Epoch> {
     let epoch = &server.epoch;
     if shown.number() != epoch.number {
         shown.end();
@@ -199,7 +199,7 @@ fn send(connection: &Connection, request: Request) -> BoxFuture<'_, Result<Value
 /// Releases a lease that nobody holds, in the background.
 fn take_back(connection: Connection, id: LeaseId, record: String) {
     connection.runtime().clone().spawn(Box::pin(async move {
-        connection.runtime().sleep(AFTER_ITS_RELEASE).await;
+        connection.runtime().sleep(TAKE_BACK_DELAY).await;
         let args = vec![[&id.expose_hex(), " leave "].concat(), connection.epoch().release_arg()];
         let request = Request::Script { op: Op::Release, keys: vec![record], args };
         if let Err(error) = send(&connection, request).await {

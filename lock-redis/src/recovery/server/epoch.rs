@@ -10,12 +10,12 @@ use crate::{
 };
 
 /// How many of the awaited processes are named.
-const NAMED: usize = 5;
+const MAX_NAMES: usize = 5;
 
 /// An epoch of a server: one process (`run_id`) with one replication history (`master_replid`). A
 /// restart, a failover or a flush begins the next one, perhaps without some of the data.
 #[derive(Debug)]
-pub(crate) struct Epoch {
+pub(crate) struct KnownEpoch {
     /// Counts the epochs that this process has turned to. After a flush, the id is the same.
     pub(crate) number: u64,
     pub(crate) id: String,
@@ -24,7 +24,7 @@ pub(crate) struct Epoch {
     pub(crate) met: Timestamp,
     phase: Phase,
     /// The answer to the last heartbeat in it.
-    pub(crate) answer: Answer,
+    pub(crate) answer: EpochStatus,
     /// How many leases this process has reclaimed in it.
     pub(crate) reclaimed: usize,
     /// Whether the log has last said that it is closed, and whether it has named the awaited.
@@ -69,7 +69,7 @@ pub(crate) enum Grants {
 
 /// What a heartbeat has said of its epoch. Numbers are µs of the server's clock.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Answer {
+pub(crate) struct EpochStatus {
     /// The name on the server under which the epoch is recorded.
     pub(crate) name: String,
     /// When the epoch was first recorded.
@@ -88,12 +88,12 @@ pub(crate) struct Answer {
     pub(crate) extends_from: Option<Timestamp>,
 }
 
-impl Answer {
+impl EpochStatus {
     /// Reads the answer to a heartbeat that was sent at `sent`, and is answered `now`.
     pub(crate) fn of(reply: &Registered, name: String, sent: Timestamp, now: Timestamp) -> Self {
         let from_now = |time: u64| Duration::from_micros(time.saturating_sub(reply.now));
         let latest = reply.awaited.iter().map(|(_, ends)| *ends).max().unwrap_or_default();
-        let some_awaited = reply.awaited.iter().rev().take(NAMED).map(|(name, _)| who(name));
+        let some_awaited = reply.awaited.iter().rev().take(MAX_NAMES).map(|(name, _)| who(name));
         Self {
             name,
             since: reply.since,
@@ -135,7 +135,7 @@ pub(crate) fn who(name: &str) -> Holder {
     }
 }
 
-impl Epoch {
+impl KnownEpoch {
     pub(crate) fn new(number: u64, id: String, origin: Origin, met: Timestamp) -> Self {
         Self {
             number,
@@ -143,7 +143,7 @@ impl Epoch {
             origin,
             met,
             phase: Phase::Reclaiming,
-            answer: Answer::default(),
+            answer: EpochStatus::default(),
             reclaimed: 0,
             is_logged_as_closed: false,
             has_logged_awaited: false,

@@ -8,25 +8,26 @@ use super::{epoch::Grants, state::Server};
 use crate::timing::{BEAT, CONFIRMED_FOR, GRACE};
 
 /// Processes that come back after a restart usually do so within this time.
-pub(crate) const COME_BACK: Duration = Duration::from_secs(5);
+pub(crate) const USUAL_RETURN: Duration = Duration::from_secs(5);
 /// An answer that is newer than this is used instead of asking again.
-const FRESH: Duration = Duration::from_millis(50);
+const MAX_ANSWER_AGE: Duration = Duration::from_millis(50);
 /// How often a process asks the server again while the server waits for other processes.
-const WHILE_CLOSED: Duration = Duration::from_millis(250);
+const CLOSED_BEAT: Duration = Duration::from_millis(250);
 /// How many round trips it may take to learn that the server has opened.
 const ROUND_TRIPS_TO_OPEN: u32 = 3;
 
 impl Server {
     /// Whether it is known without asking again if the server grants new locks.
     pub(crate) fn knows_whether_open(&self, now: Timestamp) -> bool {
-        let is_fresh = now.since(self.epoch.answer.sent) < FRESH;
+        let is_fresh = now.since(self.epoch.answer.sent) < MAX_ANSWER_AGE;
         self.epoch.is_open() || (is_fresh && !self.closed_for(now).is_zero())
     }
 
     /// For how long to tell a caller that the server stays closed. Nobody knows how long it takes
     /// to reclaim for an absent process that is due, and a waiter must not ask without a pause.
     pub(crate) fn closed_for(&self, now: Timestamp) -> Duration {
-        let least = if self.last.grants == Grants::Awaits { FRESH } else { Duration::ZERO };
+        let least =
+            if self.last.grants == Grants::Awaits { MAX_ANSWER_AGE } else { Duration::ZERO };
         self.epoch.remaining_grace(now).max(least)
     }
 
@@ -44,7 +45,7 @@ impl Server {
     /// false, since most processes come back then.
     pub(crate) fn grace_outlasts(&self, deadline: Timestamp, now: Timestamp) -> bool {
         !self.epoch.is_open()
-            && now.since(self.epoch.met) > COME_BACK
+            && now.since(self.epoch.met) > USUAL_RETURN
             && now + self.epoch.remaining_grace(now) > deadline
     }
 
@@ -65,9 +66,9 @@ impl Server {
         let left = self.epoch.remaining_grace(now);
         let usual = match self.last.grants {
             Grants::All => return BEAT,
-            Grants::Awaits if left.is_zero() => WHILE_CLOSED,
+            Grants::Awaits if left.is_zero() => CLOSED_BEAT,
             Grants::Awaits | Grants::Soon => {
-                (left + Duration::from_millis(5)).mul_f64(1.25).min(WHILE_CLOSED)
+                (left + Duration::from_millis(5)).mul_f64(1.25).min(CLOSED_BEAT)
             }
         };
         usual.max(self.epoch.answer.earliest_end.since(now).min(GRACE))

@@ -7,10 +7,10 @@ mod replicas;
 mod state;
 mod trust;
 
-pub(super) use epoch::{Answer, Epoch, Grants, Origin, Phase, who};
-pub(super) use grace::COME_BACK;
+pub(super) use epoch::{EpochStatus, Grants, KnownEpoch, Origin, Phase, who};
+pub(super) use grace::USUAL_RETURN;
 pub(super) use last_heartbeat::LastHeartbeat;
 pub(super) use replicas::Replication;
-pub(super) use state::{Server, Settings};
+pub(super) use state::{Enrolment, Server};
 pub(super) use trust::Trust;
 pub(crate) use trust::{Confirmation, Setup};

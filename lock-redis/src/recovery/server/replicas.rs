@@ -13,10 +13,10 @@ use leasehold::Timestamp;
 use crate::info::field;
 
 /// A heartbeat writes more than this to the replicas. A `SELECT` in front of it writes less.
-const WITHIN_THE_CALL: u64 = 64;
+const MIN_HEARTBEAT_BYTES: u64 = 64;
 
-/// How many heartbeats a [`Backlog`] has at most.
-const PENDING: usize = 8;
+/// How many heartbeats a [`Unreceived`] has at most.
+const MAX_UNRECEIVED: usize = 8;
 
 /// The address of a replica, and how many before it show the same one.
 type Name = (String, usize);
@@ -61,18 +61,18 @@ impl Replication {
 
     /// Whether all replicas that follow have the heartbeat that was made at this offset.
     fn all_have(&self, call: u64) -> bool {
-        self.online.values().all(|offset| call + WITHIN_THE_CALL <= *offset)
+        self.online.values().all(|offset| call + MIN_HEARTBEAT_BYTES <= *offset)
     }
 }
 
 /// Heartbeats that the replicas have still to receive, each with the offset from before it.
 #[derive(Debug, Default)]
-struct Backlog<T>(VecDeque<(u64, T)>);
+struct Unreceived<T>(VecDeque<(u64, T)>);
 
-impl<T> Backlog<T> {
+impl<T> Unreceived<T> {
     /// Adds the heartbeat that has come right after `seen`.
     fn push(&mut self, seen: &Replication, heartbeat: T) {
-        self.0.truncate(PENDING - 1);
+        self.0.truncate(MAX_UNRECEIVED - 1);
         self.0.push_back((seen.offset, heartbeat));
     }
 
@@ -88,8 +88,8 @@ impl<T> Backlog<T> {
 pub(crate) struct Replicas<Manifest> {
     last_seen: BTreeMap<Name, Timestamp>,
     /// When each heartbeat was sent.
-    heartbeats: Backlog<Timestamp>,
-    manifests: Backlog<Manifest>,
+    heartbeats: Unreceived<Timestamp>,
+    manifests: Unreceived<Manifest>,
 }
 
 impl<Manifest> Replicas<Manifest> {

@@ -6,7 +6,7 @@ use leasehold::Timestamp;
 use redis::ConnectionAddr;
 
 use super::{
-    epoch::{Epoch, Origin},
+    epoch::{KnownEpoch, Origin},
     last_heartbeat::LastHeartbeat,
     trust::{Confirmation, Setup, Trust},
 };
@@ -19,7 +19,7 @@ use crate::{
 
 /// What never changes about the registration at a server.
 #[derive(Debug)]
-pub(crate) struct Settings {
+pub(crate) struct Enrolment {
     /// The number of the server's shard. It is 0 outside of a Cluster.
     pub(crate) shard: usize,
     pub(crate) setup: Setup,
@@ -41,12 +41,12 @@ pub(crate) struct Settings {
 
 #[derive(Debug)]
 pub(crate) struct Server {
-    pub(crate) settings: Arc<Settings>,
-    pub(crate) epoch: Epoch,
+    pub(crate) settings: Arc<Enrolment>,
+    pub(crate) epoch: KnownEpoch,
     /// When the last epoch was first recorded in which this process has reclaimed all its leases.
     pub(crate) settled_since: u64,
     pub(crate) last: LastHeartbeat,
-    pub(crate) entry: Entry,
+    pub(crate) entry: OwnEntry,
     /// What is known of the primary that has answered the last heartbeat.
     pub(crate) trust: Option<Trust>,
     /// Whether nobody has confirmed the primary when that was last needed.
@@ -56,8 +56,8 @@ pub(crate) struct Server {
     pub(crate) revoked: Revoked,
     pub(crate) absent: Absent,
     /// When the server was last seen to be in the epoch, and when it last announced a new one.
-    pub(crate) epoch_checked: Timestamp,
-    pub(crate) epoch_announced: Timestamp,
+    pub(crate) last_epoch_check: Timestamp,
+    pub(crate) last_announcement: Timestamp,
     /// Since when heartbeats fail because the slot of the registry is being migrated.
     pub(crate) migrating_since: Option<Timestamp>,
     /// Whether the registry needs a name in another slot, because that migration does not end.
@@ -66,7 +66,7 @@ pub(crate) struct Server {
 
 /// The entry of this process in the registry.
 #[derive(Debug, Default)]
-pub(crate) struct Entry {
+pub(crate) struct OwnEntry {
     /// Until when it certainly lasts.
     pub(crate) until: Timestamp,
     /// Its end in the server's own words. Empty while a heartbeat has no answer.
@@ -77,21 +77,21 @@ pub(crate) struct Entry {
 
 impl Server {
     /// A server that this process has not connected to yet.
-    pub(crate) fn new(settings: Arc<Settings>) -> Self {
+    pub(crate) fn new(settings: Arc<Enrolment>) -> Self {
         Self {
             settings,
-            epoch: Epoch::new(1, String::new(), Origin::New, Timestamp::ORIGIN),
+            epoch: KnownEpoch::new(1, String::new(), Origin::New, Timestamp::ORIGIN),
             settled_since: 0,
             last: LastHeartbeat::default(),
-            entry: Entry::default(),
+            entry: OwnEntry::default(),
             trust: None,
             is_unconfirmed: false,
             writer: Writer::default(),
             copies: Copies::default(),
             revoked: Revoked::default(),
             absent: Absent::default(),
-            epoch_checked: Timestamp::ORIGIN,
-            epoch_announced: Timestamp::ORIGIN,
+            last_epoch_check: Timestamp::ORIGIN,
+            last_announcement: Timestamp::ORIGIN,
             migrating_since: None,
             registry_is_stuck: false,
         }
@@ -99,7 +99,8 @@ impl Server {
 
     /// Replaces the copy of the registry by these entries, which were read at `now`.
     pub(crate) fn copy_registry(&mut self, entries: Vec<reply::Entry>, now: Timestamp) {
-        let (last, time) = (&self.last, self.last.server_time(now));
+        let last = &self.last;
+        let time = self.last.server_time(now);
         self.copies.origin = match entries.iter().all(|(_, _, manifest)| !manifest.is_empty()) {
             true => format!("{}{} {time}", last.epoch_id, last.since),
             false => String::new(),

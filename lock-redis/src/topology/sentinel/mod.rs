@@ -190,7 +190,7 @@ impl Sentinels {
             match answer {
                 Ok(answer) => {
                     tally.answers.push(answer);
-                    round.has_one();
+                    round.note_answer();
                 }
                 // An error that lasts says what to change, whichever Sentinel is down.
                 Err(error) if failed.as_ref().is_none_or(Error::is_retryable) => {
@@ -203,7 +203,7 @@ impl Sentinels {
                 if age == Some(Duration::ZERO) {
                     break;
                 }
-                round.has_enough();
+                round.note_enough();
             }
         }
         (tally, failed)

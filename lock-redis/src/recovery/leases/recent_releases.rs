@@ -12,20 +12,21 @@ use super::{
 use crate::args::mode;
 
 /// How many are reclaimed at most.
-const MOST: usize = 4096;
+const MAX_RELEASES: usize = 4096;
 
-/// It keeps copies. So what a lease has allocated is freed by its holder, whose next lease gets the
+/// Releases to repeat after a loss of data. They are copies, so
+/// what a lease has allocated is freed by its holder, whose next lease gets the
 /// same memory from the allocator's cache.
 #[derive(Debug, Default)]
-pub(super) struct Answered {
+pub(super) struct RecentReleases {
     /// The latest last.
-    releases: Vec<Release>,
+    releases: Vec<KeyRelease>,
     text: String,
 }
 
 /// The release of one key.
 #[derive(Debug)]
-struct Release {
+struct KeyRelease {
     /// Where the name of its record is in the text.
     record: Range<usize>,
     claim: Range<usize>,
@@ -38,16 +39,16 @@ struct Release {
     until: Timestamp,
 }
 
-impl Answered {
+impl RecentReleases {
     /// Adds the release of these keys of a lease, which keeps them for its minimum `hold`.
     pub(super) fn push(&mut self, lease: &Lease, keys: Keys, hold: Duration) {
-        if self.releases.len() >= 2 * MOST {
+        if self.releases.len() >= 2 * MAX_RELEASES {
             // No clock is read on this path: the time of the grant is recent enough.
             self.compact(lease.since);
         }
         let claim = append(&mut self.text, lease.args.claim());
         for record in lease.records(keys) {
-            self.releases.push(Release {
+            self.releases.push(KeyRelease {
                 record: append(&mut self.text, record),
                 claim: claim.clone(),
                 shard: lease.shard,
@@ -96,8 +97,8 @@ impl Answered {
     /// Keeps those that still matter: the latest ones of leases that would not have ended yet. An
     /// exclusive one covers the earlier ones of its key that would have ended no later.
     fn compact(&mut self, now: Timestamp) {
-        let mut covered = HashMap::with_capacity_and_hasher(MOST, RandomState::default());
-        let is_uncovered = |release: &&Release| {
+        let mut covered = HashMap::with_capacity_and_hasher(MAX_RELEASES, RandomState::default());
+        let is_uncovered = |release: &&KeyRelease| {
             let until = covered.entry(&self.text[release.record.clone()]).or_default();
             let is_uncovered = release.until > *until;
             if is_uncovered && release.share.0.is_exclusive() {
@@ -106,10 +107,10 @@ impl Answered {
             is_uncovered
         };
         let live = self.releases.iter().rev().filter(|release| release.until > now);
-        let kept: Vec<_> = live.filter(is_uncovered).take(MOST).collect();
+        let kept: Vec<_> = live.filter(is_uncovered).take(MAX_RELEASES).collect();
         let mut text = String::with_capacity(self.text.capacity());
         let mut releases = Vec::with_capacity(self.releases.capacity());
-        releases.extend(kept.into_iter().rev().map(|release| Release {
+        releases.extend(kept.into_iter().rev().map(|release| KeyRelease {
             record: append(&mut text, &self.text[release.record.clone()]),
             claim: append(&mut text, &self.text[release.claim.clone()]),
             ..*release
@@ -134,17 +135,19 @@ mod tests {
         lease.claims(lease.keys, Timestamp::ORIGIN, Timestamp::ORIGIN)
     }
 
-    fn push(answered: &mut Answered, lease: &Lease) {
+    fn push(answered: &mut RecentReleases, lease: &Lease) {
         answered.push(lease, lease.keys, Duration::ZERO);
     }
 
     #[test]
     fn a_busy_key_displaces_no_other_and_a_shared_release_covers_no_earlier_one() {
-        let (mut answered, both) = (Answered::default(), lease(&["a", "busy"], 1));
+        let mut answered = RecentReleases::default();
+        let both = lease(&["a", "busy"], 1);
         let read = |token| Lease { permits: Some(1), ..lease(&["read"], token) };
-        let (reads, mut busy) = ([read(2), read(3)], lease(&["busy"], 4));
+        let reads = [read(2), read(3)];
+        let mut busy = lease(&["busy"], 4);
         [&both, &reads[0], &reads[1]].into_iter().for_each(|lease| push(&mut answered, lease));
-        for _ in 0..5 * MOST {
+        for _ in 0..5 * MAX_RELEASES {
             busy.token = FencingToken::new(busy.token.get() + 1).unwrap();
             push(&mut answered, &busy);
         }
@@ -155,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_release_covers_no_earlier_lease_that_would_last_longer() {
-        let (mut answered, long) = (Answered::default(), lease(&["k"], 1));
+        let mut answered = RecentReleases::default();
+        let long = lease(&["k"], 1);
         let short = Lease { until: Timestamp::ORIGIN + long.ttl / 2, ..lease(&["k"], 2) };
         [&long, &short].into_iter().for_each(|lease| push(&mut answered, lease));
         assert_eq!(answered.claims(0, Timestamp::ORIGIN).len(), 2);
@@ -164,11 +168,11 @@ mod tests {
 
     #[test]
     fn of_too_many_keys_the_latest_are_kept() {
-        let all: Vec<_> = (1..3 * MOST).map(|it| lease(&[&it.to_string()], it)).collect();
-        let mut answered = Answered::default();
+        let all: Vec<_> = (1..3 * MAX_RELEASES).map(|it| lease(&[&it.to_string()], it)).collect();
+        let mut answered = RecentReleases::default();
         all.iter().for_each(|lease| push(&mut answered, lease));
-        assert!(answered.releases.len() <= 2 * MOST);
-        let latest: Vec<_> = all[all.len() - MOST..].iter().flat_map(claims).collect();
+        assert!(answered.releases.len() <= 2 * MAX_RELEASES);
+        let latest: Vec<_> = all[all.len() - MAX_RELEASES..].iter().flat_map(claims).collect();
         assert!(answered.claims(0, Timestamp::ORIGIN) == latest);
     }
 }
