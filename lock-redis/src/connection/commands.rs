@@ -82,10 +82,11 @@ impl Commands {
         let Inner { patience, runtime, .. } = &*self.0;
         let answer = pin!(self.ask_patiently(command));
         let answer = patience.wait(runtime.clock(), answer, is_given_up).await;
-        if matches!(&answer, Some(Err(error)) if error.code().is_none()) {
+        let answer = answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()));
+        if matches!(&answer, Err(error) if error.code().is_none()) {
             patience.note_broken();
         }
-        answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+        answer
     }
 
     /// Waits until some answer is overdue at `gives_up` or later. That is an instant on the clock

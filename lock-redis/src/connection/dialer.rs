@@ -1,13 +1,13 @@
 //! Opens sockets to the servers of a backend, with its login, certificates and timeouts.
 
 use std::sync::{
-    Arc,
+    Arc, Weak,
     atomic::{AtomicBool, Ordering},
 };
 
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::{BoxFuture, pending, try_join_all};
 use leasehold::{
-    __internal::Timeout, Effect, Error, ErrorKind, Result, Runtime, runtime::SystemClock,
+    __internal::Timeout, Effect, Error, ErrorKind, Result, Runtime, observe, runtime::SystemClock,
     timeout_at,
 };
 use redis::{
@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use super::{
     client::{Transport, tcp},
     commands::{Closed, Commands},
+    probing::answers_another,
     socket::Socket,
 };
 use crate::{
@@ -33,6 +34,17 @@ const BUFFERED_COMMANDS: usize = 1 << 20;
 
 /// Messages that are published. The channel closes when the connection ends.
 pub(crate) type Messages = mpsc::UnboundedReceiver<Msg>;
+
+/// How to log in.
+#[derive(Clone, Copy)]
+enum Peer {
+    Server,
+    /// `shares`: whether it takes the login of the server.
+    Sentinel {
+        shares: bool,
+        protocol: ProtocolVersion,
+    },
+}
 
 /// The settings that all connections of a backend have in common.
 pub(crate) struct Dialer {
@@ -49,19 +61,22 @@ pub(crate) struct Dialer {
     pub(crate) runtime: Runtime,
     /// The same, for the wait for an answer: a server does not follow a virtual clock.
     pub(crate) real_time: Runtime,
+    me: Weak<Self>,
 }
 
 impl Dialer {
-    pub(crate) fn new(config: &RedisConfig) -> Result<Self> {
+    pub(crate) fn new(config: &RedisConfig) -> Result<Arc<Self>> {
         let info = config.server.endpoints()?.info.set_tcp_settings(tcp(config.user_timeout.get()));
         // Only this version of the protocol lets a client notice that its connection was closed.
         let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
         let info = info.set_redis_settings(settings);
-        Ok(Self {
+        let transport = Transport::new(config)?;
+        let sentinel_login = config.sentinel_credentials()?;
+        Ok(Arc::new_cyclic(|me| Self {
             info,
-            transport: Transport::new(config)?,
+            transport,
             credentials: config.credentials.clone(),
-            sentinel_login: config.sentinel_credentials()?,
+            sentinel_login,
             sentinels_share_login: AtomicBool::new(false),
             name: config.name(),
             response_timeout: config.response_timeout,
@@ -71,7 +86,8 @@ impl Dialer {
                 runtime if runtime.is_background() => runtime,
                 runtime => leasehold::__internal::with_clock(runtime, Arc::new(SystemClock::new())),
             },
-        })
+            me: Weak::clone(me),
+        }))
     }
 
     /// The user that connects.
@@ -85,7 +101,7 @@ impl Dialer {
         address: &ConnectionAddr,
         messages: Option<mpsc::UnboundedSender<Msg>>,
     ) -> Result<Socket> {
-        self.connect(address, self.server_login().await?, messages).await
+        self.connect(address, Peer::Server, messages).await
     }
 
     /// Gives a new connection its name, and reads what the server says of itself.
@@ -105,11 +121,12 @@ impl Dialer {
     /// only if it refuses to answer `command` without one.
     pub(crate) async fn open_sentinel(&self, at: &ConnectionAddr, command: &Cmd) -> Result<Socket> {
         let ask = |shares| async move {
-            let login = self.sentinel_login(shares).await?;
-            let socket = match self.connect(at, login.clone(), None).await {
+            let connect = |protocol| self.connect(at, Peer::Sentinel { shares, protocol }, None);
+            // RESP3 begins with a command, whose answer shows why a client is turned away.
+            let socket = match connect(ProtocolVersion::RESP3).await {
                 // Version 5 has no `HELLO`.
                 Err(error) if error.kind() == ErrorKind::Unsupported => {
-                    self.connect(at, login.set_protocol(ProtocolVersion::RESP2), None).await?
+                    connect(ProtocolVersion::RESP2).await?
                 }
                 connected => connected?,
             };
@@ -141,11 +158,16 @@ impl Dialer {
     fn connect<'a>(
         &'a self,
         at: &'a ConnectionAddr,
-        login: RedisConnectionInfo,
+        peer: Peer,
         messages: Option<mpsc::UnboundedSender<Msg>>,
     ) -> BoxFuture<'a, Result<Socket>> {
         Box::pin(async move {
-            let (login, rest) = split_login(login);
+            let (login, rest) = split_login(match peer {
+                Peer::Server => self.server_login().await?,
+                Peer::Sentinel { shares, protocol } => {
+                    self.sentinel_login(shares).await?.set_protocol(protocol)
+                }
+            });
             let (closed, pushes) = Closed::new(messages);
             // This and `Commands` have timeouts of their own.
             let mut config = AsyncConnectionConfig::new()
@@ -157,9 +179,13 @@ impl Dialer {
             }
             let info = self.info.clone().set_addr(at.clone()).set_redis_settings(login);
             let connecting = async {
+                let began = self.real_time.now();
                 let (connection, driver) = self.transport.connect(info, config).await?;
                 let commands = Commands::new(connection, self.response_timeout, &self.real_time);
-                let socket = Socket::new(commands, closed, driver, &self.runtime);
+                // Connecting has taken two round trips or more.
+                commands.patience().note_latency(self.real_time.now().since(began) / 2);
+                let death = self.until_dead(commands.clone(), at.clone(), peer);
+                let socket = Socket::new(commands, closed, driver, death, &self.runtime);
                 for command in &rest {
                     socket.commands.ask_patiently(command).await?;
                 }
@@ -174,6 +200,24 @@ impl Dialer {
                 return Err(unavailable(message));
             };
             connected.map_err(error::connecting)
+        })
+    }
+
+    /// Ends when another connection to the same address has shown that this one is dead.
+    fn until_dead(
+        &self,
+        commands: Commands,
+        at: ConnectionAddr,
+        peer: Peer,
+    ) -> BoxFuture<'static, ()> {
+        let dialer = self.me.upgrade();
+        Box::pin(async move {
+            let Some(dialer) = dialer else { return pending().await };
+            let runtime = &dialer.real_time;
+            let patience = commands.patience();
+            let probe = || answers_another(|| dialer.connect(&at, peer, None), patience, runtime);
+            patience.until_dead(runtime.clock(), probe).await;
+            observe::debug!(server = %at, "a connection is silent, and another answers: replacing it");
         })
     }
 
@@ -194,8 +238,7 @@ impl Dialer {
         if shares {
             return Ok(self.server_login().await?.set_db(0));
         }
-        // RESP3 begins with a command, whose answer shows why a client is turned away.
-        let settings = RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP3);
+        let settings = RedisConnectionInfo::default();
         Ok(match &self.sentinel_login {
             Some(login) => login.put_into(settings),
             None => settings,

@@ -6,6 +6,7 @@ mod commands;
 mod dialer;
 mod epoch;
 mod multiplexed;
+mod probing;
 mod scan;
 mod socket;
 mod stream;

@@ -10,7 +10,10 @@ use std::{
     task::{Context, Poll, Wake, Waker},
 };
 
-use futures::{future::BoxFuture, task::AtomicWaker};
+use futures::{
+    future::{BoxFuture, abortable},
+    task::AtomicWaker,
+};
 use leasehold::Runtime;
 use tokio::sync::mpsc;
 
@@ -28,11 +31,13 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Starts the task. `driver` does the reading and writing for `commands`.
+    /// Starts the task. `driver` does the reading and writing for `commands`, until `death`
+    /// ends. All commands then fail at once, as if the server had closed the socket.
     pub(super) fn new(
         commands: Commands,
         closed: Closed,
         driver: BoxFuture<'static, ()>,
+        death: BoxFuture<'static, ()>,
         runtime: &Runtime,
     ) -> Self {
         let (guests, mut arriving) = mpsc::unbounded_channel::<BoxFuture<'static, ()>>();
@@ -41,15 +46,21 @@ impl Socket {
                 guest.await;
             }
         };
-        // A guest outlives a socket that the server has closed.
+        let (driver, stop) = abortable(driver);
+        // A guest outlives a socket that has ended.
         let driving = async {
-            driver.await;
+            let _ended_or_stopped = driver.await;
+            pending::<()>().await;
+        };
+        let watching = async move {
+            death.await;
+            stop.abort();
             pending::<()>().await;
         };
         runtime.spawn(Box::pin(async {
             // The socket first: after a pause of this thread, an answer that lies there has not
             // timed out.
-            poll_when_woken([pin!(driving), pin!(hosting)]).await;
+            poll_when_woken([pin!(driving), pin!(hosting), pin!(watching)]).await;
         }));
         Self { commands, closed, guests }
     }
@@ -62,10 +73,12 @@ impl Socket {
     }
 }
 
-/// Polls each of the parts when it is woken, until one has ended. If one wakes the other, that is
+/// Polls each of the parts when it is woken, until one has ended. If one wakes another, that is
 /// polled at once.
-async fn poll_when_woken(mut parts: [Pin<&mut (dyn Future<Output = ()> + Send)>; 2]) {
-    let wakes = Arc::new(Wakes { state: AtomicU8::new(PARTS[0] | PARTS[1]), ..Wakes::default() });
+async fn poll_when_woken<const N: usize>(
+    mut parts: [Pin<&mut (dyn Future<Output = ()> + Send)>; N],
+) {
+    let wakes = Arc::new(Wakes { state: AtomicU8::new(PARTS.iter().sum()), ..Wakes::default() });
     let wakers = PARTS.map(|bit| Waker::from(Arc::new(Part { bit, wakes: Arc::clone(&wakes) })));
     poll_fn(|context| {
         wakes.task.register(context.waker());
@@ -90,7 +103,7 @@ async fn poll_when_woken(mut parts: [Pin<&mut (dyn Future<Output = ()> + Send)>;
 
 /// The bits of [`Wakes::state`]: the task is being polled, and each part that was woken.
 const POLLED: u8 = 1;
-const PARTS: [u8; 2] = [2, 4];
+const PARTS: [u8; 3] = [2, 4, 8];
 
 #[derive(Default)]
 struct Wakes {

@@ -4,7 +4,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, Either, select};
 use leasehold::{
-    __internal::{Mutex, yield_now},
+    __internal::{DIAL_INTERVAL, Mutex, yield_now},
     Error, Result, Runtime, Timestamp, observe, timeout_at,
 };
 
@@ -147,8 +147,12 @@ impl Lane {
         let mut attempt = self.attempt.lock();
         let (last_error, dialing) = match &*attempt.progress.borrow() {
             Progress::Ended(Ok(link)) if !link.is_broken() => return Ok(link.clone()),
-            // More dials would only make it slower.
-            Progress::Ended(Ok(broken)) if broken.commands().is_slow() => (None, Dialing::Once),
+            // More dials would only make a slow server slower.
+            Progress::Ended(Ok(broken))
+                if !broken.commands().patience().is_suspicious(DIAL_INTERVAL) =>
+            {
+                (None, Dialing::Once)
+            }
             Progress::Ended(Ok(_broken)) => (None, Dialing::EachSecond),
             Progress::Ended(Err(cause)) => (Some(cause.clone()), Dialing::EachSecond),
             Progress::Running(pulse) => {

@@ -1,8 +1,5 @@
 //! Extends leases that use the same connection, in one script.
 
-use std::pin::pin;
-
-use futures::future::{pending, select};
 use leasehold::{Extension, LeaseId, LockKey, Result, Timestamp, Ttl, backend::ExtendRequest};
 
 use super::core::Core;
@@ -40,7 +37,7 @@ impl Core {
         };
         loop {
             let extending = self.nodes.call(&first.key, &records[0], resend, |link| async move {
-                self.extend_on(&link, leases, records, resend).await
+                self.extend_on(&link, leases, records).await
             });
             match extending.await {
                 Err(error)
@@ -64,7 +61,6 @@ impl Core {
         link: &Link,
         leases: &[ExtendRequest],
         records: &[String],
-        resend: Resend,
     ) -> Result<Vec<Result<Extension>>> {
         let extending = link.perform(Intent::Extend, |_epoch| async move {
             let args = leases
@@ -73,8 +69,7 @@ impl Core {
             let args: Vec<_> = args.collect();
             let args: Vec<_> = args.iter().map(String::as_bytes).collect();
             let sent = self.runtime.now();
-            let extending = pin!(link.queue().script(Op::Extend, records, &args));
-            let answer = select(extending, pin!(self.hurry(link, resend))).await.factor_first().0?;
+            let answer = link.queue().script(Op::Extend, records, &args).await?;
             let (now, answers) = reply::extended(&answer, records.len())?;
             link.compare_clocks(sent, now);
             let outcome = outcome(leases, &answers, sent);
@@ -86,20 +81,6 @@ impl Core {
             each.for_each(|(answer, _)| *answer = Ok(Extension::Lost));
         }
         Ok(answers)
-    }
-
-    /// A short lease can't wait until a silent connection counts as dead. So this gives the
-    /// connection up after a third of a renewal's time, unless the server is known to be slow.
-    async fn hurry<T>(&self, link: &Link, resend: Resend) -> T {
-        if let Resend::Until(until) = resend {
-            let sent = self.runtime.now();
-            let gives_up = sent + (until.since(sent) / 3).max(self.response_timeout * 2);
-            link.commands().overdue(gives_up, &self.runtime).await;
-            if !link.commands().is_slow() {
-                link.abandon();
-            }
-        }
-        pending().await
     }
 }
 

@@ -28,7 +28,7 @@ impl Nodes {
     /// primaries.
     pub(crate) async fn connect(config: &RedisConfig, process: &Arc<Process>) -> Result<Self> {
         let Endpoints { hosts, primary, .. } = config.server.endpoints()?;
-        let dialer = Arc::new(Dialer::new(config)?);
+        let dialer = Dialer::new(config)?;
         if let Some(name) = primary {
             let first = hosts.first().cloned().ok_or_else(|| no_cluster(&hosts))?;
             let sentinels = Sentinels::new(&dialer, config, hosts, name);

@@ -238,7 +238,7 @@ impl Reliance {
 fn unconfirmed(setup: Setup) -> Error {
     let who = match setup {
         Setup::Cluster => "the Cluster's primaries",
-        Setup::Sentinels | Setup::Address => "the Sentinels",
+        Setup::Sentinels | Setup::Address => "the Sentinels, or fewer than their `quorum`,",
     };
     unavailable(format!(
         "this server may have been replaced: not all of its replicas follow it, and no majority of \
