@@ -1,13 +1,14 @@
 //! The first connection of a backend: made at once, or in the background until it succeeds.
 
 use std::{
+    pin::pin,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, pending, select};
 use leasehold::{
-    __internal::{Mutex, Opaque},
+    __internal::{Mutex, Opaque, Timeout},
     Backoff, Effect, Error, ErrorKind, Result, Timestamp,
     backend::RevocationListener,
     observe, timeout_at,
@@ -15,6 +16,8 @@ use leasehold::{
 
 use crate::{
     config::RedisConfig,
+    connection::Dialer,
+    error::{connecting_to, unavailable},
     ops::{self, Core, RefusalLog, SentIds},
     queue::Queue,
     recovery::{Process, SHORT_QUARANTINE},
@@ -25,6 +28,12 @@ use crate::{
 /// The pauses between attempts.
 const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(1));
 
+/// For how long calls wait for the first attempt to connect, unless a `connection_timeout` is set.
+const ALLOWANCE: Duration = Duration::from_secs(1);
+/// How much longer they wait if a server has answered promptly by then. That covers the other steps
+/// of connecting, and a grace period in which nobody is awaited.
+const PROMPT_ALLOWANCE: Duration = Duration::from_secs(5);
+
 /// How many causes are logged at most, since their text may differ each time.
 const CAUSES: usize = 8;
 
@@ -34,7 +43,8 @@ pub(crate) struct Startup {
     /// The entry for this process in each server's registry.
     process: Arc<Process>,
     connected: OnceLock<Arc<Queue>>,
-    /// Why the last attempt in the background failed. The sender is gone while no task makes any.
+    /// Why the last attempt in the background failed, or that it takes too long. The sender is gone
+    /// while no task makes any.
     failure: Mutex<watch::Receiver<Option<Error>>>,
 }
 
@@ -65,12 +75,39 @@ impl Startup {
 
     /// One attempt to connect, with all checks of the server.
     pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Arc<Queue>>> {
+        Box::pin(async move { self.connect_by(&Dialer::new(&self.config)?).await })
+    }
+
+    /// The same in the background. If it takes too long for a call, it says so, and goes on.
+    async fn attempt(&self, failure: &watch::Sender<Option<Error>>) -> Result<Arc<Queue>> {
+        let dialer = Dialer::new(&self.config)?;
+        let allowance = async {
+            let runtime = &self.config.runtime;
+            runtime
+                .sleep(match self.config.connection_timeout {
+                    Timeout::Default(_) => ALLOWANCE,
+                    Timeout::Set(timeout) => timeout,
+                })
+                .await;
+            if dialer.has_prompt_peer() {
+                runtime.sleep(PROMPT_ALLOWANCE).await;
+            }
+            let message = "not connected yet: the server is slow or silent, and connecting goes on";
+            let error = connecting_to(&self.config.server.addresses()?, unavailable(message));
+            failure
+                .send_if_modified(|failure| failure.is_none() && failure.replace(error).is_none());
+            pending().await
+        };
+        select(self.connect_by(&dialer), pin!(allowance)).await.factor_first().0
+    }
+
+    fn connect_by<'a>(&'a self, dialer: &'a Arc<Dialer>) -> BoxFuture<'a, Result<Arc<Queue>>> {
         Box::pin(async move {
             let config = &self.config;
             // A request may still reach the server this long after it was sent.
             let max_transit = config.max_transit();
             let core = Arc::new(Core {
-                nodes: Opaque::new(Nodes::connect(config, &self.process).await?),
+                nodes: Opaque::new(Nodes::connect(config, dialer, &self.process).await?),
                 refusal_log: RefusalLog::new(config.server.addresses()?, config.runtime.clone()),
                 process: Arc::clone(&self.process),
                 keyspace: config.keyspace()?,
@@ -119,8 +156,8 @@ impl Startup {
         failure.clone()
     }
 
-    /// Waits for the connection: for the first attempt, and after a failed one until `until`, or
-    /// for one `response_timeout` if that is `None`. A refusal is returned at once.
+    /// Waits for the connection: during the allowance of the first attempt, and after that until
+    /// `until`, or for one `response_timeout` if that is `None`. A refusal is returned at once.
     pub(crate) async fn wait(self: &Arc<Self>, until: Option<Timestamp>) -> Result<&Arc<Queue>> {
         let (runtime, mut failure) = (&self.config.runtime, self.keep_trying());
         let until = until.unwrap_or_else(|| runtime.now() + self.config.response_timeout.get());
@@ -155,7 +192,7 @@ impl Drop for Startup {
 async fn until_connected(startup: Weak<Startup>, failure: watch::Sender<Option<Error>>) {
     let (mut failed, mut causes) = (0, Vec::new());
     while let Some(startup) = startup.upgrade() {
-        let Err(error) = startup.connect().await else {
+        let Err(error) = startup.attempt(&failure).await else {
             if !causes.is_empty() {
                 observe::info!("connected to the server");
             }

@@ -133,7 +133,7 @@ impl LockBackend for RedisBackend {
     }
 
     fn first_connection(&self) -> Option<Connecting<'_>> {
-        // With a deadline that has passed, `connected` waits for the first attempt alone.
+        // With a deadline that has passed, `connected` waits only during the allowance.
         let attempt = async { drop(self.connected(Some(Timestamp::ORIGIN)).await) };
         self.startup.connected().is_none().then(|| Box::pin(attempt) as Connecting<'_>)
     }

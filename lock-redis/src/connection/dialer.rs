@@ -61,6 +61,9 @@ pub(crate) struct Dialer {
     pub(crate) runtime: Runtime,
     /// The same, for the wait for an answer: a server does not follow a virtual clock.
     pub(crate) real_time: Runtime,
+    /// Whether any server or Sentinel has answered its first question within the
+    /// `response_timeout`.
+    has_prompt_peer: AtomicBool,
     me: Weak<Self>,
 }
 
@@ -86,6 +89,7 @@ impl Dialer {
                 runtime if runtime.is_background() => runtime,
                 runtime => leasehold::__internal::with_clock(runtime, Arc::new(SystemClock::new())),
             },
+            has_prompt_peer: AtomicBool::new(false),
             me: Weak::clone(me),
         }))
     }
@@ -106,7 +110,17 @@ impl Dialer {
 
     /// Gives a new connection its name, and reads what the server says of itself.
     pub(crate) async fn introduce(&self, socket: &Socket) -> Result<ServerInfo> {
-        socket.commands.server_info(Some(&self.name)).await
+        let info = socket.commands.server_info(Some(&self.name)).await?;
+        self.note_first_answer(socket);
+        Ok(info)
+    }
+
+    fn note_first_answer(&self, socket: &Socket) {
+        self.has_prompt_peer.fetch_or(!socket.commands.is_slow(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_prompt_peer(&self) -> bool {
+        self.has_prompt_peer.load(Ordering::Relaxed)
     }
 
     /// Asks a server, on a new connection.
@@ -131,6 +145,7 @@ impl Dialer {
                 connected => connected?,
             };
             socket.commands.ask(command).await.map_err(error::command)?;
+            self.note_first_answer(&socket);
             Ok(socket)
         };
         let shares = self.sentinels_share_login.load(Ordering::Relaxed);

@@ -6,8 +6,8 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use futures::{FutureExt as _, future::join_all};
-use leasehold::{__internal::Mutex, Error, ErrorKind, Result, Runtime, Timestamp};
+use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use leasehold::{__internal::Mutex, Error, ErrorKind, Result, Runtime, Timestamp, timeout_at};
 use redis::ConnectionAddr;
 
 use super::slots::Map;
@@ -77,7 +77,21 @@ impl Cluster {
         });
         cluster.discover(seed).boxed().await?;
         let nodes = cluster.nodes();
-        let connected = join_all(nodes.iter().map(|node| node.connected())).await;
+        let mut connecting: FuturesUnordered<_> =
+            nodes.iter().map(|node| node.connected()).collect();
+        let runtime = cluster.runtime();
+        let began = runtime.now();
+        let mut until = Timestamp::MAX;
+        let mut connected = Vec::new();
+        while let Some(Some(result)) = timeout_at(runtime.clock(), until, connecting.next()).await {
+            // A silent primary gets as long again as the first has taken, and the time of an
+            // answer.
+            if result.is_ok() {
+                let now = runtime.now();
+                until = until.min(now + now.since(began) + config.response_timeout.get());
+            }
+            connected.push(result);
+        }
         let some = connected.iter().any(Result::is_ok);
         let mut failed = connected.into_iter().filter_map(Result::err);
         // A server that can't be reached may be back soon. One that is not fit for locks stays

@@ -1,9 +1,9 @@
 //! The servers that have the keys: one, or the primaries of a Cluster.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, future::join_all};
-use leasehold::{Error, LockKey, Result};
+use futures::{FutureExt as _, StreamExt as _, future::join_all, stream::FuturesUnordered};
+use leasehold::{__internal::timeout, Error, LockKey, Result};
 use redis::ConnectionAddr;
 
 use super::{cluster::Cluster, sentinel::Sentinels};
@@ -16,6 +16,9 @@ use crate::{
     recovery::Process,
 };
 
+/// How long a host of the url has to answer before the next one is dialled too.
+const HEAD_START: Duration = Duration::from_millis(250);
+
 /// The servers of a backend. An operation goes to the one that has its key.
 #[derive(Clone, Debug)]
 pub(crate) enum Nodes {
@@ -26,19 +29,27 @@ pub(crate) enum Nodes {
 impl Nodes {
     /// Connects to the server that the settings name; if it belongs to a Cluster, to all of its
     /// primaries.
-    pub(crate) async fn connect(config: &RedisConfig, process: &Arc<Process>) -> Result<Self> {
-        let Endpoints { hosts, primary, .. } = config.server.endpoints()?;
-        let dialer = Dialer::new(config)?;
+    pub(crate) async fn connect(
+        config: &RedisConfig,
+        dialer: &Arc<Dialer>,
+        process: &Arc<Process>,
+    ) -> Result<Self> {
+        let Endpoints { mut hosts, primary, .. } = config.server.endpoints()?;
         if let Some(name) = primary {
             let first = hosts.first().cloned().ok_or_else(|| no_cluster(&hosts))?;
-            let sentinels = Sentinels::new(&dialer, config, hosts, name);
-            let connector = Connector::new(config, &dialer, process, first, sentinels)?;
-            return connect(config, &dialer, process, &connector).await;
+            let sentinels = Sentinels::new(dialer, config, hosts, name);
+            let connector = Connector::new(config, dialer, process, first, sentinels)?;
+            return connect(config, dialer, process, &connector).await;
         }
-        let (several, mut failed) = (hosts.len() > 1, None);
+        let several = hosts.len() > 1;
+        if several {
+            let first = first_to_answer(dialer, &hosts).await?;
+            hosts.rotate_left(first);
+        }
+        let mut failed = None;
         for host in &hosts {
-            let connector = Connector::new(config, &dialer, process, host.clone(), Fixed)?;
-            match connect(config, &dialer, process, &connector).await {
+            let connector = Connector::new(config, dialer, process, host.clone(), Fixed)?;
+            match connect(config, dialer, process, &connector).await {
                 Ok(Self::One(_)) if several => return Err(no_cluster(&hosts)),
                 Err(error) if several && error.is_retryable() => failed = failed.or(Some(error)),
                 connected => return connected,
@@ -96,6 +107,27 @@ impl Nodes {
             reached.then_some(node)
         });
         join_all(each).await.into_iter().flatten().collect()
+    }
+}
+
+/// The place of the host that answers first. Each is dialled a moment after the one before, or as
+/// soon as that has failed. If none answers, this is the error of the first.
+async fn first_to_answer(dialer: &Dialer, hosts: &[ConnectionAddr]) -> Result<usize> {
+    let mut rest = hosts.iter().enumerate();
+    let mut dials = FuturesUnordered::new();
+    let mut errors = BTreeMap::new();
+    loop {
+        dials.extend(
+            rest.next().map(|(place, host)| async move { (place, dialer.open(host, None).await) }),
+        );
+        match timeout(dialer.runtime.clock(), HEAD_START, dials.next()).await {
+            Some(Some((place, Err(error)))) if error.is_retryable() => {
+                errors.insert(place, error::connecting_to(&hosts[place].to_string(), error));
+            }
+            Some(Some((place, _))) => return Ok(place),
+            Some(None) => return errors.into_values().next().map_or(Ok(0), Err),
+            None => {}
+        }
     }
 }
 
