@@ -1,6 +1,13 @@
 //! The arguments of the scripts.
 
-use std::{iter, sync::Arc, time::Duration};
+use std::{
+    iter,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 use leasehold::{
     FencingToken, LeaseId, LockKey, Mode, Timestamp,
@@ -44,6 +51,32 @@ pub(crate) struct AcquireArgs {
     ends: [usize; 2],
     /// The lease to replace, if these are the arguments of `resume.lua`.
     pub(crate) resumes: Option<LeaseId>,
+    pub(crate) dispatch: Dispatch,
+}
+
+/// Whether any copy of a request was sent. Its sender, and a caller that gives up, race for that.
+#[derive(Debug, Default)]
+pub(crate) struct Dispatch(AtomicU8);
+
+impl Dispatch {
+    const OPEN: u8 = 0;
+    const SENT: u8 = 1;
+    const WITHDRAWN: u8 = 2;
+
+    /// False if the request was withdrawn, and must not be sent.
+    pub(crate) fn send(&self) -> bool {
+        self.0.compare_exchange(Self::OPEN, Self::SENT, SeqCst, SeqCst) != Err(Self::WITHDRAWN)
+    }
+
+    /// False if it is too late for that.
+    pub(crate) fn withdraw(&self) -> bool {
+        self.0.compare_exchange(Self::OPEN, Self::WITHDRAWN, SeqCst, SeqCst) != Err(Self::SENT)
+    }
+
+    /// Called when the caller asks again.
+    pub(crate) fn reopen(&self) {
+        let _was_sent = self.0.compare_exchange(Self::WITHDRAWN, Self::OPEN, SeqCst, SeqCst);
+    }
 }
 
 impl AcquireArgs {
@@ -56,7 +89,7 @@ impl AcquireArgs {
         }
         let ends = [first.unwrap_or_default(), text.len()];
         push_claim(&mut text, request);
-        Self { request: request.clone(), text, ends, resumes: None }
+        Self { request: request.clone(), text, ends, resumes: None, dispatch: Dispatch::default() }
     }
 
     pub(crate) fn resuming(request: &ResumeRequest, keyspace: &Keyspace) -> Self {

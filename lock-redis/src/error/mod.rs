@@ -28,6 +28,8 @@ pub(crate) enum Again {
     /// It is too soon after a restart or a failover to extend leases. The operation is repeated at
     /// the instant that the server has named for that.
     TooEarly,
+    /// So many operations were ahead of it that its answer would have come too late.
+    Overloaded,
 }
 
 impl Again {
@@ -36,6 +38,7 @@ impl Again {
             Self::Unsent => "the connection failed before this was sent",
             Self::Outdated => "the server has restarted each time it is asked",
             Self::TooEarly => "the server restarted, and extends no lease yet",
+            Self::Overloaded => "more locks are requested than the server answers in time",
         };
         unavailable(message).with_source(self)
     }
@@ -51,6 +54,7 @@ impl fmt::Display for Again {
             Self::Unsent => "it has ended, or does not answer",
             Self::Outdated => "what this process knew of it was outdated",
             Self::TooEarly => "an old primary may still go on",
+            Self::Overloaded => "this request was not sent",
         })
     }
 }

@@ -32,6 +32,16 @@ pub(crate) enum Resend {
     AsWaiterUntil(Timestamp),
 }
 
+impl Resend {
+    /// Until when its caller waits. `None` for a single call.
+    pub(crate) const fn deadline(self) -> Option<Timestamp> {
+        match self {
+            Self::Until(until) | Self::AsWaiterUntil(until) => Some(until),
+            Self::UntilTimeout | Self::Never | Self::InBackground => None,
+        }
+    }
+}
+
 /// The answer to an operation.
 #[derive(Debug)]
 pub(crate) struct Called<T> {

@@ -61,8 +61,8 @@ impl Core {
             return Err(Error::unsupported(message));
         }
         let asking = self.nodes.call(request.key(), args.record(), resend, |link| async move {
-            let in_flight = self.sent_ids.sending(request.id());
-            let answered = self.acquire_on(&link, args, ticket, class).await;
+            let in_flight = self.sent_ids.sending(args);
+            let answered = self.acquire_on(&link, args, ticket, class, resend.deadline()).await;
             self.refusal_log.answered(request.key(), answered.as_ref().map(|it| &it.acquired));
             // Unless the effect is unknown, no copy of it can reach the server later.
             if !answered.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
@@ -85,6 +85,7 @@ impl Core {
         args: &Arc<AcquireArgs>,
         ticket: Option<&Ticket>,
         class: Class,
+        deadline: Option<Timestamp>,
     ) -> Result<Answered> {
         let asking = link.perform(Intent::Acquire, |epoch| async move {
             let now = self.runtime.now();
@@ -93,7 +94,8 @@ impl Core {
                 let asking = pin!(async {
                     let quarantine = link.quarantine_or_check(&epoch, now);
                     let (args, epoch) = (Arc::clone(args), Arc::clone(&epoch));
-                    let acquiring = Acquiring { args, ticket: ticket.cloned(), epoch, quarantine };
+                    let acquiring =
+                        Acquiring { args, ticket: ticket.cloned(), deadline, epoch, quarantine };
                     link.queue().acquire(acquiring, class).await
                 });
                 link.run_if_fit(now, asking).await?

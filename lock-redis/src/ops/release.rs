@@ -21,6 +21,9 @@ impl Core {
         kind: ReleaseKind,
         resend: Resend,
     ) -> Result<Release> {
+        if self.sent_ids.is_withdrawn(id) {
+            return Ok(Release::NotHeld);
+        }
         let resend = if is_unawaited() { Resend::InBackground } else { resend };
         let Releasing { empties_manifest, deletes } = self.process.releasing(id, key, kind);
         let record = match deletes.filter(|_| kind == ReleaseKind::Plain) {

@@ -12,7 +12,7 @@ use std::{
 
 use leasehold::{__internal::Mutex, LeaseId, Runtime, Timestamp, backend::AcquireRequest};
 
-use crate::args::ReleaseKind;
+use crate::args::{AcquireArgs, ReleaseKind};
 
 /// The ids of acquires and releases that had no answer, also because their caller dropped them, and
 /// of leases with a minimum hold. If an id is released whose acquire had no answer, the server
@@ -34,6 +34,8 @@ struct Ids {
     delivered: BTreeMap<LeaseId, Timestamp>,
     /// Ids whose release had no answer. The next release may find that the lease has ended.
     releases: BTreeMap<LeaseId, Timestamp>,
+    /// Ids whose caller gave up before any acquire was sent. They need no release.
+    withdrawals: BTreeMap<LeaseId, Timestamp>,
     /// When to remove outdated ids next.
     next_sweep: Timestamp,
 }
@@ -44,9 +46,32 @@ impl SentIds {
     }
 
     /// Call this before an acquire is sent. Its id is added here when the returned value is
-    /// dropped, unless [`InFlight::answered`] was called. So a cancelled call adds its id, too.
-    pub(crate) fn sending(&self, id: LeaseId) -> InFlight<'_> {
-        InFlight { sent_ids: self, id: Some(id) }
+    /// dropped, unless [`OpenCall::answered`] was called. So a cancelled call adds its id, too.
+    pub(crate) fn sending<'a>(&'a self, args: &'a AcquireArgs) -> OpenCall<'a> {
+        args.dispatch.reopen();
+        if self.count.load(Ordering::Acquire) > 0 {
+            self.ids.lock().withdrawals.remove(&args.request.id());
+        }
+        OpenCall { sent_ids: self, args: Some(args) }
+    }
+
+    /// Whether no server has ever learnt of this id, or will.
+    pub(crate) fn is_withdrawn(&self, id: LeaseId) -> bool {
+        self.count.load(Ordering::Acquire) > 0 && self.ids.lock().withdrawals.contains_key(&id)
+    }
+
+    /// Remembers a call without an answer. If its id is for one acquisition, and no earlier call
+    /// has lacked its answer, only this one can have reached a server.
+    fn give_up(&self, args: &AcquireArgs) {
+        let id = args.request.id();
+        let now = self.runtime.now();
+        let mut ids = self.ids(now);
+        if args.needs_no_record() && !ids.acquires.contains_key(&id) && args.dispatch.withdraw() {
+            ids.withdrawals.insert(id, now + self.max_transit);
+        } else {
+            ids.acquires.insert(id, now + self.max_transit);
+        }
+        self.count(&ids);
     }
 
     /// Call this when the caller is about to receive the lease for `request`. From then on, a
@@ -100,7 +125,10 @@ impl SentIds {
     }
 
     fn count(&self, ids: &Ids) {
-        self.count.store(ids.acquires.len() + ids.releases.len(), Ordering::Release);
+        self.count.store(
+            ids.acquires.len() + ids.releases.len() + ids.withdrawals.len(),
+            Ordering::Release,
+        );
     }
 
     /// Locks the ids. Now and then it first removes those that are outdated.
@@ -110,6 +138,7 @@ impl SentIds {
             ids.acquires.retain(|_, until| *until > now);
             ids.delivered.retain(|_, until| *until > now);
             ids.releases.retain(|_, until| *until > now);
+            ids.withdrawals.retain(|_, until| *until > now);
             ids.next_sweep = now + self.max_transit / 4;
             self.count(&ids);
         }
@@ -119,22 +148,22 @@ impl SentIds {
 
 /// An acquire in flight.
 #[derive(Debug)]
-pub(crate) struct InFlight<'a> {
+pub(crate) struct OpenCall<'a> {
     sent_ids: &'a SentIds,
-    id: Option<LeaseId>,
+    args: Option<&'a AcquireArgs>,
 }
 
-impl InFlight<'_> {
+impl OpenCall<'_> {
     /// The server has answered, so no copy of this call can arrive later.
     pub(crate) fn answered(mut self) {
-        self.id = None;
+        self.args = None;
     }
 }
 
-impl Drop for InFlight<'_> {
+impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
-        if let Some(id) = self.id {
-            self.sent_ids.add_unanswered_acquire(id);
+        if let Some(args) = self.args {
+            self.sent_ids.give_up(args);
         }
     }
 }

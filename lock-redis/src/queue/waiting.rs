@@ -17,7 +17,7 @@ use super::{
     subscriptions::Queue,
     waiters::Message,
 };
-use crate::node::Class;
+use crate::{error::Again, node::Class};
 
 /// The average pause before a line tries again after a failed call.
 const AFTER_FAILURE: Duration = Duration::from_millis(100);
@@ -75,6 +75,10 @@ async fn wait(place: &mut Place, mut answer: Result<Answer>) -> Result<Acquire> 
         let (standing, ask_again) = match answer {
             Ok(Answer::Granted(grant)) => return Ok(Acquire::Granted(grant)),
             Ok(Answer::NotYet(standing, ask_again)) => (standing, ask_again),
+            // Its time is nearly over, and asking again would put it behind all others.
+            Err(error) if Again::Overloaded.is_cause_of(&error) => {
+                (Standing::Failed(error), place.deadline)
+            }
             Err(error) if error.is_retryable() => {
                 observe::debug!(%error, "a waiter has to ask again");
                 // With jitter, so that processes do not all ask at once when the server is back.

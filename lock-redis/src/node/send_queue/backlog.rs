@@ -2,11 +2,11 @@
 
 use std::{collections::VecDeque, mem, task::Waker, time::Duration};
 
-use leasehold::__internal::Mutex;
+use leasehold::{__internal::Mutex, Timestamp};
 use tokio::runtime::Handle;
 
 use super::{delivery::WORTH_A_TASK, operation::Operation};
-use crate::config::ScriptPath;
+use crate::{config::ScriptPath, error::Again};
 
 /// How many operations one script takes at most, so that it does not block the server for long.
 const GROUP: usize = 64;
@@ -14,6 +14,9 @@ const GROUP: usize = 64;
 /// How many operations may be in flight. It adapts, so that answers come in good time even if the
 /// server, the network or this process is slow.
 const WINDOW: std::ops::RangeInclusive<usize> = 16..=512;
+
+/// With so few operations in flight, the time of an answer shows the distance and not the load.
+pub(super) const LIGHT_LOAD: usize = *WINDOW.start();
 
 /// A server whose fastest answer took longer than this is distant.
 const NEAR: Duration = Duration::from_millis(1);
@@ -41,6 +44,9 @@ pub(super) struct Backlog {
     state: Mutex<State>,
     /// How long an answer may take.
     pub(super) timeout: Duration,
+    /// By how much the load may delay the answers of a near server. Those of a distant one may take
+    /// twice their time.
+    tolerance: Duration,
     /// The greatest size of a group.
     pub(super) group: usize,
 }
@@ -53,9 +59,11 @@ struct State {
     in_flight: usize,
     window: usize,
     fastest: Duration,
-    /// How long the last answer took that had few operations, and no others beside it. A smaller
-    /// window would not shorten that.
+    /// How long an answer takes under a [light load](LIGHT_LOAD). A smaller window would not
+    /// shorten that.
     unloaded: Duration,
+    /// Whether a caller has given up before its turn, and the load has not been light since.
+    has_lost_caller: bool,
     /// Wakes the sender, if it has found nothing to send.
     sender: Option<Waker>,
     /// The executor of a caller that has lately been one of several.
@@ -68,6 +76,14 @@ struct State {
 impl State {
     fn waiting(&self) -> usize {
         self.classes.iter().map(VecDeque::len).sum()
+    }
+
+    /// Whether callers give up, and it takes longer than `timeout` to send those of a class. In
+    /// their order, each would be sent when its time is nearly over, and none would be served.
+    fn is_overloaded(&self, class: Class, timeout: Duration) -> bool {
+        let waiting = self.classes[class as usize].len() as u128;
+        self.has_lost_caller
+            && self.unloaded.as_nanos() * waiting > timeout.as_nanos() * self.window as u128
     }
 
     /// Whether to send. A group waits until it has as many callers as are in flight: the server
@@ -91,13 +107,14 @@ impl Backlog {
             window: 2 * GROUP,
             fastest: Duration::MAX,
             unloaded: Duration::ZERO,
+            has_lost_caller: false,
             sender: None,
             executor: None,
             is_closed: false,
             is_over: false,
         };
         let group = if script_path == ScriptPath::Alone { 1 } else { GROUP };
-        Self { state: Mutex::new(state), timeout, group }
+        Self { state: Mutex::new(state), timeout, tolerance: timeout / 3, group }
     }
 
     /// Without a sender, the operation is dropped, which its caller notices.
@@ -105,6 +122,10 @@ impl Backlog {
         let mut state = self.state.lock();
         if state.is_over {
             return;
+        }
+        if operation.is_try() && state.is_overloaded(class, self.timeout) {
+            drop(state);
+            return operation.fail(Again::Overloaded.error());
         }
         state.is_urgent |= !grouped || self.group == 1;
         state.classes[class as usize].push_back(Entry { operation, grouped });
@@ -159,21 +180,37 @@ impl Backlog {
         mem::take(&mut self.state.lock().classes).into_iter().flatten()
     }
 
-    /// Takes note that so many operations are no longer in flight. `took`: the time of their
-    /// script, unless none was sent.
-    pub(super) fn ended(&self, count: usize, took: Option<Duration>) {
+    /// Takes note that so many operations were taken, and not sent.
+    pub(super) fn skipped(&self, count: usize) {
         let mut state = self.state.lock();
         state.in_flight -= count;
-        if let Some(took) = took {
-            state.fastest = state.fastest.min(took);
-            if state.in_flight == 0 && count <= *WINDOW.start() {
-                state.unloaded = took;
-            }
-            let window = match took < state.unloaded + self.timeout / 3 {
-                true => state.window + count,
-                false => state.window.saturating_sub(count),
-            };
-            state.window = window.clamp(*WINDOW.start(), *WINDOW.end());
+        state.has_lost_caller = true;
+    }
+
+    /// Takes note that a script with so many operations is answered `now`. `was_light`: it was sent
+    /// under a [light load](LIGHT_LOAD). Under overload, this fails the waiters whose answers would
+    /// come too late.
+    pub(super) fn answered(&self, count: usize, [sent, now]: [Timestamp; 2], was_light: bool) {
+        let took = now.since(sent);
+        let mut state = self.state.lock();
+        state.has_lost_caller &= state.in_flight + state.waiting() > LIGHT_LOAD;
+        state.in_flight -= count;
+        state.fastest = state.fastest.min(took);
+        state.unloaded = if was_light { took } else { state.unloaded.min(took) };
+        let window = match took.saturating_sub(state.unloaded) < self.tolerance.max(state.unloaded)
+        {
+            true => state.window + count,
+            false => state.window.saturating_sub(count),
+        };
+        state.window = window.clamp(*WINDOW.start(), *WINDOW.end());
+        if state.is_overloaded(Class::Waiter, self.timeout) {
+            // A grant may need a heartbeat too.
+            let answer = now + took * 2;
+            let waiters = &mut state.classes[Class::Waiter as usize];
+            let late = waiters.iter().take_while(|it| it.operation.expires_before(answer)).count();
+            let late: Vec<_> = waiters.drain(..late).collect();
+            drop(state);
+            late.into_iter().for_each(|entry| entry.operation.fail(Again::Overloaded.error()));
         }
     }
 
@@ -254,7 +291,8 @@ mod tests {
         let after = |takes: fn(u32) -> Duration| {
             let round = || {
                 let count = take(&backlog).len();
-                backlog.ended(count, Some(takes(u32::try_from(count).unwrap())));
+                let answer = Timestamp::ORIGIN + takes(u32::try_from(count).unwrap());
+                backlog.answered(count, [Timestamp::ORIGIN, answer], count <= LIGHT_LOAD);
                 count
             };
             std::iter::repeat_with(round).nth(8).unwrap()

@@ -33,6 +33,8 @@ pub(crate) struct Acquiring {
     pub(crate) args: Arc<AcquireArgs>,
     /// Without a ticket it tries once.
     pub(crate) ticket: Option<Ticket>,
+    /// Until when its caller waits. `None` for a single try.
+    pub(crate) deadline: Option<Timestamp>,
     /// The epoch in which this process has reclaimed its leases.
     pub(crate) epoch: Arc<Epoch>,
     /// See [`Connection::quarantine_or_check`].
@@ -134,12 +136,21 @@ impl Operation {
         matches!(self, Self::Release(..))
     }
 
-    /// Whether there is no point in sending it.
-    pub(super) fn is_unwanted(&self) -> bool {
+    pub(super) const fn is_try(&self) -> bool {
+        matches!(self, Self::Acquire(Acquiring { deadline: None, .. }, _))
+    }
+
+    /// Whether it is an acquire whose caller stops waiting before this instant.
+    pub(super) fn expires_before(&self, instant: Timestamp) -> bool {
+        matches!(self, Self::Acquire(Acquiring { deadline: Some(it), .. }, _) if *it < instant)
+    }
+
+    /// Called just before it is sent. False if its caller is gone, and it is not sent.
+    pub(super) fn dispatch(&self) -> bool {
         match self {
-            Self::Acquire(_, caller) => caller.is_canceled(),
-            Self::Release(..) => false,
-            Self::Script(_, caller) => caller.is_canceled(),
+            Self::Acquire(it, caller) => !caller.is_canceled() && it.args.dispatch.send(),
+            Self::Release(..) => true,
+            Self::Script(_, caller) => !caller.is_canceled(),
         }
     }
 

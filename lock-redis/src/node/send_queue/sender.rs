@@ -18,7 +18,7 @@ use tokio::task::unconstrained;
 
 use super::super::state::ServerState;
 use super::{
-    backlog::{Backlog, Entry},
+    backlog::{Backlog, Entry, LIGHT_LOAD},
     delivery::{Outbox, WORTH_A_TASK},
     group::{self, Answers},
     operation::{Answer, Operation},
@@ -50,6 +50,8 @@ struct InFlight<'a> {
     /// Whether it has a release, and the server may lack its script. Nothing is sent behind it,
     /// since a script that the server has would overtake the release.
     goes_alone: bool,
+    /// Whether it was sent under a [light load](LIGHT_LOAD).
+    is_light: bool,
 }
 
 /// What the task keeps between two polls.
@@ -78,6 +80,7 @@ impl Sender {
                 operations,
                 grouped,
                 sent,
+                is_light,
                 answer: MaybeDone::Done(answer),
                 ..
             }) = in_flight.pop_front()
@@ -87,6 +90,8 @@ impl Sender {
                         operations.into_iter().map(|operation| Entry { operation, grouped }),
                     );
                 } else {
+                    let now = self.connection.runtime().now();
+                    self.backlog.answered(operations.len(), [sent, now], is_light);
                     self.record(operations, grouped, sent, answer);
                 }
             }
@@ -113,6 +118,9 @@ impl Sender {
         }
         let unsent = self.send_all(entries, |mut script| {
             let _sent_by_its_first_poll = script.answer.poll_unpin(context);
+            let ahead: usize =
+                in_flight.iter().take(LIGHT_LOAD).map(|it| it.operations.len()).sum();
+            script.is_light = ahead + script.operations.len() <= LIGHT_LOAD;
             in_flight.push_back(script);
         });
         if !unsent.is_empty() {
@@ -138,7 +146,7 @@ impl Sender {
         let (now, epoch) = (self.connection.runtime().now(), self.connection.epoch());
         let (is_open, head) = (epoch.is_open(), epoch.record_head());
         if self.connection.is_broken() {
-            self.backlog.ended(entries.len(), None);
+            self.backlog.skipped(entries.len());
             let error = self.connection.why_unsent();
             entries.into_iter().for_each(|entry| entry.operation.fail(error.clone()));
             return Vec::new();
@@ -157,8 +165,8 @@ impl Sender {
             } else {
                 match entries.next() {
                     None => return Vec::new(),
-                    Some(entry) if entry.operation.is_unwanted() => {
-                        self.backlog.ended(1, None);
+                    Some(entry) if !entry.operation.dispatch() => {
+                        self.backlog.skipped(1);
                         continue;
                     }
                     Some(entry) if grouped => {
@@ -180,7 +188,14 @@ impl Sender {
     fn send_one(&self, operation: Operation, sent: Timestamp) -> InFlight<'_> {
         let goes_alone = operation.is_release() && !self.connection.has_script(Op::Release);
         let answer = maybe_done(operation.send(&self.connection, &self.server, sent));
-        InFlight { operations: vec![operation], grouped: false, sent, answer, goes_alone }
+        InFlight {
+            operations: vec![operation],
+            grouped: false,
+            sent,
+            answer,
+            goes_alone,
+            is_light: false,
+        }
     }
 
     fn send_group(
@@ -209,7 +224,7 @@ impl Sender {
         let answer = maybe_done(group::send(&operations, op, &self.connection, first, sent));
         let goes_alone =
             !self.connection.has_script(op) && operations.iter().any(Operation::is_release);
-        InFlight { operations, grouped: true, sent, answer, goes_alone }
+        InFlight { operations, grouped: true, sent, answer, goes_alone, is_light: false }
     }
 
     fn record(
@@ -219,8 +234,6 @@ impl Sender {
         sent: Timestamp,
         answer: Result<Value>,
     ) {
-        let took = self.connection.runtime().now().since(sent);
-        self.backlog.ended(operations.len(), Some(took));
         let error = match answer {
             Ok(answer) if !grouped => {
                 return operations
