@@ -122,11 +122,12 @@ impl Place {
     }
 
     fn failed(&mut self, error: Error) -> Error {
-        let server_may_know_id = error.effect() == Effect::Unknown || self.answered;
+        // An unknown effect stays with its request, whatever later calls say.
+        self.maybe_queued |= error.effect() == Effect::Unknown;
+        let server_may_know_id = self.maybe_queued || self.answered;
         // After `IdReused`, the id may belong to another acquisition, which must not be released
         // here.
         self.needs_release = server_may_know_id && error.kind() != ErrorKind::IdReused;
-        self.maybe_queued |= error.effect() == Effect::Unknown;
         // Even if this call did nothing, an earlier one may have joined the queue, and that place
         // may still be granted the key.
         if self.maybe_queued { error.with_effect(Effect::Unknown) } else { error }
