@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use leasehold::__internal::{DIAL_INTERVAL, PROBE_DELAY};
+
 /// How often a process renews its entry in the registry, checks that the server is in the same
 /// epoch, and asks the Sentinels or the Cluster for the primary.
 pub(crate) const BEAT: Duration = Duration::from_secs(3);
@@ -12,8 +14,23 @@ pub(crate) const BEAT: Duration = Duration::from_secs(3);
 /// and an entry that the server loses in a crash.
 pub(crate) const REGISTERED_LONGER: Duration = Duration::from_secs(5);
 
-/// How long a new epoch stays closed at least, so that holders can come back.
+/// The first second of an epoch, in which no lease is extended. The waits for absent processes and
+/// for old primaries count from its end.
 pub(crate) const GRACE: Duration = Duration::from_secs(1);
+
+/// How long a new epoch stays closed at least. A holder that reaches its server is back by then,
+/// even if nobody knows of it.
+pub(crate) const SHORTEST_GRACE: Duration = Duration::from_secs(2);
+
+/// How often a process that holds a lease glances at its server between the heartbeats.
+pub(crate) const GLANCE: Duration = Duration::from_millis(500);
+
+/// The longest round trip to a server that answers *promptly*.
+const PROMPT_ROUND_TRIP: Duration = Duration::from_millis(50);
+
+/// How many round trips a holder needs at most to come back, with TLS: the last glance (1), a probe
+/// (4), as long again for the old connection (4), and a new one up to its announcement (9).
+const ROUND_TRIPS_TO_RETURN: u128 = 18;
 
 /// With Sentinels or in a Cluster: for how long a primary's grants count after it was confirmed.
 pub(crate) const CONFIRMED_FOR: Duration = Duration::from_secs(3);
@@ -31,6 +48,11 @@ pub(crate) const DOUBT: Duration = Duration::from_secs(4);
 pub(crate) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
 
 const _: () = {
+    let noticing = GLANCE.as_millis() + PROBE_DELAY.as_millis();
+    let returning = ROUND_TRIPS_TO_RETURN * PROMPT_ROUND_TRIP.as_millis();
+    assert!(DIAL_INTERVAL.as_millis() <= noticing, "a server that was away must be found as soon");
+    assert!(noticing + returning < SHORTEST_GRACE.as_millis(), "a holder must be back in time");
+
     let beat = BEAT.as_millis();
     assert!(
         beat < REGISTERED_LONGER.as_millis(),

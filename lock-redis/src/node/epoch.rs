@@ -12,7 +12,7 @@ const NO_STORED_ID: &str = "000000000000000000000000";
 
 impl Link {
     /// For the rounds of recovery on this connection. `None` without quarantine.
-    fn session(&self) -> Option<Session<'_>> {
+    pub(super) fn session(&self) -> Option<Session<'_>> {
         Some(Session::new(self.registration()?, self, &self.epoch()))
     }
 

@@ -3,7 +3,7 @@
 
 use std::{
     ops::RangeInclusive,
-    pin::pin,
+    pin::{Pin, pin},
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -26,7 +26,7 @@ use crate::{
     connection::Ended,
     error::may_have_another_server,
     recovery::{Setup, Timer},
-    timing::BEAT,
+    timing::{BEAT, GLANCE},
 };
 
 /// How long to wait after a failure. Many processes may fail at the same time, and all must be back
@@ -35,7 +35,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// How often the majority is asked while a check goes on. The server may be silent because it was
 /// replaced.
-const MAJORITY_INTERVAL: Duration = Duration::from_secs(1);
+const MAJORITY_INTERVAL: Duration = GLANCE;
 
 /// For how long the heartbeat may fail on a connection before that is replaced. If this does not
 /// help, the next connection gets twice as long.
@@ -53,10 +53,12 @@ impl Node {
         let node = Weak::clone(&self.me);
         let publishes_manifest = self.registration().is_some_and(|it| it.publishes_manifest());
         let has_sentinels = self.connector.resolver().setup() == Setup::Sentinels;
-        let needs_confirmation = has_sentinels && self.registration().is_some();
+        let has_quarantine = self.registration().is_some();
+        let needs_confirmation = has_sentinels && has_quarantine;
         self.connector.runtime().spawn(Box::pin(async move {
             let node = || Weak::clone(&node);
             let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
+            duties.extend(has_quarantine.then(|| keep_glancing(node()).boxed()));
             if publishes_manifest {
                 duties.extend(
                     [Timer::Manifest, Timer::Contact].map(|it| keep_ringing(node(), it).boxed()),
@@ -93,6 +95,18 @@ impl Node {
             }
             Ok(())
         };
+        let checked = self.asking_majority(pin!(checked)).await;
+        if matches!(&checked, Err(error) if may_have_another_server(error)) {
+            resolver.resolve(address).await?;
+        }
+        checked
+    }
+
+    /// Awaits `work`, and asks the majority for the primary if that takes long.
+    async fn asking_majority<T: Send>(
+        &self,
+        work: Pin<&mut (impl Future<Output = T> + Send)>,
+    ) -> T {
         let asking = async {
             let Some(registration) = self.registration() else { return pending().await };
             loop {
@@ -100,11 +114,7 @@ impl Node {
                 registration.ask_majority().await;
             }
         };
-        let checked = select(pin!(checked), pin!(asking)).await.factor_first().0;
-        if matches!(&checked, Err(error) if may_have_another_server(error)) {
-            resolver.resolve(address).await?;
-        }
-        checked
+        select(work, pin!(asking)).await.factor_first().0
     }
 }
 
@@ -147,6 +157,27 @@ struct Running(Arc<AtomicBool>);
 impl Drop for Running {
     fn drop(&mut self) {
         self.0.store(false, Relaxed);
+    }
+}
+
+/// Lets a holder notice a new epoch, or a dead connection, well within the shortest grace period.
+/// Ends when nothing else uses the node.
+async fn keep_glancing(weak: Weak<Node>) -> Option<()> {
+    let runtime = weak.upgrade()?.connector.runtime().clone();
+    loop {
+        let node = weak.upgrade()?;
+        let change = node.registration()?.until_holding();
+        // Without a connection, this starts to make one, which begins with a look at the epoch.
+        if change.is_none()
+            && let Some(link) = node.try_nth(0)
+        {
+            node.asking_majority(pin!(link.session()?.glance())).await;
+        }
+        drop(node);
+        if let Some(mut change) = change {
+            change.changed().await.ok()?;
+        }
+        runtime.sleep(GLANCE).await;
     }
 }
 

@@ -23,13 +23,13 @@ use crate::{
     config::RedisConfig,
     connection::{Address, Epoch},
     key::Keyspace,
-    timing::{GRACE, REGISTERED_LONGER},
+    timing::{GRACE, REGISTERED_LONGER, SHORTEST_GRACE},
     watch,
 };
 
 /// The grace period after a restart is usually shorter than this, so connecting and extending wait
 /// for its end.
-pub(crate) const SHORT_QUARANTINE: Duration = Duration::from_secs(2);
+pub(crate) const SHORT_QUARANTINE: Duration = SHORTEST_GRACE.saturating_add(GRACE);
 
 #[derive(Debug)]
 pub(crate) struct Registration {
@@ -69,7 +69,7 @@ impl Registration {
             shard,
             setup: majority.setup(),
             name: format!("{} {}", &id[..16], holder.encode()),
-            grace: if config.full_quarantine { whole } else { GRACE },
+            grace: if config.full_quarantine { whole.max(SHORTEST_GRACE) } else { SHORTEST_GRACE },
             margin: config.quarantine_margin.max(REGISTERED_LONGER),
             older: whole,
             publishes_manifest: !config.full_quarantine,
@@ -175,6 +175,17 @@ impl Registration {
         }
         alarm.unconfirmed.iter().for_each(|id| self.process.revocations.notify_unconfirmed(*id));
         (alarm.duty, alarm.next, change)
+    }
+
+    /// `None` if this process holds something here. Otherwise, what is notified of the next change
+    /// of a lease.
+    pub(crate) fn until_holding(&self) -> Option<watch::Receiver<()>> {
+        let change = self.process.changes();
+        self.process.with(|state| {
+            let holds_nothing = !state.leases.has_any(self.settings.shard, self.now());
+            state.awaits_change |= holds_nothing;
+            holds_nothing.then_some(change)
+        })
     }
 
     /// Called when the server has announced a new epoch. Its id may be the same, as after a flush.

@@ -21,8 +21,9 @@ use crate::{
 };
 
 /// For how long the answers of a Cluster are used again, for a new connection or for the
-/// confirmation of another shard. A failover takes longer than this.
-const RECENT: Duration = Duration::from_secs(1);
+/// confirmation of another shard. A holder that asks twice a second must get a new answer each
+/// time.
+const MAX_ANSWER_AGE: Duration = Duration::from_millis(400);
 
 pub(super) struct Shard {
     pub(super) cluster: Weak<Cluster>,
@@ -94,7 +95,7 @@ impl Majority for Shard {
             let state = cluster.state.lock();
             state.named(self.number).filter(|it| it.primary == id).map(|it| it.asked)
         };
-        if last_asked().is_none_or(|asked| cluster.runtime().now().since(asked) >= RECENT) {
+        if last_asked().is_none_or(|asked| cluster.runtime().now().since(asked) >= MAX_ANSWER_AGE) {
             cluster.ask_primaries(&id).await;
         }
         last_asked().map(|asked| Confirmation { asked, age: Duration::ZERO })
@@ -123,7 +124,7 @@ impl Resolver for Shard {
     async fn resolve(&self, address: &Address) -> Result<()> {
         let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
         let mut searched = cluster.searched.lock().await;
-        if cluster.runtime().now().since(cluster.state.lock().updated) >= RECENT {
+        if cluster.runtime().now().since(cluster.state.lock().updated) >= MAX_ANSWER_AGE {
             cluster.search(&mut searched, &address.get()).boxed().await;
         }
         if cluster.state.lock().primaries.contains_key(&self.number) {

@@ -90,8 +90,11 @@ fn turn_to(cx: &mut Context<'_>, id: &str, met: Timestamp, is_earlier: bool) -> 
 fn join(cx: &mut Context<'_>) -> Result<Joined> {
     cx.epoch = cx.server.epoch.number;
     cx.notify(Notice::Entered);
-    // Only a heartbeat shows a flush. A repeated release would take that for its own work.
-    let must_report = !cx.server.epoch.is_settled() || cx.leases.is_releasing(cx.shard());
+    // Only a heartbeat shows a flush. A holder must not miss one, and a repeated release would take
+    // it for its own work.
+    let must_report = !cx.server.epoch.is_settled()
+        || cx.leases.has_any(cx.shard(), cx.now)
+        || cx.leases.is_releasing(cx.shard());
     let report = must_report.then(|| report::begin(cx, Reason::Beat)).transpose()?;
     Ok(Joined { epoch: cx.epoch, report })
 }

@@ -22,7 +22,7 @@ use crate::{
     },
     reply::{self, HeartbeatReply, Registered, RegistrySummary},
     scripts::Op,
-    timing::{BEAT, GRACE, REGISTERED_LONGER},
+    timing::{BEAT, GRACE, REGISTERED_LONGER, SHORTEST_GRACE},
 };
 
 /// If the migration of a slot takes longer than this, it was interrupted.
@@ -176,13 +176,17 @@ fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
     server.last_epoch_check = sent;
     let grants = server.epoch.answer.grants();
     let flushes = field(&reply.replication, "flushes");
-    // The server may lose this too before its clock has caught up. Any epoch waits for a second.
+    // The server may lose this too before its clock has caught up. Any epoch waits for a moment.
     let awaited_time = server.last.latest_time(sent).min(reply.closed);
     server.last = LastHeartbeat {
         sent,
         round_trip: cx.now.since(sent),
         at: reply.now,
-        awaited_time: if awaited_time > reply.now + micros(GRACE) { awaited_time } else { 0 },
+        awaited_time: if awaited_time > reply.now + micros(SHORTEST_GRACE) {
+            awaited_time
+        } else {
+            0
+        },
         epoch_id: server.epoch.id.clone(),
         since: reply.since,
         name: heartbeat.name.clone(),

@@ -8,6 +8,7 @@ pub(super) mod admission;
 pub(super) mod connect;
 mod context;
 pub(super) mod copying;
+pub(super) mod glance;
 pub(super) mod heartbeat;
 mod heartbeat_args;
 pub(super) mod idle;

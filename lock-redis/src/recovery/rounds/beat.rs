@@ -8,7 +8,7 @@ use leasehold::Result;
 use super::session::{Session, Turn};
 use crate::recovery::decisions::{
     absent::{self, Rescue, RescuePart},
-    copying,
+    copying, glance,
     idle::{self, IdlePart},
     reclaim,
 };
@@ -19,6 +19,12 @@ impl Session<'_> {
         self.reclaim_for_absent().await?;
         self.reclaim_releases().await?;
         self.copy_manifests().await
+    }
+
+    /// Checks that the server is still there, is still a primary, and has kept its data.
+    pub(crate) async fn glance(self) {
+        let answer = self.send(self.with(glance::request)).await;
+        self.with(|cx| glance::answered(cx, answer));
     }
 
     /// Renews the entry in the registry. An idle process only reads, and makes way for other

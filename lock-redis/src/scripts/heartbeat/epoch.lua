@@ -46,7 +46,7 @@ end
 -- Makes the grace period as long as the caller needs it, even if no process is awaited.
 local function prolong_grace()
   -- A process that nobody knows may use the old primary until it next asks the Sentinels.
-  local grace = caller.least_grace + (caller.setup == 'sentinels' and server.was_promoted and {{confirmed}} or 0)
+  local grace = math.max(caller.least_grace, caller.setup == 'sentinels' and server.was_promoted and {{grace}} + {{confirmed}} or 0)
   -- Tokens go on growing where the clock of the last server was ahead, by a minute at the most.
   local least = math.max(since + grace, math.min(tonumber(caller.latest_time), since + 60000000))
   closed = string.format('%d', math.max(tonumber(closed), least))
