@@ -156,6 +156,8 @@ pub(crate) enum HeartbeatReply {
     Elsewhere,
     /// The server is in the same epoch, but has lost its registry, as by `FLUSHALL`.
     RegistryLost,
+    /// The server has taken over, and this process may not begin its epoch: nobody confirms it.
+    Unconfirmed,
     /// The server has registered this process.
     Registered(Box<Registered>),
 }
@@ -214,6 +216,7 @@ pub(crate) fn heartbeat(answer: &Value) -> Result<HeartbeatReply> {
         Some(match at(0)? {
             0 => HeartbeatReply::Elsewhere,
             1 => HeartbeatReply::RegistryLost,
+            3 => HeartbeatReply::Unconfirmed,
             2 => HeartbeatReply::Registered(Box::new(Registered {
                 now: at(1)?,
                 since: at(2)?,

@@ -21,6 +21,12 @@ pub(crate) trait Majority: Send + Sync {
         None
     }
 
+    /// False if this primary may be known to a minority only. That can be so with Sentinels, whose
+    /// votes for a failover change none of their answers.
+    fn has_named(&self, _primary: &ConnectionAddr) -> bool {
+        true
+    }
+
     /// How many replicas they know, if they keep count. Fewer can't confirm a primary: another
     /// one may have taken over.
     fn replicas(&self) -> usize {

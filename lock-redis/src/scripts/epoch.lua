@@ -33,7 +33,7 @@ end
 local function enter_epoch(r, epoch_id)
   if epoch_id == BLANK or r.epoch_id == epoch_id then return end
   local last = r.count > 0 and (waiter_at(r, r.tail) or waiter_at(r, r.head))
-  if r.count > 0 and not (last and moved_here(r.epoch_id, last.since)) then drop_queue(r) end
+  if r.count > 0 and not (is_same_epoch(r.epoch_id, epoch_id) or last and moved_here(r.epoch_id, last.since)) then drop_queue(r) end
   r.epoch_id = epoch_id
 end
 

@@ -8,6 +8,17 @@ local function server_is(epoch_id)
   return run and id and string.sub(run, 1, 12) .. string.sub(id, 1, 12) == epoch_id and replication
 end
 
+local function was_promoted(replication)
+  return not string.find(replication, 'second_repl_offset:-1', 1, true)
+end
+
+-- Whether `id` stands for the epoch that has `epoch_id` now. A server process gives its history a new name when a first replica or a backup
+-- comes, and loses nothing. It also does so when it is promoted, and may have lost data as a replica.
+local function is_same_epoch(id, epoch_id)
+  return id == epoch_id or not {{stored_epoch_id}} and string.sub(id, 1, 12) == string.sub(epoch_id, 1, 12)
+    and not was_promoted(redis.call('INFO', 'replication'))
+end
+
 -- In a Cluster: whether something that bears another epoch id came here with its slot. Then it was written while this process ran, and
 -- not by the primary that this one took over from.
 local function moved_here(epoch_id, written)

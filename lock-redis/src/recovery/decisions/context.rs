@@ -31,6 +31,8 @@ pub(crate) struct Surroundings<'a> {
     /// What the majority knows: the number of the latest failover, and how many replicas there are.
     pub(crate) failover: Option<u64>,
     pub(crate) replicas: usize,
+    /// False if the server may be the primary for a minority only.
+    pub(crate) is_named: bool,
     /// Whether a holder learns of it when its lease is given up as unconfirmed.
     pub(crate) notifies_holders: bool,
     pub(crate) entropy: &'a dyn Entropy,

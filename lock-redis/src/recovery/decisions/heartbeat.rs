@@ -128,7 +128,12 @@ pub(crate) fn answered(
     answer: Result<Value>,
 ) -> Result<Option<Call<Box<Heartbeat>>>> {
     watch_migration(cx, heartbeat.sent, answer.as_ref().is_err_and(is_migrating));
-    let HeartbeatReply::Registered(mut reply) = reply::heartbeat(&answer?)? else {
+    let reply = reply::heartbeat(&answer?)?;
+    if matches!(reply, HeartbeatReply::Unconfirmed) {
+        let message = "this server has taken over, but most Sentinels don't name it yet";
+        return Err(unavailable(message).with_code("UNCONFIRMED"));
+    }
+    let HeartbeatReply::Registered(mut reply) = reply else {
         // The connections are replaced, and the new ones find the next epoch.
         cx.server.epoch.advance(Phase::Over);
         return Err(unavailable("the server restarted a moment ago"));
@@ -286,5 +291,8 @@ fn judge_primary(
     let seen = Replication::read(&reply.replication);
     let replicated =
         trust.called(&seen, covers, cx.surroundings.replicas, [sent, cx.now], settings.margin);
+    if trust.is_followed && settings.setup == Setup::Sentinels {
+        cx.server.epoch.followed_from.get_or_insert(reply.now);
+    }
     cx.leases.replicated(&replicated.unwrap_or_default());
 }

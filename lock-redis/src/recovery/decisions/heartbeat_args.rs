@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     args::micros,
-    recovery::server::{Server, Setup},
+    recovery::server::{Grants, Server, Setup},
     timing::GRACE,
 };
 
@@ -29,6 +29,9 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
     let has_moved = last.had_another_name(name);
     let brings_all = has_moved || !epoch.has_answer();
     let knows = match has_moved {
+        true if !epoch.has_answer() && last.grants == Grants::All && last.epoch_id != epoch.id => {
+            format!("kept {} as {} after {}", last.since, last.epoch_id, last.flushes)
+        }
         true if !epoch.has_answer() => "new".to_owned(),
         true if epoch.is_open() => format!("kept {} after {}", epoch.knows(), last.flushes),
         true => format!("new after {}", last.flushes),
@@ -57,6 +60,8 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         if brings_all { copies.fleet_arg(now) } else { String::new() },
         micros(GRACE + last.round_trip * TURN_ROUND_TRIPS).to_string(),
         if has_progressed { "1" } else { "" }.to_owned(),
+        if cx.surroundings.is_named { 0 } else { cx.surroundings.replicas }.to_string(),
+        epoch.followed_from.map(|time| time.to_string()).unwrap_or_default(),
     ];
     let mut pieces = pieces(cx.server, &statement.uploads);
     args.push((pieces.len() / 3).to_string());
@@ -71,7 +76,6 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
 fn setups(server: &Server) -> [String; 2] {
     let settings = &server.settings;
     let [alone, with_replicas] = match settings.setup {
-        _ if !settings.publishes_manifest => ["alone"; 2].map(str::to_owned),
         Setup::Sentinels => ["sentinels"; 2].map(str::to_owned),
         Setup::Cluster => ["cluster"; 2].map(str::to_owned),
         Setup::Address => ["alone".to_owned(), micros(settings.margin).to_string()],

@@ -102,7 +102,10 @@ pub(crate) fn releases(cx: &mut Context<'_>) -> Option<Reclaims<usize>> {
     if !cx.is_current() || cx.server.epoch.phase() != Phase::Settled {
         return None;
     }
-    let claims = cx.leases.claim_released(cx.shard(), cx.now);
+    let mut claims = cx.leases.claim_released(cx.shard(), cx.now);
+    // This epoch can't have lost the release of a lease that it has granted.
+    let age = cx.now.since(cx.server.epoch.settlement?);
+    claims.retain(|claim| claim.age >= age);
     if claims.is_empty() {
         complete(cx);
         return None;

@@ -68,6 +68,7 @@ pub(crate) fn settlement(cx: &mut Context<'_>, reason: Reason) -> ReportPart {
 /// manifests at once, since this process may be the only witness of the next restart.
 pub(crate) fn settle(cx: &mut Context<'_>) -> Option<Call<Vec<String>>> {
     cx.server.epoch.advance(Phase::Settled);
+    cx.server.epoch.settlement.get_or_insert(cx.now);
     cx.server.settled_since = cx.server.epoch.answer.since;
     warn_of_awaited(cx);
     copying::what_is_missing(cx)

@@ -59,6 +59,7 @@ impl<'a> Session<'a> {
         let has_ended = self.connection.has_ended();
         let failover = majority.failover();
         let replicas = majority.replicas();
+        let is_named = majority.has_named(self.connection.address());
         let mut notices = Vec::new();
         let (decision, epoch) = process.with(|state| {
             let surroundings = &Surroundings {
@@ -67,6 +68,7 @@ impl<'a> Session<'a> {
                 has_ended,
                 failover,
                 replicas,
+                is_named,
                 notifies_holders: state.notifies_holders(),
                 entropy: process.runtime.entropy(),
             };

@@ -25,6 +25,12 @@ pub(crate) struct KnownEpoch {
     phase: Phase,
     /// The answer to the last heartbeat in it.
     pub(crate) answer: EpochStatus,
+    /// When it has first become [settled](Phase::Settled). It has granted all later requests
+    /// itself.
+    pub(crate) settlement: Option<Timestamp>,
+    /// The server's time at which its replicas have first confirmed it. Sentinels count an old
+    /// primary as one of those, so that has served nobody since.
+    pub(crate) followed_from: Option<u64>,
     /// How many leases this process has reclaimed in it.
     pub(crate) reclaimed: usize,
     /// Whether the log has last said that it is closed, and whether it has named the awaited.
@@ -144,6 +150,8 @@ impl KnownEpoch {
             met,
             phase: Phase::Reclaiming,
             answer: EpochStatus::default(),
+            settlement: None,
+            followed_from: None,
             reclaimed: 0,
             is_logged_as_closed: false,
             has_logged_awaited: false,

@@ -34,7 +34,7 @@ pub(crate) struct Confirmation {
 
 impl Confirmation {
     /// Until when it lets the answers of that server count.
-    fn ends(self) -> Timestamp {
+    pub(crate) fn ends(self) -> Timestamp {
         (self.asked + CONFIRMED_FOR).before(self.age)
     }
 }
@@ -53,7 +53,9 @@ pub(crate) struct Trust {
     /// The answers that come before this count, by a confirmation of all its replicas or of a
     /// majority.
     confirmed_until: Option<Timestamp>,
-    /// The same by a majority alone.
+    /// Whether its replicas have confirmed it by the answer to the last heartbeat.
+    pub(crate) is_followed: bool,
+    /// As `confirmed_until`, by a majority alone.
     named_until: Timestamp,
     /// When the first heartbeat was sent. Earlier grants are those of another epoch.
     met: Timestamp,
@@ -81,6 +83,7 @@ impl Trust {
             replica_seen: None,
             replicas: Replicas::default(),
             confirmed_until: None,
+            is_followed: false,
             named_until: Timestamp::ORIGIN,
             met: sent,
             contact: before.filter(|it| it.has_replicas).map_or(sent, |it| it.contact),
@@ -138,7 +141,9 @@ impl Trust {
         margin: Duration,
     ) -> Option<Vec<Covered>> {
         self.replicas.record(seen, now, margin);
-        if let Some(asked) = self.replicas.followed_after(seen, sent, known) {
+        let followed = self.replicas.followed_after(seen, sent, known);
+        self.is_followed = followed.is_some();
+        if let Some(asked) = followed {
             self.confirm(Confirmation { asked, age: Duration::ZERO });
         }
         let counts = self.accepted(sent, now);

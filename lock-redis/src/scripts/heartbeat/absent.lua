@@ -65,13 +65,23 @@ local function find_due(missing, own, turn, extends)
   return extends
 end
 
+-- Until when an old primary may serve a process that nobody knows, and miss an extension. Nothing if that is for the whole margin.
+-- `own` is the caller's manifest, which it lacks under a full quarantine.
+local function unknown_served_until(own)
+  if caller.setup == 'sentinels' and (server.was_promoted or not own) then
+    return math.max(since + {{grace}}, math.min(since + {{confirmed}}, caller.followed or math.huge))
+  end
+  if own or not server.was_promoted then return since + {{grace}} end
+  return {{cluster}} and since + {{confirmed}}
+end
+
 -- Decides about the awaited processes of a closed epoch, and returns from when leases may be extended. `is_sample`: `missing` has only a
 -- few of them. `known`: what `known_extension` has answered.
 local function judge_awaited(missing, is_sample, known, own)
   local turn = read_turn(not is_sample)
-  if not own then return false end
+  if not own then return unknown_served_until(own) end
   local may_be_more = is_first_second() and #missing == 2 * FEW
-  local extends = find_due(missing, own, turn, known or not may_be_more and since + {{grace}})
+  local extends = find_due(missing, own, turn, known or not may_be_more and unknown_served_until(own))
   if #absent > 0 then give_turn(turn) end
   if extends and not is_sample and #missing > 2 * FEW then
     redis.call('HSET', manifests, 'extends', string.format('%s %d', since, extends))

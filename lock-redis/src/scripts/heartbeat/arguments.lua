@@ -16,6 +16,7 @@ local caller = {
   epoch_id = ARGV[1],
   -- Since when it knows this epoch. `new` if it comes, `back` if it comes from a later one, `kept <since>` if it knows the epoch as open
   -- from a registry that had another name. One that has used such a registry in this epoch, open or not, adds ` after <flushes>`.
+  -- Before that comes ` as <epoch id>` if it knows the epoch under another id, so that it may be another epoch.
   knows = ARGV[2],
   name = ARGV[3],
   -- The end of its entry, if this call may shorten that.
@@ -47,12 +48,16 @@ local caller = {
   -- For how long its turn to reclaim for the absent would last, and whether that work has gone on since its last call.
   turn_lasts = ARGV[19],
   has_progressed = ARGV[20] == '1',
-  -- The pieces of manifests that it brings, by process and number. `ARGV[21]` is their count, and three arguments follow for each.
+  -- How many replicas a promoted server needs for this call to begin its epoch. None if a majority names it.
+  needed_replicas = tonumber(ARGV[21]),
+  -- From when all replicas that the Sentinels know follow this server, and so the old primary too. Nil if that is not known.
+  followed = tonumber(ARGV[22]),
+  -- The pieces of manifests that it brings, by process and number. `ARGV[23]` is their count, and three arguments follow for each.
   pieces = {},
   -- From this place on, three for each process that it remembers: name, for how long that may hold leases, the head of its manifest.
-  first_remembered = 22 + 3 * ARGV[21],
+  first_remembered = 24 + 3 * ARGV[23],
 }
-for i = 22, caller.first_remembered - 1, 3 do
+for i = 24, caller.first_remembered - 1, 3 do
   local process, number, text = ARGV[i], tonumber(ARGV[i + 1]), ARGV[i + 2]
   caller.pieces[process] = caller.pieces[process] or {}
   caller.pieces[process][number] = text

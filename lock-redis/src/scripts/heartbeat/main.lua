@@ -1,24 +1,29 @@
 -- The steps of a heartbeat, and its answer.
-local ANOTHER_EPOCH, BEGAN_AGAIN, REGISTERED = 0, 1, 2
+local ANOTHER_EPOCH, BEGAN_AGAIN, REGISTERED, UNCONFIRMED = 0, 1, 2, 3
 
 server.replication = server_is(caller.epoch_id)
 if not server.replication then return {ANOTHER_EPOCH} end
-server.was_promoted = not string.find(server.replication, 'second_repl_offset:-1', 1, true)
-server.has_replicas = not string.find(server.replication, 'connected_slaves:0', 1, true)
+server.was_promoted = was_promoted(server.replication)
+count_replicas()
 
 if {{cluster}} then
   -- A registry with a new name is missing whether the server was flushed or not.
   local flushes = count_flushes()
+  check_earlier_id(flushes)
   if caller.flushes and caller.flushes ~= flushes then return {BEGAN_AGAIN} end
   server.replication = string.format('%s\r\nflushes:%d', server.replication, flushes)
   add_dummies()
 end
-if not find_epoch() then return {BEGAN_AGAIN} end
+local is_known, is_over = find_epoch()
+if not is_known then return {BEGAN_AGAIN} end
+-- The grace period must not run while most Sentinels still confirm the old primary.
+if is_over and server.was_promoted and server.replicas < caller.needed_replicas then return {UNCONFIRMED} end
+if is_over then begin_epoch() end
 
 -- What the caller brings.
-local own = read_manifest('n1 ' .. now .. ' ' .. (server.has_replicas and caller.setup_with_replicas or caller.setup) .. ' ' .. caller.manifest)
+local own = read_manifest('n1 ' .. now .. ' ' .. (server.replicas > 0 and caller.setup_with_replicas or caller.setup) .. ' ' .. caller.manifest)
 local was_open = closed == '0'
-local is_alone = was_open and not server.has_replicas
+local is_alone = was_open and server.replicas == 0
 store_revocations()
 merge_remembered(own)
 if not was_open then
@@ -34,7 +39,7 @@ remove_ended_entries()
 local extends = known_extension()
 local is_sample = is_first_second() or extends
 local missing = entries(awaited, is_sample and -FEW or 0)
-if #missing == 0 and at >= tonumber(closed) then closed = '0' end
+if #missing == 0 and at >= opens_at() then closed = '0' end
 store_epoch()
 keep_in_use(here, '{{keep}}')
 keep_in_use(awaited, '{{keep}}')
@@ -50,7 +55,7 @@ for process in pairs(caller.pieces) do complete(process, stored_manifest(process
 local in_short = caller.reads ~= '' and summary(caller.name, caller.reads, closed ~= '0')
 local others = caller.reads ~= '' and not in_short and read_registry(own) or {}
 return {
-  REGISTERED, now, since, closed, registered_until,
+  REGISTERED, now, since, closed == '0' and 0 or opens_at(), registered_until,
   -- By turns an awaited process, and until when it is awaited at most.
   missing,
   others,

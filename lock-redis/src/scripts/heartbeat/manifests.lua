@@ -95,7 +95,9 @@ end
 
 -- The last moment at which an old primary may serve the writer of this manifest.
 local function served_until(manifest)
-  if manifest.setup == 'sentinels' then return since + {{grace}} + {{confirmed}} end
+  if manifest.setup == 'sentinels' then
+    return math.max(since + {{grace}}, math.min(since + {{grace}} + {{confirmed}}, caller.followed or math.huge))
+  end
   local margin = tonumber(manifest.setup) or 0
   return math.max(since + {{grace}}, math.min(manifest.written, tonumber(since)) + margin)
 end

@@ -127,6 +127,12 @@ impl Majority for Sentinels {
             .map(|(_, confirmation)| *confirmation)
     }
 
+    fn has_named(&self, primary: &ConnectionAddr) -> bool {
+        let now = self.dialer.runtime.now();
+        let known = self.known.lock();
+        known.confirmed.as_ref().is_some_and(|(named, it)| named == primary && now < it.ends())
+    }
+
     fn replicas(&self) -> usize {
         self.known.lock().replicas
     }
