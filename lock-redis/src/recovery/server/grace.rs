@@ -41,12 +41,12 @@ impl Server {
         self.epoch.answer.extends_from.map_or(latest, |from| from.min(latest))
     }
 
-    /// Whether the grace period most likely lasts beyond `deadline`. In its first seconds this is
-    /// false, since most processes come back then.
+    /// Whether the grace period certainly lasts beyond `deadline`, unless an operator ends it. In
+    /// its first seconds this is false, since the wait for an old primary can still get shorter.
     pub(crate) fn grace_outlasts(&self, deadline: Timestamp, now: Timestamp) -> bool {
         !self.epoch.is_open()
             && now.since(self.epoch.met) > USUAL_RETURN
-            && now + self.epoch.remaining_grace(now) > deadline
+            && self.epoch.answer.earliest_end > deadline
     }
 
     /// Until when a process that has just connected waits for the end of a grace period in which

@@ -52,9 +52,9 @@ async fn short_holds_cost_no_manifests() {
     assert!(manifests <= 10 + pairs / 100, "{manifests} manifests for {pairs} pairs");
 }
 
-/// Whoever is awaited comes in the first seconds, or most likely not at all.
+/// Whoever is awaited may come back at any moment.
 #[test]
-fn a_wait_that_can_not_be_enough_fails_at_once_and_says_for_whom() {
+fn a_wait_behind_an_absent_process_lasts_to_its_deadline_and_says_for_whom() {
     let mut server = RedisServer::start();
     let _silent = holder(&server, &lease("k", 60));
     without_manifests(&server);
@@ -70,8 +70,8 @@ fn a_wait_that_can_not_be_enough_fails_at_once_and_says_for_whom() {
     let (took, _) = refused(SECOND * 2);
     assert!(took >= SECOND * 2, "{took:?}");
     next.live(SECOND * 4);
-    let (took, error) = refused(SECOND * 20);
-    assert!(took < Duration::from_millis(500), "{took:?}");
+    let (took, error) = refused(SECOND * 2);
+    assert!(took >= SECOND * 2, "{took:?}");
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     let text = error.to_string();
     assert!(text.contains("waits for") && text.contains(&std::process::id().to_string()), "{text}");
