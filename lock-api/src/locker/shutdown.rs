@@ -77,7 +77,8 @@ impl Locker {
             let (op, now) = (core.config().op_timeout(), core.runtime().now());
             let end = (deadline + op).max(now + op / 2);
             self.drain(end).await;
-            let soon = end.min(core.runtime().now() + op / 2);
+            // A sign-off may have to outlast a planned failover, as when a node is drained.
+            let soon = end.min(core.runtime().now() + op * 3 / 2);
             // After a fork, it is the parent's to sign off.
             if core.runtime().ready().is_ok() {
                 timeout_at(core.runtime().clock(), soon, core.backend().sign_off()).await;

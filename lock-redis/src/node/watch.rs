@@ -42,6 +42,10 @@ const MAJORITY_INTERVAL: Duration = GLANCE;
 const FAILURE_TOLERANCE: RangeInclusive<Duration> =
     Duration::from_secs(2)..=Duration::from_secs(60);
 
+/// For how long a sign-off is repeated, and the pause before each repetition.
+const SIGN_OFF_TIME: Duration = Duration::from_millis(1_500);
+const SIGN_OFF_PAUSE: Duration = Duration::from_millis(50);
+
 impl Node {
     /// Starts the task, unless it runs. It ends with its executor, and the next operation starts it
     /// again.
@@ -73,6 +77,22 @@ impl Node {
     /// Whether the server's registry shows that this process holds nothing there.
     pub(crate) fn is_idle(&self) -> bool {
         self.registration().is_some_and(|it| it.is_idle())
+    }
+
+    /// Sends a last heartbeat to the present primary. It is repeated while a server refuses it or
+    /// ends its connection, as an old primary does until its address leads to the new one.
+    pub(crate) async fn sign_off(&self) -> Result<()> {
+        let runtime = self.connector.runtime();
+        let until = runtime.now() + SIGN_OFF_TIME;
+        loop {
+            let mut ended = None;
+            match self.check(&mut ended).await {
+                Err(error) if error.is_retryable() && ended.is_some() && runtime.now() < until => {
+                    runtime.sleep(SIGN_OFF_PAUSE).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Checks the server once. `ended` is set to notice the end of the connection that was used.

@@ -47,7 +47,7 @@ pub(crate) fn sign_off(core: &Core) -> Option<impl Future<Output = ()> + Send + 
     let mut nodes = core.nodes.all();
     nodes.retain(|node| node.registration().is_some_and(|it| it.may_be_registered()));
     (core.process.sign_off() && !nodes.is_empty()).then_some(async move {
-        let beats = nodes.iter().map(|node| node.beat());
+        let beats = nodes.iter().map(|node| node.sign_off());
         for error in join_all(beats).await.into_iter().filter_map(Result::err) {
             observe::debug!(%error, "not signed off: after a restart, the server waits for a moment");
         }
