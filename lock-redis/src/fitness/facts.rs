@@ -24,6 +24,10 @@ pub(crate) struct Facts {
     pub(crate) replicas: u32,
     /// Whether writes need a replica that keeps up.
     pub(crate) min_replicas: bool,
+    /// How many replicas they need; needs `CONFIG GET`.
+    pub(crate) needed_replicas: Option<u32>,
+    /// How many replicas its Sentinels list.
+    pub(crate) listed_replicas: usize,
     /// Whether writes of scripts need one too. Older servers let scripts write without it.
     pub(crate) scripts_need_replicas: bool,
     /// How long such a replica may be silent; needs `CONFIG GET`.

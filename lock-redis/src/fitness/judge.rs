@@ -13,6 +13,8 @@ use crate::config::{Stores, UnsafeSettings};
 const NOTED: Duration = Duration::from_secs(1);
 /// From this difference on, there is a warning: a synchronized clock is never that far off.
 const FAR_APART: Duration = Duration::from_secs(60);
+/// From this difference between two nodes of a Cluster on, there is a warning.
+const MAX_CLUSTER_SKEW: Duration = Duration::from_millis(100);
 /// A renewed lease of the default ttl has 20 s left at least. A failover takes up to one and a half
 /// times its timeout, and the quarantine up to this long.
 const SLOW_FAILOVER: Duration = Duration::from_secs(8);
@@ -46,6 +48,8 @@ pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
         persistence(facts),
         failover(facts),
         stored_epoch_id(facts),
+        low_minimum(facts),
+        lost_replicas(facts),
         lag(facts),
         slow_failover(facts),
         clock(facts),
@@ -155,8 +159,52 @@ fn replicas(facts: &Facts) -> Option<Finding> {
         Check::Replicas,
         severity,
         format!("{count} replica(s){lacks}: a primary that was cut off goes on {goes_on}"),
-        format!("{upgrade}{second}set `min-replicas-to-write 1` and `min-replicas-max-lag 3`"),
+        format!(
+            "{upgrade}{second}set `min-replicas-to-write {}` and `min-replicas-max-lag 3`",
+            count.div_ceil(2)
+        ),
     ))
+}
+
+/// After a failover, one replica is the primary, and needs the minimum for itself. Those that are
+/// left must be too few for the old primary.
+fn low_minimum(facts: &Facts) -> Option<Finding> {
+    let needed =
+        facts.needed_replicas.filter(|_| facts.min_replicas && !facts.cluster && !facts.watched)?;
+    let safe = facts.replicas.div_ceil(2);
+    (needed < safe).then(|| {
+        let reason = format!(
+            "`min-replicas-to-write` is {needed} with {} replicas: a primary that is cut off together with {needed} of them goes on granting locks beside the promoted one, so two processes can hold one key",
+            facts.replicas
+        );
+        finding(Check::Replicas, Severity::Warn, reason, format!("set `min-replicas-to-write {safe}` on all servers"))
+    })
+}
+
+fn lost_replicas(facts: &Facts) -> Option<Finding> {
+    (facts.listed_replicas > 0 && facts.replicas == 0).then(|| {
+        finding(
+            Check::Replicas,
+            Severity::Warn,
+            "the Sentinels list replicas, of which none is connected: they may promote one that knows no lock, so two processes can hold one key if its holder is cut off",
+            "reconnect the replicas. If they are gone for good, run `SENTINEL RESET` on one Sentinel after the other",
+        )
+    })
+}
+
+/// Warns if the primaries of a Cluster, whose clocks have these offsets, disagree about the time.
+pub(crate) fn cluster_clocks(offsets: impl Iterator<Item = Offset> + Clone) -> Option<Finding> {
+    let seconds = offsets.map(|offset| match offset {
+        Offset::Ahead(by) => by.as_secs_f64(),
+        Offset::Behind(by) => -by.as_secs_f64(),
+    });
+    let spread = seconds.clone().reduce(f64::max)? - seconds.reduce(f64::min)?;
+    (spread >= MAX_CLUSTER_SKEW.as_secs_f64()).then(|| {
+        let reason = format!(
+            "the clocks of the Cluster's primaries differ by {spread:.1} s: a lease whose slot moves can end early by that much, so two processes can hold one key"
+        );
+        finding(Check::Clock, Severity::Warn, reason, "run a time service on all nodes, and move no slot until then")
+    })
 }
 
 /// Warns of a failover that takes longer than a renewed lease of the default ttl lasts.
@@ -230,7 +278,7 @@ fn clock(facts: &Facts) -> Option<Finding> {
         Check::Clock,
         severity,
         format!(
-            "the server's clock is {by:?} {direction} this machine's: leases are not affected, but a successor with another clock mints tokens by it"
+            "the server's clock is {by:?} {direction} this machine's: leases are not affected while they stay there, but a successor with another clock ends them and mints tokens by it"
         ),
         "run a time service on the servers and on their successors",
     ))
@@ -295,6 +343,31 @@ mod tests {
             replicas(&Facts { min_replicas: true, ..one }).unwrap().severity,
             Severity::Warn
         );
+    }
+
+    #[test]
+    fn the_old_side_of_a_failover_must_not_meet_the_minimum_of_replicas() {
+        for (replicas, needed, is_safe) in
+            [(2, 1, true), (3, 1, false), (3, 2, true), (5, 2, false)]
+        {
+            let facts =
+                Facts { replicas, min_replicas: true, needed_replicas: Some(needed), ..fit() };
+            assert_eq!(found(&facts).is_empty(), is_safe, "{needed} of {replicas}");
+        }
+    }
+
+    #[test]
+    fn one_of_the_replicas_that_sentinels_list_must_be_connected() {
+        let facts = Facts { listed_replicas: 2, ..fit() };
+        assert_eq!(found(&facts), [(Check::Replicas, Severity::Warn)]);
+        assert_eq!(lost_replicas(&Facts { replicas: 1, ..facts }), None);
+    }
+
+    #[test]
+    fn the_clocks_of_a_cluster_are_compared_with_each_other() {
+        let [ahead, behind] = [Offset::Ahead, Offset::Behind].map(|it| it(Duration::from_secs(20)));
+        assert_eq!(cluster_clocks([ahead, ahead].into_iter()), None);
+        assert!(cluster_clocks([ahead, behind].into_iter()).unwrap().reason.contains("by 40.0 s"));
     }
 
     #[test]

@@ -8,4 +8,4 @@ mod lost_data;
 
 pub(crate) use facts::{Facts, Offset};
 pub use finding::{Check, Finding, Preflight, Severity};
-pub(crate) use judge::{at_connect, by_info, by_settings, stored_epoch_id};
+pub(crate) use judge::{at_connect, by_info, by_settings, cluster_clocks, stored_epoch_id};

@@ -29,6 +29,9 @@ pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<
         if facts.cluster { setting(connection, "cluster-node-timeout").await } else { None };
     Ok(Facts {
         failover_timeout: node_timeout.and_then(|it| Some(Duration::from_millis(it.parse().ok()?))),
+        needed_replicas: setting(connection, "min-replicas-to-write")
+            .await
+            .and_then(|it| it.parse().ok()),
         append_sync: setting(connection, "appendfsync").await,
         snapshots: setting(connection, "save").await,
         max_lag: max_lag.and_then(|lag| Some(Duration::from_secs(lag.parse().ok()?))),

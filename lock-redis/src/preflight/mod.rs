@@ -46,7 +46,9 @@ impl RedisBackend {
     /// Changes nothing.
     pub async fn preflight(&self) -> Result<Preflight> {
         let seen = look(self).await.map_err(|error| error.with_operation("preflight"))?;
-        Ok(Preflight::new(together(&seen)))
+        let mut findings = together(&seen);
+        findings.extend(fitness::cluster_clocks(seen.iter().filter_map(|it| it.clock)));
+        Ok(Preflight::new(findings))
     }
 }
 
@@ -73,9 +75,17 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
         && of_the_majority.is_none()
         && link.registration().is_some_and(|it| it.publishes_manifest());
     facts.failover_timeout = facts.failover_timeout.or(connector.resolver().failover_timeout());
+    if connector.resolver().setup() == Setup::Sentinels {
+        facts.listed_replicas = connector.resolver().replicas();
+    }
     let mut findings = fitness::by_info(&facts);
     findings.extend(fitness::by_settings(&facts));
     findings.extend(of_the_majority);
     findings.extend(permissions::check(&link, &link.keyspace(), connector.user()).await?);
-    Ok(Seen { server: connector.address().to_string(), process: facts.process, findings })
+    Ok(Seen {
+        server: connector.address().to_string(),
+        process: facts.process,
+        clock: facts.clock,
+        findings,
+    })
 }

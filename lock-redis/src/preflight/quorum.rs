@@ -65,7 +65,7 @@ mod tests {
 
     fn node(process: &str) -> Result<Vec<Seen>> {
         let (server, process) = (format!("at-{process}"), Some(process.to_owned()));
-        Ok(vec![Seen { server, process, findings: Vec::new() }])
+        Ok(vec![Seen { server, process, clock: None, findings: Vec::new() }])
     }
 
     fn away() -> Result<Vec<Seen>> {

@@ -1,6 +1,6 @@
 //! The findings of several servers, and how they are combined.
 
-use crate::fitness::Finding;
+use crate::fitness::{Finding, Offset};
 
 /// What was found on one server.
 #[derive(Clone, Debug)]
@@ -9,6 +9,7 @@ pub(crate) struct Seen {
     pub(super) server: String,
     /// The `run_id` of its process, if it is known.
     pub(super) process: Option<String>,
+    pub(super) clock: Option<Offset>,
     pub(super) findings: Vec<Finding>,
 }
 
