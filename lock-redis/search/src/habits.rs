@@ -1,0 +1,168 @@
+//! Which keys the programs of a run lock, how often, and for how long.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use crate::{dice::Dice, request::Request, site::Site, theme::Theme};
+
+/// The longest ttl under a full quarantine.
+pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
+/// How many keys only probes ask for. In a Cluster they are on all shards.
+pub(crate) const PROBED: usize = 3;
+/// The last key, on which read locks are kept until the end.
+pub(crate) const READ: &str = "read";
+
+/// What the programs of a run have in common. Times are in ms.
+#[derive(Clone, Debug)]
+pub(crate) struct Habits {
+    /// Those that begin with `rw` are read/write locks, and those with `sem` semaphores.
+    pub(crate) keys: Vec<String>,
+    pub(crate) ttls: Vec<u32>,
+    pub(crate) holds: &'static [u32],
+    /// The role of each client.
+    roles: Vec<Role>,
+    /// How many of a hundred requests have a minimum hold, and how long that is.
+    pub(crate) min_holds: (u32, u32),
+    pub(crate) revokes: bool,
+    pub(crate) is_simple: bool,
+    /// The requests of a fixed plan. The programs then draw none.
+    pub(crate) requests: Vec<Request>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It has so many tasks that take locks all the time.
+    Busy(u32),
+    /// It takes a lock now and then, so the server forgets it in between.
+    Sporadic,
+    /// It does that without a `Locker`.
+    Direct,
+    /// It has no `Locker` either, and reads no answer to an acquire. It gives each up later.
+    Hasty,
+    /// It asks for keys that nobody holds.
+    Probe,
+    /// It begins to hold a read lock at some time, and keeps it. So it stays in the registry.
+    Reader,
+    /// It takes one lock at most, when it starts. Only then does it listen to its servers.
+    Idle,
+    /// It makes the requests of a fixed plan.
+    Planned { has_locker: bool },
+}
+
+impl Role {
+    pub(crate) const fn has_locker(self) -> bool {
+        !matches!(self, Self::Direct | Self::Hasty | Self::Planned { has_locker: false })
+    }
+
+    fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
+        use Role::{Busy, Direct, Hasty, Idle, Probe, Reader, Sporadic};
+        const ANY: &[Role] = &[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Direct, Probe, Idle];
+        // Little happens, so a fault goes unnoticed for a while.
+        let is_quiet = dice.percent(if site.theme == Theme::Anything { 30 } else { 45 });
+        let choices = |client| -> &[Self] {
+            match (site.theme, client) {
+                (Theme::Fleet, 1) => &[Busy(1)],
+                (Theme::Fleet, _) => &[Reader],
+                (Theme::Resets, _) if is_quiet => &[Busy(1)],
+                (Theme::Resets, _) => &[Busy(1), Busy(2), Busy(4)],
+                (Theme::Lag, 1) if is_quiet => &[Direct],
+                (Theme::Lag, 1) => &[Busy(6)],
+                (Theme::Lag, _) => &[Busy(1), Busy(2), Sporadic, Probe],
+                (Theme::Absence, _) if client == site.clients => &[Busy(2), Probe],
+                (Theme::Absence, 2..) => &[Idle, Sporadic],
+                (Theme::SplitBrain | Theme::OldPrimary, 2) => &[Busy(2)],
+                (Theme::OldPrimary, 3..) => &[Busy(1), Direct, Hasty, Hasty, Probe],
+                (Theme::Rewind, 2..) if is_quiet => &[Probe, Idle],
+                (Theme::Anything | Theme::Slowness, 1) if is_quiet => &[Busy(2)],
+                (Theme::Anything | Theme::Slowness, _) if is_quiet => &[Sporadic, Idle],
+                (_, 1) => &[Busy(3)],
+                _ => ANY,
+            }
+        };
+        (1..=site.clients).map(|client| dice.pick(choices(client))).collect()
+    }
+}
+
+impl Habits {
+    pub(crate) fn draw(dice: &mut Dice, site: &Site) -> Self {
+        let kinds: &[_] = match site.theme {
+            _ if site.is_simple() => &["k"],
+            Theme::Rewind | Theme::SplitBrain => &["k", "rw", "sem"],
+            _ => &["k", "k", "k", "rw", "sem"],
+        };
+        let keys = dice.pick(match site.theme {
+            Theme::Rewind => &[1, 2, 4][..],
+            Theme::Resets => &[1, 2],
+            Theme::OldPrimary => &[6, 16],
+            Theme::Lag => &[16],
+            _ => &[2, 4, 6, 10],
+        });
+        let ttls: &[_] = match site.theme {
+            _ if site.full_quarantine => &[3, 10],
+            Theme::Fleet => &[30],
+            Theme::Absence | Theme::Rewind | Theme::Lag => &[10, 30, 30, 30, 70],
+            _ => &[3, 5, 10, 10, 30, 30, 70],
+        };
+        let holds: &[&[_]] = match site.theme {
+            Theme::Rewind => &[&[100, 600], &[30, 300, 2_000], &[300, 6_000]],
+            Theme::Resets => &[&[5, 30], &[30, 300], &[600, 2_000]],
+            Theme::OldPrimary => &[&[100, 600], &[30, 300, 2_000]],
+            Theme::Absence => &[&[300, 2_000], &[1_000, 20_000], &[20_000]],
+            Theme::Lag => &[&[300, 4_000], &[4_000, 8_000]],
+            _ => {
+                &[&[100, 1_000, 10_000], &[5_000, 25_000], &[30, 300, 2_000, 20_000], &[2, 20_000]]
+            }
+        };
+        Self {
+            keys: (0..keys).map(|it| format!("{}{it}", dice.pick(kinds))).collect(),
+            ttls: (0..2).map(|_| dice.pick(ttls) * 1_000).collect(),
+            holds: dice.pick(holds),
+            roles: Role::draw_all(dice, site),
+            min_holds: match site.theme {
+                Theme::Resets => dice.pick(&[(4, 1_000), (40, 400)]),
+                _ => (4, 1_000),
+            },
+            revokes: dice.percent(if site.theme == Theme::Anything { 25 } else { 10 }),
+            is_simple: site.is_simple(),
+            requests: Vec::new(),
+        }
+    }
+
+    pub(crate) fn planned(requests: &[Request], site: &Site) -> Self {
+        let role = |client| {
+            let mut its = requests.iter().filter(|it| it.clients.contains(&client));
+            Role::Planned { has_locker: its.all(Request::has_locker) }
+        };
+        let keys: BTreeSet<_> = requests.iter().map(|it| it.key.clone()).collect();
+        Self {
+            keys: keys.into_iter().collect(),
+            ttls: Vec::new(),
+            holds: &[],
+            roles: (1..=site.clients).map(role).collect(),
+            min_holds: (0, 0),
+            revokes: false,
+            is_simple: site.is_simple(),
+            requests: requests.to_vec(),
+        }
+    }
+
+    pub(crate) fn longest_ttl(&self) -> Duration {
+        Duration::from_millis(self.ttls.iter().copied().max().unwrap_or_default().into())
+    }
+
+    pub(crate) fn role(&self, client: u32) -> Role {
+        self.roles[client as usize - 1]
+    }
+
+    /// One of the keys that busy programs use.
+    pub(crate) fn draw_key(&self, dice: &mut Dice) -> usize {
+        dice.number(0..self.keys.len().try_into().unwrap_or(1)) as usize
+    }
+
+    pub(crate) fn all_keys(&self) -> impl Iterator<Item = String> {
+        self.keys
+            .iter()
+            .cloned()
+            .chain((0..PROBED).map(|number| format!("probe{number}")))
+            .chain([READ.to_owned()])
+    }
+}

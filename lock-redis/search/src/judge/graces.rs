@@ -1,0 +1,143 @@
+//! The rules for grace periods. Each says whether the one with a number broke it.
+
+use std::time::Duration;
+
+use super::{
+    assumption::{Facts, TO_READ},
+    events::{Grace, Heartbeat, Kind, Outage},
+};
+use crate::{
+    book::{Process, Time},
+    setup::Setup,
+    theme::Theme,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// What the calls that end a grace period may take, beside a round trip for each absent process.
+const TO_OPEN: Duration = Duration::from_secs(2);
+/// How long a process may take to copy the pieces of the manifests that a heartbeat has named.
+const TO_COPY: Duration = Duration::from_millis(200);
+/// No process has a reason for so many heartbeats within a quarter of a second.
+const TOO_MANY: usize = 30;
+
+/// The outage that a grace period follows.
+fn cause<'a>(facts: &'a Facts<'_>, grace: &Grace) -> Option<&'a Outage> {
+    facts.seen.outages.iter().rfind(|it| it.shard == grace.shard && it.back <= grace.begins)
+}
+
+/// The grace period of the same shard before the one with this number.
+fn before<'a>(facts: &'a Facts<'_>, number: usize) -> Option<&'a Grace> {
+    facts.seen.graces[..number].iter().rfind(|it| it.shard == facts.seen.graces[number].shard)
+}
+
+/// Whether the servers' clock can be believed, and each registry has stayed where it was.
+fn is_measurable(facts: &Facts<'_>, until: Time) -> bool {
+    facts.steps.is_empty() && !facts.seen.migrations.touch(Time::ZERO, until)
+}
+
+/// Processes that the server does not know get the time to come back.
+pub(super) fn is_too_short(facts: &Facts<'_>, number: usize) -> bool {
+    let grace = &facts.seen.graces[number];
+    let needs_a_beat = cause(facts, grace).is_some_and(|it| match it.kind {
+        Kind::Failover { .. } => facts.site.setup == Setup::Sentinels,
+        Kind::Flush => is_noticed(facts, number, it.down),
+        Kind::Restart => false,
+    });
+    let least = if needs_a_beat { SECOND * 4 } else { SECOND };
+    grace.has_opened
+        && grace.ends + Duration::from_millis(1) < grace.begins + least
+        && is_measurable(facts, grace.ends)
+}
+
+/// Whether a process that knew the server as open before a flush has come in this grace period.
+fn is_noticed(facts: &Facts<'_>, number: usize, flushed: Time) -> bool {
+    let (grace, from) = (&facts.seen.graces[number], flushed.saturating_sub(TO_READ));
+    let has_known = |heartbeat: &Heartbeat| {
+        let mut its =
+            facts.pages.processes.iter().filter(|it| it.0.0 == heartbeat.client && it.1 <= from);
+        its.any(|(process, ..)| facts.is_in_contact(*process, from, heartbeat.at))
+    };
+    let mut heartbeats = facts.seen.heartbeats.iter().filter(|it| it.shard == grace.shard);
+    before(facts, number).is_some_and(|it| it.has_opened && it.ends <= from)
+        && facts.are_servers_settled(from, flushed.saturating_sub(Duration::from_nanos(1)))
+        && heartbeats.any(|it| (grace.begins..=grace.ends).contains(&it.at) && has_known(it))
+}
+
+/// Only behind one address can a process doubt that an open epoch is the latest.
+pub(super) fn is_without_cause(facts: &Facts<'_>, number: usize) -> bool {
+    let grace = &facts.seen.graces[number];
+    let is_again = before(facts, number).is_some_and(|before| {
+        before.has_opened && cause(facts, grace).is_none_or(|it| it.back < before.ends)
+    });
+    is_again && facts.site.setup != Setup::Address && is_measurable(facts, grace.begins)
+}
+
+/// A server that has just started has little time, so nobody asks it again and again.
+pub(super) fn is_hammered(facts: &Facts<'_>, number: usize) -> bool {
+    let grace = &facts.seen.graces[number];
+    let is_in_it =
+        |it: &&Heartbeat| it.shard == grace.shard && (grace.begins..grace.ends).contains(&it.at);
+    let mut times: Vec<_> =
+        facts.seen.heartbeats.iter().filter(is_in_it).map(|it| (it.client, it.at)).collect();
+    times.sort_unstable();
+    times.windows(TOO_MANY).any(|some| {
+        let [(first, from), .., (last, to)] = some else { return false };
+        first == last && *to < *from + SECOND / 4
+    })
+}
+
+/// One process in contact reclaims for all that are absent, as soon as those have given up the
+/// rest.
+pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
+    let Facts { site, seen, pages, .. } = facts;
+    let grace = &seen.graces[number];
+    let Some((outage, before)) = cause(facts, grace).zip(before(facts, number)) else {
+        return false;
+    };
+    let read_from = outage.down.saturating_sub(TO_READ);
+    let in_contact = |until: Time| {
+        let each = pages.processes.iter().filter(move |(_, started, _)| *started <= until);
+        each.map(move |(process, started, _): &(Process, Time, Time)| {
+            *started <= read_from && facts.is_in_contact(*process, read_from, until)
+        })
+    };
+    let outlasts = |seconds: u32| {
+        let until = grace.begins + SECOND * seconds + TO_OPEN + site.latency * 2 * site.clients;
+        (grace.ends > until
+            && !seen.refusals.touch(grace.begins, until)
+            && is_measurable(facts, until))
+        .then_some(until)
+    };
+    let [with_all, with_one] = match (site.setup, outage.kind) {
+        (Setup::Address, _) => [4, 16],
+        // A promoted primary adds the 3 s of a confirmation to the 4 s of a flush.
+        (Setup::Sentinels, Kind::Flush) => [7, 8],
+        (Setup::Sentinels, _) => [4, 8],
+        (_, Kind::Flush) => [4, 5],
+        _ => [1, 5],
+    };
+    let was_copying = seen.heartbeats.iter().any(|it| {
+        it.at <= outage.down
+            && it.at + TO_COPY >= outage.kept_until.max(outage.down.saturating_sub(TO_COPY))
+    });
+    // In a fleet, only some of those that were in contact have read the registry.
+    let mut readers =
+        seen.heartbeats.iter().filter(|it| (read_from..=outage.down).contains(&it.at));
+    let misses_a_reader = site.theme == Theme::Fleet
+        && readers.any(|it| seen.troubles[it.client as usize].touch(outage.down, grace.ends));
+    let has_registry = !outage.has_lost_data() || !(was_copying || misses_a_reader);
+    // Beside replicas, the manifest of a process without a locker names no lease.
+    let names_leases =
+        site.setup == Setup::One || pages.processes.iter().all(|it| pages.has_locker(it.0));
+    // A process that leaves half way through has a manifest whose last pieces nobody gets.
+    let has_left = |it: &Heartbeat, until: Time| {
+        (grace.begins..until).contains(&it.at) && !facts.stays_in_contact(it, it.at + SECOND)
+    };
+    let knows_all = |until| {
+        has_registry && names_leases && !seen.heartbeats.iter().any(|it| has_left(it, until))
+    };
+    let is_overdue = outlasts(with_all).is_some_and(|until| in_contact(until).all(|it| it))
+        || outlasts(with_one)
+            .is_some_and(|until| knows_all(until) && in_contact(until).any(|it| it));
+    is_overdue && !site.full_quarantine && before.has_opened && before.ends <= read_from
+}

@@ -1,0 +1,93 @@
+//! Compares the manifests on the servers with the leases of their processes, and has the rules for
+//! that. Each says when the tenure with a number broke it.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use leasehold::Loss;
+
+use super::{assumption::Facts, claims, watcher::Look};
+use crate::{
+    book::{Tenure, Time},
+    setup::Setup,
+};
+
+/// How long a grant or a release may take to reach the manifest.
+const TO_PUBLISH: Duration = Duration::from_secs(1);
+/// A lease with a longer ttl is published before its caller has it.
+pub(super) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
+/// How long after any fault a manifest may be out of date.
+const TO_SETTLE: Duration = Duration::from_secs(7);
+
+impl Look<'_> {
+    /// Looks for valid guards that no manifest names, and for ended ones that a manifest names.
+    pub(super) fn check_manifests(&mut self) {
+        for server in self.state.open.clone() {
+            let claims = claims::in_manifests(self.view.data(server));
+            let named: BTreeSet<_> =
+                claims.flat_map(|it| self.pages.tenures_of(it.holder)).collect();
+            for (number, guard) in self.pages.held.iter().filter(|it| !named.contains(&it.0)) {
+                let Tenure { key, terms, changed, .. } = self.pages.tenures[*number];
+                let is_long = terms.renews && terms.ttl > PUBLISHED_AHEAD;
+                let is_due = guard.is_valid() && (is_long || changed + TO_PUBLISH <= self.now);
+                if is_due && self.granting(key).any(|it| it == server) {
+                    self.state.seen.stored[*number].unpublished.push(self.now);
+                }
+            }
+            for number in named {
+                // A lease that has run out may stay until the next heartbeat.
+                let end =
+                    self.pages.tenures[number].end.filter(|it| it.loss != Some(Loss::Expired));
+                if end.is_some_and(|it| it.at + TO_PUBLISH <= self.now) {
+                    self.state.seen.stored[number].published_after_its_end.push(self.now);
+                }
+            }
+        }
+    }
+
+    /// Checks that the manifest on this server does not name a shared lease as exclusive.
+    pub(super) fn check_downgrade(&mut self, server: usize, number: usize) {
+        let stored = &mut self.state.seen.stored[number];
+        let is_named_as_exclusive = || {
+            let mut claims = claims::in_manifests(self.view.data(server));
+            claims.any(|it| it.is_exclusive && self.pages.tenures_of(it.holder).contains(&number))
+        };
+        if stored.grants.iter().all(|it| it.permits == 0) && is_named_as_exclusive() {
+            stored.published_as_exclusive.get_or_insert(self.now);
+        }
+    }
+}
+
+/// The first of these times at which nothing has lately kept the tenure's process from writing its
+/// manifest.
+fn undisturbed(facts: &Facts<'_>, number: usize, times: &[Time]) -> Option<Time> {
+    let Tenure { process, asked, .. } = facts.pages.tenures[number];
+    let has_manifest = facts.pages.has_locker(process)
+        && facts.site.setup != Setup::Quorum
+        && !facts.site.full_quarantine;
+    times.iter().copied().filter(|_| has_manifest).find(|&at| {
+        let from = at.saturating_sub(TO_SETTLE);
+        !facts.faults.touch(from, at)
+            && facts.is_in_contact(process, from, at)
+            && facts.are_servers_serving(from, at)
+            // A registry that has got another name leaves its manifests behind.
+            && !facts.seen.migrations.touch(asked.saturating_sub(TO_SETTLE), at)
+            && facts.steps.is_empty()
+    })
+}
+
+pub(super) fn is_unpublished(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let at = undisturbed(facts, number, &facts.seen.stored[number].unpublished)?;
+    (!facts.may_be_revoked(number, at)).then_some(at)
+}
+
+/// Another process would reclaim it, and its key would stay taken.
+pub(super) fn is_published_after_its_end(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    undisturbed(facts, number, &facts.seen.stored[number].published_after_its_end)
+}
+
+/// It would be reclaimed as exclusive, and then count as over beside a later reader.
+pub(super) fn is_downgraded_before_its_manifest(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { process, asked, .. } = facts.pages.tenures[number];
+    let at = facts.seen.stored[number].published_as_exclusive?;
+    (facts.is_in_contact(process, asked, at) && facts.are_servers_calm(asked, at)).then_some(at)
+}

@@ -1,0 +1,111 @@
+//! Judges a run: by what the programs have seen, and by the state of the servers after each step.
+
+mod assumption;
+mod claims;
+mod events;
+mod graces;
+mod leases;
+mod manifests;
+mod old_primaries;
+mod progress;
+mod promptness;
+mod safety;
+mod slowness;
+mod watcher;
+
+use leasehold_testkit::harness::{Finding, Run};
+
+use self::assumption::Facts;
+pub(crate) use self::watcher::Watcher;
+use crate::{
+    book::{Book, Tenure, Time},
+    site::Site,
+};
+
+/// A rule that a tenure can break: its name, and when the tenure with a number broke it.
+type Rule = (&'static str, fn(&Facts<'_>, usize) -> Option<Time>);
+
+const RULES: &[Rule] = &[
+    ("a valid lease is missing on an open server", safety::is_missing),
+    ("a closed server has granted a lease", safety::is_granted_while_closed),
+    ("a lease was renewed in the first second after a failover", safety::is_renewed_too_soon),
+    ("a lost lease was not brought back", safety::is_not_brought_back),
+    ("a lease was lost without a cause", safety::is_lost_without_cause),
+    ("a holder was not told of its loss", safety::is_not_told),
+    ("a release has hidden a loss", safety::hides_a_loss),
+    ("a holder is not in the registry", safety::is_unregistered),
+    ("a process has left the registry beside replicas", safety::is_unregistered_beside_replicas),
+    (
+        "a manifest names a downgraded lease as exclusive",
+        manifests::is_downgraded_before_its_manifest,
+    ),
+    ("no manifest names a lease", manifests::is_unpublished),
+    ("a manifest names a lease that is over", manifests::is_published_after_its_end),
+    ("a holder still has a place in the queue", safety::is_still_queued),
+    ("a lease has more permits than it was granted", safety::has_grown),
+    ("a token has not grown", safety::has_an_old_token),
+    ("a new permit is one of more than the limit", safety::is_over_the_limit),
+    ("a replaced primary was believed", old_primaries::is_of_a_replaced_primary),
+    ("a grant without a confirmation was passed on", old_primaries::is_passed_on_unconfirmed),
+    ("a release of an old primary was reclaimed late", old_primaries::is_released_again_too_late),
+    ("a process has gone back to an old primary", old_primaries::goes_back),
+    ("a renewed lease has ended without a cause", progress::ends_without_cause),
+    ("a lease was given up without a replica", progress::is_given_up_without_replicas),
+    ("a waiter of another process got more than an offer", progress::is_granted_whole),
+    ("a key stays taken", progress::is_left_over),
+    ("a revoked lease has come back", progress::is_back_after_revocation),
+    ("a free key was refused", progress::is_refused_without_cause),
+    ("a waiter has not noticed that its key is free", promptness::waits_for_a_free_key),
+    ("a call has failed without a cause", promptness::fails_without_cause),
+    ("a slow server has cost a lease", slowness::costs_a_lease),
+    ("a slow server has cost a wait", slowness::costs_a_wait),
+    ("a slow server has cost a connection", slowness::costs_a_connection),
+    ("a wait has ended before its deadline", slowness::ends_a_wait_early),
+];
+
+/// A rule that a grace period can break: its name, and whether the one with a number broke it.
+type GraceRule = (&'static str, fn(&Facts<'_>, usize) -> bool);
+
+const GRACE_RULES: &[GraceRule] = &[
+    ("a grace period was too short", graces::is_too_short),
+    ("a grace period was too long", graces::is_too_long),
+    ("a grace period had no cause", graces::is_without_cause),
+    ("a process has sent heartbeats without a pause", graces::is_hammered),
+];
+
+/// Adds to the findings of the run. Each rule gives one at most.
+pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) {
+    let (pages, state) = (book.open(), watcher.state());
+    let facts = Facts::new(run, site, &pages, &state.seen);
+    // The rule `is_left_over` knows what excuses those.
+    run.findings.retain(|finding| !matches!(finding, Finding::Orphan { .. }));
+    let is_fault =
+        |(at, parties): &&(Time, Vec<usize>)| parties.iter().all(|it| facts.must_last(*it, *at));
+    let overlap = pages.overlaps.iter().find(is_fault).map(|(at, parties)| {
+        let parties: Vec<_> = parties.iter().map(|it| describe(&facts, *it)).collect();
+        format!("two processes hold one lock: at {at:?}, {}", parties.join(", and "))
+    });
+    let broken = RULES.iter().filter_map(|(rule, when)| {
+        let each = (0..state.seen.stored.len()).filter_map(|it| Some((when(&facts, it)?, it)));
+        each.min().map(|(at, number)| format!("{rule}: at {at:?}, {}", describe(&facts, number)))
+    });
+    let graces = GRACE_RULES.iter().filter_map(|(rule, is_broken)| {
+        let number = (0..state.seen.graces.len()).find(|it| is_broken(&facts, *it))?;
+        Some(format!("{rule}: {:?}", state.seen.graces[number]))
+    });
+    let failed =
+        state.seen.failed_scripts.first().map(|error| format!("a command has failed: {error}"));
+    run.findings
+        .extend(overlap.into_iter().chain(broken).chain(graces).chain(failed).map(Finding::Failed));
+}
+
+fn describe(facts: &Facts<'_>, number: usize) -> String {
+    let Tenure { request, key, process, terms, asked, got, end, .. } = &facts.pages.tenures[number];
+    let (key, client, share, ttl) = (&facts.pages.keys[*key].0, process.0, terms.share, terms.ttl);
+    let got = got.map_or_else(String::new, |(at, _)| format!(", held from {at:?}"));
+    let end =
+        end.map_or_else(String::new, |it| format!(", ended at {:?} (loss: {:?})", it.at, it.loss));
+    format!(
+        "request {request} of client {client} for {key} ({share:?}, ttl {ttl:?}), asked at {asked:?}{got}{end}"
+    )
+}

@@ -1,0 +1,72 @@
+//! The rules by which a server that is slow, or refuses for a time, costs nothing but time. Each
+//! says when the tenure with a number broke it.
+
+use std::time::Duration;
+
+use leasehold::Loss;
+
+use super::assumption::Facts;
+use crate::{
+    book::{How, Tenure, Time},
+    setup::Setup,
+    theme::Theme,
+};
+
+/// The defaults of `ttl` and `wait`.
+const TTL: Duration = Duration::from_secs(30);
+const WAIT: Duration = Duration::from_secs(10);
+/// How long it takes until a process knows that the replicas have its manifest.
+const TO_REPLICATE: Duration = Duration::from_secs(2);
+
+pub(super) fn costs_a_lease(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, changed, end, .. } = facts.pages.tenures[number];
+    let end = end.filter(|it| matches!(it.loss, Some(Loss::Expired | Loss::Unconfirmed)))?;
+    let is_promised = facts.site.theme == Theme::Slowness && terms.renews && terms.ttl >= TTL;
+    // Behind one address, a server that refuses everything looks like one that was replaced. So a
+    // holder gives up a lease that it does not yet know to be replicated.
+    let is_unreplicated = facts.site.setup == Setup::Address
+        && end.loss == Some(Loss::Unconfirmed)
+        && facts.throttled.touch(changed, changed + TO_REPLICATE);
+    (is_promised && !is_unreplicated && !facts.may_be_revoked(number, end.at)).then_some(end.at)
+}
+
+pub(super) fn costs_a_wait(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { key, terms, asked, .. } = facts.pages.tenures[number];
+    let at = refused(facts, number)?;
+    let is_promised = facts.site.theme == Theme::Slowness && terms.wait >= WAIT && terms.ttl >= TTL;
+    // A lease that is granted to the request itself ends with it.
+    let mut others = facts.pages.tenures.iter().enumerate().filter(|it| it.0 != number);
+    let is_wanted = others.any(|(_, other)| {
+        let until = other.end.map_or(Time::MAX, |it| it.valid_until.max(it.at + WAIT));
+        other.key == key && other.asked <= at && until >= asked
+    });
+    let is_open = !facts.throttled.touch(asked, at) && !facts.site.full_quarantine;
+    (is_promised && is_open && !is_wanted).then_some(at)
+}
+
+pub(super) fn costs_a_connection(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { process, asked, end, .. } = facts.pages.tenures[number];
+    let held = asked..end.map_or(Time::MAX, |it| it.at).min(facts.life(process).1);
+    // The renewal of a short lease can't wait to learn whether its connection is only slow.
+    let hurries = |it: &Tenure| it.process == process && it.terms.renews && it.terms.ttl < TTL / 2;
+    let is_promised = facts.site.theme == Theme::Slowness
+        && facts.throttled.0.is_empty()
+        && (facts.site.setup != Setup::One || !facts.pages.tenures.iter().any(hurries));
+    let mut closed = facts.seen.closed.iter().filter(|it| is_promised && it.1 == process.0);
+    closed.find(|(at, _)| held.contains(at)).map(|(at, _)| *at)
+}
+
+/// This one holds under all faults. Only a grace period that is going to outlast it ends a wait.
+pub(super) fn ends_a_wait_early(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, asked, met_grace, .. } = facts.pages.tenures[number];
+    // The clock of a client may be fast.
+    let at = refused(facts, number).filter(|at| *at < asked + terms.wait * 98 / 100)?;
+    // A lease can be revoked before its caller has it.
+    (!met_grace && !facts.may_be_revoked(number, at)).then_some(at)
+}
+
+/// When a request failed that must get a free key.
+fn refused(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, end, .. } = facts.pages.tenures[number];
+    end.filter(|it| it.how == How::Refused && terms.must_get_a_free_key).map(|it| it.at)
+}

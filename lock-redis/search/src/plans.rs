@@ -1,0 +1,130 @@
+//! The fixed plans. A plan names its servers, its requests and its faults, so it keeps what the
+//! search has found, or seldom finds, whatever the search draws later.
+
+use std::{fs, path::PathBuf};
+
+use leasehold_testkit::harness::{FaultPlan, Run};
+
+use crate::{
+    case::Case,
+    request::{Request, Result},
+    setup::Setup,
+    site::Site,
+};
+
+/// Under how many seeds each plan runs. They differ in the times of messages, and in the clocks.
+const SEEDS: u64 = 3;
+
+/// Which plans to run.
+#[derive(clap::Args)]
+pub(crate) struct Selection {
+    /// Only the plans that have this name.
+    name: Option<String>,
+    /// The folder with the files of plans.
+    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/plans"))]
+    from: PathBuf,
+    /// Prints the trace and the commands of the first run that fails, or else of the last one.
+    #[arg(long)]
+    trace: bool,
+}
+
+/// Runs the plans, and prints those that fail. Returns whether all pass.
+pub(crate) fn pass(selection: &Selection) -> Result<bool> {
+    let cases = selection.read()?;
+    let (mut failed, mut shown) = (0, None);
+    for (title, case) in &cases {
+        let run = case.run(&case.attempt(), None);
+        let failure = failure(&run);
+        if failed == 0 {
+            shown = Some((case, run));
+        }
+        if let Some(failure) = failure {
+            failed += 1;
+            println!("plan {title}, seed {}: {failure}", case.seed);
+        }
+    }
+    if let Some((case, run)) = shown.filter(|_| selection.trace) {
+        crate::transcript::print(case, &run, true);
+    }
+    println!("{failed} of {} runs of plans failed", cases.len());
+    Ok(failed == 0)
+}
+
+/// A plan whose fault never happens would pass for no good reason.
+fn failure(run: &Run) -> Option<String> {
+    let missed = run.missed.first().map(|fault| format!("the moment of `{fault}` never came"));
+    run.finding().map(ToString::to_string).or(missed)
+}
+
+impl Selection {
+    /// Each run, with the name and the setup of its plan.
+    fn read(&self) -> Result<Vec<(String, Case)>> {
+        let files = fs::read_dir(&self.from).map_err(|it| format!("{:?}: {it}", self.from))?;
+        let mut files = files.map(|file| Ok(file?.path())).collect::<Result<Vec<_>>>()?;
+        files.sort();
+        let mut cases = Vec::new();
+        for file in files {
+            for plan in fs::read_to_string(file)?.split("\nplan ").skip(1) {
+                let (name, lines) = plan.split_once('\n').unwrap_or((plan, ""));
+                if self.name.as_ref().is_none_or(|wanted| name.split(", ").any(|it| it == wanted)) {
+                    cases.extend(read(name, lines).map_err(|it| format!("plan {name}: {it}"))?);
+                }
+            }
+        }
+        if cases.is_empty() {
+            return Err(format!("{:?} has no such plan", self.from).into());
+        }
+        Ok(cases)
+    }
+}
+
+/// The runs of one plan: each of its setups under each seed.
+fn read(name: &str, lines: &str) -> Result<Vec<(String, Case)>> {
+    let (mut setups, mut requests, mut faults) = (Vec::new(), Vec::<Request>::new(), Vec::new());
+    for line in lines.lines() {
+        match line.split_once(' ') {
+            Some(("on", all)) => setups.extend(all.split(", ")),
+            Some(("client" | "clients", _)) => {
+                let request: Request = line.parse().map_err(|it| format!("`{line}`: {it}"))?;
+                if requests.iter().any(|earlier| earlier.contradicts(&request)) {
+                    return Err(format!("`{line}`: a client has a `Locker`, or has none").into());
+                }
+                requests.push(request);
+            }
+            _ => faults.push(line),
+        }
+    }
+    let clients = requests.iter().map(|it| *it.clients.end()).max();
+    let clients = clients.filter(|_| !setups.is_empty()).ok_or("it needs a setup and a request")?;
+    let (faults, mut cases) = (faults.join("\n").parse::<FaultPlan>()?, Vec::new());
+    for setup in setups {
+        let site = site(setup, clients)?;
+        let each = (0..SEEDS).map(|seed| Case::planned(seed, site, &requests, faults.clone()));
+        cases.extend(each.map(|case| (format!("{name} on {setup}"), case)));
+    }
+    Ok(cases)
+}
+
+/// Reads words such as `sentinels with two replicas with plain keys`.
+fn site(words: &str, clients: u32) -> Result<Site> {
+    let mut parts = words.split(" with ");
+    let setup = match parts.next().unwrap_or_default() {
+        "one server" => Setup::One,
+        "one address" => Setup::Address,
+        "sentinels" => Setup::Sentinels,
+        "cluster" => Setup::Cluster,
+        "quorum" => Setup::Quorum,
+        other => return Err(format!("`{other}` is no setup").into()),
+    };
+    let mut site = Site::usual(setup, clients);
+    for part in parts {
+        match part {
+            "plain keys" => site.plain_keys = true,
+            "no replicas" => site.replicas = 0,
+            "two replicas" => site.replicas = 2,
+            "a slow failover" => site.failover_timeout = 10_000,
+            other => return Err(format!("no setup comes with `{other}`").into()),
+        }
+    }
+    Ok(site)
+}

@@ -1,0 +1,76 @@
+//! The servers of a run, and the settings of its clients.
+
+use std::time::Duration;
+
+use crate::{dice::Dice, setup::Setup, theme::Theme};
+
+/// The servers of a run, and how its clients are set up.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Site {
+    pub(crate) theme: Theme,
+    pub(crate) setup: Setup,
+    pub(crate) clients: u32,
+    pub(crate) replicas: u32,
+    pub(crate) plain_keys: bool,
+    pub(crate) full_quarantine: bool,
+    pub(crate) failover_timeout: u32,
+    pub(crate) sentinels_in_url: usize,
+    pub(crate) needs_replica: bool,
+    pub(crate) may_evict: bool,
+    pub(crate) latency: Duration,
+}
+
+impl Site {
+    pub(crate) fn draw(dice: &mut Dice, theme: Theme) -> Self {
+        let (setup, is_fleet) = (dice.pick(theme.setups()), theme == Theme::Fleet);
+        let replicas = dice.pick(match (setup, theme) {
+            (Setup::One | Setup::Quorum, _) => &[0][..],
+            (Setup::Address | Setup::Sentinels, _) => &[1, 2],
+            (Setup::Cluster, Theme::OldPrimary | Theme::Lag) => &[1],
+            (Setup::Cluster, _) => &[0, 1, 1, 1, 1],
+        });
+        Self {
+            theme,
+            setup,
+            clients: dice.pick(if is_fleet {
+                &[40, 100, 120, 120, 120][..]
+            } else {
+                &[2, 3, 3, 4, 4, 5]
+            }),
+            replicas,
+            plain_keys: dice.percent(12) && !is_fleet,
+            full_quarantine: dice.percent(4) && !is_fleet,
+            // A node that restarts in a partition serves for so long, and must open in that time.
+            failover_timeout: match (theme, setup) {
+                (Theme::OldPrimary, Setup::Cluster) => 10_000,
+                _ => dice.pick(&[1_000, 2_000, 4_000]),
+            },
+            sentinels_in_url: dice.pick(&[1, 2, 3, 3]),
+            needs_replica: replicas > 0 && dice.percent(10),
+            may_evict: dice.percent(10),
+            latency: Duration::from_micros(dice.pick(&[200, 1_000, 5_000, 20_000])),
+        }
+    }
+
+    /// What a fixed plan has unless it says otherwise.
+    pub(crate) const fn usual(setup: Setup, clients: u32) -> Self {
+        Self {
+            theme: if clients > 32 { Theme::Fleet } else { Theme::Anything },
+            setup,
+            clients,
+            replicas: if matches!(setup, Setup::One | Setup::Quorum) { 0 } else { 1 },
+            plain_keys: false,
+            full_quarantine: false,
+            failover_timeout: 2_000,
+            sentinels_in_url: 3,
+            needs_replica: false,
+            may_evict: false,
+            latency: Duration::from_millis(1),
+        }
+    }
+
+    /// Whether there are only exclusive locks, and no queues.
+    pub(crate) fn is_simple(&self) -> bool {
+        self.plain_keys || self.setup == Setup::Quorum
+    }
+}

@@ -1,0 +1,66 @@
+//! What a run is about.
+//!
+//! Some faults do harm only under certain programs, and in a narrow order. A run that draws all its
+//! parts by themselves hardly ever has them together. So half of the seeds have a theme, which
+//! narrows the servers, the programs and the storm to one part of the protocol.
+
+use crate::{dice::Dice, setup::Setup};
+
+/// From this seed on, the theme is [`Theme::Slowness`].
+const FIRST_SLOW_SEED: u64 = 1_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Theme {
+    /// Up to three storms of any kind.
+    Anything,
+    /// A server loses its data while the holders are away, and a new process comes.
+    Absence,
+    /// A server goes back some seconds, in which few keys have changed hands often.
+    Rewind,
+    /// Behind one address, two primaries serve for longer than the margin.
+    SplitBrain,
+    /// Busy processes stay with a primary that a majority replaces, and that stalls.
+    OldPrimary,
+    /// A replica takes over that lacks the last writes. Some programs have no `Locker`.
+    Lag,
+    /// So many processes run that not all of them read the registry.
+    Fleet,
+    /// The servers stay well. Connections break again and again while few keys change hands often.
+    Resets,
+    /// The servers are only slow, or refuse for a time. That must cost nothing but time.
+    Slowness,
+}
+
+impl Theme {
+    pub(crate) fn draw(seed: u64) -> Self {
+        match Dice::new(seed, 0).number(0..200) {
+            _ if seed >= FIRST_SLOW_SEED => Self::Slowness,
+            0..3 => Self::Fleet,
+            3..29 => Self::Absence,
+            29..51 => Self::Rewind,
+            51..61 => Self::SplitBrain,
+            61..85 => Self::OldPrimary,
+            85..103 => Self::Lag,
+            103..115 => Self::Resets,
+            _ => Self::Anything,
+        }
+    }
+
+    /// The setups that it can have. The likelier ones stand here several times.
+    pub(crate) const fn setups(self) -> &'static [Setup] {
+        use Setup::{Address, Cluster, One, Quorum, Sentinels};
+        match self {
+            Self::Anything | Self::Resets | Self::Slowness => &[
+                One, One, One, One, Address, Address, Sentinels, Sentinels, Sentinels, Cluster,
+                Cluster, Cluster, Quorum,
+            ],
+            Self::Absence | Self::Rewind => {
+                &[One, One, One, One, One, One, One, Address, Sentinels, Cluster]
+            }
+            Self::SplitBrain => &[Address],
+            Self::OldPrimary => &[Sentinels, Sentinels, Cluster],
+            Self::Lag => &[Address, Address, Sentinels, Cluster],
+            Self::Fleet => &[One],
+        }
+    }
+}
