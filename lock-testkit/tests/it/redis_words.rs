@@ -7,7 +7,7 @@ use leasehold_testkit::sim::{FaultPlan, Run, Sim, SimReplay};
 use crate::simulation::bodies::{plan, work};
 
 /// A line for each word. All of them fit a setup with Sentinels, except the last.
-pub(crate) const LINES: [&str; 24] = [
+pub(crate) const LINES: [&str; 25] = [
     "stop server at 2s",
     "stop server 1 silently for 2s keeping nothing at 2s",
     "stop replica 2 for 1 ttl keeping all but 100ms after grant 2",
@@ -22,6 +22,7 @@ pub(crate) const LINES: [&str; 24] = [
     "cut from old server to holder for 1s after grant 1",
     "slow client 2 by 50ms for 1s",
     "disconnect holder at renewal 1",
+    "mute client 1 at 2s",
     "unsubscribe all clients at 2s",
     "block holder for 2 ttl before write",
     "crash holder for 1s on connection 2 of client 1",

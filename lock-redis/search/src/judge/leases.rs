@@ -54,7 +54,7 @@ impl<'a> Look<'a> {
         let replaced_for = seen.outages.iter().find(is_replacement).map(|it| now - it.back);
         for &(number, StoredLease { token, expires, permits, .. }) in &leases {
             let stored = &mut seen.stored[number];
-            let lasts = Duration::from_micros(expires - self.view.wall_time());
+            let lasts = Duration::from_micros(expires - self.view.wall_time(server));
             if stored.grants.is_empty()
                 && self.pages.tenures[number].process.0 != client
                 && lasts > OFFER
@@ -82,7 +82,7 @@ impl<'a> Look<'a> {
         let before = holders.insert((server, key), leases.iter().map(|it| it.0).collect());
         for number in before.into_iter().flatten().filter(|_| is_revocation) {
             let last = seen.stored[number].prolonged.last();
-            let had_ended = last.is_some_and(|(.., end)| *end <= self.view.wall_time());
+            let had_ended = last.is_some_and(|(.., end)| *end <= self.view.wall_time(server));
             if !had_ended && leases.iter().all(|it| it.0 != number) {
                 seen.stored[number].revoked.get_or_insert(now);
             }
@@ -200,15 +200,17 @@ impl<'a> Look<'a> {
                 continue;
             }
             let servers = known.entry(tenure.key).or_insert_with(|| {
-                let on = |server| self.leases(server, tenure.key).collect::<Vec<_>>();
+                let on = |server| (server, self.leases(server, tenure.key).collect::<Vec<_>>());
                 self.granting(tenure.key).map(on).collect::<Vec<_>>()
             });
-            let lacking = servers.iter().filter(|leases| !self.protect(leases, *number, guard));
+            let lacking = servers
+                .iter()
+                .filter(|(server, leases)| !self.protect(*server, leases, *number, guard));
             let is_missing = lacking.count() >= self.majority();
             let is_unregistered = self.site.setup != Setup::Quorum
                 && self
                     .granting(tenure.key)
-                    .any(|it| !self.registers(it, tenure.process, self.valid_until(guard)));
+                    .any(|it| !self.registers(it, tenure.process, self.valid_until(it, guard)));
             let stored = &mut self.state.seen.stored[*number];
             if is_missing && stored.missing.last().is_none_or(|last| *last + AGAIN <= self.now) {
                 stored.missing.push(self.now);
@@ -217,18 +219,24 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// Until when a guard is valid, on the servers' clock. The votes of a quorum end one by one,
+    /// Until when a guard is valid, on a server's clock. The votes of a quorum end one by one,
     /// and only the present majority counts.
-    fn valid_until(&self, guard: &Held) -> u64 {
+    fn valid_until(&self, server: usize, guard: &Held) -> u64 {
         let remaining =
             if self.site.setup == Setup::Quorum { Duration::ZERO } else { guard.remaining() };
-        self.view.wall_time() + u64::try_from(remaining.as_micros()).unwrap_or(0)
+        self.view.wall_time(server) + u64::try_from(remaining.as_micros()).unwrap_or(0)
     }
 
     /// Whether one of these leases is that of the tenure with this number, and covers its guard.
-    fn protect(&self, leases: &[(usize, StoredLease<'_>)], number: usize, guard: &Held) -> bool {
+    fn protect(
+        &self,
+        server: usize,
+        leases: &[(usize, StoredLease<'_>)],
+        number: usize,
+        guard: &Held,
+    ) -> bool {
         let (terms, seen) = (self.pages.tenures[number].terms, &self.state.seen);
-        let (permits, mut end) = (terms.share.permits(), self.valid_until(guard));
+        let (permits, mut end) = (terms.share.permits(), self.valid_until(server, guard));
         // A replica may lack the renewal of a long lease. Its holder then gives it up at the end
         // that the replica has, which the guard does not show before.
         if terms.ttl > PUBLISHED_AHEAD && seen.has_failed_over() {

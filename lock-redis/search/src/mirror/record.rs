@@ -102,7 +102,7 @@ impl Observer for Recorder {
                     add(server, received(server));
                 }
                 let command = Command {
-                    time: view.wall_time(),
+                    time: view.wall_time(server),
                     connection,
                     words: words.to_vec(),
                     reply: reply.clone(),

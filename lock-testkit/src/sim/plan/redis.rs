@@ -47,6 +47,8 @@ pub(crate) enum RedisFault {
         who: Who,
         subscriptions: bool,
     },
+    /// The open connections of these clients acknowledge all bytes, and pass none on.
+    Mute(Who),
     /// What a fault of one message comes to on TCP. It strikes the holder.
     Message(Leg, Change),
 }
@@ -93,7 +95,9 @@ impl RedisFault {
             | Self::Move { to: place, .. } => vec![vec![place]],
             Self::Isolate(ref places) => vec![places.clone()],
             Self::Cut { ref from, ref to, .. } => vec![from.clone(), to.clone()],
-            Self::Slow(who, _) | Self::Reset { who, .. } => vec![vec![Place::Clients(who)]],
+            Self::Slow(who, _) | Self::Mute(who) | Self::Reset { who, .. } => {
+                vec![vec![Place::Clients(who)]]
+            }
             Self::FailOver { .. } | Self::Message(..) => Vec::new(),
         }
     }
@@ -136,6 +140,7 @@ impl RedisFault {
                 Self::Cut { from, to: places(words)?, both_ways }
             }
             "slow" => Self::Slow(words.who(&[Part::Clients])?, words.after("by")?),
+            "mute" => return Ok(Some((Self::Mute(words.who(&[Part::Clients])?), Span::ZERO))),
             verb @ ("disconnect" | "unsubscribe") => {
                 let who = words.who(&[Part::Clients])?;
                 let reset = Self::Reset { who, subscriptions: verb == "unsubscribe" };

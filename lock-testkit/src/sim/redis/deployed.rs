@@ -83,7 +83,8 @@ impl Deployment for Deployed {
         let site = self.0.lock();
         let on = |shard| {
             let data = &site.servers[site.primary(shard)].process.data;
-            data.iter(0).flat_map(|(name, _)| stored::leases(data, name, site.wall_time()))
+            let time = site.wall_time(site.primary(shard));
+            data.iter(0).flat_map(move |(name, _)| stored::leases(data, name, time))
         };
         let all = (0..site.layout.shards.len()).flat_map(on).filter(|lease| !lease.is_released);
         let all: Vec<_> = all.map(|lease| lease.token).collect();

@@ -64,6 +64,7 @@ impl Site {
             RedisFault::Reset { who: clients, subscriptions } => {
                 who(*clients).into_iter().for_each(|it| self.reset_client(it, *subscriptions));
             }
+            RedisFault::Mute(clients) => who(*clients).into_iter().for_each(|it| self.mute(it)),
             RedisFault::Message(leg, change) => {
                 holder.into_iter().for_each(|client| self.disturb(client, *leg, *change, ttl));
             }
@@ -306,6 +307,7 @@ impl Site {
         let Some(new) = self.replicas_of(shard).max_by_key(|it| self.servers[*it].synced) else {
             return;
         };
+        self.failover = None;
         self.promote(new);
         for index in 0..self.servers.len() {
             if self.servers[index].shard == shard && self.servers[index].follows.is_some() {

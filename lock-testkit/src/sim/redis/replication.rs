@@ -241,12 +241,23 @@ impl Site {
 
     /// Makes a replica the primary of its shard. Nobody else learns of that here.
     pub(super) fn promote(&mut self, new: usize) {
+        self.make_primary(new);
+        self.make_rightful(new);
+    }
+
+    /// `REPLICAOF NO ONE`.
+    pub(super) fn make_primary(&mut self, new: usize) {
         self.leave_primary(new);
         let id = self.network.draw_id(Host::Server(new));
         let server = &mut self.servers[new];
         server.earlier_history =
             Some((std::mem::replace(&mut server.history_id, id), server.offset));
         (server.follows, server.has_backlog, server.is_open) = (None, true, false);
+    }
+
+    /// From now on, the other primary of its shard is an old one.
+    pub(super) fn make_rightful(&mut self, new: usize) {
+        let server = &self.servers[new];
         let (members, kept_until) = (&mut self.layout.shards[server.shard], server.synced);
         let old = members[0];
         members.sort_by_key(|member| *member != new);
@@ -313,7 +324,7 @@ impl Site {
         };
         let uptime_in_seconds = now.since(server.unit.started).as_secs();
         let context =
-            Context { time: self.wall_time(), uptime_in_seconds, replication: text, refusal };
+            Context { time: self.wall_time(index), uptime_in_seconds, replication: text, refusal };
         self.servers[index].process.context = context;
     }
 }

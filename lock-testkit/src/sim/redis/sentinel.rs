@@ -41,6 +41,15 @@ struct Config {
     primary: usize,
 }
 
+/// A failover goes on after its election, even if its leader has lost the majority since.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Failover {
+    leader: usize,
+    /// The replica that it has promoted, once it has.
+    successor: Option<usize>,
+    next_step: Timestamp,
+}
+
 /// What a Sentinel knows of another.
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
@@ -96,6 +105,7 @@ impl Site {
         }
         let now = self.now();
         self.sentinels.iter_mut().for_each(|sentinel| sentinel.read_hellos(now));
+        self.advance_failover();
         if let Some(leader) = (0..Sentinel::COUNT).find(|it| self.may_lead(*it, true)) {
             self.lead_failover(leader);
         }
@@ -142,7 +152,9 @@ impl Site {
                 && (is_dead || !must_be_dead)
                 && self.talk(Host::Sentinel(leader), Host::Sentinel(index))
         };
-        agrees(leader) && (0..Sentinel::COUNT).filter(|index| agrees(*index)).count() >= QUORUM
+        self.failover.is_none()
+            && agrees(leader)
+            && (0..Sentinel::COUNT).filter(|index| agrees(*index)).count() >= QUORUM
     }
 
     /// `SENTINEL FAILOVER`, at a Sentinel that reaches a majority.
@@ -152,23 +164,57 @@ impl Site {
         }
     }
 
+    /// A vote changes no answer of a Sentinel.
     fn lead_failover(&mut self, leader: usize) {
-        let reached = |server: &usize| self.talk(Host::Sentinel(leader), Host::Server(*server));
-        let replicas = self.replicas_of(0).filter(reached);
-        let Some(new) = replicas.max_by_key(|it| self.servers[*it].offset) else { return };
-        self.promote(new);
-        self.close_all(Host::Server(new), false);
-        let (config, now) = (Config { failovers: self.layout.epoch, primary: new }, self.now());
-        (self.sentinels[leader].config, self.sentinels[leader].since) = (config, now);
-        // The others read that with the next tick.
-        self.say_hello(leader);
+        let next_step = self.now() + self.setup.tuning.failover_step;
+        self.failover = Some(Failover { leader, successor: None, next_step });
+        self.advance_failover();
+    }
+
+    /// The leader promotes a replica, and announces that when a later `INFO` shows it. The new
+    /// primary is the rightful one once most Sentinels name it.
+    fn advance_failover(&mut self) {
+        let now = self.now();
+        let step = self.setup.tuning.failover_step;
+        let Some(Failover { leader, successor, .. }) =
+            self.failover.filter(|it| it.next_step <= now)
+        else {
+            return;
+        };
+        let is_reached = |server: &usize| self.talk(Host::Sentinel(leader), Host::Server(*server));
+        let Some(new) = successor else {
+            let successor =
+                self.replicas_of(0).filter(is_reached).max_by_key(|it| self.servers[*it].offset);
+            self.failover =
+                successor.map(|_| Failover { leader, successor, next_step: now + step });
+            if let Some(new) = successor {
+                self.make_primary(new);
+                self.close_all(Host::Server(new), false);
+            }
+            return self.advance_failover();
+        };
+        let config = Config { failovers: self.layout.epoch + 1, primary: new };
+        if self.sentinels[leader].config < config && is_reached(&new) {
+            (self.sentinels[leader].config, self.sentinels[leader].since) = (config, now);
+            // The others read that with the next tick.
+            self.say_hello(leader);
+        }
+        if step.is_zero()
+            || self.sentinels.iter().filter(|it| it.config == config).count() >= QUORUM
+        {
+            self.failover = None;
+            self.make_rightful(new);
+        }
     }
 
     /// Lets a Sentinel that knows the primary make replicas of the other servers that it reaches.
     fn correct_servers(&mut self, index: usize) {
         let (now, me, primary) = (self.now(), Host::Sentinel(index), self.primary(0));
         let before = self.sentinels[index].impostor.take();
-        if !self.is_current(index) || !self.talk(me, Host::Server(primary)) {
+        if self.failover.is_some()
+            || !self.is_current(index)
+            || !self.talk(me, Host::Server(primary))
+        {
             return;
         }
         for server in (0..self.servers.len()).filter(|server| *server != primary) {

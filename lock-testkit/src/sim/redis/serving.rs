@@ -116,11 +116,14 @@ impl Site {
     }
 
     /// Sends a message to its subscribers. In a Cluster, it reaches those of the other nodes too.
+    /// The news of an epoch reaches those of the replicas.
     fn publish(&mut self, from: usize, channel: &Bytes, message: &Bytes) {
         let push = Reply::Push([&b"message"[..], channel, message].map(Reply::bulk).into());
         let is_handoff = ["look ", "grant "].iter().any(|it| text(message).starts_with(it));
         for server in 0..self.servers.len() {
-            let is_reached = self.setup.topology == Topology::Cluster
+            let is_replicated =
+                channel.ends_with(b":epoch") && self.servers[server].follows == Some(from);
+            let is_reached = (self.setup.topology == Topology::Cluster || is_replicated)
                 && self.talk(Host::Server(from), Host::Server(server));
             if server != from && !is_reached {
                 continue;

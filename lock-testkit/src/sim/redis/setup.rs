@@ -69,6 +69,11 @@ pub struct Tuning {
     pub replicas: usize,
     /// For how long a primary must be silent before Sentinels or a Cluster replace it.
     pub failover_timeout: Duration,
+    /// How long a Sentinel takes from its election to the promotion, and from there to its
+    /// announcement. With zero, all that is one step.
+    pub failover_step: Duration,
+    /// By how many µs the clock of each server is ahead.
+    pub clock_leads: Vec<u64>,
     /// How many of the Sentinels the url names.
     pub sentinels_in_url: usize,
     /// Whether the servers have `min-replicas-to-write 1`.
@@ -143,6 +148,8 @@ impl SimRedis {
             replicas,
             failover_timeout: Duration::from_secs(5),
             sentinels_in_url: Sentinel::COUNT,
+            failover_step: Duration::ZERO,
+            clock_leads: Vec::new(),
             needs_replica: false,
             may_evict: false,
             observer: None,

@@ -14,7 +14,7 @@ use super::{
     network::{Host, Network},
     process::{ConnectionId, Layout},
     replication::Server,
-    sentinel::Sentinel,
+    sentinel::{Failover, Sentinel},
     setup::{ADDRESS, Topology},
     tcp::{Connection, Direction},
 };
@@ -33,6 +33,8 @@ pub(super) struct Site {
     pub(super) network: Network,
     pub(super) servers: Vec<Server>,
     pub(super) sentinels: Vec<Sentinel>,
+    /// The failover that a Sentinel leads, until most of them know of it.
+    pub(super) failover: Option<Failover>,
     /// The latest configuration. Only in a Cluster do the servers have one too.
     pub(super) layout: Layout,
     /// The server that was last replaced as a primary.
@@ -113,6 +115,7 @@ impl Site {
             servers: Vec::new(),
             sentinels: Vec::new(),
             layout: Layout { shards: shards.collect(), ..Layout::default() },
+            failover: None,
             old_primary: None,
             last_used: 0,
             connections: BTreeMap::new(),
@@ -140,9 +143,10 @@ impl Site {
         self.truth.now()
     }
 
-    /// What the servers' clocks show, in µs.
-    pub(super) fn wall_time(&self) -> u64 {
-        WALL_CLOCK_AHEAD + self.wall_clock.now().as_nanos() / 1_000
+    /// What a server's clock shows, in µs.
+    pub(super) fn wall_time(&self, server: usize) -> u64 {
+        let lead = self.setup.tuning.clock_leads.get(server).copied().unwrap_or_default();
+        WALL_CLOCK_AHEAD + lead + self.wall_clock.now().as_nanos() / 1_000
     }
 
     pub(super) fn schedule(&mut self, at: Timestamp, due: Due) {

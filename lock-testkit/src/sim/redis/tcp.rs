@@ -34,6 +34,8 @@ pub(super) struct Connection {
     pub(super) reader: Option<Waker>,
     /// Why the client's side has ended, if it has.
     pub(super) ended: Option<ErrorKind>,
+    /// Whether something on the way acknowledges all bytes, and passes none on.
+    is_mute: bool,
     /// When the client's kernel last heard of the server's.
     heard: Timestamp,
 }
@@ -72,6 +74,7 @@ impl Site {
             replies: Vec::new(),
             reader: None,
             ended: None,
+            is_mute: false,
             heard: self.now(),
         };
         self.opened += 1;
@@ -95,6 +98,9 @@ impl Site {
     pub(super) fn send(&mut self, id: ConnectionId, direction: Direction, bytes: Option<Vec<u8>>) {
         let sent = self.now();
         let Some(connection) = self.connections.get_mut(&id) else { return };
+        if connection.is_mute && (bytes.is_some() || direction == Direction::ToClient) {
+            return;
+        }
         let in_flight = &mut connection.in_flight[direction as usize];
         let last = in_flight.back_mut().filter(|last| last.sent == sent);
         if let Some((last, bytes)) = last.and_then(|last| last.bytes.as_mut()).zip(bytes.as_ref()) {
@@ -154,7 +160,7 @@ impl Site {
         for id in self.connections.keys().copied().collect::<Vec<_>>() {
             self.deliver(id, Direction::ToServer);
             self.deliver(id, Direction::ToClient);
-            let Some(it) = self.connections.get_mut(&id) else { continue };
+            let Some(it) = self.connections.get_mut(&id).filter(|it| !it.is_mute) else { continue };
             let first = it.in_flight[Direction::ToServer as usize].front();
             let is_overdue = first.is_some_and(|first| now.since(first.due) >= it.unacknowledged);
             let silent = now.since(it.heard);
@@ -202,6 +208,17 @@ impl Site {
         connection.end(ErrorKind::ConnectionReset);
         let client = connection.client;
         self.report(&Event::Reset { client });
+    }
+
+    /// From now on nothing arrives on the open connections of a client, and it can't tell.
+    pub(super) fn mute(&mut self, client: u32) {
+        for connection in
+            self.connections.values_mut().filter(|it| it.client == client && it.ended.is_none())
+        {
+            connection.is_mute = true;
+            connection.in_flight = Default::default();
+        }
+        self.report(&Event::Muted { client });
     }
 
     pub(super) fn connections_where(

@@ -37,6 +37,8 @@ pub enum Event<'a> {
     Closed { server: usize, connection: u64 },
     /// A fault has ended a connection of this client.
     Reset { client: u32 },
+    /// The open connections of this client have fallen silent.
+    Muted { client: u32 },
     /// A server has a new process.
     Started { server: usize },
     /// A server's process has ended, and the data of the instant `kept_until` is left.
@@ -64,10 +66,10 @@ impl View<'_> {
         self.0.now()
     }
 
-    /// What the servers' clocks show, in µs.
+    /// What a server's clock shows, in µs.
     #[must_use]
-    pub fn wall_time(&self) -> u64 {
-        self.0.wall_time()
+    pub fn wall_time(&self, server: usize) -> u64 {
+        self.0.wall_time(server)
     }
 
     /// The rightful primary of each shard. Each server of a quorum is a shard.
@@ -149,22 +151,38 @@ impl View<'_> {
     /// The live leases that a server has under the name of a record or of a plain key.
     #[must_use]
     pub fn leases(&self, server: usize, name: &[u8]) -> Vec<StoredLease<'_>> {
-        stored::leases(self.data(server), name, self.wall_time())
+        stored::leases(self.data(server), name, self.wall_time(server))
     }
 
-    /// Whether nothing delays a client on its way to the rightful primaries and the Sentinels. A
-    /// process that is down, and refuses connections, delays nobody.
+    /// Whether any server takes itself for a primary, although it is no rightful one.
+    #[must_use]
+    pub fn has_old_primary(&self) -> bool {
+        (0..self.0.servers.len()).any(|server| self.0.is_old_primary(server))
+    }
+
+    /// Whether nothing delays a client on its way to the rightful primaries and the Sentinels.
     #[must_use]
     pub fn is_in_contact(&self, client: u32) -> bool {
+        let sentinels = (0..self.0.sentinels.len()).map(Host::Sentinel);
+        self.answer(client, self.primaries().map(Host::Server).chain(sentinels))
+    }
+
+    /// Whether every running server and Sentinel would answer a new connection promptly.
+    #[must_use]
+    pub fn reaches_all(&self, client: u32) -> bool {
+        self.answer(client, self.0.hosts())
+    }
+
+    /// A process that is down delays nobody, even if its host is silent.
+    fn answer(&self, client: u32, hosts: impl Iterator<Item = Host>) -> bool {
         let site = self.0;
-        let sentinels = (0..site.sentinels.len()).map(Host::Sentinel);
         let answers = |host| {
             let unit = site.unit(host);
             site.network.connects(Host::Client(client), host)
                 && unit.freezes + unit.throttles == 0
                 && unit.cost == Duration::ZERO
         };
-        self.primaries().map(Host::Server).chain(sentinels).all(answers)
+        hosts.filter(|host| !site.network.dark.contains(host)).all(answers)
             && site.network.delays.iter().all(|(_, slowed, _)| *slowed != client)
             && site.held.iter().all(|((held, _), until)| *held != client || *until <= site.now())
     }

@@ -91,6 +91,10 @@ impl Process {
                 let (kind, channel) = (Reply::bulk(command.to_lowercase()), Reply::bulk(channel));
                 Ok(Reply::Push(vec![kind, channel, Reply::count(count)]))
             }
+            ("SETRANGE", _) => self.run("SETRANGE", args, false).and_then(|length| {
+                // Outside of scripts it only ever writes nothing.
+                self.context.refusal.map_or(Ok(length), |refusal| Err(refusal.to_owned()))
+            }),
             (command, _) => self.run(command, args, false),
         };
         self.effects.published.clone_from(&self.published);
