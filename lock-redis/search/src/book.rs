@@ -86,7 +86,10 @@ pub(crate) struct Terms {
     pub(crate) share: Share,
     pub(crate) ttl: Duration,
     pub(crate) wait: Duration,
+    pub(crate) min_hold: Duration,
     pub(crate) renews: bool,
+    /// Whether it takes over a lease that was handed over.
+    pub(crate) resumes: bool,
     /// Whether the lease may stay when the program is done with it: for a minimum hold or a
     /// handover.
     pub(crate) may_stay: bool,
@@ -171,7 +174,16 @@ impl Held {
 impl Terms {
     /// A lease that is not renewed, and that may be refused.
     pub(crate) const fn of(share: Share, ttl: Duration, wait: Duration) -> Self {
-        Self { share, ttl, wait, renews: false, may_stay: false, must_get_a_free_key: false }
+        Self {
+            share,
+            ttl,
+            wait,
+            min_hold: Duration::ZERO,
+            resumes: false,
+            renews: false,
+            may_stay: false,
+            must_get_a_free_key: false,
+        }
     }
 }
 

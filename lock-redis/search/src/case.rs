@@ -12,7 +12,7 @@ use crate::{
     book::Book,
     dice::Dice,
     habits::{Habits, SHORT_TTLS},
-    judge::{self, Watcher},
+    judge::{self, Covered, Watcher},
     request::{PLANNED, Request},
     setup::Setup,
     site::Site,
@@ -70,6 +70,15 @@ impl Case {
     /// Runs the programs of this case under the plan of `attempt`, and judges the run. `also` sees
     /// the servers too.
     pub(crate) fn run(&self, attempt: &Attempt, also: Option<Arc<dyn Observer>>) -> Run {
+        self.run_and_count(attempt, also).0
+    }
+
+    /// The same. It also returns how many leases the promises have covered.
+    pub(crate) fn run_and_count(
+        &self,
+        attempt: &Attempt,
+        also: Option<Arc<dyn Observer>>,
+    ) -> (Run, Covered) {
         let (site, until) = (self.site, self.storms_end + self.calm);
         let book = Book::new(&site, &self.habits);
         let watcher = Arc::new(Watcher::new(site, book.clone(), also));
@@ -81,9 +90,17 @@ impl Case {
             Setup::Quorum => SimRedis::quorum(),
         };
         let redis = if site.plain_keys { redis.on_plain_keys() } else { redis };
-        let redis = redis.settings(move |config| match site.full_quarantine {
-            true => config.full_quarantine().max_ttl(SHORT_TTLS),
-            false => config,
+        let redis = redis.settings(move |mut config| {
+            if site.full_quarantine {
+                config = config.full_quarantine().max_ttl(SHORT_TTLS);
+            }
+            if let Some(timeout) = site.response_timeout {
+                config = config.response_timeout(timeout);
+            }
+            if let Some(retention) = site.retention {
+                config = config.retention(retention);
+            }
+            config.lanes(site.lanes)
         });
         let sim = Sim::new(0).clients(site.clients).latency(site.latency).attempt(attempt);
         let sim = on_tuned_redis(
@@ -93,6 +110,11 @@ impl Case {
                 tuning.replicas = site.replicas as usize;
                 tuning.failover_timeout = Duration::from_millis(site.failover_timeout.into());
                 tuning.sentinels_in_url = site.sentinels_in_url;
+                tuning.failover_step = site.failover_step;
+                let mut dice = Dice::new(self.seed, 5);
+                tuning.clock_leads = (0..3 * (1 + site.replicas))
+                    .map(|_| dice.number(0..site.skew + 1).into())
+                    .collect();
                 tuning.needs_replica = site.needs_replica;
                 tuning.may_evict = site.may_evict && !site.plain_keys;
                 tuning.observer = Some(Arc::<Watcher>::clone(&watcher));
@@ -100,8 +122,8 @@ impl Case {
         );
         let mut run = sim
             .run(|node| work::program(node, self.seed, self.habits.clone(), book.clone(), until));
-        judge::judge(&mut run, &site, &book, &watcher);
-        run
+        let covered = judge::judge(&mut run, &site, &book, &watcher);
+        (run, covered)
     }
 }
 

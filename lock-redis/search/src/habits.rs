@@ -42,6 +42,10 @@ pub(crate) enum Role {
     Probe,
     /// It begins to hold a read lock at some time, and keeps it. So it stays in the registry.
     Reader,
+    /// It holds more read locks than one script reclaims.
+    Hoarder,
+    /// It asks for free keys at a steady rate, and must get each.
+    Steady,
     /// It takes one lock at most, when it starts. Only then does it listen to its servers.
     Idle,
     /// It makes the requests of a fixed plan.
@@ -54,14 +58,20 @@ impl Role {
     }
 
     fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
-        use Role::{Busy, Direct, Hasty, Idle, Probe, Reader, Sporadic};
+        use Role::{Busy, Direct, Hasty, Hoarder, Idle, Probe, Reader, Sporadic, Steady};
         const ANY: &[Role] = &[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Direct, Probe, Idle];
         // Little happens, so a fault goes unnoticed for a while.
         let is_quiet = dice.percent(if site.theme == Theme::Anything { 30 } else { 45 });
+        let is_heavy = dice.percent(6) && !site.is_simple() && !site.full_quarantine;
         let choices = |client| -> &[Self] {
             match (site.theme, client) {
                 (Theme::Fleet, 1) => &[Busy(1)],
                 (Theme::Fleet, _) => &[Reader],
+                (Theme::Slowness, 2) if is_heavy => &[Steady],
+                (Theme::Absence | Theme::Replacement, 1) if is_heavy => &[Hoarder],
+                (Theme::Replacement, _) if client == site.clients => &[Busy(2)],
+                (Theme::Replacement, 1) => &[Busy(1), Busy(2)],
+                (Theme::Replacement, _) => &[Idle, Sporadic],
                 (Theme::Resets, _) if is_quiet => &[Busy(1)],
                 (Theme::Resets, _) => &[Busy(1), Busy(2), Busy(4)],
                 (Theme::Lag, 1) if is_quiet => &[Direct],
@@ -106,7 +116,7 @@ impl Habits {
             Theme::Rewind => &[&[100, 600], &[30, 300, 2_000], &[300, 6_000]],
             Theme::Resets => &[&[5, 30], &[30, 300], &[600, 2_000]],
             Theme::OldPrimary => &[&[100, 600], &[30, 300, 2_000]],
-            Theme::Absence => &[&[300, 2_000], &[1_000, 20_000], &[20_000]],
+            Theme::Absence | Theme::Replacement => &[&[300, 2_000], &[1_000, 20_000], &[20_000]],
             Theme::Lag => &[&[300, 4_000], &[4_000, 8_000]],
             _ => {
                 &[&[100, 1_000, 10_000], &[5_000, 25_000], &[30, 300, 2_000, 20_000], &[2, 20_000]]
@@ -143,6 +153,10 @@ impl Habits {
             is_simple: site.is_simple(),
             requests: requests.to_vec(),
         }
+    }
+
+    pub(crate) fn has_steady_load(&self) -> bool {
+        self.roles.contains(&Role::Steady)
     }
 
     pub(crate) fn longest_ttl(&self) -> Duration {

@@ -1,7 +1,7 @@
 //! The fixed plans. A plan names its servers, its requests and its faults, so it keeps what the
 //! search has found, or seldom finds, whatever the search draws later.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, time::Duration};
 
 use leasehold_testkit::harness::{FaultPlan, Run};
 
@@ -120,6 +120,9 @@ fn site(words: &str, clients: u32) -> Result<Site> {
     for part in parts {
         match part {
             "plain keys" => site.plain_keys = true,
+            "a full quarantine" => site.full_quarantine = true,
+            "a failover in steps" => site.failover_step = Duration::from_millis(500),
+            "a minimum of replicas" => site.needs_replica = true,
             "no replicas" => site.replicas = 0,
             "two replicas" => site.replicas = 2,
             "a slow failover" => site.failover_timeout = 10_000,

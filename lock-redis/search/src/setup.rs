@@ -1,6 +1,6 @@
 //! The ways in which servers can be set up.
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Setup {
     One,
     Address,

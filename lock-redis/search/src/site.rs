@@ -18,6 +18,14 @@ pub(crate) struct Site {
     pub(crate) needs_replica: bool,
     pub(crate) may_evict: bool,
     pub(crate) latency: Duration,
+    /// The time between two steps of a failover by Sentinels.
+    pub(crate) failover_step: Duration,
+    /// By how many µs the clocks of two servers differ at most.
+    pub(crate) skew: u32,
+    /// How many connections for commands a client has to each server.
+    pub(crate) lanes: usize,
+    pub(crate) response_timeout: Option<Duration>,
+    pub(crate) retention: Option<Duration>,
 }
 
 impl Site {
@@ -39,16 +47,23 @@ impl Site {
             }),
             replicas,
             plain_keys: dice.percent(12) && !is_fleet,
-            full_quarantine: dice.percent(4) && !is_fleet,
+            full_quarantine: dice.percent(7) && !is_fleet,
             // A node that restarts in a partition serves for so long, and must open in that time.
             failover_timeout: match (theme, setup) {
                 (Theme::OldPrimary, Setup::Cluster) => 10_000,
-                _ => dice.pick(&[1_000, 2_000, 4_000]),
+                _ => dice.pick(&[1_000, 2_000, 4_000, 5_000]),
             },
             sentinels_in_url: dice.pick(&[1, 2, 3, 3]),
             needs_replica: replicas > 0 && dice.percent(10),
             may_evict: dice.percent(10),
             latency: Duration::from_micros(dice.pick(&[200, 1_000, 5_000, 20_000])),
+            failover_step: Duration::from_millis(dice.pick(&[1, 1, 500, 1_000])),
+            // The servers of a quorum pass no lease to each other.
+            skew: if setup == Setup::Quorum { 900_000 } else { 500 },
+            lanes: if dice.percent(15) && !is_fleet { 3 } else { 1 },
+            response_timeout: (dice.percent(15) && theme != Theme::Slowness)
+                .then(|| Duration::from_millis(dice.pick(&[500, 800, 3_000]))),
+            retention: dice.percent(8).then_some(Duration::from_secs(3_600)),
         }
     }
 
@@ -66,6 +81,11 @@ impl Site {
             needs_replica: false,
             may_evict: false,
             latency: Duration::from_millis(1),
+            failover_step: Duration::ZERO,
+            skew: 0,
+            lanes: 1,
+            response_timeout: None,
+            retention: None,
         }
     }
 

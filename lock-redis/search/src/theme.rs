@@ -4,10 +4,12 @@
 //! parts by themselves hardly ever has them together. So half of the seeds have a theme, which
 //! narrows the servers, the programs and the storm to one part of the protocol.
 
+use std::ops::Range;
+
 use crate::{dice::Dice, setup::Setup};
 
-/// From this seed on, the theme is [`Theme::Slowness`].
-const FIRST_SLOW_SEED: u64 = 1_000_000;
+/// The seeds whose theme is [`Theme::Slowness`].
+const SLOW_SEEDS: Range<u64> = 1_000_000..2_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Theme {
@@ -27,14 +29,21 @@ pub(crate) enum Theme {
     Fleet,
     /// The servers stay well. Connections break again and again while few keys change hands often.
     Resets,
+    /// The servers stay well. Connections fall silent, and new ones work.
+    Silence,
+    /// A server loses its data or is replaced, and tells nobody. The holders are well and quiet,
+    /// and a new process comes at once.
+    Replacement,
+    /// Each client of a quorum loses its way to other servers, and those fail in turn.
+    Votes,
     /// The servers are only slow, or refuse for a time. That must cost nothing but time.
     Slowness,
 }
 
 impl Theme {
     pub(crate) fn draw(seed: u64) -> Self {
-        match Dice::new(seed, 0).number(0..200) {
-            _ if seed >= FIRST_SLOW_SEED => Self::Slowness,
+        match Dice::new(seed, 0).number(0..250) {
+            _ if SLOW_SEEDS.contains(&seed) => Self::Slowness,
             0..3 => Self::Fleet,
             3..29 => Self::Absence,
             29..51 => Self::Rewind,
@@ -42,6 +51,9 @@ impl Theme {
             61..85 => Self::OldPrimary,
             85..103 => Self::Lag,
             103..115 => Self::Resets,
+            115..125 => Self::Silence,
+            125..153 => Self::Replacement,
+            153..165 => Self::Votes,
             _ => Self::Anything,
         }
     }
@@ -57,6 +69,8 @@ impl Theme {
             Self::Absence | Self::Rewind => {
                 &[One, One, One, One, One, One, One, Address, Sentinels, Cluster]
             }
+            Self::Silence | Self::Replacement => &[One, Address, Sentinels, Cluster, Quorum],
+            Self::Votes => &[Quorum],
             Self::SplitBrain => &[Address],
             Self::OldPrimary => &[Sentinels, Sentinels, Cluster],
             Self::Lag => &[Address, Address, Sentinels, Cluster],

@@ -1,4 +1,4 @@
-//! The assumptions of `docs/guarantees.md`, applied to what really happened to a lease.
+//! The finer assumptions of `docs/search.md`, applied to what really happened to a lease.
 //!
 //! Plans are not restricted to these assumptions. So a run has leases that must survive its faults,
 //! and others that need not.
@@ -41,7 +41,7 @@ pub(super) struct Facts<'a> {
     pub(super) pages: &'a Pages,
     pub(super) seen: &'a Seen,
     /// When each client was frozen.
-    frozen: Vec<Spans>,
+    pub(super) frozen: Vec<Spans>,
     /// When its own code could not run, although its backend could.
     pub(super) blocked: Vec<Spans>,
     /// When any fault was going on.
@@ -244,7 +244,7 @@ impl<'a> Facts<'a> {
     fn has_new_replica(&self, loss: &Outage) -> bool {
         let is_recent = |it: &Outage| {
             matches!(it.kind, Kind::Failover { demoted, .. }
-                if demoted <= loss.back && loss.kept_until < demoted + TO_READ)
+                if it.back < loss.back && demoted <= loss.back && loss.kept_until < demoted + TO_READ)
         };
         self.site.setup == Setup::Address && self.seen.outages.iter().any(is_recent)
     }

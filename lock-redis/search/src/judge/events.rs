@@ -126,6 +126,7 @@ pub(super) struct Stored {
     pub(super) passed_over: Option<Time>,
     pub(super) over_the_limit: Option<Time>,
     pub(super) published_as_exclusive: Option<Time>,
+    pub(super) too_long: Option<Time>,
     pub(super) grown: Option<Time>,
     pub(super) still_queued: Option<Time>,
     pub(super) unregistered: Option<Time>,
@@ -152,6 +153,10 @@ pub(super) struct Seen {
     pub(super) other_starts: Vec<Time>,
     /// When each client was cut off, or delayed, or had a connection reset.
     pub(super) troubles: Vec<Spans>,
+    /// When a running server or Sentinel would not have answered a new connection of each client.
+    pub(super) out_of_reach: Vec<Spans>,
+    /// When a replaced primary went on.
+    pub(super) old_primaries: Spans,
     /// When any slot was migrating, and when that of each key was.
     pub(super) migrations: Spans,
     pub(super) moves: Vec<Spans>,

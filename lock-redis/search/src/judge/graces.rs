@@ -39,11 +39,14 @@ fn is_measurable(facts: &Facts<'_>, until: Time) -> bool {
 pub(super) fn is_too_short(facts: &Facts<'_>, number: usize) -> bool {
     let grace = &facts.seen.graces[number];
     let needs_a_beat = cause(facts, grace).is_some_and(|it| match it.kind {
-        Kind::Failover { .. } => facts.site.setup == Setup::Sentinels,
+        // A holder leaves an old primary within the shortest grace period once that is a replica.
+        Kind::Failover { demoted, .. } => {
+            facts.site.setup == Setup::Sentinels && grace.ends.saturating_sub(demoted) < SECOND * 2
+        }
         Kind::Flush => is_noticed(facts, number, it.down),
         Kind::Restart => false,
     });
-    let least = if needs_a_beat { SECOND * 4 } else { SECOND };
+    let least = if needs_a_beat { SECOND * 4 } else { SECOND * 2 };
     grace.has_opened
         && grace.ends + Duration::from_millis(1) < grace.begins + least
         && is_measurable(facts, grace.ends)
@@ -110,11 +113,9 @@ pub(super) fn is_too_long(facts: &Facts<'_>, number: usize) -> bool {
     };
     let [with_all, with_one] = match (site.setup, outage.kind) {
         (Setup::Address, _) => [4, 16],
-        // A promoted primary adds the 3 s of a confirmation to the 4 s of a flush.
-        (Setup::Sentinels, Kind::Flush) => [7, 8],
         (Setup::Sentinels, _) => [4, 8],
         (_, Kind::Flush) => [4, 5],
-        _ => [1, 5],
+        _ => [2, 5],
     };
     let was_copying = seen.heartbeats.iter().any(|it| {
         it.at <= outage.down

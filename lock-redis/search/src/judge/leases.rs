@@ -67,6 +67,10 @@ impl<'a> Look<'a> {
             if (1..permits).contains(&stored.grants[0].permits) {
                 stored.grown.get_or_insert(now);
             }
+            let terms = self.pages.tenures[number].terms;
+            if terms.renews && lasts > terms.ttl.max(terms.min_hold) {
+                stored.too_long.get_or_insert(now);
+            }
             let is_longer = stored.prolonged.last().is_some_and(|(.., end)| *end < expires);
             if is_longer && replaced_for.is_none() && lasts == self.pages.tenures[number].terms.ttl
             {

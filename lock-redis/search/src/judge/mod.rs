@@ -8,15 +8,17 @@ mod leases;
 mod manifests;
 mod old_primaries;
 mod progress;
+mod promises;
 mod promptness;
 mod safety;
 mod slowness;
+mod terms;
 mod watcher;
 
 use leasehold_testkit::harness::{Finding, Run};
 
 use self::assumption::Facts;
-pub(crate) use self::watcher::Watcher;
+pub(crate) use self::{promises::Covered, watcher::Watcher};
 use crate::{
     book::{Book, Tenure, Time},
     site::Site,
@@ -26,6 +28,7 @@ use crate::{
 type Rule = (&'static str, fn(&Facts<'_>, usize) -> Option<Time>);
 
 const RULES: &[Rule] = &[
+    ("a promise is broken", promises::is_broken),
     ("a valid lease is missing on an open server", safety::is_missing),
     ("a closed server has granted a lease", safety::is_granted_while_closed),
     ("a lease was renewed in the first second after a failover", safety::is_renewed_too_soon),
@@ -57,6 +60,11 @@ const RULES: &[Rule] = &[
     ("a free key was refused", progress::is_refused_without_cause),
     ("a waiter has not noticed that its key is free", promptness::waits_for_a_free_key),
     ("a call has failed without a cause", promptness::fails_without_cause),
+    ("a waiter was overtaken", terms::is_overtaken),
+    ("a wait has outlasted its deadline", terms::outlasts_its_deadline),
+    ("a key was granted within a minimum hold", terms::ends_within_its_minimum_hold),
+    ("a lease is longer than its ttl", terms::outlasts_its_ttl),
+    ("a silent connection has cost a lease", terms::is_lost_to_silence),
     ("a slow server has cost a lease", slowness::costs_a_lease),
     ("a slow server has cost a wait", slowness::costs_a_wait),
     ("a slow server has cost a connection", slowness::costs_a_connection),
@@ -74,7 +82,7 @@ const GRACE_RULES: &[GraceRule] = &[
 ];
 
 /// Adds to the findings of the run. Each rule gives one at most.
-pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) {
+pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) -> Covered {
     let (pages, state) = (book.open(), watcher.state());
     let facts = Facts::new(run, site, &pages, &state.seen);
     // The rule `is_left_over` knows what excuses those.
@@ -97,6 +105,7 @@ pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) 
         state.seen.failed_scripts.first().map(|error| format!("a command has failed: {error}"));
     run.findings
         .extend(overlap.into_iter().chain(broken).chain(graces).chain(failed).map(Finding::Failed));
+    Covered::count(&facts)
 }
 
 fn describe(facts: &Facts<'_>, number: usize) -> String {

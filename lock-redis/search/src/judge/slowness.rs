@@ -47,11 +47,7 @@ pub(super) fn costs_a_wait(facts: &Facts<'_>, number: usize) -> Option<Time> {
 pub(super) fn costs_a_connection(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { process, asked, end, .. } = facts.pages.tenures[number];
     let held = asked..end.map_or(Time::MAX, |it| it.at).min(facts.life(process).1);
-    // The renewal of a short lease can't wait to learn whether its connection is only slow.
-    let hurries = |it: &Tenure| it.process == process && it.terms.renews && it.terms.ttl < TTL / 2;
-    let is_promised = facts.site.theme == Theme::Slowness
-        && facts.throttled.0.is_empty()
-        && (facts.site.setup != Setup::One || !facts.pages.tenures.iter().any(hurries));
+    let is_promised = facts.site.theme == Theme::Slowness && facts.throttled.0.is_empty();
     let mut closed = facts.seen.closed.iter().filter(|it| is_promised && it.1 == process.0);
     closed.find(|(at, _)| held.contains(at)).map(|(at, _)| *at)
 }

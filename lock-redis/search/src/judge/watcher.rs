@@ -17,6 +17,9 @@ use crate::{
     site::Site,
 };
 
+/// How long a process may take to replace all its mute connections. It uses some only every 3 s.
+const MUTE_TIME: Time = Time::from_secs(5);
+
 #[derive(Debug)]
 pub(crate) struct Watcher {
     site: Site,
@@ -51,7 +54,13 @@ impl Watcher {
     pub(crate) fn new(site: Site, book: Book, also: Option<Arc<dyn Observer>>) -> Self {
         let keys = vec![Spans::default(); book.open().keys.len()];
         let troubles = vec![Spans::default(); site.clients as usize + 1];
-        let seen = Seen { troubles, moves: keys.clone(), taken: keys, ..Seen::default() };
+        let seen = Seen {
+            out_of_reach: troubles.clone(),
+            troubles,
+            moves: keys.clone(),
+            taken: keys,
+            ..Seen::default()
+        };
         Self { site, book, also, state: Mutex::new(State { seen, ..State::default() }) }
     }
 
@@ -78,7 +87,8 @@ impl Look<'_> {
         let now = self.now;
         match *event {
             Event::Ran { server, connection, client, words, reply, written } => {
-                if words[0].starts_with(b"EVAL") {
+                // A probe runs a script too, without a key.
+                if words[0].starts_with(b"EVAL") && words.len() > 3 {
                     self.state.clients.insert(connection, client);
                 }
                 return self.after_command(server, client, words, reply, written);
@@ -90,6 +100,9 @@ impl Look<'_> {
             Event::ScriptsFlushed { .. } => return,
             Event::Reset { client } => {
                 return self.state.seen.troubles[client as usize].add(now, now);
+            }
+            Event::Muted { client } => {
+                return self.state.seen.troubles[client as usize].add(now, now + MUTE_TIME);
             }
             Event::Stopped { server, kept_until, .. } => {
                 self.state.stopped.insert(server, (now, time(kept_until)));
@@ -199,6 +212,13 @@ impl Look<'_> {
                 self.pages.last_storm.set(Some(now));
             }
         }
+        for (client, spans) in (0..).zip(&mut self.state.seen.out_of_reach).skip(1) {
+            spans.note(!view.reaches_all(client), now);
+        }
+        let old_primaries = &mut self.state.seen.old_primaries;
+        old_primaries.note(view.has_old_primary(), now);
+        // One that is demoted at the promotion has not gone on.
+        old_primaries.0.pop_if(|(from, to)| from == to);
         let refuses = |server| view.is_up(server) && !view.serves(server);
         self.state.seen.refusals.note(view.primaries().any(refuses), now);
         for outage in self.state.seen.outages.iter_mut().filter(|it| it.serves == Time::MAX) {

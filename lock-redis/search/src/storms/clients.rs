@@ -5,7 +5,7 @@ use super::Storm;
 impl Storm<'_> {
     /// Makes a client absent, or nearly so.
     pub(super) fn trouble(&mut self, who: &str, after: u32, lasts: u32) {
-        match self.dice.number(0..20) {
+        match self.dice.number(0..22) {
             0..6 => self.add_for(&format!("pause {who}"), after, lasts),
             6..10 => self.add_for(&format!("isolate {who}"), after, lasts),
             10 => self.add_for(&format!("cut from {who} to servers"), after, lasts),
@@ -20,6 +20,7 @@ impl Storm<'_> {
                 let by = self.dice.pick(&[100, 300, 700]);
                 self.add_for(&format!("slow {who} by {by}ms"), after, lasts);
             }
+            19 | 20 => self.add(&format!("mute {who}"), after, 0),
             _ => self.add(&format!("disconnect {who}"), after, 0),
         }
     }
@@ -38,6 +39,32 @@ impl Storm<'_> {
                 _ => self.lose_an_answer_late(call, after),
             }
             after += 300 + self.dice.below(&[2_000]);
+        }
+    }
+
+    /// Lets all connections fall silent, several times.
+    pub(super) fn silences(&mut self) {
+        let mut after = self.dice.below(&[1, 600]);
+        while after < 15_000 {
+            self.add("mute all clients", after, 5_000);
+            after += self.dice.number(4_000..8_000);
+        }
+    }
+
+    /// Makes the servers of a quorum differ, and the ways of each client to them.
+    pub(super) fn votes(&mut self) {
+        let mut after = 0;
+        while after < 20_000 {
+            let server = format!("server {}", self.dice.number(1..4));
+            let client = self.client();
+            let lasts = self.dice.below(&[1_000, 6_000, 12_000]);
+            match self.dice.number(0..6) {
+                0..3 => self.add_for(&format!("cut between {client} and {server}"), after, lasts),
+                3 => self.add_for(&format!("cut from {server} to {client}"), after, lasts),
+                4 => self.add_for(&format!("freeze {server}"), after, lasts),
+                _ => self.add_for(&format!("stop {server}"), after, lasts),
+            }
+            after += self.dice.below(&[500, 4_000]);
         }
     }
 

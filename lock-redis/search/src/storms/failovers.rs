@@ -52,7 +52,7 @@ impl Storm<'_> {
             let at = split + self.dice.below(&[3_000]);
             self.add_for("crash client 1", at, 10);
         }
-        let replaced = split + timeout + 1_500;
+        let replaced = split + self.failover_time();
         if self.site.setup == Setup::Cluster || self.dice.percent(40) {
             let at = replaced + self.dice.below(&[1_000, 3_000]);
             self.add_for("stop old server", at, 50);
@@ -67,6 +67,14 @@ impl Storm<'_> {
                 self.move_slot(&name_of(&self.habits.keys[key], self.site), after);
             }
         }
+    }
+
+    /// The leader of a failover is cut off with its replica and a client, just after its election.
+    pub(super) fn minority(&mut self) {
+        let lasts = self.dice.number(5_000..14_000);
+        self.add("promote replica of server 1", 0, 0);
+        self.add_for("isolate sentinel 1 + replica 1 + client 2", 0, lasts);
+        self.end += 6_000;
     }
 
     /// A replica may have been away for long: all of them, or one that then relieves the other.

@@ -1,6 +1,7 @@
 //! The storms of the themes in which a server loses data.
 
 use super::Storm;
+use crate::setup::Setup;
 
 impl Storm<'_> {
     /// The last client restarts. Most others are away, from the loss on or from a step of their
@@ -49,6 +50,49 @@ impl Storm<'_> {
         }
         let starts = down + 1 + self.dice.below(&[10, 1_000, 5_000]);
         self.add_for(&format!("crash client {new}"), at, starts);
+    }
+
+    /// The first promise must cover every holder here.
+    pub(super) fn replacement(&mut self) {
+        let at = self.dice.pick(&[50, 50, 1_500]);
+        let mut back = at + self.dice.below(&[10, 1_000, 6_000]);
+        let is_mute = self.dice.percent(60);
+        if is_mute {
+            self.add("mute all clients", at - 1, 0);
+        }
+        let server = self.server();
+        let silently = self.dice.pick(&["", " silently"]);
+        if self.site.replicas > 0 && self.dice.percent(60) {
+            // The replicas know no holder.
+            let replicas = self.replicas().join(" + ");
+            self.lines.push(format!(
+                "cut from {server} to {replicas} for {}ms at 1s",
+                self.from + 20_000
+            ));
+            if self.site.setup == Setup::Cluster || self.dice.percent(50) {
+                self.add_for(&format!("stop {server}{silently}"), at, 15_000);
+            }
+            if self.site.setup != Setup::Cluster {
+                self.add(&format!("promote replica of {server}"), back, 0);
+            }
+        } else {
+            let flushes = self.dice.percent(30);
+            back = if flushes { at } else { back };
+            for shard in 1..=3 {
+                if shard == self.shard || self.site.setup == Setup::Quorum {
+                    let loss = match flushes {
+                        true => format!("flush server {shard}"),
+                        false => format!(
+                            "stop server {shard}{silently} for {}ms keeping nothing",
+                            back - at
+                        ),
+                    };
+                    self.add(&loss, at, 0);
+                }
+            }
+        }
+        self.add_for(&format!("crash client {}", self.site.clients), at, back - at + 1);
+        self.end = self.end.max(back + 6_000);
     }
 
     /// Those who must reclaim their releases are often late.

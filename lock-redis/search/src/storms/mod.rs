@@ -52,7 +52,8 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
     let storms = if site.theme == Theme::Anything { dice.pick(&[1, 2, 2, 3]) } else { 1 };
     for _ in 0..storms {
         let moment = match site.theme {
-            Theme::Fleet | Theme::OldPrimary | Theme::Resets => None,
+            Theme::Fleet | Theme::OldPrimary | Theme::Resets | Theme::Votes => None,
+            Theme::Replacement => dice.pick(&[None, Some("on heartbeat of client 1")]),
             Theme::Absence => dice.pick(&[None, Some("after grant to client 1")]),
             _ => Some(dice.pick(&MOMENTS)),
         };
@@ -82,6 +83,12 @@ impl Storm<'_> {
             Theme::Absence => self.absence(),
             Theme::Rewind => self.rewind(),
             Theme::SplitBrain => self.split_brain(),
+            Theme::OldPrimary if self.site.setup == Setup::Sentinels && self.dice.percent(20) => {
+                self.minority()
+            }
+            Theme::Silence => self.silences(),
+            Theme::Replacement => self.replacement(),
+            Theme::Votes => self.votes(),
             Theme::OldPrimary => self.old_primary(),
             Theme::Lag => self.lag(),
             Theme::Fleet => self.fleet(),
@@ -150,6 +157,16 @@ impl Storm<'_> {
     /// The same for a fault whose words end with its length.
     fn add_for(&mut self, fault: &str, after: u32, lasts: u32) {
         self.add(&format!("{fault} for {lasts}ms"), after, lasts);
+    }
+
+    /// About how long it takes a majority to replace a silent primary.
+    fn failover_time(&self) -> u32 {
+        let steps = if self.site.setup == Setup::Sentinels {
+            self.site.failover_step.as_millis() * 2 + 500
+        } else {
+            0
+        };
+        self.site.failover_timeout + 1_500 + u32::try_from(steps).unwrap_or_default()
     }
 
     fn client(&mut self) -> String {

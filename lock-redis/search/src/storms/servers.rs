@@ -55,12 +55,8 @@ impl Storm<'_> {
     pub(super) fn fail_over(&mut self, at: u32) -> u32 {
         let (server, replicas) = (self.server(), self.replicas());
         let is_address = self.site.setup == Setup::Address;
-        let mut back = at
-            + if is_address {
-                self.dice.below(&[50, 2_000])
-            } else {
-                self.site.failover_timeout + 1_500
-            };
+        let mut back =
+            at + if is_address { self.dice.below(&[50, 2_000]) } else { self.failover_time() };
         let mut goes_on =
             self.dice.below(&[2_000, 7_000, if is_address { 30_000 } else { 16_000 }]);
         if self.dice.percent(60) {
@@ -166,6 +162,9 @@ impl Storm<'_> {
     /// Makes answers take up to the limit of this setup, or has the server refuse for a time.
     pub(super) fn slow_down(&mut self) {
         let limit = match self.site.setup {
+            _ if self.habits.has_steady_load() => {
+                return self.add_for("slow all clients by 480ms", 0, 25_000);
+            }
             Setup::One => 3_000,
             Setup::Address | Setup::Sentinels | Setup::Cluster => 1_000,
             Setup::Quorum => 100,

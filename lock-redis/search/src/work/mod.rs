@@ -3,6 +3,7 @@
 mod direct;
 mod entry;
 mod planned;
+mod steady;
 
 use std::time::Duration;
 
@@ -22,6 +23,9 @@ use crate::{
 const AFTER_A_STORM: Duration = Duration::from_secs(10);
 /// How long an idle process waits for its only lock.
 const ONCE: Duration = Duration::from_secs(2);
+
+/// How many leases a hoarder has.
+const HOARD: usize = 140;
 
 /// One process, until it crashes.
 struct Program {
@@ -58,6 +62,10 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
         Role::Hasty => tasks.push(program.work(dice.split(), &[1_000, 4_000]).boxed()),
         Role::Probe => tasks.push(program.probe(dice.split()).boxed()),
         Role::Reader => tasks.push(program.read(dice.span(&[2_000, 2_000, 11_000])).boxed()),
+        Role::Hoarder => {
+            tasks.extend((0..HOARD).map(|_| program.read(dice.span(&[6_000])).boxed()))
+        }
+        Role::Steady => tasks.push(program.ask_steadily().boxed()),
         Role::Idle if dice.percent(60) => _ = program.try_a_free_key(&mut dice, ONCE).await,
         Role::Idle => {}
     }
@@ -123,13 +131,11 @@ impl Program {
             _ => Share::All,
         };
         let wait = Duration::from_secs(dice.pick(&[0, 0, 1, 6, 10]));
+        let ttl = Duration::from_millis(dice.pick(&self.habits.ttls).into());
         let mut terms = Terms {
-            share,
-            ttl: Duration::from_millis(dice.pick(&self.habits.ttls).into()),
-            wait,
             renews: dice.percent(75),
-            may_stay: false,
             must_get_a_free_key: wait.as_secs() > 5,
+            ..Terms::of(share, ttl, wait)
         };
         let is_plain_lock = |key: &String| key.starts_with('k') && !is_simple;
         if is_plain_lock(name)
@@ -146,11 +152,13 @@ impl Program {
             (is_plain_lock(name) && dice.percent(5), !is_simple && dice.percent(min_holds));
         terms.may_stay = hands_over || min_hold;
         terms.must_get_a_free_key &= handed.is_none();
+        terms.resumes = handed.is_some();
         let request = match handed {
             Some((_, handover)) => self.locker.resume(handover),
             None => self.request(name, share),
         };
         let least = Duration::from_millis(least.into());
+        terms.min_hold = if min_hold { least } else { Duration::ZERO };
         let request = if min_hold { request.min_hold(least) } else { request };
         let patience = if dice.percent(8) { dice.span(&[3, 50, 2_000]) } else { self.until * 2 };
         let Some((entry, mut guard)) = self.acquire(request, key, terms, patience).await else {

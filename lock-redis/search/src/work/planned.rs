@@ -44,8 +44,13 @@ impl Program {
         };
         let request = planned.min_hold.into_iter().fold(request, |it, hold| it.min_hold(hold));
         let detaches = planned.manner == Manner::Detaching;
-        let terms =
-            Terms { renews: true, may_stay: detaches || planned.min_hold.is_some(), ..terms };
+        let terms = Terms {
+            renews: true,
+            resumes: planned.action == Action::Resume,
+            min_hold: planned.min_hold.unwrap_or_default(),
+            may_stay: detaches || planned.min_hold.is_some(),
+            ..terms
+        };
         let Some((entry, mut guard)) = self.acquire(request, key, terms, self.until * 2).await
         else {
             return Some(Outcome::Refused);

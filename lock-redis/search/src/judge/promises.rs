@@ -1,0 +1,116 @@
+//! The two promises of `docs/guarantees.md`, as predicates on the faults of a run.
+//!
+//! They are fixed. If a seed breaks one, the backend changes. If it can't, the manual gets a
+//! further exception, and only then does this file.
+
+use std::{fmt, ops::AddAssign, time::Duration};
+
+use super::assumption::Facts;
+use crate::{
+    book::{Tenure, Time},
+    setup::Setup,
+};
+
+/// How long before an outage a slot's move counts as shortly before it.
+const SHORTLY: Duration = Duration::from_secs(7);
+
+impl Facts<'_> {
+    /// If your process keeps running and can reach Redis, no restart, flush or failover gives your
+    /// lock to another process while your guard is valid.
+    fn has_first_promise(&self, number: usize, until: Time) -> bool {
+        let Tenure { process, asked, .. } = self.pages.tenures[number];
+        let granted = self.grant(number).map_or(asked, |grant| grant.at);
+        self.pages.has_locker(process)
+            && !self.frozen[process.0 as usize].touch(granted, until)
+            && !self.seen.out_of_reach[process.0 as usize].touch(granted, until)
+            && !self.is_excepted(number, until)
+    }
+
+    /// With `full_quarantine()`, that also holds if your process is frozen or cut off.
+    fn has_second_promise(&self, number: usize, until: Time) -> bool {
+        self.site.full_quarantine && !self.is_excepted(number, until)
+    }
+
+    /// The exceptions of the manual that a run can have. A revocation is no fault.
+    fn is_excepted(&self, number: usize, until: Time) -> bool {
+        let asked = self.pages.tenures[number].asked;
+        let clock_is_set = self.steps.iter().any(|(at, _)| *at <= until);
+        let old_primary_serves =
+            self.site.setup == Setup::Address && self.seen.old_primaries.touch(asked, until);
+        let slot_moves = self
+            .losses(number, until)
+            .any(|loss| self.seen.migrations.touch(loss.down.saturating_sub(SHORTLY), until));
+        clock_is_set || old_primary_serves || slot_moves || self.may_be_revoked(number, until)
+    }
+
+    pub(super) fn is_promised(&self, number: usize, until: Time) -> bool {
+        self.has_first_promise(number, until) || self.has_second_promise(number, until)
+    }
+}
+
+/// When another process got the key of a promised lease, or could have got it.
+pub(super) fn is_broken(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let granted = |number| facts.grant(number).map(|grant| grant.at);
+    let overlap = facts.pages.overlaps.iter().find(|(at, parties)| {
+        // The promise protects all but the last to get the key.
+        let last = parties.iter().max_by_key(|it| granted(**it));
+        let mut earlier = parties.iter().filter(|it| Some(*it) != last);
+        earlier.clone().any(|it| *it == number) && earlier.all(|it| facts.is_promised(*it, *at))
+    });
+    let missing = facts.seen.stored[number].missing.first().copied();
+    missing.filter(|at| facts.is_promised(number, *at)).or(overlap.map(|(at, _)| *at))
+}
+
+/// How many leases have met a loss of data, and how many of those had to last.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Covered {
+    leases: usize,
+    first_promise: usize,
+    second_promise: usize,
+    assumptions: usize,
+    none: usize,
+}
+
+impl Covered {
+    pub(super) fn count(facts: &Facts<'_>) -> Self {
+        let mut all = Self::default();
+        for (number, tenure) in facts.pages.tenures.iter().enumerate().take(facts.seen.stored.len())
+        {
+            let Some(end) = tenure.got.and(tenure.end) else { continue };
+            if facts.losses(number, end.at).next().is_some() {
+                let first = facts.has_first_promise(number, end.at);
+                let second = facts.has_second_promise(number, end.at);
+                let assumed = facts.must_last(number, end.at);
+                all += Self {
+                    leases: 1,
+                    first_promise: first.into(),
+                    second_promise: second.into(),
+                    assumptions: assumed.into(),
+                    none: (!(first || second || assumed)).into(),
+                };
+            }
+        }
+        all
+    }
+}
+
+impl AddAssign for Covered {
+    fn add_assign(&mut self, other: Self) {
+        self.leases += other.leases;
+        self.first_promise += other.first_promise;
+        self.second_promise += other.second_promise;
+        self.assumptions += other.assumptions;
+        self.none += other.none;
+    }
+}
+
+impl fmt::Display for Covered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { leases, first_promise, second_promise, assumptions, none } = self;
+        write!(
+            f,
+            "{leases} leases met a loss of data; the first promise covered {first_promise}, the \
+             second {second_promise}, the finer assumptions {assumptions}, and nothing {none}"
+        )
+    }
+}
