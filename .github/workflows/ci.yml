@@ -18,6 +18,7 @@ jobs:
           fetch-depth: 0 # the released versions are built from the history
       # The lints and the expected compiler messages are those of this version.
       - run: rustup toolchain install 1.95 --component clippy,rustfmt && rustup default 1.95
+      - uses: mamba-org/setup-micromamba@v2 # for the newest Redis and Valkey
       - run: .ci/run
 
   dependencies:

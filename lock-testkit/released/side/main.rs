@@ -3,6 +3,8 @@
 //! `.ci/old_and_new` builds it twice and runs both at once: `side URL FOLDER NAME OTHER`. Both take the same keys, in each way there
 //! is, and leave a file in FOLDER while they hold one. Who finds a file there that excludes it holds a key together with somebody
 //! else. Status 1 if that happened, if a key never came from the other process, or if the rounds do not end.
+//!
+//! `side URL TTL` only holds one lease of so many seconds for a while. Status 1 if it loses that.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command")]
 
 mod witness;
@@ -46,6 +48,9 @@ async fn main() -> ExitCode {
 
 async fn run() -> Result {
     let arguments: Vec<String> = env::args().skip(1).collect();
+    if let [url, ttl] = &arguments[..] {
+        return hold(url, Duration::from_secs(ttl.parse()?)).await;
+    }
     let [url, folder, name, other] = &arguments[..] else {
         return Err("usage: side URL FOLDER NAME OTHER".into());
     };
@@ -94,6 +99,16 @@ async fn run() -> Result {
     drop(side.locker.shutdown(Duration::from_secs(5)).await);
     println!("{name} held {}", side.witness);
     side.witness.judge()
+}
+
+async fn hold(url: &str, ttl: Duration) -> Result {
+    let settings = Config::builder().ttl(ttl).keep_alive(true).build()?;
+    let locker = Locker::with_config(RedisBackend::builder(url).connect().await?, settings);
+    let guard = locker.acquire("k").await?;
+    println!("held");
+    let clock = locker.runtime();
+    let loss = timeout_at(clock.clock(), clock.now() + Duration::from_secs(12), guard.lost()).await;
+    loss.map_or(Ok(()), |loss| Err(loss.to_string().into()))
 }
 
 impl Side {

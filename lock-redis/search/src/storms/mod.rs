@@ -84,7 +84,7 @@ impl Storm<'_> {
             Theme::Rewind => self.rewind(),
             Theme::SplitBrain => self.split_brain(),
             Theme::OldPrimary if self.site.setup == Setup::Sentinels && self.dice.percent(20) => {
-                self.minority()
+                self.minority();
             }
             Theme::Silence => self.silences(),
             Theme::Replacement => self.replacement(),

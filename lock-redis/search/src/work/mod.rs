@@ -63,7 +63,7 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
         Role::Probe => tasks.push(program.probe(dice.split()).boxed()),
         Role::Reader => tasks.push(program.read(dice.span(&[2_000, 2_000, 11_000])).boxed()),
         Role::Hoarder => {
-            tasks.extend((0..HOARD).map(|_| program.read(dice.span(&[6_000])).boxed()))
+            tasks.extend((0..HOARD).map(|_| program.read(dice.span(&[6_000])).boxed()));
         }
         Role::Steady => tasks.push(program.ask_steadily().boxed()),
         Role::Idle if dice.percent(60) => _ = program.try_a_free_key(&mut dice, ONCE).await,

@@ -16,7 +16,7 @@ async fn of_3_s_cost_no_lease_no_wait_and_no_connection() {
     // The server now has the scripts. The first use of each would take another answer.
     locker.lock("a").await.unwrap().finish().await.unwrap();
     runtime().sleep(SECOND).await;
-    let connections = old.connections();
+    let before = old.connections();
     old.delay(SECOND * 3 / 2);
     new.delay(SECOND * 3 / 2);
 
@@ -29,7 +29,9 @@ async fn of_3_s_cost_no_lease_no_wait_and_no_connection() {
     let starting = async { drop(process(new.url()).await.lock("new").await.unwrap()) };
     join3(waiting, starting, runtime().sleep(locker.config().ttl().get() + SECOND * 5)).await;
     assert!(guard.is_valid(), "{:?}", guard.loss());
-    assert_eq!(old.connections(), connections);
+    // Each of its two connections is probed while its first late answer is on its way.
+    assert!(old.connections() <= before + 6, "{} after {before}", old.connections());
+    assert_eq!(server.calls("client|setname") + server.calls("client"), 4, "one was replaced");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -129,6 +129,13 @@ pub fn runtime() -> leasehold::Runtime {
     leasehold::Runtime::new(Arc::new(SystemClock::new()), Arc::new(OsEntropy), Arc::new(TokioSpawn))
 }
 
+/// How long that takes.
+pub async fn timed<T>(work: impl Future<Output = T>) -> (T, Duration) {
+    let clock = runtime();
+    let began = clock.now();
+    (work.await, clock.now().since(began))
+}
+
 /// Waits until it is so: what other tasks and processes bring about in their own time.
 pub async fn eventually(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let clock = runtime();

@@ -1,8 +1,12 @@
 //! One loss of a primary on each setup, while a holder stands still: nobody holds a key twice, new
 //! locks come in time, no process loses a lease, and what was released is free.
 
+mod load;
 mod partitions;
+mod planned;
 mod servers;
+mod silence;
+mod versions;
 
 use std::ops::RangeInclusive;
 
@@ -11,19 +15,24 @@ use leasehold::{Guard, Locker, backend::TryAcquire};
 
 use self::servers::Servers;
 use super::*;
-use crate::support::server::until;
+use crate::support::{Relay, eventually, runtime, server::until, timed};
 
 /// What a pause may take beyond its bound: half a second, and a second for a busy machine.
 const ALLOWANCE: Duration = Duration::from_millis(1_500);
 
+/// A process on default settings.
+async fn process(url: String) -> Locker {
+    Locker::new(RedisBackend::connect(url).await.unwrap())
+}
+
 #[test]
 fn one_server_restarts_empty() {
-    drill(Servers::single(), SECOND..=SECOND * 5);
+    drill(Servers::single(), SECOND * 2..=SECOND * 5);
 }
 
 #[test]
 fn a_primary_of_a_cluster_dies() {
-    drill(Servers::cluster(), SECOND..=SECOND * 5);
+    drill(Servers::cluster(), SECOND * 2..=SECOND * 5);
 }
 
 /// A process that nobody knows may use the old primary until it next asks the Sentinels.
@@ -34,7 +43,7 @@ fn a_primary_with_sentinels_dies() {
 
 #[test]
 fn a_primary_behind_one_address_dies() {
-    drill(Servers::address(), SECOND..=SECOND * 16);
+    drill(Servers::address(), SECOND * 2..=SECOND * 16);
 }
 
 /// `pauses`: for how long unrelated keys may be refused, from the first sight of the next server.

@@ -1,0 +1,113 @@
+//! Connections that acknowledge all bytes and answer nothing, and servers that only seem to.
+
+use futures::future::join;
+use leasehold::{Config, ErrorKind, Extension};
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_finds_the_successor_of_a_hung_server_before_a_new_process_gets_its_key() {
+    let trial = async |hangs_for: Duration| {
+        let [old, new] = [(); 2].map(|()| RedisServer::start());
+        let address = Relay::to(&old);
+        let guard = process(address.url()).await.lock("k").keep_alive().await.unwrap();
+        old.pause();
+        runtime().sleep(hangs_for).await;
+        address.redirect(&new);
+        let refused = process(address.url()).await.lock("k").wait(SECOND * 2).await.unwrap_err();
+        assert!(refused.held().is_some_and(|it| it.reason == ContentionReason::Lease), "{refused}");
+        guard.finish().await.unwrap();
+    };
+    for trial in [0, 1_600, 4_700].map(|ms| tokio::spawn(trial(Duration::from_millis(ms)))) {
+        trial.await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_connection_costs_no_lease_and_no_wait() {
+    let server = RedisServer::start();
+    let _replica = RedisServer::replica_of(&server);
+    let relay = Relay::to(&server);
+    let backend = RedisBackend::connect(relay.url()).await.unwrap();
+    let hasty = Config::builder().renew_timeout(SECOND / 2).build().unwrap();
+    let locker = Locker::with_config(backend, hasty);
+    let unreplicated = locker.lock("new").await.unwrap();
+    let short = locker.lock("short").ttl(SECOND * 5).keep_alive().await.unwrap();
+    let by_hand = locker.lock("by hand").ttl(SECOND * 5).await.unwrap();
+    relay.silence();
+    locker.lock("free").wait(SECOND * 3).await.unwrap().finish().await.unwrap();
+    assert_eq!(by_hand.extend(SECOND * 30).await.unwrap(), Extension::Extended);
+    runtime().sleep(SECOND * 6).await;
+    assert_eq!([unreplicated, short, by_hand].map(|guard| guard.loss()), [None; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tries_succeed_again_soon_after_the_response_timeout() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let config = RedisConfig::new(relay.url()).response_timeout(SECOND / 5);
+    let locker = Locker::new(config.connect().await.unwrap());
+    relay.silence();
+    let trying = eventually("a try is answered", async || locker.try_acquire("k").await.is_ok());
+    let ((), took) = timed(trying).await;
+    assert!(took < SECOND * 3 / 2, "{took:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn paused_writes_cost_no_operation_and_two_connections() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let locker = process(relay.url()).await;
+    let guard = locker.lock("kept").keep_alive().await.unwrap();
+    eventually("it listens", async || relay.connections() == 2).await;
+    server.command(&["CLIENT", "PAUSE", "7000", "WRITE"]);
+    locker.lock("free").await.unwrap().finish().await.unwrap();
+    guard.finish().await.unwrap();
+    assert_eq!(relay.connections(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_connection_to_a_full_server_is_replaced_all_the_same() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let locker = process(relay.url()).await;
+    let guard = locker.lock("kept").keep_alive().await.unwrap();
+    eventually("it listens", async || relay.subscriptions() > 0).await;
+    server.command(&["CONFIG", "SET", "maxclients", "2"]);
+    relay.silence();
+    let (granted, took) = timed(locker.lock("free").wait(SECOND * 20).acquire()).await;
+    granted.unwrap().finish().await.unwrap();
+    assert!(took > SECOND * 3, "the server was not full: {took:?}");
+    guard.finish().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_call_waits_for_a_new_server_but_not_for_a_slow_or_silent_one() {
+    let server = RedisServer::start();
+    let lazy = |url| Locker::new(RedisConfig::new(url).connect_lazy().unwrap());
+    assert!(lazy(server.url()).try_acquire("first").await.unwrap().is_some());
+
+    let [slow, silent] = [(); 2].map(|()| Relay::to(&server));
+    slow.delay(SECOND * 2 / 5);
+    silent.partition();
+    let [on_slow, on_silent] = [&slow, &silent].map(|relay| lazy(relay.url()));
+    let both = join(on_slow.try_acquire("k"), on_silent.lock("k").wait(SECOND).acquire());
+    let ((tried, waited), took) = timed(both).await;
+    assert_eq!(
+        [tried.unwrap_err().kind(), waited.unwrap_err().kind()],
+        [ErrorKind::Unavailable; 2]
+    );
+    assert!(took < SECOND * 5 / 2, "{took:?}");
+    drop(on_slow.lock("k").wait(SECOND * 20).await.expect("connecting has gone on"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_first_host_costs_a_moment() {
+    let cluster = crate::support::cluster::Cluster::start(3, false);
+    drop(process(cluster.url()).await);
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = cluster.nodes[0].url().replace("//", &format!("//{},", silent.local_addr().unwrap()));
+    let (locker, took) = timed(process(url)).await;
+    assert!(took < SECOND * 2, "{took:?}");
+    assert!(locker.try_acquire("k").await.unwrap().is_some());
+}
