@@ -187,8 +187,9 @@ impl RedisConfig {
     /// effect: 1 ms to 60 s. By default that is 500 ms, and longer on a server that has lately been
     /// slow.
     ///
-    /// Renewals and requests that wait are not bound by it. A connection is replaced only when it
-    /// has been silent for 4 s, or for twice this time if that is longer.
+    /// Renewals and requests that wait are not bound by it. A connection that has been silent for
+    /// this time, or for 500 ms, is replaced if the server answers on a new one. Otherwise it is
+    /// replaced after 4 s, or after twice this time if that is longer.
     pub const fn response_timeout(mut self, timeout: Duration) -> Self {
         self.response_timeout = Timeout::Set(timeout);
         self
