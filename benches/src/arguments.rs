@@ -52,6 +52,8 @@ pub(crate) enum What {
     All,
     /// Processor time and latency of requests that come at random moments.
     Service,
+    /// Commands and processor time of ten processes that work under renewed locks.
+    Work,
     /// Pairs of an acquire and a release on free keys.
     Acquire,
     /// One key, many waiters in two processes.

@@ -25,6 +25,15 @@ impl Bare {
         Self::releasing_by(DELETE, url).await
     }
 
+    /// The same, with the socket on a thread of its own, which lasts as long as the process.
+    pub(crate) async fn on_another_thread(url: &str) -> Outcome<Self> {
+        let url = url.to_owned();
+        let executor = measure::one_thread()?;
+        let connecting = executor.spawn(async move { Self::connect(&url).await });
+        std::thread::spawn(move || executor.block_on(std::future::pending::<()>()));
+        connecting.await?
+    }
+
     /// The script gets the key and the id, and answers 1 if it has deleted the key.
     pub(crate) async fn releasing_by(script: &str, url: &str) -> Outcome<Self> {
         let mut connection = measure::connect(url).await?;

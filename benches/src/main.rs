@@ -82,6 +82,9 @@ fn bench(arguments: &Arguments) -> Outcome<Report> {
         let tables = runtime.block_on(service::bench(&machine, effort))?;
         tables.into_iter().for_each(|table| report.add(table));
     }
+    if what.has(What::Work) {
+        report.add(runtime.block_on(service::ordinary::bench(&machine, effort))?);
+    }
     if what.has(What::Acquire) {
         report.add(runtime.block_on(acquire::bench(&machine, effort))?);
     }

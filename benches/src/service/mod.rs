@@ -1,5 +1,6 @@
 //! What a service pays. Its requests come when they come, and do not wait for each other.
 
+pub(crate) mod ordinary;
 mod worker;
 
 use futures::future::try_join_all;
@@ -37,7 +38,8 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Vec<Tabl
     let mut tables = Vec::new();
     for (title, processes, one_key) in SERVICES {
         let bare = if one_key { Design::PubSub } else { Design::Bare };
-        let designs = [&[Design::Leasehold, bare], Design::PEERS].concat();
+        let control: &[_] = if one_key { &[] } else { &[Design::Hop] };
+        let designs = [&[Design::Leasehold, bare], control, Design::PEERS].concat();
         let mut rows = Vec::new();
         for (rate, seconds, most) in RATES {
             let seconds = effort.pick(seconds, 0.2);
@@ -47,7 +49,14 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Vec<Tabl
             for _ in 0..rounds {
                 for (&design, served) in designs.iter().zip(&mut served) {
                     let start = measure::now_ns() + 200_000_000;
-                    let load = Load { design, rate: rate / processes, seconds, one_key, start };
+                    let load = Load {
+                        design,
+                        rate: rate / processes,
+                        seconds,
+                        one_key,
+                        works: false,
+                        start,
+                    };
                     let each = (0..processes).map(|_| measure::worker(WORKER, &url, &load));
                     try_join_all(each).await?.into_iter().for_each(|it| served.add(it));
                 }

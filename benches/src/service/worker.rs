@@ -20,6 +20,8 @@ pub(super) struct Load {
     pub(super) seconds: f64,
     /// Whether all are for the same key. Otherwise each has its own.
     pub(super) one_key: bool,
+    /// Whether each holds its lock for 5 to 200 ms. Otherwise it releases at once.
+    pub(super) works: bool,
     /// When the first may come, by [`measure::now_ns`].
     pub(super) start: u64,
 }
@@ -59,7 +61,7 @@ impl Served {
 /// Makes requests at random moments, and prints what they cost. Tokio's timers would bring all of a
 /// millisecond at once, so this thread sleeps by itself.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
-    let (url, Load { design, rate, seconds, one_key, start }) = measure::work_of(arguments)?;
+    let (url, Load { design, rate, seconds, one_key, works, start }) = measure::work_of(arguments)?;
     let (executor, random) = (measure::runtime()?, Runtime::tokio());
     let lock = executor.block_on(design.connect(url))?;
     // Connections are made and scripts are loaded before anything counts.
@@ -80,9 +82,12 @@ pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
         let Ok(place) = Arc::clone(&room).try_acquire_owned() else { continue };
         let key = if one_key { format!("wanted:{start}") } else { own_key(requests.len()) };
         let (lock, came) = (Arc::clone(&lock), measure::now_ns());
+        let work = Duration::from_secs_f64(0.005 + 0.195 * random.entropy().unit());
         requests.push(executor.spawn(async move {
             let _under_way = place;
-            lock.turn(&key).await.map(|_granted| measure::now_ns() - came)
+            let done =
+                if works { lock.hold(&key, work).await } else { lock.turn(&key).await.map(drop) };
+            done.map(|()| measure::now_ns() - came)
         }));
     }
     let latencies = requests.into_iter().map(|request| executor.block_on(request)?);
