@@ -63,7 +63,7 @@ impl Site {
             lanes: if dice.percent(15) && !is_fleet { 3 } else { 1 },
             response_timeout: (dice.percent(15) && theme != Theme::Slowness)
                 .then(|| Duration::from_millis(dice.pick(&[500, 800, 3_000]))),
-            retention: dice.percent(8).then_some(Duration::from_secs(3_600)),
+            retention: dice.percent(8).then_some(Duration::from_secs(86_400)),
         }
     }
 
