@@ -68,7 +68,9 @@ impl<'a> Look<'a> {
                 stored.grown.get_or_insert(now);
             }
             let terms = self.pages.tenures[number].terms;
-            if terms.renews && lasts > terms.ttl.max(terms.min_hold) {
+            // A plain key expires in whole milliseconds, so both its ends are rounded.
+            let longest = terms.ttl.max(terms.min_hold) + Duration::from_millis(2);
+            if terms.renews && lasts > longest {
                 stored.too_long.get_or_insert(now);
             }
             let is_longer = stored.prolonged.last().is_some_and(|(.., end)| *end < expires);
