@@ -7,7 +7,7 @@ use leasehold::Loss;
 
 use super::{assumption::Facts, progress::TO_RECOVER};
 use crate::{
-    book::{Tenure, Time},
+    book::{How, Tenure, Time},
     theme::Theme,
 };
 
@@ -54,7 +54,7 @@ pub(super) fn is_overtaken(facts: &Facts<'_>, number: usize) -> Option<Time> {
 /// This one holds whatever the servers and the network do.
 pub(super) fn outlasts_its_deadline(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { terms, process, asked, got, end, .. } = facts.pages.tenures[number];
-    let at = got.map(|(at, _)| at).or(end.map(|it| it.at))?;
+    let at = got.map(|(at, _)| at).or(end.filter(|it| it.how == How::Refused).map(|it| it.at))?;
     let wait = terms.wait.max(terms.min_hold) * 102 / 100;
     let due = asked
         .max(facts.life(process).0.saturating_add(ALLOWANCE))

@@ -102,7 +102,9 @@ impl Look<'_> {
                 return self.state.seen.troubles[client as usize].add(now, now);
             }
             Event::Muted { client } => {
-                return self.state.seen.troubles[client as usize].add(now, now + MUTE_TIME);
+                // A further lane may be idle for any time.
+                let until = if self.site.lanes > 1 { Time::MAX } else { now + MUTE_TIME };
+                return self.state.seen.troubles[client as usize].add(now, until);
             }
             Event::Stopped { server, kept_until, .. } => {
                 self.state.stopped.insert(server, (now, time(kept_until)));

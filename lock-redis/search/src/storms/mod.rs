@@ -18,6 +18,9 @@ use crate::{dice::Dice, habits::Habits, setup::Setup, site::Site, theme::Theme};
 /// How long a storm usually waits for its moment.
 const AIMING: u32 = 1_500;
 
+/// How long a full quarantine lasts with the ttls of the search.
+const FULL_QUARANTINE: u32 = 23_000;
+
 /// How many of a hundred losses of data are usually flushes.
 const FLUSHES: u32 = 22;
 const MOMENTS: [&str; 7] = [
@@ -49,6 +52,8 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
     let (mut lines, mut from, mut end) = (Vec::new(), 6_000 + dice.below(&[6_000]), 0);
     // The readers of a fleet have all begun by then.
     from = if site.theme == Theme::Fleet { 12_000 } else { from };
+    // Nobody has a lock to lose before the first quarantine is over.
+    from += if site.full_quarantine { FULL_QUARANTINE } else { 0 };
     let storms = if site.theme == Theme::Anything { dice.pick(&[1, 2, 2, 3]) } else { 1 };
     for _ in 0..storms {
         let moment = match site.theme {

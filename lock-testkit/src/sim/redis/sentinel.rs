@@ -120,6 +120,11 @@ impl Site {
                     let peer = &mut self.sentinels[index].peers[other];
                     peer.pong = if is_answered { now } else { peer.pong };
                     peer.open_ping = peer.open_ping.or(Some(now)).filter(|_| !is_answered);
+                    // A hello is repeated until it is answered, on the connection of the pings.
+                    let config = self.sentinels[index].config;
+                    if is_answered && self.sentinels[other].config < config {
+                        self.sentinels[other].peers[index].unread = Some(config);
+                    }
                 }
                 _ if is_answered => self.network.note_ping(me, host, now),
                 _ => {}
