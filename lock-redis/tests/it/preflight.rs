@@ -79,7 +79,7 @@ async fn what_a_restart_forgets_is_said() {
     let quarantined = connect(&nothing).await.unwrap().preflight().await.unwrap();
     let finding = only(&quarantined, Check::Persistence);
     assert_eq!(finding.severity, Severity::Note);
-    assert!(finding.reason.contains("every lock") && finding.reason.contains("1s"), "{finding}");
+    assert!(finding.reason.contains("every lock") && finding.reason.contains("2s"), "{finding}");
     assert!(finding.reason.contains("two processes can then hold one key"), "{finding}");
     assert!(finding.remedy.contains("`appendfsync always`"), "{finding}");
     let bare = only(&preflight(&nothing).await, Check::Persistence);

@@ -73,7 +73,9 @@ fn a_revocation_is_heard_at_a_replica_too() {
     let lease = hold(&holder, "k");
     holder.run(holder.backend.revoke(lease.key())).unwrap();
     moving.old.command(&["PUBLISH", "lh:end", "end"]);
-    assert!(there.read().unwrap().list().pop().unwrap().text().starts_with("revoked "));
+    let mut messages = std::iter::repeat_with(|| there.read().unwrap().list().pop().unwrap());
+    assert_eq!(messages.next().unwrap().text(), "epoch");
+    assert!(messages.next().unwrap().text().starts_with("revoked "));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::support::shared;
 #[tokio::test]
 async fn a_new_server_grants_a_moment_after_connecting_and_to_the_next_at_once() {
     let server = RedisServer::start();
-    for longest in [1_500, 500] {
+    for longest in [2_500, 500] {
         let began = crate::support::runtime();
         let before = began.now();
         let backend = config(&server).connect().await.unwrap();
@@ -24,7 +24,7 @@ async fn a_new_server_grants_a_moment_after_connecting_and_to_the_next_at_once()
 }
 
 #[tokio::test]
-async fn leases_outlive_a_restart_and_new_ones_come_within_two_seconds() {
+async fn leases_outlive_a_restart_and_new_ones_come_within_three_seconds() {
     for with_data in [true, false] {
         let mut server = RedisServer::start();
         let [mine, other] = [config(&server).connect().await, config(&server).connect().await];
@@ -50,7 +50,7 @@ async fn leases_outlive_a_restart_and_new_ones_come_within_two_seconds() {
 
         restart(&mut server, with_data);
         let took = opens(&other).await;
-        assert!(took < SECOND * 2, "with data: {with_data}, {took:?}");
+        assert!(took < SECOND * 3, "with data: {with_data}, {took:?}");
         for name in ["writer", "reader", "a", "b"] {
             is_held(&other, name).await;
         }

@@ -43,7 +43,7 @@ async fn beside_a_service(
         longest
     });
     block_in_place(work);
-    leaving.shutdown(SECOND * 5).await;
+    assert!(leaving.shutdown(SECOND * 5).await.is_clean());
     // The lease can last so long only by a renewal.
     runtime().sleep(SECOND * 11).await;
     is_over.store(true, SeqCst);
