@@ -27,10 +27,17 @@ async fn of_3_s_cost_no_lease_no_wait_and_no_connection() {
         }
     };
     let starting = async { drop(process(new.url()).await.lock("new").await.unwrap()) };
-    join3(waiting, starting, runtime().sleep(locker.config().ttl().get() + SECOND * 5)).await;
+    // Each of its two connections is probed once a second until its first late answer has come.
+    let probing = async {
+        runtime().sleep(SECOND * 10).await;
+        let probed = old.connections();
+        runtime().sleep(locker.config().ttl().get() - SECOND * 5).await;
+        probed
+    };
+    let ((), (), probed) = join3(waiting, starting, probing).await;
     assert!(guard.is_valid(), "{:?}", guard.loss());
-    // Each of its two connections is probed while its first late answer is on its way.
-    assert!(old.connections() <= before + 6, "{} after {before}", old.connections());
+    assert_eq!(old.connections(), probed, "probes go on");
+    assert!(probed <= before + 6, "{probed} after {before}");
     assert_eq!(server.calls("client|setname") + server.calls("client"), 4, "one was replaced");
 }
 
