@@ -14,6 +14,7 @@ mod config;
 mod conformance;
 #[cfg(feature = "__slow_tests")]
 mod copies;
+#[cfg(feature = "__slow_tests")]
 mod cost;
 #[cfg(feature = "__slow_tests")]
 mod crowd;
