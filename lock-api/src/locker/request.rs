@@ -38,7 +38,8 @@ impl<B: ?Sized, T> LockRequest<B, T> {
     }
 
     /// How long the lease lasts from its grant. The ttl must be above the drift allowance, and at
-    /// most the configuration's `max_ttl`.
+    /// most the configuration's `max_ttl`. For long work, keep it short and use `keep_alive`: a ttl
+    /// above 60 s doubles what a lock costs a Redis.
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl = Some(ttl);
         self

@@ -97,7 +97,7 @@ pub struct Patience {
     /// The time between two looks for a missing answer.
     step: Duration,
     answers: AtomicU64,
-    /// How long the last answer has taken, in ns.
+    /// How long the last late answer has taken, or a quicker one since, in ns.
     latency: AtomicU64,
     /// How often an answer was found to be still missing.
     looks: AtomicU64,
@@ -139,12 +139,17 @@ impl Patience {
     ) -> Option<F::Output> {
         let answers = self.answers.load(SeqCst);
         let sent = clock.now();
-        let answer = match timeout_at(clock, sent + self.step, &mut answer).await {
-            Some(answer) => answer,
-            None => Box::pin(self.wait_longer(clock, answer, answers, is_given_up)).await?,
+        let latency = || clock.now().as_nanos().saturating_sub(sent.as_nanos());
+        let answer = if let Some(answer) = timeout_at(clock, sent + self.step, &mut answer).await {
+            // An answer that came in time must not put off the next probe.
+            self.latency.fetch_min(latency(), SeqCst);
+            answer
+        } else {
+            let answer = Box::pin(self.wait_longer(clock, answer, answers, is_given_up)).await?;
+            self.latency.store(latency(), SeqCst);
+            answer
         };
         self.answers.fetch_add(1, SeqCst);
-        self.latency.store(clock.now().as_nanos().saturating_sub(sent.as_nanos()), SeqCst);
         Some(answer)
     }
 

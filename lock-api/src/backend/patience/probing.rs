@@ -20,7 +20,7 @@ pub const DIAL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many probes of a connection are under way at most.
 const MAX_PROBES: usize = 4;
 
-/// A silence is worth a probe if it is so many times as long as the last answer has taken.
+/// A silence is worth a probe if it is so many times as long as answers have lately taken.
 const SUSPICION_FACTOR: u32 = 3;
 
 /// A server that goes on after a stall answers both connections at about the same time. So the old

@@ -54,7 +54,7 @@ async fn tries_succeed_again_soon_after_the_response_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn paused_writes_cost_no_operation_and_two_connections() {
+async fn paused_writes_cost_no_operation_and_three_connections() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
     let locker = process(relay.url()).await;
@@ -63,7 +63,24 @@ async fn paused_writes_cost_no_operation_and_two_connections() {
     server.command(&["CLIENT", "PAUSE", "7000", "WRITE"]);
     locker.lock("free").await.unwrap().finish().await.unwrap();
     guard.finish().await.unwrap();
-    assert_eq!(relay.connections(), 4);
+    assert_eq!(relay.connections(), 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_holder_leaves_a_paused_primary_when_its_address_moves() {
+    let old = RedisServer::start();
+    let new = RedisServer::replica_of(&old);
+    let address = Relay::to(&old);
+    let locker = process(address.url()).await;
+    let guard = locker.lock("k").ttl(SECOND * 10).keep_alive().await.unwrap();
+    // Its manifest has reached the replica by then.
+    runtime().sleep(SECOND * 7).await;
+    old.command(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    runtime().sleep(SECOND * 2).await;
+    new.command(&["REPLICAOF", "NO", "ONE"]);
+    address.redirect(&new);
+    runtime().sleep(SECOND * 9).await;
+    guard.finish().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
