@@ -26,11 +26,12 @@ pub(crate) const SHORTEST_GRACE: Duration = Duration::from_secs(2);
 pub(crate) const GLANCE: Duration = Duration::from_millis(500);
 
 /// The longest round trip to a server that answers *promptly*.
-const PROMPT_ROUND_TRIP: Duration = Duration::from_millis(50);
+pub(crate) const PROMPT_ROUND_TRIP: Duration = Duration::from_millis(50);
 
 /// How many round trips a holder needs at most to come back, with TLS: the last glance (1), a probe
-/// (4), as long again for the old connection (4), and a new one up to its announcement (9).
-const ROUND_TRIPS_TO_RETURN: u128 = 18;
+/// (4), as long again for the old connection (4), the Sentinels (1), and a new one up to its
+/// announcement (9).
+const ROUND_TRIPS_TO_RETURN: u128 = 19;
 
 /// With Sentinels or in a Cluster: for how long a primary's grants count after it was confirmed.
 pub(crate) const CONFIRMED_FOR: Duration = Duration::from_secs(3);

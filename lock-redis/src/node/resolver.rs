@@ -22,8 +22,9 @@ pub(crate) trait Resolver: Majority {
         Ok(())
     }
 
-    /// Refuses a new connection that has reached the wrong server.
-    async fn verify(&self, _socket: &Commands, _info: &ServerInfo) -> Result<()> {
+    /// Refuses a new connection that has reached the wrong server. A process that `is_holder` must
+    /// also reach a doubtful one, to reclaim its leases.
+    async fn verify(&self, _socket: &Commands, _info: &ServerInfo, _is_holder: bool) -> Result<()> {
         Ok(())
     }
 

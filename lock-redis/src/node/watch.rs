@@ -15,9 +15,10 @@ use futures::{
     FutureExt as _,
     future::{pending, select, select_all},
 };
-use leasehold::{Error, Result, Timestamp, observe};
+use leasehold::{__internal::PROBE_DELAY, Error, Result, Timestamp, observe};
 
 use super::{
+    link::Link,
     server::Node,
     sweep::sweep,
     timers::{keep_confirmed, keep_ringing},
@@ -122,6 +123,16 @@ impl Node {
         checked
     }
 
+    /// Looks for a successor once if a prompt connection falls silent, and never ends. Those to the
+    /// other nodes of a Cluster may be dead too, and this search makes new ones.
+    async fn search_if_silent(&self, link: &Link) {
+        self.connector.runtime().sleep(PROBE_DELAY).await;
+        if link.commands().patience().is_suspicious(PROBE_DELAY) {
+            drop(self.connector.resolver().resolve(self.connector.address()).await);
+        }
+        pending().await
+    }
+
     /// Awaits `work`, and asks the majority for the primary if that takes long.
     async fn asking_majority<T: Send>(
         &self,
@@ -191,7 +202,9 @@ async fn keep_glancing(weak: Weak<Node>) -> Option<()> {
         if change.is_none()
             && let Some(link) = node.try_nth(0)
         {
-            node.asking_majority(pin!(link.session()?.glance())).await;
+            let glance = pin!(link.session()?.glance());
+            let search = pin!(node.search_if_silent(&link));
+            node.asking_majority(pin!(select(glance, search))).await;
         }
         drop(node);
         if let Some(mut change) = change {

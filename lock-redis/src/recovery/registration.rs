@@ -177,6 +177,11 @@ impl Registration {
         (alarm.duty, alarm.next, change)
     }
 
+    /// Whether this process holds something here.
+    pub(crate) fn is_holding(&self) -> bool {
+        self.process.with(|state| state.leases.has_any(self.settings.shard, self.now()))
+    }
+
     /// `None` if this process holds something here. Otherwise, what is notified of the next change
     /// of a lease.
     pub(crate) fn until_holding(&self) -> Option<watch::Receiver<()>> {

@@ -133,7 +133,7 @@ impl Resolver for Shard {
         Err(unavailable("another node of the Cluster has these keys").with_code("MOVED"))
     }
 
-    async fn verify(&self, socket: &Commands, info: &ServerInfo) -> Result<()> {
+    async fn verify(&self, socket: &Commands, info: &ServerInfo, _is_holder: bool) -> Result<()> {
         if !info.is_of_a_cluster() {
             return Err(foreign_node());
         }

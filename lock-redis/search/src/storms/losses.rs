@@ -76,6 +76,12 @@ impl Storm<'_> {
                 self.add(&format!("promote replica of {server}"), back, 0);
             }
         } else {
+            if self.site.setup == Setup::Sentinels {
+                for sentinel in self.dice.pick(&[1, 2, 2, 4, 4])..=3 {
+                    let lasts = self.dice.pick(&[back, back + 6_000]);
+                    self.add_for(&format!("stop sentinel {sentinel} silently"), 0, lasts);
+                }
+            }
             let flushes = self.dice.percent(30);
             back = if flushes { at } else { back };
             for shard in 1..=3 {

@@ -19,15 +19,18 @@ pub(crate) fn request(cx: &mut Context<'_>) -> Request {
     Request::Command("SETRANGE", vec![name, "0".to_owned(), String::new()])
 }
 
-/// If anything is not as expected, a heartbeat finds out why.
-pub(crate) fn answered(cx: &mut Context<'_>, answer: Result<Value>) {
+/// If anything is not as expected, a check of the server finds out why. Returns whether the epoch
+/// has changed.
+pub(crate) fn answered(cx: &mut Context<'_>, answer: Result<Value>) -> bool {
     let epoch = &cx.server.epoch;
     // As `store_epoch` in `scripts/heartbeat/epoch.lua` writes it.
     let mut stored = format!("{} {} {}", epoch.id, epoch.answer.since, epoch.answer.closed);
     if cx.server.settings.setup == Setup::Cluster {
         stored = format!("{stored} {}", epoch.answer.at);
     }
-    if !answer.is_ok_and(|length| reply::number(&length) == Some(stored.len() as u64)) {
+    let is_same = answer.ok().map(|length| reply::number(&length) == Some(stored.len() as u64));
+    if is_same != Some(true) {
         cx.notify(Notice::BeatIsDue);
     }
+    is_same == Some(false)
 }

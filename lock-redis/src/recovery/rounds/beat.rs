@@ -24,7 +24,11 @@ impl Session<'_> {
     /// Checks that the server is still there, is still a primary, and has kept its data.
     pub(crate) async fn glance(self) {
         let answer = self.send(self.with(glance::request)).await;
-        self.with(|cx| glance::answered(cx, answer));
+        if self.with(|cx| glance::answered(cx, answer)) {
+            // The check that is now due asks the Sentinels first, which may be silent. It also
+            // deals with a failure of this.
+            drop(self.renew_entry().await);
+        }
     }
 
     /// Renews the entry in the registry. An idle process only reads, and makes way for other

@@ -80,10 +80,11 @@ impl Resolver for Sentinels {
         }
     }
 
-    async fn verify(&self, _socket: &Commands, info: &ServerInfo) -> Result<()> {
+    async fn verify(&self, _socket: &Commands, info: &ServerInfo, is_holder: bool) -> Result<()> {
         let (mut known, epoch_id) = (self.known.lock(), Some(info.epoch_id().unwrap_or_default()));
         if let Some((_, Err(error))) = &known.search
             && known.primary != epoch_id
+            && !is_holder
         {
             return Err(error.clone());
         }
