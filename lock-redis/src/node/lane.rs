@@ -131,10 +131,14 @@ impl Lane {
         })
     }
 
+    pub(super) fn failing_since(&self) -> Option<Timestamp> {
+        self.backoff.failing_since(self.connector.runtime().now())
+    }
+
     /// When an operation that `began` to wait gives up, because the attempts to connect fail.
     fn futile_from(&self, began: Timestamp) -> Timestamp {
         let timeout = self.connector.response_timeout();
-        match self.backoff.failing_since(self.connector.runtime().now()) {
+        match self.failing_since() {
             Some(since) if began.since(since) > timeout => began + WAIT_WHILE_FAILING,
             Some(since) => began.max(since) + timeout,
             None => Timestamp::MAX,

@@ -81,6 +81,11 @@ impl Node {
         self.nth(0).await
     }
 
+    /// Since when all attempts to make that connection have failed.
+    pub(super) fn unreachable_since(&self) -> Option<Timestamp> {
+        self.lanes[0].failing_since()
+    }
+
     /// Sends a heartbeat on that connection.
     pub(crate) async fn beat(&self) -> Result<()> {
         self.first_link().await?.beat().await

@@ -80,15 +80,14 @@ impl Node {
         self.registration().is_some_and(|it| it.is_idle())
     }
 
-    /// Sends a last heartbeat to the present primary. It is repeated while a server refuses it or
-    /// ends its connection, as an old primary does until its address leads to the new one.
+    /// Sends a last heartbeat to the present primary. It is repeated through the short outage of a
+    /// restart or a planned failover.
     pub(crate) async fn sign_off(&self) -> Result<()> {
         let runtime = self.connector.runtime();
-        let until = runtime.now() + SIGN_OFF_TIME;
+        let until = self.unreachable_since().unwrap_or_else(|| runtime.now()) + SIGN_OFF_TIME;
         loop {
-            let mut ended = None;
-            match self.check(&mut ended).await {
-                Err(error) if error.is_retryable() && ended.is_some() && runtime.now() < until => {
+            match self.check(&mut None).await {
+                Err(error) if error.is_retryable() && runtime.now() < until => {
                     runtime.sleep(SIGN_OFF_PAUSE).await;
                 }
                 result => return result,
