@@ -66,7 +66,10 @@ impl SentIds {
         let id = args.request.id();
         let now = self.runtime.now();
         let mut ids = self.ids(now);
-        if args.needs_no_record() && !ids.acquires.contains_key(&id) && args.dispatch.withdraw() {
+        if args.request.has_single_use_id()
+            && !ids.acquires.contains_key(&id)
+            && args.dispatch.withdraw()
+        {
             ids.withdrawals.insert(id, now + self.max_transit);
         } else {
             ids.acquires.insert(id, now + self.max_transit);
