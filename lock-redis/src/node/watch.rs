@@ -129,7 +129,7 @@ impl Node {
         if link.commands().patience().is_suspicious(PROBE_DELAY) {
             drop(self.connector.resolver().resolve(self.connector.address()).await);
         }
-        pending().await
+        pending::<()>().await;
     }
 
     /// Awaits `work`, and asks the majority for the primary if that takes long.

@@ -169,6 +169,7 @@ mod tests {
         assert_eq!(wait(&patience, SECOND * 3, |_| pending()).await, (true, 30, 3));
         assert_eq!(wait(&patience, SECOND * 3, |_| pending()).await, (true, 30, 0));
         assert_eq!(wait(&patience, Duration::ZERO, |_| pending()).await, (true, 0, 0));
+        assert_eq!(wait(&patience, SECOND * 2 / 5, |_| pending()).await, (true, 4, 0));
         assert_eq!(wait(&patience, NEVER, |_| async { true }).await, (false, 5, 1));
     }
 

@@ -120,6 +120,20 @@ async fn a_clean_restart() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_that_shuts_down_during_a_restart_is_not_awaited() {
+    let mut server = RedisServer::start();
+    let leaving = process(server.url()).await;
+    leaving.lock("k").await.unwrap().finish().await.unwrap();
+    server.command(&["SAVE"]);
+    server.kill();
+    let shutdown = tokio::spawn(async move { leaving.shutdown(SECOND * 5).await });
+    runtime().sleep(SECOND * 7 / 10).await;
+    server.start_again();
+    assert!(shutdown.await.unwrap().is_clean());
+    assert_eq!(server.command(&["EXISTS", "lh:here", "lh:awaited"]), Reply::Int(0));
+}
+
 /// An atomic migration gives a primary without replicas a new id. Older servers move the slot key
 /// by key.
 #[tokio::test(flavor = "multi_thread")]
