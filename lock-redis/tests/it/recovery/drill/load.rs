@@ -34,7 +34,6 @@ async fn load(rate: u32, wait: Duration) -> (Vec<u32>, u64) {
     .await;
     assert!(report.unconfirmed == 0 && took < SECOND * 10, "releases have piled up for {took:?}");
     let granted = granted.chunks(rate as usize).map(|second| second.iter().sum()).collect();
-    println!("granted in each second: {granted:?}");
     (granted, server.calls("zadd"))
 }
 

@@ -49,7 +49,6 @@ async fn beside_a_service(
     is_over.store(true, SeqCst);
     let longest = asking.await.unwrap();
     guard.finish().await.expect("a renewed lease was lost");
-    println!("longest wait: {longest:?}");
     longest
 }
 
