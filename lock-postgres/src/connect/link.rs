@@ -179,10 +179,16 @@ impl Link {
 
     /// Waits for the next notification; `None` when the connection has ended.
     pub(crate) async fn notification(&mut self) -> Option<String> {
-        loop {
-            if let AsyncMessage::Notification(message) = self.socket.next().await?.ok()? {
-                return Some(message.payload().to_owned());
-            }
+        next_notification(&mut self.socket).await
+    }
+
+    /// As [`notification`](Self::notification), but also sends an empty statement, whose answer
+    /// counts as an empty notification.
+    pub(super) async fn ping(&mut self) -> Option<String> {
+        tokio::select! {
+            biased;
+            message = next_notification(&mut self.socket) => message,
+            answer = self.client.batch_execute("") => answer.ok().map(|()| String::new()),
         }
     }
 
@@ -191,6 +197,14 @@ impl Link {
         let Self { client, mut socket, .. } = self;
         drop(client);
         let _ended = socket.next().now_or_never();
+    }
+}
+
+async fn next_notification(socket: &mut Socket) -> Option<String> {
+    loop {
+        if let AsyncMessage::Notification(message) = socket.next().await?.ok()? {
+            return Some(message.payload().to_owned());
+        }
     }
 }
 

@@ -15,6 +15,9 @@ use crate::inbox::Inbox;
 /// How often a test message is sent, until one arrives.
 const TEST_EVERY: Duration = Duration::from_secs(5);
 
+/// After so long without a message the server is pinged, and has as long to answer.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Listens whenever the process `is_active`. While it receives nothing, waiters poll.
 pub(super) async fn listen(
     dialer: &Dialer,
@@ -45,10 +48,10 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
         inbox.receives.store(true, Ordering::Relaxed);
         while let Some(message) = next {
             inbox.deliver(&message);
-            next = link.notification().await;
+            next = next_message(&mut link, dialer).await;
         }
         inbox.receives.store(false, Ordering::Relaxed);
-        let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed");
+        let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed or silent");
         redial.failed(&ended);
         inbox.listening.send_replace(Some(Err(ended)));
         inbox.revocations.notify_may_have_missed();
@@ -65,6 +68,10 @@ async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -
         if let Some(message) = timeout_at(runtime.clock(), deadline, link.notification()).await {
             return message;
         }
+        let message = ping(link, dialer).await?;
+        if !message.is_empty() {
+            return Some(message);
+        }
         if !std::mem::replace(&mut warned, true) {
             observe::warn!(
                 server = dialer.server,
@@ -73,6 +80,19 @@ async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -
             );
         }
     }
+}
+
+/// `None` if the connection has ended or is silent.
+async fn next_message(link: &mut Link, dialer: &Dialer) -> Option<String> {
+    let deadline = dialer.runtime.now() + PING_INTERVAL;
+    match timeout_at(dialer.runtime.clock(), deadline, link.notification()).await {
+        Some(message) => message,
+        None => ping(link, dialer).await,
+    }
+}
+
+async fn ping(link: &mut Link, dialer: &Dialer) -> Option<String> {
+    timeout_at(dialer.runtime.clock(), dialer.runtime.now() + PING_INTERVAL, link.ping()).await?
 }
 
 /// Connects, and listens on the channel of this client.

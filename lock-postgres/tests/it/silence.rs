@@ -91,3 +91,16 @@ async fn a_first_call_on_a_slow_server_fails_in_bounded_time_and_connecting_goes
     drop(locker.lock("a").await.unwrap());
     assert_eq!(relay.connections(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_listener_is_replaced_and_a_quiet_one_is_kept() {
+    let database = Database::new();
+    let relay = database.relay();
+    let config = PostgresBackend::builder(database.url()).listen(relay.url());
+    let locker = Locker::new(config.connect().await.unwrap());
+    let _guard = locker.lock("a").ttl(LONG * 2).await.unwrap();
+    RUNTIME.sleep(SECOND * 12).await;
+    assert_eq!(relay.connections(), 1);
+    relay.silence();
+    until("it is replaced", || async { relay.connections() == 2 }).await;
+}
