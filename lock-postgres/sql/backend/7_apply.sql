@@ -14,6 +14,19 @@ EXCEPTION WHEN lock_not_available THEN
     RETURN false;
 END $$;
 
+-- Locks the rows that these operations can change. Returns the keys of those that others have.
+CREATE OR REPLACE FUNCTION leasehold.lock_rows(ops jsonb) RETURNS text[] LANGUAGE sql AS $$
+    SELECT array_agg(k)
+    FROM (SELECT k, array_agg((op ->> 'id')::uuid) AS ids
+        FROM jsonb_array_elements(ops) AS op, jsonb_array_elements_text(op -> 'keys') AS k
+        GROUP BY k) AS asked
+    WHERE EXISTS (
+        SELECT FROM (SELECT id FROM leasehold.claims WHERE key = k AND open AND token > 0
+            UNION SELECT id FROM leasehold.claims WHERE id = ANY (ids) AND key = k OFFSET 0) AS c
+        WHERE NOT EXISTS (SELECT FROM leasehold.claims
+            WHERE id = c.id AND key = k FOR UPDATE SKIP LOCKED))
+$$;
+
 -- A commit waits for the disk and the standbys only if its transaction has written to the WAL. This
 -- does so without a dead row.
 --
@@ -38,7 +51,8 @@ END $$;
 -- is read after that. It leaves `synchronous_commit` off unless the result must survive a crash.
 -- The settings keep plans on the indexes, whatever the statistics of the moment say. `batch` is:
 -- - an array of operations, which fails as a whole if a key stays locked;
--- - an object with that array as `ops`: the operations on such a key are answered with `busy`;
+-- - an object with that array as `ops`: the operations on such a key are answered with `busy`. It
+--   fails quickly at a locked row. With the field `again`, such a row makes its key busy instead;
 -- - null for a `flush`, so that the grants of earlier versions are enough for that.
 CREATE OR REPLACE FUNCTION leasehold.apply(batch json, OUT now bigint, OUT quarantine bigint,
     OUT failover_wait bigint, OUT answers json[], OUT messages text[])
@@ -47,6 +61,7 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
 SET plan_cache_mode = force_generic_plan SET lock_timeout = '1s' AS $$
 DECLARE
     ops jsonb := batch; size int; give_up timestamptz;
+    again boolean := ops -> 'again' IS NOT NULL;
     lone jsonb;      -- the only operation, if it has only the key `lone_key`
     lone_key text;
     keys text[];     -- otherwise the first key of each operation
@@ -64,7 +79,11 @@ BEGIN
         RETURN;
     END IF;
     -- All schemas share the locks on keys, so none is held during a wait for a table.
-    LOCK leasehold.meta, leasehold.claims, leasehold.clients IN ROW EXCLUSIVE MODE;
+    IF again THEN -- the first attempt has waited
+        LOCK leasehold.meta, leasehold.claims, leasehold.clients IN ROW EXCLUSIVE MODE NOWAIT;
+    ELSE
+        LOCK leasehold.meta, leasehold.claims, leasehold.clients IN ROW EXCLUSIVE MODE;
+    END IF;
     IF jsonb_typeof(ops) = 'object' THEN
         ops := ops -> 'ops';
         give_up := clock_timestamp() + '100ms';
@@ -85,6 +104,11 @@ BEGIN
         FROM (SELECT k COLLATE "C", count(*) AS uses
             FROM jsonb_array_elements_text(jsonb_path_query_array(ops, '$[*].keys[*]')) AS k
             GROUP BY 1 ORDER BY hashtext(k COLLATE "C")) AS sorted;
+    END IF;
+    IF again THEN
+        busy := busy || leasehold.lock_rows(ops);
+    ELSIF give_up IS NOT NULL THEN
+        SET LOCAL lock_timeout = '10ms';
     END IF;
     IF busy IS NOT NULL THEN
         lone := NULL;

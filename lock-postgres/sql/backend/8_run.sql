@@ -19,7 +19,12 @@ BEGIN
             COMMIT;
             SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
         END IF;
-        done := leasehold.apply(line::json);
+        BEGIN
+            done := leasehold.apply(line::json);
+        EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+            IF NOT has_lines THEN RAISE; END IF;
+            done := leasehold.apply((line::jsonb || '{"again": true}')::json);
+        END;
         results := results || to_json(done)::text;
         messages := messages || done.messages;
         durability := coalesce(nullif(current_setting('synchronous_commit'), 'off'), durability);

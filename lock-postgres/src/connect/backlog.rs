@@ -4,7 +4,10 @@ use std::{cmp::Reverse, collections::VecDeque, time::Duration};
 
 use leasehold::{Error, Timestamp};
 
-use super::job::{BATCH, Job};
+use super::{
+    job::{BATCH, Job},
+    parts::Parts,
+};
 
 /// For how long a job whose key was busy stays out of the batches, each of which would wait for it.
 const POSTPONEMENT: Duration = Duration::from_millis(100);
@@ -17,6 +20,7 @@ const TRIAGE_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Backlog {
     /// One for each priority.
     queues: [VecDeque<Job>; 3],
+    pub(super) parts: Parts,
     postponed: Vec<Job>,
     /// When these go back into the queues.
     postponement_end: Option<Timestamp>,
@@ -30,7 +34,7 @@ impl Backlog {
     /// When there is a job to send, unless another one comes. That may be in the past.
     pub(super) fn next_due(&self) -> Timestamp {
         match self.len() {
-            0 => self.postponement_end.unwrap_or(Timestamp::MAX),
+            0 if self.parts.is_empty() => self.postponement_end.unwrap_or(Timestamp::MAX),
             _ => Timestamp::ORIGIN,
         }
     }
@@ -63,6 +67,9 @@ impl Backlog {
 
     /// The jobs for one round trip, in at most so many batches.
     pub(super) fn take(&mut self, batches: usize, now: Timestamp) -> Vec<Vec<Job>> {
+        if let Some(part) = self.parts.take() {
+            return vec![part];
+        }
         if self.postponement_end.take_if(|end| *end <= now).is_some() {
             for job in self.postponed.drain(..) {
                 self.queues[job.priority as usize].push_back(job);
@@ -113,7 +120,8 @@ impl Backlog {
 
     /// Fails the jobs that came before this instant, unless their callers are patient.
     pub(super) fn fail_overdue(&mut self, came_before: Timestamp, error: &Error) {
-        let jobs = self.queues.iter_mut().flatten().chain(&mut self.postponed);
+        let jobs =
+            self.queues.iter_mut().flatten().chain(&mut self.postponed).chain(self.parts.jobs());
         jobs.filter(|job| job.came <= came_before).for_each(|job| job.overdue(error));
     }
 
@@ -121,7 +129,8 @@ impl Backlog {
     pub(super) fn fail(&mut self, error: &Error) {
         self.postponement_end = None;
         let jobs = self.queues.iter_mut().flat_map(|queue| queue.drain(..));
-        jobs.chain(self.postponed.drain(..)).for_each(|job| job.answer(Err(error.clone())));
+        let jobs = jobs.chain(self.postponed.drain(..)).chain(self.parts.drain());
+        jobs.for_each(|job| job.answer(Err(error.clone())));
     }
 }
 

@@ -1,6 +1,9 @@
 //! An operation on its way to the server, and its caller.
 
-use std::time::Duration;
+use std::{
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    time::Duration,
+};
 
 use leasehold::{Error, LeaseId, Result, Timestamp};
 use tokio::sync::oneshot;
@@ -34,6 +37,8 @@ pub(super) struct Job {
     pub(super) number: u64,
     pub(super) priority: Priority,
     pub(super) keys: usize,
+    /// Equal for jobs on the same keys.
+    pub(super) key_hash: u64,
     /// A try, or the first question of a waiter.
     pub(super) is_new_request: bool,
     is_patient: bool,
@@ -59,6 +64,7 @@ impl Job {
             number: 0,
             priority,
             keys: op.page.as_ref().map_or(op.keys.len().max(1), |_| BATCH),
+            key_hash: BuildHasherDefault::<DefaultHasher>::new().hash_one(&op.keys),
             is_new_request: op.op == "acquire" && !op.is_repeated,
             is_patient: op.is_patient,
             is_given_up: false,

@@ -114,6 +114,13 @@ impl Link {
         usize::try_from(batches).unwrap_or(most).clamp(1, most)
     }
 
+    /// Into how many parts a batch is split that has met a busy key: as many as take a second.
+    /// `None` if the schema itself tells the busy keys from the others.
+    pub(super) fn part_count(&self) -> Option<usize> {
+        let count = 1000 / self.latency.last_commit.as_millis().max(1);
+        usize::try_from(count.max(2)).ok().filter(|_| !self.takes_several_batches())
+    }
+
     fn takes_several_batches(&self) -> bool {
         self.version >= Some(3)
     }

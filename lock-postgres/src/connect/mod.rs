@@ -11,6 +11,7 @@ mod job;
 mod link;
 mod listener;
 mod login;
+mod parts;
 mod pipeline;
 mod probe;
 mod readiness;

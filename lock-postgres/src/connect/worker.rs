@@ -18,7 +18,7 @@ use super::{
     unsent::Unsent,
 };
 use crate::{
-    error::busy,
+    error::{busy, is_conflict},
     inbox::Inbox,
     protocol::{Answer, Batch, Op, Reply},
 };
@@ -192,6 +192,7 @@ impl Worker<'_> {
         if batches.is_empty() {
             return self.connection.put_back(link);
         }
+        let part_count = link.part_count();
         let answers = self.call(link, &mut batches).await;
         let now = runtime.now();
         let mut jobs = batches.into_iter().flatten();
@@ -204,7 +205,14 @@ impl Worker<'_> {
                 self.jobs.backlog.put_back(jobs.inspect(|job| self.jobs.unsent.returned(job)));
             }
             Err(error) => {
-                for job in jobs {
+                let mut failed = jobs.collect();
+                if let Some(count) = part_count.filter(|_| is_conflict(&error)) {
+                    // The jobs that have sat out earlier conflicts don't wait without a limit.
+                    let limit = sent.before(self.settings.response_timeout.get());
+                    failed = self.jobs.backlog.parts.split(failed, count);
+                    self.jobs.backlog.fail_overdue(limit, &error);
+                }
+                for job in failed {
                     self.jobs.activity.sent(&job, None, now);
                     job.answer(Err(error.clone()));
                 }

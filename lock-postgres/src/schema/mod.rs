@@ -30,7 +30,8 @@ pub(crate) const PARTS_SINCE_2: [&str; 11] = [
 ];
 
 /// Those that version 3 has added.
-pub(crate) const PARTS_SINCE_3: [&str; 4] = ["flushes", "flush", "wait_for_key", "merge_settings"];
+pub(crate) const PARTS_SINCE_3: [&str; 5] =
+    ["flushes", "flush", "wait_for_key", "lock_rows", "merge_settings"];
 
 /// Those of the fence.
 pub(crate) const FENCE_PARTS: [&str; 5] =

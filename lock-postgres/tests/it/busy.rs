@@ -1,19 +1,22 @@
-//! Other transactions keep a key, a table or the installer's lock.
+//! Other transactions keep a key, a row, a table or the installer's lock.
 
 use futures::future::join_all;
-use leasehold::{Effect, ErrorKind, LockBackend as _};
+use leasehold::{Effect, ErrorKind, Extension, LockBackend as _, Release, Runtime};
 use leasehold_postgres::{BACKEND_SQL, backend_sql};
 use tokio_postgres::Client;
 
 use crate::{
     support::{
-        Database, LONG, SECOND, connect, granted, number, patient, request, run, session, until,
+        Database, LONG, SECOND, connect, granted, number, patient, process, request, run, session,
+        until,
     },
     upgrade::SCHEMA_2,
 };
 
 /// Keeps the key as a call of any version does.
 const KEEP_KEY: &str = r#"BEGIN; SELECT leasehold.apply('[{"op":"inspect","keys":["busy"]}]')"#;
+
+const KEEP_ROWS: &str = "BEGIN; SELECT FROM leasehold.claims WHERE key ^@ 'busy' FOR UPDATE";
 
 const SESSIONS: &str =
     "FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'leasehold'";
@@ -53,6 +56,73 @@ async fn a_busy_key_costs_no_connection_and_after_the_upgrade_delays_only_its_ow
     blocker.batch_execute("COMMIT").await.unwrap();
     on_busy.await;
     assert_eq!(oldest_session(&watcher).await, first_session);
+}
+
+/// The backend's task runs on this thread, so calls that begin together share a batch.
+#[tokio::test]
+async fn on_schema_2_a_busy_key_or_a_locked_row_fails_no_other_call_of_its_batch() {
+    for obstacle in [KEEP_KEY, KEEP_ROWS] {
+        let url = Database::new().url();
+        run(&url, SCHEMA_2).await;
+        let config = patient(&url).without_install().runtime(Runtime::tokio());
+        let backend = config.connect().await.unwrap();
+        let leases = ["a", "busy", "b", "c"].map(|key| request(key, LONG));
+        join_all(leases.iter().map(|lease| granted(&backend, lease))).await;
+        let blocker = session(&url).await;
+        let first_session = oldest_session(&blocker).await;
+        blocker.batch_execute(obstacle).await.unwrap();
+
+        let mut outcomes =
+            join_all(leases.iter().map(|it| backend.extend(it.key(), it.id(), it.ttl()))).await;
+        let error = outcomes.remove(1).unwrap_err();
+        assert_eq!((error.effect(), error.code()), (Effect::None, Some("55P03")), "{error}");
+        assert!(outcomes.iter().all(|it| matches!(it, Ok(Extension::Extended))), "{outcomes:?}");
+        assert_eq!(oldest_session(&session(&url).await).await, first_session);
+    }
+}
+
+/// The backend's task runs on this thread, so calls that begin together share a batch.
+#[tokio::test]
+async fn locked_rows_hold_up_only_the_calls_on_their_keys_in_their_schema() {
+    let url = Database::new().url();
+    let backend = patient(&url).runtime(Runtime::tokio()).connect().await.unwrap();
+    let blocker = session(&url).await;
+    let first_session = oldest_session(&blocker).await;
+    let tenant = patient(&url).lock_schema("tenant").connect().await.unwrap();
+    let busy: Vec<_> = (0..20).map(|number| request(&format!("busy:{number}"), LONG)).collect();
+    let [renewed, released, new] = ["renewed", "released", "new"].map(|key| request(key, LONG));
+    join_all(busy.iter().chain([&renewed, &released]).map(|it| granted(&backend, it))).await;
+    blocker.batch_execute(KEEP_ROWS).await.unwrap();
+
+    let mut on_busy = join_all(busy.iter().map(|it| backend.release(it.key(), it.id())));
+    assert!(futures::poll!(&mut on_busy).is_pending());
+    let (extension, release, ..) = tokio::join!(
+        backend.extend(renewed.key(), renewed.id(), renewed.ttl()),
+        backend.release(released.key(), released.id()),
+        granted(&backend, &new),
+        granted(&tenant, &busy[0]),
+    );
+    assert_eq!((extension.unwrap(), release.unwrap()), (Extension::Extended, Release::Released));
+    assert!(futures::poll!(&mut on_busy).is_pending());
+
+    blocker.batch_execute("COMMIT").await.unwrap();
+    let outcomes = on_busy.await;
+    assert!(outcomes.iter().all(|it| matches!(it, Ok(Release::Released))), "{outcomes:?}");
+    assert_eq!(oldest_session(&blocker).await, first_session);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_default_settings_tries_succeed_while_a_call_waits_for_a_locked_row() {
+    let url = Database::new().url();
+    let locker = process(&url).await;
+    let guard = locker.lock("busy").await.unwrap();
+    let blocker = session(&url).await;
+    blocker.batch_execute(KEEP_ROWS).await.unwrap();
+    let releasing = tokio::spawn(async move { guard.release().await });
+    while !releasing.is_finished() {
+        locker.try_acquire("free").await.unwrap().unwrap().release().await.unwrap();
+    }
+    assert_eq!(releasing.await.unwrap().unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
