@@ -10,7 +10,11 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{__internal::Mutex, Effect, Error, ErrorKind, LockKey, Result, Runtime};
+use leasehold::{
+    __internal::{Mutex, SILENCE},
+    Effect, Error, ErrorKind, LockKey, Result, Runtime, Timestamp, timeout_at,
+};
+use tokio::sync::Notify;
 
 use crate::MemoryBackend;
 
@@ -37,12 +41,15 @@ pub(crate) struct Switches {
     /// Whether a switch was ever set. Until then a call reads only this.
     used: AtomicBool,
     settings: Mutex<Settings>,
+    /// Wakes the calls that wait until the backend can be reached.
+    comeback: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Settings {
     failures: VecDeque<Error>,
     down: bool,
+    unreachable: bool,
     latency: Duration,
     calls: Option<Vec<Call>>,
 }
@@ -57,10 +64,27 @@ impl Switches {
         self.settings.lock()
     }
 
-    /// The error of a call, if the backend is down.
-    pub(crate) fn outage(&self, effect: Effect) -> Option<Error> {
-        let error = || Error::new(ErrorKind::Unavailable, effect, "the backend is set down");
-        self.settings().down.then(error)
+    /// The error of a call, if the backend is down, or stays unreachable for as long as the call
+    /// waits. Only a wait for a key has a `deadline`.
+    pub(crate) async fn outage(
+        &self,
+        runtime: &Runtime,
+        mut deadline: Option<Timestamp>,
+        effect: Effect,
+    ) -> Option<Error> {
+        let error = |message| Some(Error::new(ErrorKind::Unavailable, effect, message));
+        loop {
+            let comeback = self.comeback.notified();
+            match *self.settings() {
+                Settings { down: true, .. } => return error("the backend is set down"),
+                Settings { unreachable: false, .. } => return None,
+                _ => {}
+            }
+            let end = *deadline.get_or_insert_with(|| runtime.now() + SILENCE);
+            if timeout_at(runtime.clock(), end, comeback).await.is_none() {
+                return error("the backend is set unreachable");
+            }
+        }
     }
 
     /// Does `work` for this call, as far as the switches let it. Its argument is whether the call
@@ -69,6 +93,7 @@ impl Switches {
         &self,
         runtime: &Runtime,
         call: Call,
+        deadline: Option<Timestamp>,
         work: impl FnOnce(bool) -> F + Send,
     ) -> Result<T> {
         let (latency, failure) = {
@@ -79,7 +104,11 @@ impl Switches {
         if !latency.is_zero() {
             runtime.sleep(latency).await;
         }
-        let error = match failure.or_else(|| self.outage(Effect::None)) {
+        let failure = match failure {
+            None => self.outage(runtime, deadline, Effect::None).await,
+            failure => failure,
+        };
+        let error = match failure {
             Some(error) if error.effect() == Effect::None => error,
             Some(error) => {
                 let _lost = work(true).await;
@@ -87,7 +116,8 @@ impl Switches {
             }
             None => {
                 let answer = work(false).await;
-                let Some(error) = self.outage(Effect::Unknown) else { return answer };
+                let outage = self.outage(runtime, deadline, Effect::Unknown).await;
+                let Some(error) = outage else { return answer };
                 error
             }
         };
@@ -102,13 +132,14 @@ impl Switches {
 /// use leasehold::Locker;
 /// use leasehold_memory::MemoryBackend;
 ///
-/// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> leasehold::Result<()> {
 /// let backend = MemoryBackend::new();
 /// let locker = Locker::new(backend.clone());
 ///
-/// backend.set_down(true);
-/// assert!(locker.acquire("job").await.is_err());
-/// backend.set_down(false);
+/// backend.set_unreachable(true);
+/// assert!(locker.acquire("job").await.is_err()); // after a wait of 10 s
+/// backend.set_unreachable(false);
 ///
 /// backend.record_calls();
 /// locker.acquire("job").await?.release().await?;
@@ -126,9 +157,23 @@ impl MemoryBackend {
         self.switches().settings().failures.push_back(error);
     }
 
+    /// An outage like that of a server: while the backend is unreachable, no call is answered.
+    ///
+    /// A wait for a key goes on, and fails as [`Unavailable`](ErrorKind::Unavailable) only at its
+    /// deadline. Any other call fails so after the locker's `op_timeout`, or after 4 s if that is
+    /// sooner. A call that has not failed yet is carried out when the backend is back. Leases stay,
+    /// and run out as usual.
+    pub fn set_unreachable(&self, unreachable: bool) {
+        self.switches().settings().unreachable = unreachable;
+        self.switches().comeback.notify_waiters();
+    }
+
     /// While the backend is down, every call fails at once as
     /// [`Unavailable`](ErrorKind::Unavailable). Leases stay, and run out as usual. A call that
     /// already waits for a key fails if the backend is down when that wait ends.
+    ///
+    /// No server fails a wait at once. To test an outage, use
+    /// [`set_unreachable`](Self::set_unreachable).
     pub fn set_down(&self, down: bool) {
         self.switches().settings().down = down;
     }

@@ -7,7 +7,8 @@ mod optional;
 use std::{fmt, pin::Pin, sync::Arc};
 
 use leasehold::{
-    IntoLockKey, LeaseId, LockKey, Result, Runtime, VirtualClock, backend::RevocationListeners,
+    IntoLockKey, LeaseId, LockKey, Result, Runtime, Timestamp, VirtualClock,
+    backend::RevocationListeners,
 };
 
 use crate::{
@@ -36,7 +37,7 @@ use crate::{
 /// A dropped [`acquire`] leaves its queue before the drop returns. If it had
 /// just been granted the key, it releases the lease, whatever its minimum hold, and the next waiter
 /// gets the key. The id of a dropped acquire can't be used again. Every other operation is done in
-/// one poll, unless a [latency](Self::set_latency) is set.
+/// one poll, unless a [latency](Self::set_latency) or an [outage](Self::set_unreachable) is set.
 ///
 /// [`LockBackend`]: leasehold::LockBackend
 /// [`acquire`]: leasehold::LockBackend::acquire
@@ -60,7 +61,7 @@ macro_rules! switched {
     ($self:ident.$operation:ident($($argument:expr),*), $keys:expr) => {
         if $self.is_switched() {
             let work = |_| async { $self.behind_switches().$operation($($argument),*).await };
-            return $self.switched(stringify!($operation), $keys, work).await;
+            return $self.switched(stringify!($operation), $keys, None, work).await;
         }
     };
 }
@@ -183,10 +184,11 @@ impl MemoryBackend {
         &'a self,
         operation: &'static str,
         keys: impl IntoIterator<Item = &'k LockKey>,
+        deadline: Option<Timestamp>,
         work: impl FnOnce(bool) -> F + Send + 'a,
     ) -> Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>> {
         let call = Call { operation, keys: keys.into_iter().cloned().collect() };
-        Box::pin(self.switches().pass(&self.shared.runtime, call, work))
+        Box::pin(self.switches().pass(&self.shared.runtime, call, deadline, work))
     }
 }
 

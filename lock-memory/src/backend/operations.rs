@@ -43,7 +43,7 @@ impl LockBackend for MemoryBackend {
                 let deadline = if fails { Timestamp::ORIGIN } else { deadline };
                 self.behind_switches().acquire(request, deadline).await
             };
-            return self.switched("acquire", request.keys(), work).await;
+            return self.switched("acquire", request.keys(), Some(deadline), work).await;
         }
         if request.keys().len() > 1 {
             return poll_acquire(self, request, deadline).await;
@@ -52,7 +52,8 @@ impl LockBackend for MemoryBackend {
         let answer = Wait::new(keys, runtime.clock(), request, deadline).await;
         // The first switch may have been set during the wait.
         if self.is_switched()
-            && let Some(error) = self.switches().outage(Effect::Unknown)
+            && let Some(error) =
+                Box::pin(self.switches().outage(runtime, Some(deadline), Effect::Unknown)).await
         {
             return Err(error.with_operation("acquire").with_key(request.key()));
         }

@@ -29,7 +29,7 @@ impl BatchBackend for MemoryBackend {
         if self.is_switched() {
             let work = |_| async { Ok(self.behind_switches().extend_many(leases, deadline).await) };
             let keys = leases.iter().map(|lease| &lease.key);
-            let answers = self.switched("extend_many", keys, work).await;
+            let answers = self.switched("extend_many", keys, None, work).await;
             return answers.unwrap_or_else(|error| vec![Err(error); leases.len()]);
         }
         let mut outcomes = Vec::with_capacity(leases.len());

@@ -8,7 +8,7 @@ use std::{
 
 use leasehold::{Effect, Error, ErrorKind, LockBackend as _, Locker, Release};
 use leasehold_memory::MemoryBackend;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -72,6 +72,63 @@ async fn a_waiter_is_not_granted_a_key_while_the_backend_is_down() {
     };
     let (waited, ()) = tokio::join!(locker.acquire("job"), outage);
     assert_eq!(waited.unwrap_err().kind(), ErrorKind::Unavailable);
+}
+
+/// Makes the backend unreachable for this long.
+async fn outage(backend: &MemoryBackend, length: Duration) {
+    backend.set_unreachable(true);
+    sleep(length).await;
+    backend.set_unreachable(false);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreachable_backend_fails_each_call_only_when_its_time_is_up() {
+    let (backend, locker) = start();
+    backend.set_unreachable(true);
+    let began = Instant::now();
+    let failure = |error: Error| (error.kind(), began.elapsed().as_secs());
+    assert_eq!(failure(locker.acquire("a").await.unwrap_err()), (ErrorKind::Unavailable, 10));
+    assert_eq!(failure(locker.try_acquire("a").await.unwrap_err()), (ErrorKind::Unavailable, 11));
+    assert_eq!(failure(backend.check_health().await.unwrap_err()), (ErrorKind::Unavailable, 15));
+    backend.set_unreachable(false);
+    assert!(locker.try_acquire("a").await.unwrap().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_are_granted_when_an_unreachable_backend_is_back() {
+    let (backend, locker) = start();
+    let began = Instant::now();
+    let election = locker.election("leader");
+    let leader = async { election.campaign().await.map(|_| began.elapsed()) };
+    let both = async { locker.lock_all(["a", "b"]).wait_forever().await.map(|_| began.elapsed()) };
+    let ((), leader, both) = tokio::join!(outage(&backend, SECOND * 600), leader, both);
+    assert_eq!([leader.unwrap(), both.unwrap()], [SECOND * 600; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_hears_of_a_free_key_only_when_the_backend_is_back() {
+    // The longer outage outlasts the lease that the waiter is granted meanwhile.
+    for length in [SECOND * 5, SECOND * 100] {
+        let (backend, locker) = start();
+        let began = Instant::now();
+        let _short = locker.lock("job").ttl(SECOND * 2).await.unwrap();
+        let waiter = async {
+            let guard = locker.lock("job").wait_forever().await.unwrap();
+            (guard.is_valid(), began.elapsed().as_secs())
+        };
+        assert_eq!(tokio::join!(waiter, outage(&backend, length)).0, (true, length.as_secs()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_is_lost_only_if_the_backend_is_unreachable_until_its_end() {
+    let (backend, locker) = start();
+    let guard = locker.lock("job").keep_alive().await.unwrap();
+    outage(&backend, SECOND * 15).await;
+    sleep(SECOND * 60).await;
+    assert!(guard.is_valid());
+    outage(&backend, SECOND * 31).await;
+    assert!(!guard.is_valid());
 }
 
 #[tokio::test(start_paused = true)]
