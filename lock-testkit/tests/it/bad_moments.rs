@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::Runtime;
+use leasehold::{Effect, Runtime};
 use leasehold_testkit::suite::{Case, Fixture, Report, Running, Suite};
 
 use crate::flawed::{
@@ -108,6 +108,42 @@ fn a_server_may_forget_leases_only_if_its_quarantine_outlasts_them() {
 #[test]
 fn a_wait_that_misses_a_restart_is_found() {
     Remotes::with(Flaw::AWaitMissesARestart, Time::Paused).fails("generated_restarts");
+}
+
+#[test]
+fn a_wait_that_a_restart_ends_is_found() {
+    let message =
+        Remotes::with(Flaw::ARestartEndsWaits(1), Time::Paused).fails("generated_restarts");
+    assert!(message.contains("has the result Some(\"Unavailable\")"), "{message}");
+    for time in BOTH {
+        let message = Remotes::with(Flaw::ARestartEndsWaits(2), time).fails("outlasts_a_restart");
+        assert!(message.starts_with("a restart has ended the wait"), "{message}");
+    }
+}
+
+#[test]
+fn an_answer_that_a_restart_loses_must_have_an_unknown_effect() {
+    for change in [Change::ExclusiveGrant, Change::SharedGrant, Change::Renewal, Change::Release] {
+        let losing = |effect| Remotes::with(Flaw::LosesAnswers(change, effect), Time::Paused);
+        let message = losing(Effect::None).fails("generated_restarts");
+        assert!(message.contains("that call fails with `Effect::None`"), "{change:?}: {message}");
+        let report = losing(Effect::Unknown).run("restart");
+        assert_eq!(report.passed.len(), 4, "{change:?}: {report}");
+    }
+}
+
+#[test]
+fn flaws_at_large_values_and_after_a_sign_off_are_found() {
+    for (flaw, case, words) in [
+        (Flaw::CountsHolders(100), "large_semaphore", "to be held"),
+        (Flaw::CountsHolders(1_024), "large_semaphore", "to be held"),
+        (Flaw::MinimumHoldsOfAnHour, "longest_minimum_hold", "too short"),
+        (Flaw::DeadlinesIn32Bits, "distant_deadline", "has ended"),
+        (Flaw::SigningOffEndsMinimumHolds, "outlasts_its_sign_off", "after the sign-off"),
+    ] {
+        let message = Remotes::with(flaw, Time::Paused).fails(case);
+        assert!(message.contains(words), "{flaw:?}: {message}");
+    }
 }
 
 #[test]

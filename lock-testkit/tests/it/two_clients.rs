@@ -88,7 +88,7 @@ fn flaws_between_processes_are_found() {
 #[test]
 fn a_server_that_forgets_in_a_restart_fails_every_case_with_one() {
     let report = Suite::run_those(&Unlogged, |name| name.contains("restart"));
-    assert_eq!((report.failed.len(), report.passed.len()), (3, 0), "{report}");
+    assert_eq!((report.failed.len(), report.passed.len()), (4, 0), "{report}");
 }
 
 #[test]

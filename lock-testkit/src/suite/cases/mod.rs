@@ -2,12 +2,14 @@
 //! promise belongs to.
 
 pub(crate) mod cancellation;
+pub(crate) mod crowds;
 pub(crate) mod downgrade;
 pub(crate) mod edges;
 pub(crate) mod exclusion;
 pub(crate) mod expiry;
 pub(crate) mod extend;
 pub(crate) mod extras;
+pub(crate) mod extremes;
 pub(crate) mod fencing;
 pub(crate) mod generated;
 pub(crate) mod handover;

@@ -5,11 +5,14 @@ use std::{thread, time::Duration};
 
 use futures::future::join;
 use leasehold::{
-    Release,
-    backend::{Acquire, AcquireRequest, TryAcquire},
+    Capability, ErrorKind, Extension, FencingToken, LockBackend, Release, Timestamp,
+    backend::{Acquire, AcquireRequest, Raise, Resume, ResumeRequest, TryAcquire},
 };
 
-use crate::suite::trial::{Lease, Trial, expect_ok};
+use crate::suite::{
+    sequence::restart_until_it_grants,
+    trial::{Lease, Trial, UNDER_WAY, expect_ok, holding, ttl},
+};
 
 /// Requests of one client may be served one after the other anyway. Those of two truly race.
 pub(crate) async fn g1_of_two_clients_that_try_at_once_at_most_one_is_granted(trial: &Trial) {
@@ -76,7 +79,7 @@ pub(crate) async fn g7_a_dead_waiter_does_not_block_the_queue(trial: &Trial) {
 pub(crate) async fn g4_a_client_that_signs_off_touches_nobody(trial: &Trial) {
     let Some(leaving) = trial.take_second_client() else { return };
     let used = trial.request(&trial.key("used"), trial.long());
-    let before = trial.granted(&used, &expect_ok(leaving.try_acquire(&used).await));
+    let before = take(trial, &*leaving, &used).await;
     assert_eq!(expect_ok(leaving.release(&before.key, before.id).await), Release::Released);
     let holder = trial.hold(&trial.key("a")).await;
     let request = trial.request(&holder.key, trial.long());
@@ -88,6 +91,108 @@ pub(crate) async fn g4_a_client_that_signs_off_touches_nobody(trial: &Trial) {
     trial.soon_granted(waiting, &request).await;
     let after = trial.is_free(&before.key).await;
     assert!(after.grant.token > before.grant.token, "{after:?} after {before:?}");
+}
+
+/// A process that ends holds nothing, but others still rely on what it has left behind.
+pub(crate) async fn g1_what_a_client_was_promised_outlasts_its_sign_off(trial: &Trial) {
+    let Some(leaving) = trial.take_second_client() else { return };
+    let began = trial.now();
+    let request = |name| trial.request(&trial.key(name), trial.long());
+    let mut kept = Vec::new();
+    if trial.has(Capability::MinHold) {
+        let permit =
+            trial.has(Capability::Shared).then(|| trial.shared(&trial.key("permit"), 1, 1));
+        for request in permit.into_iter().chain([request("hold")]) {
+            let lease = take(trial, &*leaving, &holding(request, trial.long().get())).await;
+            assert_eq!(expect_ok(leaving.release(&lease.key, lease.id).await), Release::Released);
+            kept.push(lease);
+        }
+    }
+    let mut detached = None;
+    if let Some(handover) = leaving.handover() {
+        let lease = take(trial, &*leaving, &request("detached")).await;
+        let outcome = handover.detach(&lease.key, lease.id, trial.long()).await;
+        assert_eq!(expect_ok(outcome), Extension::Extended);
+        detached = Some(lease);
+    }
+    let [released, given_up] = ["released", "given up"].map(request);
+    let mut token = take(trial, &*leaving, &released).await.grant.token;
+    if let Some(voter) = leaving.voter() {
+        token = FencingToken::new(token.get() + 1_000_000).unwrap_or(token);
+        assert_eq!(
+            expect_ok(voter.raise(released.key(), released.id(), token).await),
+            Raise::Raised
+        );
+    }
+    let ids_ended = trial.now();
+    for late in [&released, &given_up] {
+        expect_ok(leaving.release(late.key(), late.id()).await);
+    }
+
+    leaving.sign_off().await;
+    trial.breathe().await;
+
+    let after = trial.is_free(released.key()).await;
+    assert!(after.grant.token > token, "{after:?} after the token {token}");
+    for late in [&released, &given_up] {
+        let answer = trial.backend.try_acquire(late).await;
+        let is_refused = answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::IdReused);
+        assert!(is_refused || trial.too_late(ids_ended, ttl(UNDER_WAY)), "{late:?}: {answer:?}");
+    }
+    for lease in kept.iter().chain(&detached) {
+        let shown = trial.inspect(&lease.key).await.leases;
+        let left = shown.first().map_or(Duration::ZERO, |it| it.remaining);
+        let lasts = trial.now().since(began) + left;
+        assert!(lasts > trial.long().get() * 9 / 10, "after the sign-off, {lease:?} is {shown:?}");
+        trial.is_taken(&lease.key).await;
+    }
+    if let Some((lease, handover)) = detached.zip(trial.backend.handover()) {
+        let resume = expect_ok(ResumeRequest::new(lease.id, request("detached")));
+        assert_ne!(expect_ok(handover.resume(&resume).await), Resume::Lost, "{lease:?}");
+    }
+}
+
+async fn take(trial: &Trial, client: &dyn LockBackend, request: &AcquireRequest) -> Lease {
+    trial.granted(request, &expect_ok(client.try_acquire(request).await))
+}
+
+/// Each way to wait, of each client. Generated sequences have only those that a queue shows.
+pub(crate) async fn g7_a_wait_outlasts_a_restart(trial: &Trial) {
+    if !trial.can_restart() {
+        return;
+    }
+    let mut requests = Vec::new();
+    for client in ["first", "second"] {
+        let [one, read, a, b] =
+            ["one", "read", "a", "b"].map(|it| trial.key(&format!("{client}:{it}")));
+        requests.push(trial.request(&one, trial.long()));
+        requests.extend(trial.has(Capability::Shared).then(|| trial.read(&read)));
+        requests.extend(
+            trial.has(Capability::SeveralKeys).then(|| trial.request_all(&[a, b], trial.long())),
+        );
+    }
+    let (of_one, of_the_other) = requests.split_at(requests.len() / 2);
+    for (one, other) in of_one.iter().zip(of_the_other) {
+        trial.give_to_the_other_client(other.id(), one.id());
+    }
+    let mut holders = Vec::new();
+    let mut waits = Vec::new();
+    for request in &requests {
+        holders.push(trial.hold(request.key()).await);
+        waits.push(trial.wait_until(request, Timestamp::MAX));
+    }
+    trial.linger().await;
+    restart_until_it_grants(trial).await;
+    trial.settle().await;
+    for (holder, wait) in holders.iter().zip(&mut waits) {
+        if wait.is_finished() && !trial.too_late(holder.grant.since, holder.grant.ttl) {
+            panic!("a restart has ended the wait behind {holder:?}: {:?}", wait.await);
+        }
+        expect_ok(trial.once_it_answers(|| trial.backend.release(&holder.key, holder.id)).await);
+    }
+    for ended in trial.finish(waits).await {
+        assert!(matches!(ended, Ok(Ok(Acquire::Granted(_)))), "a wait over a restart: {ended:?}");
+    }
 }
 
 /// The server keeps the lease, or grants nothing until it must have ended.
@@ -119,10 +224,8 @@ pub(crate) async fn g2_tokens_grow_over_a_restart(trial: &Trial) {
 /// Waits out a quarantine, which may last as long as the longest lease.
 async fn granted_at_last(trial: &Trial, request: &AcquireRequest) -> Lease {
     let deadline = trial.now() + trial.long().get() * 2;
-    let outcome = trial.finish_within(
-        trial.long().get() * 5 / 2,
-        [trial.once_it_answers(|| trial.backend.acquire(request, deadline))],
-    );
+    let outcome =
+        trial.finish_within(trial.long().get() * 5 / 2, [trial.backend.acquire(request, deadline)]);
     match outcome.await.pop() {
         Some(Ok(Acquire::Granted(grant))) => trial.granted(request, &TryAcquire::Granted(grant)),
         other => panic!("a free key is not granted after a restart: {other:?}"),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::{try_join, try_join_all};
 use leasehold::{
-    Error, FencingToken, Holder, KeyState, KeySummary, LeaseInfo, LockKey, Timestamp,
+    FencingToken, Holder, KeyState, KeySummary, LeaseInfo, LockKey, Timestamp,
     backend::{AcquireRequest, Raise},
 };
 
@@ -12,7 +12,6 @@ use super::{
     order::{Event, Known, outcomes},
     player::Player,
     reference::{Change, Reference},
-    send::give_up,
 };
 use crate::call::{Request, Response};
 
@@ -78,14 +77,13 @@ impl Player<'_> {
         let (trial, began) = (self.trial, self.reference.now);
         self.observed.allow_a_lag_of(trial.now().since(began));
         self.note_answers(events)?;
-        let mut candidates = outcomes(&self.reference, events)?;
+        let candidates = outcomes(&self.reference, events)?;
         let is_patient = std::mem::take(&mut self.is_patient) || !self.waiters.is_empty();
         let timeout =
             if is_patient || trial.has_restarted() { trial.timeout() / 2 } else { Duration::ZERO };
         let end = trial.now() + timeout;
         loop {
             trial.settle().await;
-            self.give_up_failed_waits(&mut candidates).await?;
             let mismatch = match self.read().await {
                 Ok(reading) => match self.adopt(&candidates, &reading, began) {
                     Ok(()) => return Ok(()),
@@ -143,27 +141,6 @@ impl Player<'_> {
         Ok(())
     }
 
-    /// A restart may end a wait with an error. Its id is then given up, as a locker would.
-    async fn give_up_failed_waits(
-        &mut self,
-        candidates: &mut Vec<Reference>,
-    ) -> Result<(), String> {
-        let failed = |ended: &leasehold::Result<_>| ended.as_ref().is_err_and(Error::is_retryable);
-        while self.trial.has_restarted()
-            && let Some(place) =
-                self.waiters.iter_mut().position(|it| it.ended().is_some_and(failed))
-        {
-            let waiter = self.waiters.remove(place);
-            let request = waiter.request.clone();
-            self.calls.push(format!("release {}, whose acquire has failed", request.holder()));
-            let mut events = vec![waiter.drop_now(self.trial)];
-            events.extend(give_up(self.trial, &request, true).await);
-            let each = candidates.iter().map(|candidate| outcomes(candidate, &events));
-            *candidates = each.collect::<Result<Vec<_>, _>>()?.concat();
-        }
-        Ok(())
-    }
-
     async fn read(&mut self) -> leasehold::Result<Reading> {
         let (backend, asked) = (&self.trial.backend, self.trial.now());
         let read = |key| try_join(backend.inspect(key), backend.summary(key));
@@ -200,6 +177,10 @@ impl Player<'_> {
         reading: &Reading,
         round_began: Timestamp,
     ) -> Result<Observed, String> {
+        for (waiter, ending) in self.waiters.iter().zip(&reading.endings) {
+            let what = format!("the acquire of {} has the result", waiter.request.holder());
+            same(&what, &ending.as_deref(), &reference.ending(waiter.request.id()))?;
+        }
         let mut observed = self.observed.clone();
         for (key, (state, summary)) in self.keys.iter().zip(&reading.keys) {
             let (expected, name) = (reference.shows(key), self.name(key));
@@ -215,10 +196,6 @@ impl Player<'_> {
                 let compared = self.compare_lease(key, shown, end, reading, &mut observed);
                 compared.map_err(|what| format!("{} on {name} {what}", shown.holder))?;
             }
-        }
-        for (waiter, ending) in self.waiters.iter().zip(&reading.endings) {
-            let what = format!("the acquire of {} has the result", waiter.request.holder());
-            same(&what, &ending.as_deref(), &reference.ending(waiter.request.id()))?;
         }
         Ok(observed)
     }

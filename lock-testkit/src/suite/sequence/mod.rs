@@ -25,7 +25,7 @@ mod waiter;
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 
-pub(super) use self::{names::alike, step::Mix};
+pub(super) use self::{names::alike, restart::begin as restart_until_it_grants, step::Mix};
 use self::{
     player::Player,
     restart::Restart,

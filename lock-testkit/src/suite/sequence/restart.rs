@@ -1,7 +1,8 @@
 //! A restart of the server, in the middle of a call and of waits.
 //!
 //! Afterwards the keys must be as they were, except that leases may last up to a ttl longer and
-//! count their ages anew, and that waiters may have lost their order.
+//! count their ages anew, and that waiters may have lost their order. No wait may have ended
+//! with an error, and a call whose error says that it had no effect must have had none.
 
 use std::{pin::pin, time::Duration};
 
@@ -15,7 +16,7 @@ use super::{
     interrupt::at_once,
     order::Event,
     player::Player,
-    send::{poll_times, send},
+    send::{poll_times, send_until_certain},
     step::{Dice, KEYS, Step, Verb},
 };
 use crate::{call::Request, suite::trial::Trial};
@@ -25,7 +26,7 @@ pub(super) type Restart<'a> = Shared<BoxFuture<'a, Duration>>;
 
 /// Restarts the server, and waits until each client is granted a free key again. A quarantine may
 /// last as long as the longest lease.
-pub(super) async fn begin(trial: &Trial) -> Duration {
+pub(in crate::suite) async fn begin(trial: &Trial) -> Duration {
     // The sequences send their calls meanwhile.
     trial.breathe().await;
     let began = trial.now();
@@ -113,10 +114,17 @@ impl Player<'_> {
         let (trial, mut dice) = (self.trial, step.dice);
         self.begin_round();
         let call = self.call_for_a_restart(step.verb, &mut dice);
+        let call = call.or_else(|| self.call_for_a_restart(Verb::Try, &mut dice));
         let words = call.as_ref().map(|(_, words)| format!(" in the middle of {words}"));
         self.calls.push(format!("restart the server{}", words.unwrap_or_default()));
         let mut events = match &call {
-            Some((call, _)) => at_once(send_over(trial, restart, call, &mut dice).await),
+            Some((call, _)) => {
+                let events = send_over(trial, restart, call, &mut dice).await;
+                self.calls.extend(
+                    events.is_none().then(|| "that call fails with `Effect::None`".to_owned()),
+                );
+                at_once(events.unwrap_or_default())
+            }
             None => {
                 restart.await;
                 Vec::new()
@@ -161,7 +169,13 @@ impl Player<'_> {
 
     fn call_for_a_restart(&mut self, verb: Verb, dice: &mut Dice) -> Option<(Request, String)> {
         if verb == Verb::Try {
-            let request = self.request(dice, false, false);
+            // Only a try that is granted has an effect.
+            let mut request = self.request(dice, false, false);
+            for _ in 0..KEYS {
+                if !self.reference.admits(&request) {
+                    request = self.request(dice, false, false);
+                }
+            }
             // It could pass a waiter that has lost its place.
             return self.waiting_for(request.key()).is_empty().then(|| self.try_call(request));
         }
@@ -190,15 +204,17 @@ impl Player<'_> {
     }
 }
 
-/// Makes a call that is suspended until the server is back, or that races with its crash.
+/// Makes a call that is suspended until the server is back, or that races with its crash. `None`
+/// if it has failed without an effect.
 async fn send_over(
     trial: &Trial,
     restart: Restart<'_>,
     call: &Request,
     dice: &mut Dice,
-) -> Vec<Event> {
+) -> Option<Vec<Event>> {
+    let end = Some(trial.now() + trial.long().get() * 2);
     if trial.is_virtual() || dice.one_in(3) {
-        let mut call = pin!(maybe_done(send(trial, call, true)));
+        let mut call = pin!(maybe_done(send_until_certain(trial, call, end)));
         poll_times(call.as_mut(), dice.among([1, 1, 2])).await;
         // The restart ends with calls, which may need a connection that this one has.
         let resumed = async {
@@ -206,12 +222,12 @@ async fn send_over(
             call.as_mut().await;
         };
         join(restart, resumed).await;
-        return call.take_output().unwrap_or_default();
+        return call.take_output().flatten();
     }
     let delay = Duration::from_millis(dice.among([0, 1, 2, 4, 10, 30]));
     let call = async {
         trial.idle(delay).await;
-        send(trial, call, true).await
+        send_until_certain(trial, call, end).await
     };
     join(restart, call).await.1
 }

@@ -3,7 +3,7 @@
 use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
-use leasehold::{ErrorKind, Release, Result, backend::AcquireRequest};
+use leasehold::{Effect, Error, ErrorKind, Release, Result, Timestamp, backend::AcquireRequest};
 
 use super::{
     order::{Event, Known},
@@ -20,12 +20,29 @@ const RETRY: Duration = Duration::from_millis(20);
 /// Makes a call. If it `may_fail`, it is repeated after an error that is retryable, except that a
 /// try is given up, as a locker would.
 pub(super) async fn send(trial: &Trial, call: &Request, may_fail: bool) -> Vec<Event> {
-    let (first, end) = (trial.moment(), trial.now() + trial.long().get() * 2);
+    let end = may_fail.then(|| trial.now() + trial.long().get() * 2);
+    loop {
+        match send_until_certain(trial, call, end).await {
+            Some(events) => return events,
+            None if matches!(call, Request::TryAcquire(_)) => return Vec::new(),
+            None => trial.idle(RETRY).await,
+        }
+    }
+}
+
+/// Makes a call that may fail until `end`, and repeats it only if it may have taken effect. `None`
+/// if its error says that it has not: the keys must then be as they were.
+pub(super) async fn send_until_certain(
+    trial: &Trial,
+    call: &Request,
+    end: Option<Timestamp>,
+) -> Option<Vec<Event>> {
+    let first = trial.moment();
     let mut failed = false;
     loop {
         let from = trial.moment();
         let answer = call.send_to(&*trial.backend).boxed().await;
-        if !(may_fail && is_retryable(&answer) && trial.now() < end) {
+        if !(is_retryable(&answer) && end.is_some_and(|end| trial.now() < end)) {
             let mut events = Vec::from_iter(failed.then(|| perhaps(trial, call, first)));
             if !is_optional_and_missing(call, &answer) {
                 // A backend that sends a release again on a new connection can't know whether its
@@ -40,12 +57,15 @@ pub(super) async fn send(trial: &Trial, call: &Request, may_fail: bool) -> Vec<E
                     known,
                 });
             }
-            return events;
+            return Some(events);
+        }
+        if !failed && had_no_effect(&answer) {
+            return None;
         }
         if let Request::TryAcquire(request) = call {
-            let mut events = give_up(trial, request, may_fail).await;
+            let mut events = give_up(trial, request, true).await;
             events.push(perhaps(trial, call, first));
-            return events;
+            return Some(events);
         }
         failed = true;
         trial.idle(RETRY).await;
@@ -86,10 +106,18 @@ impl Event {
 fn is_retryable(answer: &Result<Response>) -> bool {
     match answer {
         Ok(Response::ExtendMany(each)) => {
-            each.iter().any(|one| one.as_ref().is_err_and(leasehold::Error::is_retryable))
+            each.iter().any(|one| one.as_ref().is_err_and(Error::is_retryable))
         }
         Ok(_) => false,
         Err(error) => error.is_retryable(),
+    }
+}
+
+fn had_no_effect(answer: &Result<Response>) -> bool {
+    let says_so = |error: &Error| error.effect() == Effect::None;
+    match answer {
+        Ok(Response::ExtendMany(each)) => each.iter().all(|one| one.as_ref().is_err_and(says_so)),
+        _ => answer.as_ref().is_err_and(says_so),
     }
 }
 

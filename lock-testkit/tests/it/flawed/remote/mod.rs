@@ -26,6 +26,15 @@ pub(crate) enum Flaw {
     /// A dropped wait does not pass on a wake-up that it has got.
     AWakeUpIsDropped,
     AWaitMissesARestart,
+    /// A restart ends each wait for at least so many keys with an error.
+    ARestartEndsWaits(usize),
+    /// A restart loses the answer to a change of this kind, and the error names this effect.
+    LosesAnswers(Change, Effect),
+    /// It counts only so many holders of permits.
+    CountsHolders(usize),
+    MinimumHoldsOfAnHour,
+    DeadlinesIn32Bits,
+    SigningOffEndsMinimumHolds,
     PagesByOffset,
     FenceNameOfTheClient,
     FenceNamesFoldCase,
@@ -66,6 +75,7 @@ macro_rules! change {
 }
 
 mod optional;
+mod way;
 
 impl Remote {
     fn is(&self, flaw: Flaw) -> bool {
@@ -157,6 +167,7 @@ impl LockBackend for Remote {
         if self.runtime.now() < self.end_of_quarantine() {
             return Ok(TryAcquire::Held(Held::because(ContentionReason::Quarantine)));
         }
+        let request = &self.as_understood(request).await?;
         self.server.note(request);
         let answer =
             change!(self, Change::grant(request), [request], |it| it.try_acquire(&request))?;
@@ -167,7 +178,7 @@ impl LockBackend for Remote {
         {
             self.end_all_readers(request.key().clone(), request.ttl());
         }
-        Ok(answer)
+        self.deliver(Change::grant(request), answer).await
     }
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
@@ -176,6 +187,11 @@ impl LockBackend for Remote {
             let wait = self.clone().wait_in_the_background(request.clone(), deadline);
             let runtime = self.runtime.clone();
             return tokio::spawn(async move { runtime.run(wait).await }).await.unwrap();
+        }
+        let mut deadline = deadline;
+        if self.is(Flaw::DeadlinesIn32Bits) && deadline < Timestamp::MAX {
+            let millis = u64::try_from(deadline.since(self.runtime.now()).as_millis()).unwrap();
+            deadline = self.runtime.now() + Duration::from_millis(millis % (1 << 32));
         }
         let mut restarts = self.server.copies.subscribe();
         loop {
@@ -190,8 +206,8 @@ impl LockBackend for Remote {
                     return ended;
                 }
             }
-            // The first client asks again, and the second leaves that to its caller.
-            if self.number == 2 {
+            if matches!(self.flaw, Some(Flaw::ARestartEndsWaits(keys)) if request.keys().len() >= keys)
+            {
                 return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, "a restart"));
             }
         }
@@ -199,7 +215,8 @@ impl LockBackend for Remote {
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
         let id = self.hit(Change::Renewal, key, id).await?;
-        change!(self, Change::Renewal, [key], |it| it.extend(&key, id, ttl))
+        let answer = change!(self, Change::Renewal, [key], |it| it.extend(&key, id, ttl))?;
+        self.deliver(Change::Renewal, answer).await
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
@@ -209,7 +226,8 @@ impl LockBackend for Remote {
             return tokio::spawn(async move { client.release(&key, id).await }).await.unwrap();
         }
         let id = self.hit(Change::Release, key, id).await?;
-        change!(self, Change::Release, [key], |it| it.release(&key, id))
+        let answer = change!(self, Change::Release, [key], |it| it.release(&key, id))?;
+        self.deliver(Change::Release, answer).await
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
@@ -263,9 +281,13 @@ impl LockBackend for Remote {
     }
 
     async fn sign_off(&self) {
-        if self.is(Flaw::SigningOffFreesEveryKey) {
+        if self.is(Flaw::SigningOffFreesEveryKey) || self.is(Flaw::SigningOffEndsMinimumHolds) {
             for listed in self.list(&ListRequest::new("").unwrap()).await.unwrap().keys {
-                self.server.memory().expire(listed.key).unwrap();
+                if self.is(Flaw::SigningOffFreesEveryKey)
+                    || listed.state.leases.iter().any(|it| it.released)
+                {
+                    self.server.memory().expire(listed.key).unwrap();
+                }
             }
         }
     }
