@@ -14,12 +14,16 @@ use crate::sim::{self, Attempt, FaultPlan, Run, Sim, SimRedis, Trace};
 /// How many smaller runs are tried at most.
 const TRIES: u32 = 300;
 
+/// The date of the search's servers, in µs. Its digests and its mirror depend on it.
+const SEARCH_DATE: u64 = 1_800_000_000_000_000;
+
 /// The same simulation on these servers, for clients that use no timer of tokio. Its plan may name
 /// what the servers lack, since a search draws some faults without regard to them.
 #[must_use]
 pub fn on_tuned_redis(sim: Sim, mut redis: SimRedis, tune: impl FnOnce(&mut Tuning)) -> Sim {
     tune(&mut redis.tuning);
     redis.checks_plans = false;
+    redis.wall_clock_ahead = SEARCH_DATE;
     sim.on_redis(redis).timer_resolution(Duration::from_secs(1))
 }
 

@@ -168,18 +168,27 @@ impl Drawing {
         })
     }
 
-    /// Plans in which Redis loses data while a lease is held, and nothing else goes wrong. Leases
-    /// outlive that, so a service without fencing must too.
-    pub(super) fn lost_data(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
-        (pick(), select(vec![0, 500, 3_000]), 0_u32..6).prop_map(move |(pick, millis, lost)| {
-            let down = Span::Time(Duration::from_millis(millis));
-            let what = match lost {
-                0..3 => What::Restart { data: false, down },
-                _ => What::Failover { lost: lost - 2, down },
+    /// Plans in which one client is replaced, or all are, as in a deployment. A process has a ttl
+    /// to finish its work.
+    pub(super) fn shutdowns(self: Arc<Self>) -> impl Strategy<Value = Vec<Line>> {
+        let longest = self.survey.stops.values().flatten().map(|stop| stop.ttl).max();
+        let grace = self.span(longest.unwrap_or_default().clamp(self.ttl, self.ttl * LONGEST));
+        (select(vec![Who::Holder, Who::Holder, Who::Clients]), self.moments()).prop_map(
+            move |(who, when)| plan(when.map(|it| Line::new(What::ShutDown(who, grace), it))),
+        )
+    }
+
+    /// An access, a grant, or a request to the lock.
+    pub(super) fn moments(self: Arc<Self>) -> impl Strategy<Value = Option<When>> {
+        (pick(), 0..5).prop_map(move |(pick, kind)| {
+            let acquires = self.survey.requests_of(Operation::Acquire);
+            let when = match kind {
+                0 | 1 => self.stop(pick).map(|stop| stop.trigger(kind == 1, stop.nth)),
+                2 => among(&acquires, pick.place).map(|when| (*when).clone()),
+                3 => among(&self.survey.requests, pick.place).cloned(),
+                _ => None,
             };
-            let when = self.stop(pick).map(|stop| stop.trigger(false, stop.nth));
-            let when = when.or_else(|| among(&self.survey.grants, pick.place).cloned());
-            plan(when.map(|when| Line::new(what, when)))
+            when.or_else(|| among(&self.survey.grants, pick.place).cloned())
         })
     }
 

@@ -23,8 +23,9 @@ pub struct End<'a, S: Subject + ?Sized> {
 
 impl<'a, S: Subject + ?Sized> End<'a, S> {
     /// Whether a fault happened in this run. Without one, you can demand that every operation
-    /// succeeds. Users who think or ask at once are no fault, nor is the usual latency of the
-    /// store. A dropped request is one, and so is a client that never started.
+    /// succeeds. Users who think or ask at once are no fault, nor is a client that starts late, or
+    /// the usual latency of the store. A dropped request is one, and so are a shutdown and a client
+    /// that never started.
     #[must_use]
     pub const fn had_faults(&self) -> bool {
         self.had_faults

@@ -35,10 +35,11 @@ pub(super) fn cancellations(clients: u32, most: usize) -> impl Strategy<Value = 
     vec(cancel, 1..=most.max(1))
 }
 
-/// Whether this line of a plan is no fault: a user thinks, requests overlap, or accesses take time.
+/// Whether this line of a plan is no fault: a client starts late, a user thinks, requests overlap,
+/// or accesses take time.
 pub(super) const fn is_everyday(line: &Line) -> bool {
     match line.what {
-        What::Think(_) | What::Overlap(_) | What::Latency(_) => true,
+        What::Start(_) | What::Think(_) | What::Overlap(_) | What::Latency(_) => true,
         // The other delays at these points do nothing.
         What::Message { change: Change::Delay(_) | Change::Reorder(_), .. } => {
             matches!(line.when, When::Point { point: Point::Ask | Point::EveryAccess, .. })

@@ -98,16 +98,11 @@ impl<Op: fmt::Debug, Out: fmt::Debug> Failure<Op, Out> {
 impl<Op: fmt::Debug, Out> CaseResult<Op, Out> {
     /// Whether the service is at fault, not the lock or the setup of the simulation.
     fn is_about_the_service(&self) -> bool {
-        use Finding::{Deadlock, Failed, Foreign, Orphan, Panicked, Stuck};
-        matches!(
-            self.run.finding(),
-            Some(
-                Failed(_)
-                    | Deadlock { .. }
-                    | Stuck { .. }
-                    | Foreign { .. }
-                    | Orphan { .. }
-                    | Panicked { client: 1.., .. }
+        use Finding::{Backend, NotHeld, Panicked, TwoHolders};
+        !matches!(
+            self.run.cause(),
+            None | Some(
+                Backend(_) | NotHeld { .. } | TwoHolders { .. } | Panicked { client: 0, .. }
             )
         )
     }
@@ -117,7 +112,7 @@ impl<Op: fmt::Debug, Out> CaseResult<Op, Out> {
         let run = &self.run;
         // A failure of the server shows in the server's history, a failure of the service in that
         // of the clients.
-        let backend = matches!(run.finding(), Some(Finding::Backend(_)));
+        let backend = matches!(run.cause(), Some(Finding::Backend(_)));
         let history = if backend { &run.server } else { &run.history };
         let replay = Replay { seed: Some(seed.to_string()), command: Some(command.to_owned()) };
         let options = if backend { run.options } else { Options::default() };

@@ -14,7 +14,10 @@ pub(super) fn folded(trace: &Trace) -> Vec<String> {
     let mut seen = BTreeMap::<String, (usize, usize)>::new();
     for (at_ns, step) in trace.steps() {
         let (text, known) = (step.to_string(), seen.len());
-        let line = format!("{:?} {text}", Duration::from_nanos(at_ns));
+        let mut line = format!("{:?} {text}", Duration::from_nanos(at_ns));
+        if let Step::Does { origin, .. } = step {
+            line.extend(origin.line().map(|code| format!(" ({code})")));
+        }
         let (since, count) = seen.entry(shape(step, text)).or_default();
         let is_new = *count == 0;
         (*since, *count) = (known, if *since == known { *count + 1 } else { 1 });

@@ -10,11 +10,15 @@ mod drawn;
 mod end;
 mod everyday;
 mod failure;
+mod fleet;
 mod fold;
 mod hunt;
 mod ledger;
+#[cfg(feature = "redis")]
+mod on_redis;
 mod runner;
 mod scenario;
+mod seed;
 mod serve;
 mod shrink;
 mod steps;

@@ -85,6 +85,7 @@ pub struct Harness<S> {
     pub(super) unfenced: bool,
     pub(super) overlaps: bool,
     pub(super) cancellations: bool,
+    pub(super) shutdowns: bool,
     pub(super) command: String,
 }
 
@@ -135,6 +136,7 @@ impl<S: Subject> Harness<S> {
             unfenced: false,
             overlaps: true,
             cancellations: true,
+            shutdowns: false,
             command: "harness.hunt({seed}, 1)".to_owned(),
         };
         Self { all_points: S::POINTS == DEFAULT_POINTS, ..harness.points(S::POINTS) }
@@ -175,8 +177,9 @@ impl<S: Subject> Harness<S> {
     }
 
     /// Runs the real Redis backend in each client, against these simulated servers:
-    /// [`Sim::on_redis`]. Each seed then has an eighth plan, with a restart without data or a
-    /// failover. Leases outlive those on Redis, so [`unfenced`](Self::unfenced) keeps that plan.
+    /// [`Sim::on_redis`]. The clients start when the servers grant, and five of the eight plans of
+    /// a seed have faults that only Redis has. Leases outlive a restart without data there, so
+    /// [`unfenced`](Self::unfenced) keeps that fault.
     ///
     /// ```
     /// use std::time::Duration;
@@ -235,6 +238,18 @@ impl<S: Subject> Harness<S> {
     #[must_use]
     pub const fn without_cancellations(mut self) -> Self {
         self.cancellations = false;
+        self
+    }
+
+    /// Adds a plan to each seed in which clients are replaced, as in a deployment.
+    ///
+    /// The lockers that a client has from its [`Node`](super::Node) are
+    /// [shut down](leasehold::Locker::shutdown), so their acquires fail with
+    /// [`Closed`](leasehold::ErrorKind::Closed). The client finishes its open requests, and after
+    /// a ttl a new process serves the others.
+    #[must_use]
+    pub const fn with_shutdowns(mut self) -> Self {
+        self.shutdowns = true;
         self
     }
 

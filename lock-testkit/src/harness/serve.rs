@@ -14,8 +14,8 @@ use leasehold::__internal::Mutex;
 use super::{SimStore, Subject, ledger::Ledger};
 use crate::sim::{Asking, Node};
 
-/// Runs the operations of a client, until it has done them all or crashes. `own_ask` is whether
-/// the service has a point that is named as requests are in plans.
+/// Runs the operations of a client, until it has done them all, crashes or is shut down. `own_ask`
+/// is whether the service has a point that is named as requests are in plans.
 pub(super) async fn serve<S: Subject>(
     subject: Arc<S>,
     node: Node,
@@ -26,9 +26,12 @@ pub(super) async fn serve<S: Subject>(
     let service = subject.service(&node, SimStore::new(node.clone(), store, S::shows));
     S::start(&service).await;
     let mut open = Open(Vec::new());
-    while ledger.has_more(&node) {
+    while ledger.has_more(&node) && !node.is_closing() {
         let asking = if own_ask { Asking::default() } else { node.next_request() };
         open.run_for(&node, asking.thinks).await;
+        if node.is_closing() {
+            break;
+        }
         let Some((number, op)) = ledger.begin(&node) else { break };
         let (node, service, ledger) = (&node, &service, &ledger);
         open.0.push(Box::pin(async move {

@@ -3,7 +3,7 @@
 use proptest::strategy::ValueTree;
 
 use super::{Case, CaseResult, Failure, Harness, Size, Subject, runner::TriedOf};
-use crate::sim::{FaultPlan, Parts, Smallest, shrink as shrink_run};
+use crate::sim::{FaultPlan, Parts, Smallest, What, Who, shrink as shrink_run};
 
 /// A fault plan, and the operations of each client.
 pub(super) type Generated<Op> = (FaultPlan, Vec<Vec<Op>>);
@@ -14,6 +14,9 @@ const TRIES: u32 = 4_000;
 impl<Op: Clone> Parts for Generated<Op> {
     fn without(&self, place: usize) -> Option<Self> {
         let (plan, mut programs) = self.clone();
+        // Without this line a case could fail only because the servers don't grant yet.
+        let warms_up = plan.lines().next().is_some_and(|it| it.what == What::Start(Who::Clients));
+        let place = place + usize::from(warms_up);
         if let Some(less) = plan.without(place) {
             return Some((less, programs));
         }

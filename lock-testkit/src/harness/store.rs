@@ -1,6 +1,11 @@
 //! The simulated store in which the service keeps its data.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    panic::{AssertUnwindSafe, Location, resume_unwind},
+    sync::{Arc, mpsc},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use futures::FutureExt as _;
@@ -9,8 +14,12 @@ use leasehold::{
     Effect, Error, ErrorKind, Result,
     fenced::{Fence, FencedAccess, FencedStore},
 };
+use tokio::runtime::{Handle, RuntimeFlavor};
 
-use crate::sim::Node;
+use crate::sim::{Code, NO_REAL_ANSWER, Node};
+
+/// How long a real database may take for an answer, in real time.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One client's connection to the data that all clients share.
 ///
@@ -40,7 +49,8 @@ use crate::sim::Node;
 /// }
 /// ```
 ///
-/// For a real database in its place, see [`postgres`](Self::postgres) and [`redis`](Self::redis).
+/// For a real database in its place, see [`access_on`](Self::access_on),
+/// [`postgres`](Self::postgres) and [`redis`](Self::redis).
 ///
 /// A `SimStore` over an `Arc` of a [`FencedStore`] is a [`FencedStore`] itself, with the points
 /// `read`, `write` and `remove`. The inner store must answer at once, as one in memory does.
@@ -69,13 +79,14 @@ impl<T: Send + 'static> SimStore<T> {
     /// the answer.
     ///
     /// If the future is dropped at the point, nothing happens. If it is dropped later, the request
-    /// still takes effect.
-    pub async fn access<R: Send + 'static>(
+    /// still takes effect. Reports name the line of code that has called this method.
+    #[track_caller]
+    pub fn access<R: Send + 'static>(
         &self,
         point: &str,
         touch: impl FnOnce(&mut T) -> R + Send + 'static,
-    ) -> R {
-        self.node.access(point, self.touching(touch)).await
+    ) -> impl Future<Output = R> + Send {
+        self.node.access(point, Some(Location::caller()), self.touching(touch))
     }
 
     /// As [`access`](Self::access), over a connection that can break: plans can lose the request
@@ -83,14 +94,49 @@ impl<T: Send + 'static> SimStore<T> {
     ///
     /// # Errors
     /// `Unavailable` with the effect `Unknown`, if no answer came. `touch` may have run or not.
-    pub async fn try_access<R: Send + 'static>(
+    #[track_caller]
+    pub fn try_access<R: Send + 'static>(
         &self,
+        point: &str,
+        touch: impl FnOnce(&mut T) -> R + Send + 'static,
+    ) -> impl Future<Output = Result<R>> + Send {
+        self.try_access_from(Some(Location::caller()), point, touch)
+    }
+
+    /// As [`access`](Self::access), for a call of a real driver, such as a transaction of sqlx.
+    ///
+    /// `call` runs on `runtime`, which is a multi-thread runtime outside of the simulation. Connect
+    /// the driver on that runtime too. The simulation stands still until the call has ended, so the
+    /// whole call is one step. It must leave no transaction open, and must not call the lock.
+    ///
+    /// # Panics
+    /// Within the run, if `runtime` is a current-thread one, if `call` panics, or if it has not
+    /// ended after 20 s of real time.
+    #[track_caller]
+    pub fn access_on<R: Send + 'static>(
+        &self,
+        runtime: &Handle,
+        point: &str,
+        call: impl Future<Output = R> + Send + 'static,
+    ) -> impl Future<Output = R> + Send {
+        let flavor = runtime.runtime_flavor();
+        assert!(
+            flavor != RuntimeFlavor::CurrentThread,
+            "invalid runtime: must be multi-thread and outside of the simulation, value=`{flavor:?}`"
+        );
+        let runtime = runtime.clone();
+        self.access(point, move |_| run_on(&runtime, call))
+    }
+
+    async fn try_access_from<R: Send + 'static>(
+        &self,
+        code: Code,
         point: &str,
         touch: impl FnOnce(&mut T) -> R + Send + 'static,
     ) -> Result<R> {
         let lost =
             || Error::new(ErrorKind::Unavailable, Effect::Unknown, "the store did not answer");
-        self.node.try_access(point, self.touching(touch)).await.ok_or_else(lost)
+        self.node.try_access(point, code, self.touching(touch)).await.ok_or_else(lost)
     }
 
     /// Wraps `touch` so that it also returns how the data looks afterwards.
@@ -103,6 +149,28 @@ impl<T: Send + 'static> SimStore<T> {
             let mut data = data.lock();
             let answer = touch(&mut data);
             (answer, shows(&data))
+        }
+    }
+}
+
+/// Blocks until this runtime has run the call.
+fn run_on<R: Send + 'static>(
+    runtime: &Handle,
+    call: impl Future<Output = R> + Send + 'static,
+) -> R {
+    let (answer, answered) = mpsc::channel();
+    let task = runtime.spawn(AssertUnwindSafe(call).catch_unwind().map(move |it| answer.send(it)));
+    match answered.recv_timeout(TIMEOUT) {
+        Ok(ended) => ended.unwrap_or_else(|panic| resume_unwind(panic)),
+        Err(mpsc::RecvTimeoutError::Disconnected) => {
+            panic!("the runtime of `access_on` was shut down")
+        }
+        Err(mpsc::RecvTimeoutError::Timeout) => {
+            task.abort();
+            panic!(
+                "{NO_REAL_ANSWER} within {TIMEOUT:?}: does the call wait for a row or a \
+                 connection that an earlier call has kept?"
+            )
         }
     }
 }
@@ -144,7 +212,7 @@ impl<S: FencedStore> SimStore<Arc<S>> {
         point: &str,
         touch: impl FnOnce(&mut Arc<S>) -> Option<Result<R>> + Send + 'static,
     ) -> Result<R> {
-        self.try_access(point, touch).await?.unwrap_or_else(|| {
+        self.try_access_from(None, point, touch).await?.unwrap_or_else(|| {
             self.node.unsupported("a fenced store that waits");
             Err(Error::unsupported("a store of the simulation that waits"))
         })

@@ -40,7 +40,7 @@ pub trait Subject: Send + Sync + 'static {
     }
 
     /// Makes the service of one client. `node` has the backend, a locker for it, and the runtime.
-    /// Called when a client starts, and again when it restarts after a crash.
+    /// Called when a client starts, and again after a crash or a shutdown.
     fn service(&self, node: &Node, store: SimStore<Self::Store>) -> Self::Service;
 
     /// Waits until the service is ready for its first operation, for example until it has

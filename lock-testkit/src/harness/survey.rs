@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use leasehold::LockKey;
+
 use super::CaseResult;
 use crate::sim::{Operation, Said, Step, When};
 
@@ -15,6 +17,8 @@ pub(super) struct Survey {
     /// The requests to the lock server.
     pub(super) requests: Vec<When>,
     pub(super) grants: Vec<When>,
+    /// The keys of each grant.
+    pub(super) keys: Vec<LockKey>,
     /// For each client, from when to when it waited for each of its grants.
     waits: BTreeMap<u32, Vec<(Duration, Duration)>>,
     /// The longest time for which a client was ready to wait for a key.
@@ -49,23 +53,26 @@ pub(super) struct Ask {
 }
 
 impl Survey {
-    /// The moments of this run before `horizon`, at the points for which `aims_at` is true.
+    /// The moments of this run before `horizon`, at the points for which `aims_at` is true. All
+    /// times count from `beginning`.
     pub(super) fn of<Op, Out>(
         ran: &CaseResult<Op, Out>,
+        beginning: Duration,
         horizon: Duration,
         aims_at: impl Fn(&str) -> bool,
     ) -> Self {
         let mut survey = Self::default();
+        let time = |at_ns| Duration::from_nanos(at_ns).saturating_sub(beginning);
         for call in &ran.calls {
-            let from = Duration::from_nanos(call.from.at_ns);
-            let to = call.to.map_or(from, |to| Duration::from_nanos(to.at_ns));
+            let from = time(call.from.at_ns);
+            let to = call.to.map_or(from, |to| time(to.at_ns));
             survey.asks.entry(call.client).or_default().push(Ask { from, to });
             survey.length = survey.length.max(to);
         }
         let (mut ttls, mut last, mut shown) = (BTreeMap::new(), BTreeMap::new(), None);
         let (mut arrivals, mut sent) = (Counts::default(), Counts::default());
         let (mut granted, mut asked) = (Counts::default(), BTreeMap::new());
-        let steps = ran.run.trace.steps().map(|(at_ns, step)| (Duration::from_nanos(at_ns), step));
+        let steps = ran.run.trace.steps().map(|(at_ns, step)| (time(at_ns), step));
         for (at, step) in steps.take_while(|(at, _)| *at < horizon) {
             match step {
                 Step::Point { client, name } if aims_at(name) => {
@@ -101,7 +108,10 @@ impl Survey {
                     }
                     survey.longest_wait = survey.longest_wait.max(about.within);
                 }
-                Step::Granted { client, ttl, .. } => drop(ttls.insert(*client, *ttl)),
+                Step::Granted { client, keys, ttl, .. } => {
+                    ttls.insert(*client, *ttl);
+                    survey.keys.extend_from_slice(&keys.0);
+                }
                 Step::Hears { client, said: Said::Granted(_), .. } => {
                     let wait = asked.remove(client).map(|from| (from, at));
                     survey.waits.entry(*client).or_default().extend(wait);

@@ -1,7 +1,7 @@
 //! A run as a table. Time runs down, and there are columns for the lock server, each client and the
 //! store.
 
-use std::{collections::BTreeMap, fmt::Write as _, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
     report::escape,
@@ -20,6 +20,8 @@ struct Client {
     lease: Option<(u32, u64)>,
     /// The faults that the client is under.
     faults: Vec<Arc<str>>,
+    /// The index of the row of each failure since the client was last granted or asked something.
+    failures: BTreeMap<String, usize>,
 }
 
 #[derive(Default)]
@@ -28,10 +30,27 @@ struct Table {
     /// The leases that the server has now.
     live: Vec<u32>,
     calls: BTreeMap<u64, (u32, Operation)>,
-    rows: String,
+    rows: Vec<Row>,
     /// How many rows the table would have without the limit [`MOST`].
     total: usize,
     last_ns: Option<u64>,
+}
+
+/// A row as HTML, cut where the words of its step end.
+struct Row {
+    head: String,
+    tail: String,
+    /// A second line below those words.
+    note: Option<String>,
+    /// How many steps it stands for.
+    count: usize,
+}
+
+impl Row {
+    fn html(&self) -> String {
+        let note = self.note.as_ref().map(|note| format!("<small>{}</small>", escape(note)));
+        format!("{}{}{}</tr>\n", self.head, note.unwrap_or_default(), self.tail)
+    }
 }
 
 /// The column in which a step is shown.
@@ -46,10 +65,13 @@ enum Column {
 pub(super) fn table(run: &Run) -> String {
     let mut table = Table::default();
     for (_, step) in run.trace.steps() {
-        // A client without operations has no column.
-        if let Step::Words { client, .. } = step {
+        // A client that does nothing has no column.
+        if let Step::Words { client, .. } | Step::Sends { client, .. } = step {
             table.clients.entry(*client).or_default();
         }
+    }
+    for client in run.faults.iter().filter_map(|note| note.client) {
+        table.clients.entry(client).or_default();
     }
     let mut faults = run.faults.iter();
     for (at_ns, step) in run.trace.steps() {
@@ -65,7 +87,7 @@ pub(super) fn table(run: &Run) -> String {
     };
     format!(
         "<table id=\"steps\"><thead><tr><th>time</th><th>lock server</th>{clients}<th>store</th></tr></thead>\n<tbody>\n{}</tbody></table>\n{rest}",
-        table.rows
+        table.rows.iter().map(Row::html).collect::<String>()
     )
 }
 
@@ -83,6 +105,7 @@ impl Table {
             }
             Step::Believes { client, lease, until_ns } => {
                 self.client(*client).lease = Some((*lease, *until_ns));
+                self.client(*client).failures.clear();
                 let until = Duration::from_nanos(*until_ns);
                 self.row(
                     at_ns,
@@ -99,21 +122,21 @@ impl Table {
             Step::Hears {
                 client,
                 about,
-                said: said @ (Said::Refused { .. } | Said::Failed(_)),
+                said: said @ (Said::Refused { .. } | Said::Failed { .. }),
                 ..
             } => {
-                self.row(at_ns, Column::Client(*client), &format!("{about}: {said}"));
+                self.failure(at_ns, *client, &format!("{about}: {said}"));
             }
             Step::GivesUp { client, about, .. } => {
-                self.row(at_ns, Column::Client(*client), &format!("gives up on its {about}"));
+                self.failure(at_ns, *client, &format!("gives up on its {about}"));
             }
             Step::Lost { call } => {
                 if let Some((client, operation)) = self.calls.get(call).copied() {
                     let words = format!("a message of its {} is lost", operation.word());
-                    self.row(at_ns, Column::Client(client), &words);
+                    self.failure(at_ns, client, &words);
                 }
             }
-            Step::Does { client, name, lease, live, shows, .. } => {
+            Step::Does { client, name, origin, lease, live, shows, .. } => {
                 let under = match lease {
                     Some(lease) if *live => format!("lease {lease}"),
                     Some(lease) => format!("lease {lease}, which is over"),
@@ -122,6 +145,9 @@ impl Table {
                 let shows = shows.as_ref().map_or_else(String::new, |shows| format!(": {shows}"));
                 let words = format!("{name} of client {client}, {under}{shows}");
                 self.row(at_ns, Column::Store { wrong: !live }, &words);
+                if let Some(row) = self.rows.get_mut(self.total - 1) {
+                    row.note = origin.line();
+                }
             }
             Step::Unheard { client, name } => {
                 self.row(at_ns, Column::Client(*client), &format!("hears nothing of its {name}"));
@@ -132,9 +158,15 @@ impl Table {
             Step::HangsUp { client } => {
                 self.row(at_ns, Column::Client(*client), "drops a request: its caller hangs up");
             }
-            Step::Words { client, words } => self.row(at_ns, Column::Client(*client), words),
+            Step::Words { client, words } => {
+                self.client(*client).failures.clear();
+                self.row(at_ns, Column::Client(*client), words);
+            }
             Step::Begins { client, life, .. } if *life > 0 => {
                 self.row(at_ns, Column::Client(*client), "begins again");
+            }
+            Step::Begins { client, .. } if at_ns > 0 && self.clients.contains_key(client) => {
+                self.row(at_ns, Column::Client(*client), "starts");
             }
             Step::Fault(words) => {
                 // `faults` has a note for each of these steps, in the same order.
@@ -163,6 +195,19 @@ impl Table {
         self.clients.entry(client).or_default()
     }
 
+    /// Adds a row for a call of the lock that failed. Its retries are counted in that row.
+    fn failure(&mut self, at_ns: u64, client: u32, words: &str) {
+        let next = self.total;
+        let place = *self.client(client).failures.entry(words.to_owned()).or_insert(next);
+        if place == next {
+            self.row(at_ns, Column::Client(client), words);
+        } else if let Some(row) = self.rows.get_mut(place) {
+            row.count += 1;
+            row.note =
+                Some(format!("{} times, until {:.1?}", row.count, Duration::from_nanos(at_ns)));
+        }
+    }
+
     /// Adds a row for one step. The other cells show the leases of that instant.
     fn row(&mut self, at_ns: u64, column: Column, words: &str) {
         self.total += 1;
@@ -174,25 +219,26 @@ impl Table {
         } else {
             format!("{:?}", Duration::from_nanos(at_ns))
         };
-        let words = escape(words);
-        let cell = |here: bool, classes: &str| {
-            format!("<td class=\"{classes}\">{}</td>", if here { &*words } else { "" })
+        let mut html = format!("<tr><th>{time}</th>");
+        let mut cut = 0;
+        let mut cell = |here: bool, classes: &str| {
+            html += &format!("<td class=\"{classes}\">");
+            if here {
+                html += &escape(words);
+                cut = html.len();
+            }
+            html += "</td>";
         };
-        let mut row = format!(
-            "<tr><th>{time}</th>{}",
-            cell(column == Column::Server, &colour(self.live.last().copied(), false))
-        );
+        cell(column == Column::Server, &colour(self.live.last().copied(), false));
         for (number, client) in &self.clients {
             let lease =
                 client.lease.filter(|(_, until_ns)| at_ns < *until_ns).map(|(lease, _)| lease);
-            row +=
-                &cell(column == Column::Client(*number), &colour(lease, !client.faults.is_empty()));
+            cell(column == Column::Client(*number), &colour(lease, !client.faults.is_empty()));
         }
-        let (here, wrong) =
-            if let Column::Store { wrong } = column { (true, wrong) } else { (false, false) };
-        row += &cell(here, if wrong { "wrong" } else { "" });
-        // Writing to a string can't fail.
-        let _written = writeln!(self.rows, "{row}</tr>");
+        let is_wrong = column == Column::Store { wrong: true };
+        cell(matches!(column, Column::Store { .. }), if is_wrong { "wrong" } else { "" });
+        let tail = html.split_off(cut);
+        self.rows.push(Row { head: html, tail, note: None, count: 1 });
     }
 }
 

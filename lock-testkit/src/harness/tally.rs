@@ -1,9 +1,12 @@
 //! Counts what a hunt has tried. A service that was never in danger passes, which proves nothing.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use super::{CaseResult, drawn::LONGEST};
-use crate::sim::{Coverage, Step};
+use super::{CaseResult, Harness, drawn::LONGEST, everyday::had_faults};
+use crate::sim::{Coverage, Said, Step};
 
 /// The sum over the runs of a hunt.
 #[derive(Debug, Default)]
@@ -24,6 +27,9 @@ pub(super) struct Tally {
     answered: bool,
     /// What clients asked for and the simulation can't do.
     unsupported: BTreeSet<&'static str>,
+    /// For each kind of error or refusal of the lock in runs without faults, how often it came, and
+    /// the words of the first.
+    errors: BTreeMap<&'static str, (u64, String)>,
 }
 
 impl Tally {
@@ -31,10 +37,27 @@ impl Tally {
         self.runs += 1;
         self.asked |= !calls.is_empty();
         self.answered |= calls.iter().any(|call| call.out.is_some());
+        let is_calm = !had_faults(run);
         for (_, step) in run.trace.steps() {
             match step {
                 Step::Unsupported { what, .. } => drop(self.unsupported.insert(what)),
                 Step::Granted { ttl, .. } => self.longest_ttl = self.longest_ttl.max(*ttl),
+                Step::Hears { about, said, .. } if is_calm => {
+                    let (kind, words) = match said {
+                        Said::Failed { kind, message } => (kind, format!("{said}: {message}")),
+                        // Contention is what a lock is for.
+                        Said::Refused { why, holders }
+                            if holders.is_empty() && about.asks_for_a_lease() =>
+                        {
+                            (why, said.to_string())
+                        }
+                        _ => continue,
+                    };
+                    self.errors
+                        .entry(kind)
+                        .or_insert_with(|| (0, format!("{about}, {words}")))
+                        .0 += 1;
+                }
                 _ => {}
             }
         }
@@ -48,12 +71,22 @@ impl Tally {
         self.coverage += run.coverage.clone();
     }
 
-    /// What was never tried, and what to change. `expiries` is whether plans were made to outlast
-    /// leases.
-    pub(super) fn gaps(&self, points: &[&str], ttl: Duration, expiries: bool) -> Vec<String> {
+    /// What this harness has never tried, and what to change.
+    pub(super) fn gaps_of<S>(&self, harness: &Harness<S>) -> Vec<String> {
+        self.gaps(harness.points, harness.sim.lease_ttl(), !harness.unfenced && harness.faults > 0)
+    }
+
+    /// `expiries` is whether plans were made to outlast leases.
+    fn gaps(&self, points: &[&str], ttl: Duration, expiries: bool) -> Vec<String> {
         let Coverage { granted, outlived, points: reached } = &self.coverage;
         let mut gaps = Vec::new();
-        if *granted == 0 {
+        let error = self.errors.values().max();
+        let quote = error.map_or_else(String::new, |(_, it)| {
+            format!(". The lock's most frequent failure: {it}")
+        });
+        if *granted == 0 && error.is_some() {
+            gaps.push(format!("no lease was ever granted{quote}"));
+        } else if *granted == 0 {
             gaps.push("no lease was ever granted: does the service use the locker of its `Node`, and does that accept its requests?".to_owned());
         } else if let Some(shortest) = self.shortest_ttl.filter(|it| !expiries && *it > ttl * 2) {
             gaps.push(format!(
@@ -72,17 +105,19 @@ impl Tally {
             ));
         }
         if self.asked && !self.answered {
-            gaps.push("no request to the service ever had an answer: look at the error that its call turns into `None`".to_owned());
+            gaps.push(format!("no request to the service ever had an answer: look at the error that its call turns into `None`{quote}"));
         }
         for what in &self.unsupported {
             gaps.push(format!(
                 "the simulation refused `{what}`, so the code behind that call never ran"
             ));
         }
+        // Code behind a lock that always fails is never reached. One quotation is enough.
+        let quote = if *granted > 0 && self.answered { &*quote } else { "" };
         for point in points.iter().filter(|point| !reached.contains(**point)) {
             let reached: Vec<_> = reached.iter().map(|name| format!("`{name}`")).collect();
             gaps.push(format!(
-                "no client ever came to the point `{point}`, only to {}: correct `Subject::POINTS` or `Harness::points`",
+                "no client ever came to the point `{point}`, only to {}: correct `Subject::POINTS` or `Harness::points`{quote}",
                 if reached.is_empty() { "none".to_owned() } else { reached.join(", ") }
             ));
         }

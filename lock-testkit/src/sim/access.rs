@@ -9,7 +9,7 @@ use super::{
     Node,
     armed::{Occasion, Sends},
     plan::{Change, Leg, Point, What},
-    trace::Step,
+    trace::{Code, Origin, Step},
     way::Way,
     world::{Errand, Event},
 };
@@ -35,9 +35,10 @@ impl Node {
     pub(crate) async fn access<R: Send + 'static>(
         &self,
         name: &str,
+        code: Code,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> R {
-        match self.reach(name, Sends::Surely, work).await {
+        match self.reach(name, code, Sends::Surely, work).await {
             Some(answer) => answer,
             // Plans can delay the messages of this access, but not lose them.
             None => future::pending().await,
@@ -49,9 +50,10 @@ impl Node {
     pub(crate) async fn try_access<R: Send + 'static>(
         &self,
         name: &str,
+        code: Code,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> Option<R> {
-        self.reach(name, Sends::Unsurely, work).await
+        self.reach(name, code, Sends::Unsurely, work).await
     }
 
     /// As [`access`](Self::access), but returns when the store has done the work, with the time
@@ -62,12 +64,13 @@ impl Node {
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> (R, Duration) {
         let Ways { there, back, struck } = self.ways(name, Sends::Surely).await;
-        (self.deliver(name, there.delay, struck, work).await, back.delay)
+        (self.deliver(name, None, there.delay, struck, work).await, back.delay)
     }
 
     async fn reach<R: Send + 'static>(
         &self,
         name: &str,
+        code: Code,
         sends: Sends,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> Option<R> {
@@ -78,7 +81,7 @@ impl Node {
             return None;
         }
         let mut sent = Sent { node: self, name, waits: true };
-        let answer = self.deliver(name, there.delay, struck, work).await;
+        let answer = self.deliver(name, code, there.delay, struck, work).await;
         if back.lost {
             self.runtime.sleep(timeout).await;
             self.world.step(Step::Unheard { client: self.client, name: name.into() });
@@ -128,6 +131,7 @@ impl Node {
     async fn deliver<R: Send + 'static>(
         &self,
         name: &str,
+        code: Code,
         delay: Duration,
         struck: bool,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
@@ -135,12 +139,13 @@ impl Node {
         let (world, client, point) = (Arc::clone(&self.world), self.client, Arc::from(name));
         let held = world.state().leases_of(client, self.life, world.now());
         let shared = world.state().tenures.shared_mode(&held);
+        let origin = Origin { code, in_task: tokio::task::try_id().is_some() };
         let noted = move || {
             let (answer, shows) = work();
             let (now, mut state, lease) = (world.now(), world.state(), held.last().copied());
             let live = lease.is_some_and(|lease| state.is_live(lease, now));
             let (name, shows) = (point, shows.map(Arc::from));
-            let does = Step::Does { client, name, held, shared, lease, live, shows };
+            let does = Step::Does { client, name, origin, held, shared, lease, live, shows };
             state.trace.add(now.as_nanos(), does);
             answer
         };

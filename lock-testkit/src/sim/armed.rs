@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Change, Fault, FaultPlan, Line, Operation, Point, What, When};
+use super::plan::{Change, Fault, FaultPlan, Line, Operation, Point, What, When, Who};
 
 /// A fault plan, with the number of occasions that each fault still waits for.
 #[derive(Debug)]
@@ -68,12 +68,32 @@ impl Armed {
     /// The faults that happen at a fixed time: the time and the index of each.
     pub(super) fn timed(&self, ttl: Duration) -> Vec<(Duration, usize)> {
         let at = |(place, aimed): (usize, &Aimed)| match aimed.line.when {
-            When::At(span) if !aimed.struck && !aimed.is_of_message() => {
+            When::At(span)
+                if !aimed.is_of_message()
+                    && !matches!(aimed.line.what, What::Only(_) | What::Start(_)) =>
+            {
                 Some((span.of(ttl) + aimed.line.plus.of(ttl), place))
             }
             _ => None,
         };
         self.faults.iter().enumerate().filter_map(at).collect()
+    }
+
+    /// The latest time that a line `start WHO` has for exactly this `who`. Such lines then count as
+    /// having happened.
+    pub(super) fn start_of(&mut self, who: Who, ttl: Duration) -> Duration {
+        let mut latest = Duration::ZERO;
+        for aimed in self.faults.iter_mut().filter(|aimed| aimed.line.what == What::Start(who)) {
+            if let When::At(span) = aimed.line.when {
+                aimed.struck = true;
+                latest = latest.max(span.of(ttl));
+            }
+        }
+        latest
+    }
+
+    pub(super) fn has_shutdowns(&self) -> bool {
+        self.faults.iter().any(|aimed| matches!(aimed.line.what, What::ShutDown(..)))
     }
 
     /// The faults that never happened, or struck nobody.

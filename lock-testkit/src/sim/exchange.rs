@@ -79,15 +79,17 @@ pub(crate) enum Said {
     Done,
     /// It did not, for this reason. `holders` are the clients that had its keys.
     Refused { why: &'static str, holders: Vec<u32> },
-    /// An error of this kind.
-    Failed(&'static str),
+    /// An error of this kind, with its whole message.
+    Failed { kind: &'static str, message: String },
 }
 
 impl Said {
     pub(super) fn of(reply: &Reply) -> Self {
         match (&reply.answer, reply.token()) {
             (_, Some(token)) => Self::Granted(token.get()),
-            (Err(error), _) => Self::Failed(error.kind().name()),
+            (Err(error), _) => {
+                Self::Failed { kind: error.kind().name(), message: error.to_string() }
+            }
             (Ok(answer), _) => refusal(answer)
                 .map_or(Self::Done, |why| Self::Refused { why, holders: reply.holders.clone() }),
         }
@@ -127,7 +129,7 @@ impl fmt::Display for Said {
                 f.write_str(why)?;
                 holders.iter().try_for_each(|client| write!(f, ", held by client {client}"))
             }
-            Self::Failed(kind) => write!(f, "the error `{kind}`"),
+            Self::Failed { kind, .. } => write!(f, "the error `{kind}`"),
         }
     }
 }

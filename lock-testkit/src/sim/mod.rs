@@ -29,6 +29,8 @@ mod coverage;
 mod deployment;
 mod driver;
 mod exchange;
+mod exit;
+mod first_use;
 mod healing;
 mod hunt;
 mod ledger;
@@ -68,11 +70,11 @@ pub(crate) use plan::{Line, Point, What, When, is_point, lines};
 #[cfg(feature = "redis")]
 pub use redis::SimRedis;
 pub use settings::Storm;
-pub(crate) use shrink::{Parts, Smallest, shrink};
+pub(crate) use shrink::{NO_REAL_ANSWER, Parts, Smallest, shrink};
 pub use simulation::Sim;
 pub(crate) use trace::Ended;
 pub use trace::Trace;
-pub(crate) use trace::{KeyList, Step};
+pub(crate) use trace::{Code, KeyList, Origin, Step};
 pub use waits::Wait;
 
 /// The former name of [`PlanSearchResult`].

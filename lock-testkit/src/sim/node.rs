@@ -37,7 +37,7 @@ impl Node {
         self.client
     }
 
-    /// How often the client has crashed before: 0 in its first life.
+    /// How often the client has crashed or was shut down before: 0 in its first life.
     #[must_use]
     pub const fn life(&self) -> u32 {
         self.life
@@ -87,10 +87,23 @@ impl Node {
         self.locker_with(config)
     }
 
-    /// A locker with these settings.
+    /// A locker with these settings. The line `shut down` of a plan shuts it down.
     #[must_use]
     pub fn locker_with(&self, config: Config) -> Locker {
-        Locker::from_arc(self.backend(), config)
+        let locker = Locker::from_arc(self.backend(), config);
+        let mut state = self.world.state();
+        if state.armed.has_shutdowns()
+            && let Some(link) = state.link(self.client)
+        {
+            link.lockers.push(locker.clone());
+        }
+        drop(state);
+        locker
+    }
+
+    /// Whether a plan has begun to shut this process down.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.world.state().link(self.client).is_some_and(|link| link.is_closing)
     }
 
     /// Marks a place that plans can name (`pause holder for 2 ttl before write`), and lets other

@@ -58,15 +58,15 @@ impl Run {
             || self.trace.steps().any(|(_, step)| matches!(step, super::Step::Lost { .. }))
     }
 
-    /// Whether `again`, a second run of the same replay, has the same trace and the same findings.
-    /// If not, [`Finding::Unrepeatable`] becomes the first finding.
-    pub(crate) fn is_repeated_by(&mut self, again: &Self) -> bool {
-        let same = self.trace == again.trace && self.findings == again.findings;
-        if !same {
-            let sentence = self.finding().map(ToString::to_string).unwrap_or_default();
-            self.findings.insert(0, Finding::Unrepeatable(sentence));
-        }
-        same
+    /// Says, as the first finding, that this failure did not come again.
+    pub(super) fn note_unrepeatable(&mut self) {
+        let sentence = self.finding().map(ToString::to_string).unwrap_or_default();
+        self.findings.insert(0, Finding::Unrepeatable(sentence));
+    }
+
+    /// The first finding that says what went wrong, and not only that the run can't be repeated.
+    pub(crate) fn cause(&self) -> Option<&Finding> {
+        self.findings.iter().find(|it| !matches!(it, Finding::Unrepeatable(_) | Finding::Thread))
     }
 }
 
@@ -200,8 +200,8 @@ pub enum Finding {
     },
     /// Another thread woke a task, or blocking work did not end. Such a run can't be repeated.
     Thread,
-    /// A run that failed went differently when it was repeated. The text says what was wrong the
-    /// first time.
+    /// A run that failed did not fail the same check when it was repeated. The text says what was
+    /// wrong the first time.
     Unrepeatable(String),
     /// The code of a client or the server panicked.
     Panicked {
@@ -304,8 +304,8 @@ impl fmt::Display for Finding {
                 }
                 if message.contains("IO is disabled") {
                     f.write_str(
-                        " (sockets can't be simulated: reach a database through `SimStore::postgres` or `SimStore::redis`, and \
-                         call a router without a listener)",
+                        " (sockets can't be simulated: reach a database through `SimStore::access_on`, `SimStore::postgres` or \
+                         `SimStore::redis`, and call a router without a listener)",
                     )?;
                 }
                 Ok(())

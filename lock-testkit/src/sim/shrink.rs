@@ -5,6 +5,12 @@ use proptest::strategy::ValueTree;
 use super::{Choices, FaultPlan, Finding, Run};
 use crate::seeded;
 
+/// How the panic of a client begins that has waited for a real database in vain.
+pub(crate) const NO_REAL_ANSWER: &str = "the simulation can't get the database's answer";
+
+/// How often a run is repeated to see whether chance decides its failure.
+const REPETITIONS: usize = 4;
+
 /// What a run is made from, besides its seed and its choices. It has parts that can be left out.
 pub(crate) trait Parts: Clone {
     /// A copy without the part at index `place`; `None` if there is no such part.
@@ -31,7 +37,10 @@ pub(crate) struct Smallest<'a, T, X> {
     /// How many smaller runs were tried. At most `most` are.
     pub(crate) tried: u32,
     most: u32,
-    check: String,
+    /// What is wrong. Only a failure of the same check counts.
+    flaw: Option<Finding>,
+    /// Whether repeated runs were the same in every detail. A hash map or a random id ends that.
+    is_exact: bool,
     attempt: Rerun<'a, T, X>,
 }
 
@@ -40,26 +49,46 @@ pub(crate) struct Smallest<'a, T, X> {
 /// what `attempt` returned for that value.
 pub(crate) fn shrink<'a, T: Parts, X>(
     tree: impl ValueTree<Value = T>,
-    (mut run, extra): (Run, X),
+    (run, extra): (Run, X),
     most: u32,
     attempt: Rerun<'a, T, X>,
 ) -> Smallest<'a, T, X> {
     let parts = tree.current();
-    // What a thread does can't be repeated, and may take long in real time.
-    let repeats = run.finding() != Some(&Finding::Thread) && {
-        let (again, _) = attempt(&parts, Some(run.replay.choices.clone()));
-        run.is_repeated_by(&again)
-    };
-    // Only a failure of the same check counts.
-    let check = run.finding().map(Finding::check).unwrap_or_default();
-    let mut smallest = Smallest { parts, run, extra, tried: 0, most, check, attempt };
+    let flaw = run.finding().cloned();
+    let mut smallest =
+        Smallest { parts, run, extra, tried: 0, most, flaw, is_exact: true, attempt };
+    if smallest.flaw.as_ref().is_some_and(takes_real_time) {
+        return smallest;
+    }
+    let mut repeats = (0..REPETITIONS).any(|_| smallest.fails_again());
     if repeats {
         smallest.simplify(tree);
+        repeats = smallest.is_exact || (0..REPETITIONS).all(|_| smallest.fails_again());
+    }
+    if !repeats {
+        smallest.run.note_unrepeatable();
     }
     smallest
 }
 
 impl<T: Parts, X> Smallest<'_, T, X> {
+    /// Whether the smallest run fails in the same way when it is repeated.
+    fn fails_again(&mut self) -> bool {
+        let (again, _) = (self.attempt)(&self.parts, Some(self.run.replay.choices.clone()));
+        self.is_exact &= again.trace == self.run.trace && again.findings == self.run.findings;
+        self.has_the_flaw(&again)
+    }
+
+    /// Whether this run fails the same check as the first.
+    fn has_the_flaw(&self, run: &Run) -> bool {
+        match self.flaw.as_ref().zip(run.finding()) {
+            Some((Finding::Failed(first), Finding::Failed(this))) if !self.is_exact => {
+                plain_words(first).eq(plain_words(this))
+            }
+            both => both.is_some_and(|(first, this)| first.check() == this.check()),
+        }
+    }
+
     fn simplify(&mut self, tree: impl ValueTree<Value = T>) {
         // First with every choice 0: if the run still fails, its parts alone explain the failure.
         self.fails(self.parts.clone(), Some(Choices::default()));
@@ -82,9 +111,9 @@ impl<T: Parts, X> Smallest<'_, T, X> {
         if let Some(deadlock @ Finding::Deadlock { .. }) = run.finding()
             && self.run.missed.len() == self.run.replay.plan.faults.len()
         {
-            self.check = deadlock.check();
+            self.flaw = Some(deadlock.clone());
         }
-        let fails = run.finding().is_some_and(|finding| finding.check() == self.check);
+        let fails = self.has_the_flaw(&run);
         if fails {
             (self.parts, self.run, self.extra) = (parts, run, extra);
         }
@@ -128,5 +157,19 @@ impl<T: Parts, X> Smallest<'_, T, X> {
             stretch /= 2;
         }
         self.run.replay.choices.unusual() < before
+    }
+}
+
+/// The words of a sentence before its first colon, and before anything that may be a random value.
+fn plain_words(sentence: &str) -> impl Iterator<Item = &str> {
+    let head = sentence.split(':').next().unwrap_or_default();
+    head.split_whitespace().take_while(|word| word.chars().all(char::is_alphabetic))
+}
+
+/// Whether each run with this finding may take so long that hundreds of them would seem to hang.
+fn takes_real_time(finding: &Finding) -> bool {
+    match finding {
+        Finding::Panicked { message, .. } => message.starts_with(NO_REAL_ANSWER),
+        _ => *finding == Finding::Thread,
     }
 }

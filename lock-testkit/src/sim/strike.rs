@@ -142,7 +142,12 @@ impl World {
                 state.orders.push_back(Order::Strike(strike));
                 state.events.put(now + lasts, Event::Over(Over::Strike, number));
             }
-            What::Redis(..) | What::Only(_) => {}
+            What::ShutDown(who, span) => {
+                for client in clients(state, who, subject) {
+                    self.shut_down(state, client, span.of(ttl), &words);
+                }
+            }
+            What::Redis(..) | What::Only(_) | What::Start(_) => {}
         }
     }
 
@@ -166,27 +171,6 @@ impl World {
         state.orders.push_back(Order::Pause(client));
         let note = self.note(state, Arc::clone(words), Some(client), span);
         state.events.put(self.now() + span, Event::Over(Over::Block(client), note));
-    }
-
-    fn crash(&self, state: &mut State, client: u32, down: Option<Duration>, words: &Arc<str>) {
-        let now = self.now();
-        let (epoch, last_call) = (state.host.epoch, state.next_call);
-        let Some(link) = state.link(client).filter(|link| link.up) else { return };
-        link.up = false;
-        link.life += 1;
-        link.returns = down.is_some();
-        let reachable = link.cuts == 0;
-        let at = now.max(link.last_request);
-        state.calls.retain(|_, open| open.client != client);
-        state.orders.push_back(Order::Kill(client));
-        if reachable {
-            let at = at + state.latency(self.settings.latency);
-            state.events.put(at, Event::Closed { client, last_call, epoch });
-        }
-        let note = self.note(state, Arc::clone(words), Some(client), down.unwrap_or(Duration::MAX));
-        if let Some(down) = down {
-            state.events.put(now + down, Event::Over(Over::Crash(client), note));
-        }
     }
 
     /// Tells a client that it can't rely on the leases that it holds. The server keeps them. A
@@ -264,7 +248,7 @@ impl World {
     }
 
     /// Notes a fault for the reports. Returns the index of the note.
-    fn note(
+    pub(super) fn note(
         &self,
         state: &mut State,
         words: Arc<str>,

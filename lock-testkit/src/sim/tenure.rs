@@ -80,7 +80,14 @@ impl State {
         let (number, client) = (self.tenures.count, letter.client);
         let token = grant.token.get();
         let (shown, ttl) = (KeyList(keys.clone()), grant.ttl.get());
-        let begun = Step::Granted { lease: number, client, keys: shown, token, ttl };
+        let begun = Step::Granted {
+            lease: number,
+            client,
+            keys: shown,
+            token,
+            ttl,
+            in_task: letter.in_task,
+        };
         self.trace.add(now.as_nanos(), begun);
         let life = letter.life;
         let tenure = Tenure {

@@ -1,6 +1,6 @@
 //! What happened in a run, step by step.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, panic::Location, sync::Arc, time::Duration};
 
 use leasehold::{LockKey, Mode};
 
@@ -106,6 +106,8 @@ pub(crate) enum Step {
         keys: KeyList,
         token: u64,
         ttl: Duration,
+        /// Whether a task of tokio asked for it.
+        in_task: bool,
     },
     /// The server ends a lease.
     Ended {
@@ -129,6 +131,7 @@ pub(crate) enum Step {
     Does {
         client: u32,
         name: Arc<str>,
+        origin: Origin,
         held: Vec<u32>,
         /// Their mode, if all of them are read locks or permits.
         shared: Option<Mode>,
@@ -163,9 +166,28 @@ pub(crate) enum Step {
     },
 }
 
+/// The line of the user's code that makes an access, if that is known.
+pub(crate) type Code = Option<&'static Location<'static>>;
+
+/// Where an access comes from. Reports show it, but the text of a trace does not: that stays the
+/// same when code is moved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Origin {
+    pub(super) code: Code,
+    /// Whether a task of tokio made it.
+    pub(crate) in_task: bool,
+}
+
+impl Origin {
+    /// The file and the line, as in `tests/shop.rs:12`.
+    pub(crate) fn line(self) -> Option<String> {
+        self.code.map(|code| format!("{}:{}", code.file(), code.line()))
+    }
+}
+
 /// The keys of a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct KeyList(pub(super) Vec<LockKey>);
+pub(crate) struct KeyList(pub(crate) Vec<LockKey>);
 
 impl KeyList {
     /// Whether the two have a key in common.

@@ -8,7 +8,7 @@ use std::{
 
 use futures::{channel::oneshot::Sender, future::BoxFuture};
 use leasehold::{
-    __internal::Mutex, Clock as _, FencingToken, LeaseId, LockKey, Timestamp, VirtualClock,
+    __internal::Mutex, Clock as _, FencingToken, LeaseId, LockKey, Locker, Timestamp, VirtualClock,
     backend::RevocationListeners,
 };
 
@@ -82,6 +82,8 @@ pub(super) struct Events {
 
 #[derive(Debug)]
 pub(super) enum Event {
+    /// A client starts that the plan starts late.
+    Start(u32),
     /// A request reaches the server.
     Arrive(Letter),
     /// A reply reaches the client.
@@ -162,6 +164,12 @@ pub(super) enum Order {
     Kill(u32),
     /// Start the code of a client again.
     Begin(u32),
+    /// Start the task that shuts a client down. `note` is an index in [`State::notes`].
+    ShutDown {
+        client: u32,
+        grace: Duration,
+        note: usize,
+    },
     /// Drop the requests that the server is working on.
     StopServer,
     LoseData,
@@ -185,8 +193,12 @@ pub(super) struct Link {
     /// leave when the pause ends, before any task runs.
     pub(super) unsent: Vec<(Duration, Errand)>,
     pub(super) up: bool,
-    /// Whether the machine will start again after its crash.
+    /// Whether a process is still to start: the first, or one after a crash or a shutdown.
     pub(super) returns: bool,
+    /// Whether its process is being shut down.
+    pub(super) is_closing: bool,
+    /// The lockers of its process, if the plan has a shutdown.
+    pub(super) lockers: Vec<Locker>,
     /// How often the machine has crashed.
     pub(super) life: u32,
     /// How many pauses of the client are not over yet.

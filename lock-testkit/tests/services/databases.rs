@@ -119,3 +119,31 @@ fn an_insert_after_many_round_trips_needs_a_fence() {
     crate::is_caught(&numbering(server, false), &["used twice", "The `db` of client"]);
     numbering(server, true).check(crate::seeds() / 20);
 }
+
+#[test]
+fn a_real_call_that_panics_or_has_no_real_runtime_fails_the_run() {
+    let real = tokio::runtime::Runtime::new().unwrap();
+    for (runtime, words) in
+        [(Some(real.handle().clone()), "no such table"), (None, "invalid runtime")]
+    {
+        let start = |_, store: SimStore<()>| async { store };
+        let scenario = Scenario::new(
+            || (),
+            start,
+            Just(()),
+            move |store, ()| {
+                let runtime = runtime.clone().unwrap_or_else(tokio::runtime::Handle::current);
+                async move {
+                    store
+                        .access_on::<Option<()>>(&runtime, "read", async {
+                            panic!("no such table")
+                        })
+                        .await
+                }
+            },
+        );
+        let harness = Harness::new(scenario).faults(0);
+        let finding = harness.run(&harness.case(0)).run.findings[0].to_string();
+        assert!(finding.contains(&format!("panicked: {words}")), "{finding}");
+    }
+}

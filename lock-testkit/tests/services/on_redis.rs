@@ -1,6 +1,15 @@
 //! The same services with one more setting: on the real Redis backend.
 
-use leasehold_testkit::harness::{Case, Harness, Sim, SimRedis, SimReplay, Subject};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, Ordering},
+};
+
+use leasehold::{Config, Locker};
+use leasehold_testkit::{
+    harness::{Case, Harness, Node, Scenario, Sim, SimRedis, SimReplay, Subject},
+    proptest::strategy::Just,
+};
 
 use crate::{TTL, bank, is_caught, mailer, payment, relay, searches, shop};
 
@@ -11,7 +20,7 @@ fn on_one_server<S: Subject>(harness: Harness<S>) -> Harness<S> {
 #[test]
 fn a_right_service_passes() {
     let harness = shop::harness(false);
-    harness.on_redis(SimRedis::one_server()).check(2);
+    harness.on_redis(SimRedis::one_server()).check(20);
 }
 
 #[test]
@@ -46,6 +55,57 @@ fn other_settings_of_the_simulation_leave_a_service_on_redis() {
     assert_eq!((run.findings, run.missed), (vec![], vec![]));
 }
 
+/// A service that tries once for a permit, of which there are plenty.
+fn permits() -> Scenario<(), Locker, (), ()> {
+    let start = |node: Node, _| async move { node.locker_with(Config::default()) };
+    Scenario::new(
+        || (),
+        start,
+        Just(()),
+        |locker: Arc<Locker>, ()| async move {
+            locker.semaphore("pool", 100).try_acquire().await.ok()?.map(drop)
+        },
+    )
+}
+
+#[test]
+fn requests_begin_when_the_servers_grant() {
+    let full = |redis: SimRedis| redis.settings(|config| config.full_quarantine());
+    for redis in [SimRedis::sentinels(), full(SimRedis::one_server()), full(SimRedis::cluster())] {
+        let harness = Harness::new(permits()).faults(0).on_redis(redis);
+        let ran = harness.run(&harness.case(0));
+        let is_prompt = |to: u64| to - ran.calls[0].from.at_ns < 500_000_000;
+        let granted =
+            ran.calls.iter().all(|it| it.out.and(it.to).is_some_and(|to| is_prompt(to.at_ns)));
+        assert!(granted && ran.run.is_ok(), "{:?}\n{}", ran.run.findings, ran.run.trace);
+    }
+}
+
+#[test]
+fn a_gap_quotes_the_error_of_the_lock() {
+    let gaps = Harness::new(permits()).faults(0).on_redis(SimRedis::quorum()).hunt(0, 1).gaps;
+    assert!(gaps[0].contains("the error `unsupported`: ") && !gaps[0].contains('?'), "{gaps:?}");
+}
+
+#[test]
+fn five_of_the_eight_plans_of_a_seed_have_a_fault_of_redis() {
+    // A check that fails in one run shows the plan of that run.
+    let plan_of = |nth| {
+        let runs = AtomicU32::new(1);
+        let scenario = permits().holds(move |_| {
+            if runs.fetch_add(1, Ordering::Relaxed) == nth { Err(String::new()) } else { Ok(()) }
+        });
+        let harness = Harness::new(scenario).ttl(TTL).clients(1).points(&[]).unfenced();
+        on_one_server(harness).hunt(0, 1).failure.map(|it| it.first.plan)
+    };
+    for plan in (4..=8).map(|nth| plan_of(nth).unwrap()) {
+        let text = plan.to_string();
+        let in_memory = std::panic::catch_unwind(|| Sim::new(0).plan(plan).run(async |_| {}));
+        assert!(in_memory.is_err(), "{text}");
+    }
+    assert_eq!(plan_of(9), None);
+}
+
 mod many_seeds {
     use super::*;
 
@@ -55,7 +115,6 @@ mod many_seeds {
 
     #[test]
     fn the_right_services_pass_on_one_server() {
-        on_one_server(shop::harness(false)).check(seeds());
         on_one_server(bank::harness(false)).check(seeds());
         on_one_server(mailer::harness(false)).check(seeds());
         on_one_server(relay::harness(false)).check(seeds() / 2);
@@ -71,7 +130,7 @@ mod many_seeds {
             SimRedis::quorum(),
         ] {
             payment::harness(false).on_redis(redis.clone()).check(seeds());
-            shop::harness(false).on_redis(redis).check(seeds());
+            shop::harness(false).with_shutdowns().on_redis(redis).check(seeds());
         }
     }
 

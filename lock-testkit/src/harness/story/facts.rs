@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold::Mode;
 
-use crate::sim::{Ended, KeyList, Run, Step};
+use crate::sim::{Ended, KeyList, Origin, Run, Step};
 
 /// A lease on the server.
 pub(super) struct Lease<'a> {
@@ -16,6 +16,8 @@ pub(super) struct Lease<'a> {
     pub(super) over: Option<(u64, Ended, usize)>,
     /// Whether the client heard of the grant.
     pub(super) heard: bool,
+    /// Whether a task of tokio asked for it.
+    pub(super) in_task: bool,
 }
 
 /// An access of a client to the store.
@@ -25,6 +27,7 @@ pub(super) struct Access<'a> {
     pub(super) at_ns: u64,
     pub(super) client: u32,
     pub(super) name: &'a str,
+    pub(super) origin: Origin,
     /// The leases that the client had not released when it sent the request.
     held: &'a [u32],
     /// Their mode, if all of them are read locks or permits.
@@ -55,9 +58,17 @@ impl<'a> Facts<'a> {
         for (at_ns, step) in run.trace.steps() {
             let place = facts.accesses.len();
             match step {
-                Step::Granted { lease, client, keys, .. } => {
+                Step::Granted { lease, client, keys, in_task, .. } => {
                     let (number, client, from_ns) = (*lease, *client, at_ns);
-                    let lease = Lease { number, client, keys, from_ns, over: None, heard: false };
+                    let lease = Lease {
+                        number,
+                        client,
+                        keys,
+                        from_ns,
+                        over: None,
+                        heard: false,
+                        in_task: *in_task,
+                    };
                     facts.leases.insert(number, lease);
                 }
                 Step::Ended { lease, how } => {
@@ -69,12 +80,21 @@ impl<'a> Facts<'a> {
                 Step::Believes { lease, .. } => {
                     facts.leases.entry(*lease).and_modify(|it| it.heard = true);
                 }
-                Step::Does { client, name, held, shared, shows, .. } => {
+                Step::Does { client, name, origin, held, shared, shows, .. } => {
                     let changed = before.replace(shows).is_some_and(|before| before != shows);
                     let granted = facts.leases.keys().next_back().copied().unwrap_or(0);
                     let (client, shared) = (*client, *shared);
-                    let access =
-                        Access { place, at_ns, client, name, held, shared, changed, granted };
+                    let access = Access {
+                        place,
+                        at_ns,
+                        client,
+                        name,
+                        origin: *origin,
+                        held,
+                        shared,
+                        changed,
+                        granted,
+                    };
                     facts.accesses.push(access);
                 }
                 Step::Unheard { client, name } => facts.unheard.push((*client, name)),

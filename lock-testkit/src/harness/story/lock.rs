@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Debug, time::Duration};
 use super::facts::{Facts, Lease};
 use crate::{
     harness::{Called, everyday::real_faults},
-    sim::{About, Operation, Run, Said, Step},
+    sim::{About, Operation, Run, Said, Step, What},
 };
 
 /// How many answers a story lists. The trace has all.
@@ -162,4 +162,16 @@ pub(super) fn clocks(run: &Run) -> Option<String> {
     sentences.extend(set.map(|fault| format!("A wall clock was set ({fault}).")));
     let advice = "`Harness::clock_offset` bounds that.";
     (!sentences.is_empty()).then(|| format!("{} {advice}", sentences.join(" ")))
+}
+
+/// What a shutdown does to the calls of a locker, if there was one.
+pub(super) fn shutdown(run: &Run) -> Option<String> {
+    let words = real_faults(run).find(|it| matches!(it.what, What::ShutDown(..)))?.to_string();
+    let note = run.faults.iter().find(|note| *note.words == words)?;
+    Some(format!(
+        "Client {} was shut down at {:?}, as in a deployment. From then on its acquires failed \
+         with `Closed`. That error is not retryable, but the next process can do the work.",
+        note.client?,
+        Duration::from_nanos(note.from_ns),
+    ))
 }

@@ -3,6 +3,7 @@
 //! Only the subject knows which access did the harm. So every kind of event that can matter gets a
 //! sentence, and each sentence states what the trace shows. Advice says what prevents that event.
 
+mod code;
 mod facts;
 mod lock;
 
@@ -25,14 +26,21 @@ const FENCING: &str = "A store that refuses every fencing token older than the n
     for reads and writes, turns such an access away; where a store can't, an idempotency key makes \
     a repetition harmless.";
 
+const ALL_LIVE: &str = "Every access came to the store while its client had a live lease.";
+
 /// One line for each kind of event that happened. The subject's own judgement is reported
 /// elsewhere.
 pub(super) fn tell<Op: Debug, Out>(run: &Run, calls: &[Called<Op, Out>]) -> String {
     let story = Story { run, facts: Facts::of(run) };
     let lock = Exchanges::of(run);
-    if let Some(Finding::Stuck { clients, .. } | Finding::Foreign { clients, .. }) = run.finding() {
+    if let Some(Finding::Stuck { clients, .. } | Finding::Foreign { clients, .. }) = run.cause() {
         let waits = clients.iter().map(|client| lock.wait_of(*client, &story.facts, calls));
-        return waits.chain(story.unconfirmed()).collect::<Vec<_>>().join("\n");
+        return waits
+            .chain(story.unconfirmed())
+            .chain(lock::shutdown(run))
+            .chain(code::lines(&story.facts))
+            .collect::<Vec<_>>()
+            .join("\n");
     }
     let at_the_store = [story.late(), story.unlocked(), story.shared(), story.apart()];
     let all_live =
@@ -40,14 +48,15 @@ pub(super) fn tell<Op: Debug, Out>(run: &Run, calls: &[Called<Op, Out>]) -> Stri
     let others = [
         story.cut_short(),
         story.unconfirmed(),
+        lock::shutdown(run),
         story.unanswered(),
         story.hung_up(),
         overlap(calls),
-        all_live
-            .then(|| "Every access came to the store while its client had a live lease.".into()),
+        all_live.then(|| code::stray_task(&story.facts).unwrap_or_else(|| ALL_LIVE.to_owned())),
         lock::clocks(run),
         (!had_faults(run)).then(|| "No fault happened.".to_owned()),
         lock.answers(at_the_store[0].is_none()),
+        code::lines(&story.facts),
     ];
     at_the_store.into_iter().chain(others).flatten().collect::<Vec<_>>().join("\n")
 }

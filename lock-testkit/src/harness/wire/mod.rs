@@ -15,14 +15,11 @@ use futures::{StreamExt as _, channel::mpsc};
 use leasehold::{__internal::Mutex, Timestamp};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf};
 
-use super::SimStore;
-use crate::sim::Node;
+use super::{SimStore, store::TIMEOUT};
+use crate::sim::{NO_REAL_ANSWER, Node};
 
 /// The name of the point at which each round trip to a real database stops.
 const POINT: &str = "db";
-
-/// How long the server may take for an answer, in real time.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 impl<T> SimStore<T> {
     /// A connection to the real PostgreSQL on this port of the loopback, for a driver that takes a
@@ -82,7 +79,7 @@ impl<P: Protocol> Server<P> {
         let sent = self.socket.get_mut().write_all(requests);
         match sent.and_then(|()| self.protocol.read_answers(&mut self.socket, &mut answers)) {
             Ok(all) => self.blocked = !all,
-            Err(error) => panic!("the simulation can't get the database's answer: {error}"),
+            Err(error) => panic!("{NO_REAL_ANSWER}: {error}"),
         }
         answers
     }

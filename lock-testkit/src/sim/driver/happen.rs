@@ -23,6 +23,7 @@ use crate::{
 impl Driver<'_> {
     pub(super) fn happen(&mut self, event: Event) {
         match event {
+            Event::Start(client) => self.begin(client),
             Event::Arrive(letter) => self.arrive(letter),
             Event::Hear { client, call, reply } => self.world.hear(client, call, reply),
             Event::Gone { client, call, epoch } => {

@@ -3,6 +3,7 @@
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
+    time::Duration,
 };
 
 use leasehold::Timestamp;
@@ -12,14 +13,39 @@ use super::Driver;
 use crate::{
     execute::panic_words,
     sim::{
+        first_use,
         machine::{Machine, Turn},
         outcome::Finding,
+        plan::Who,
         thread::thread_of,
         trace::Step,
+        world::Event,
     },
 };
 
 impl Driver<'_> {
+    /// Starts each client now, or when the plan says, but within `horizon`. Returns the instant
+    /// from which that counts: the time of `start all clients`.
+    pub(super) fn start_clients(&mut self, horizon: Duration) -> Timestamp {
+        let world = Arc::clone(&self.world);
+        let start_of = |who| world.now() + world.state().armed.start_of(who, world.settings.ttl);
+        let beginning = start_of(Who::Clients);
+        if beginning > world.now() {
+            let machine = first_use::spawn(&world, self.executor.incoming().clone());
+            self.machines.extend(machine.map(|it| (first_use::FIRST_USER, Arc::new(it))));
+        }
+        let clients = world.state().links.len();
+        for client in (1..).take(clients) {
+            let start = start_of(Who::Client(client)).clamp(beginning, beginning + horizon);
+            if start > world.now() {
+                world.state().events.put(start, Event::Start(client));
+            } else {
+                self.begin(client);
+            }
+        }
+        beginning
+    }
+
     /// Starts the code of a client, and its machine if that is down.
     pub(super) fn begin(&mut self, client: u32) {
         let mut state = self.world.state();
@@ -48,6 +74,8 @@ impl Driver<'_> {
         let machine = self.machines.remove(&owner);
         let host = machine.as_ref().map(|machine| Arc::clone(machine.host()));
         let _current = host.as_ref().map(|host| host.enter());
+        let lockers = self.world.state().link(owner).map(|link| std::mem::take(&mut link.lockers));
+        drop(lockers);
         for of in [owner, thread_of(owner)] {
             // A task whose destructor panics is gone too, so each round has fewer.
             while let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.executor.drop_all_of(of)))

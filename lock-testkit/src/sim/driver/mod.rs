@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use leasehold::Timestamp;
 
 use super::{
+    first_use::FIRST_USER,
     machine::{Host, Machine},
     network::Push,
     node::Node,
@@ -75,11 +76,8 @@ impl Driver<'_> {
     pub(super) fn run(&mut self) {
         let (horizon, calm) = self.world.settings.phases();
         self.server.send_revocations_to(Arc::new(Push(Arc::downgrade(&self.world))));
-        let clients = u32::try_from(self.world.state().links.len()).unwrap_or(u32::MAX);
-        for client in 1..=clients {
-            self.begin(client);
-        }
-        let mut stop = self.drive_until(self.world.now() + horizon, true);
+        let beginning = self.start_clients(horizon);
+        let mut stop = self.drive_until(beginning + horizon, true);
         self.heal();
         if stop == Stop::Late {
             stop = self.drive_until(self.world.now() + calm, true);
@@ -172,8 +170,7 @@ impl Driver<'_> {
     }
 
     fn is_done(&self) -> bool {
-        self.bodies.is_empty()
-            && self.world.state().links.iter().all(|link| link.up || !link.returns)
+        self.bodies.is_empty() && self.world.state().links.iter().all(|link| !link.returns)
     }
 
     /// Removes a task that has ended from the lists of the driver.
@@ -249,6 +246,12 @@ impl Driver<'_> {
                     self.bodies.remove(&client);
                 }
                 Order::Begin(client) => self.begin(client),
+                Order::ShutDown { client, grace, note } => {
+                    if let Some(machine) = self.machines.get(&client) {
+                        let closing = Box::pin(Arc::clone(&self.world).close(client, grace, note));
+                        self.executor.spawn(client, Arc::clone(machine.host()).of(closing));
+                    }
+                }
                 Order::StopServer => {
                     self.executor.drop_all_of(SERVER);
                     self.handlers.clear();
@@ -307,7 +310,7 @@ impl Driver<'_> {
         drop(state);
         drop((calls, events, unsent));
         let clients = u32::try_from(self.world.state().links.len()).unwrap_or(u32::MAX);
-        for owner in 0..=clients {
+        for owner in (0..=clients).chain([FIRST_USER]) {
             self.kill(owner);
         }
         self.world.forget_claims();

@@ -1,6 +1,8 @@
 //! A line of a plan, as the simulator and the harness know it. `released` converts it to and from
 //! the public [`Fault`](super::Fault).
 
+use std::time::Duration;
+
 use super::{Change, Leg, Operation, Place, RedisFault, Span, Who};
 
 #[derive(Clone, Debug)]
@@ -55,6 +57,10 @@ pub(crate) enum What {
     Unconfirm,
     /// `only N clients`: the others never start.
     Only(u32),
+    /// `start WHO at SPAN`.
+    Start(Who),
+    /// `shut down WHO within SPAN`.
+    ShutDown(Who, Span),
     /// `delay request of ask by SPAN`: a user waits before asking.
     Think(Span),
     /// `overlap ask after SPAN`: the client's next request begins before this one is answered.
@@ -103,6 +109,8 @@ impl What {
             | Self::Partition { who, .. }
             | Self::Step { who, .. }
             | Self::Skew { who, .. }
+            | Self::Start(who)
+            | Self::ShutDown(who, _)
             | Self::Block(who, _) => Some(*who),
             _ => None,
         }
@@ -135,6 +143,10 @@ impl Line {
 
     pub(crate) const fn only(clients: u32) -> Self {
         Self::new(What::Only(clients), When::At(Span::ZERO))
+    }
+
+    pub(crate) fn start(who: Who, at: Duration) -> Self {
+        Self::new(What::Start(who), When::At(Span::Time(at.min(Span::LONGEST))))
     }
 
     /// The event of Redis that it happens `on`.

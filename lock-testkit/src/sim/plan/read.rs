@@ -52,7 +52,7 @@ impl FromStr for Line {
     }
 }
 
-const ACTIONS: &str = "`pause`, `crash`, `partition`, `lose`, `delay`, `reorder`, `duplicate`, `restart`, `failover`, `unconfirm`, `step`, `skew`, `cancel`, `overlap`, `only` or a fault of Redis";
+const ACTIONS: &str = "`pause`, `crash`, `partition`, `lose`, `delay`, `reorder`, `duplicate`, `restart`, `failover`, `unconfirm`, `step`, `skew`, `cancel`, `overlap`, `only`, `start`, `shut down` or a fault of Redis";
 
 /// Reads the line that has this text.
 fn line(words: &mut Words<'_>, text: &str) -> Result<Line, ParsePlanError> {
@@ -60,7 +60,7 @@ fn line(words: &mut Words<'_>, text: &str) -> Result<Line, ParsePlanError> {
         Some((fault, span)) => with_moment(words, What::Redis(fault, span))?,
         None => fault(words)?,
     };
-    if matches!(line.what, What::Only(_)) {
+    if matches!(line.what, What::Only(_) | What::Start(_)) {
         return Ok(line);
     }
     if !matches!(line.when, When::At(_)) && words.take("from") {
@@ -119,6 +119,20 @@ fn fault(words: &mut Words<'_>) -> Result<Line, ParsePlanError> {
                 words.word("clients")?;
             }
             return Ok(Line::only(clients));
+        }
+        "start" => {
+            const STARTERS: &str = "`client` or `all clients`";
+            let word = words.next(STARTERS)?;
+            if !matches!(word.text, "client" | "all") {
+                return Err(word.not(STARTERS));
+            }
+            words.back();
+            let who = words.who(&[Part::Clients])?;
+            return Ok(Line::new(What::Start(who), When::At(words.after("at")?)));
+        }
+        "shut" => {
+            words.word("down")?;
+            What::ShutDown(words.who(&[Part::Clients])?, words.after("within")?)
         }
         "step" => {
             let who = words.clock_of()?;

@@ -131,7 +131,7 @@ impl What {
             Self::Overlap(span) => of_reply(Change::Reorder(span)),
             Self::Cancel(after) => of_reply(after.map_or(Change::Lose, Change::Duplicate)),
             Self::Latency(span) => of_reply(Change::Delay(span)),
-            Self::Block(..) | Self::Redis(..) => PLACEHOLDER,
+            Self::Start(_) | Self::ShutDown(..) | Self::Block(..) | Self::Redis(..) => PLACEHOLDER,
         }
     }
 }

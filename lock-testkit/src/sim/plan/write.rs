@@ -90,6 +90,8 @@ impl fmt::Display for What {
             Self::Skew { who, ppm } => write!(f, "skew clock of {who} by {ppm} ppm"),
             Self::Only(1) => f.write_str("only 1 client"),
             Self::Only(clients) => write!(f, "only {clients} clients"),
+            Self::Start(who) => write!(f, "start {who}"),
+            Self::ShutDown(who, span) => write!(f, "shut down {who} within {span}"),
             Self::Think(_) => f.write_str("delay request"),
             Self::Latency(_) => f.write_str("delay reply"),
             Self::Overlap(_) => f.write_str("overlap"),

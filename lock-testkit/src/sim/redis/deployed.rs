@@ -12,6 +12,7 @@ use super::{
 use crate::sim::{
     armed::{Occasion, Sends},
     deployment::{Deploy, Deployment, Strike},
+    first_use::FIRST_USER,
     plan::{Line, Point},
     trace::Step,
     world::World,
@@ -41,7 +42,7 @@ impl Deployed {
         news.into_iter().for_each(|words| world.step(Step::Servers(words.into())));
         let mut state = world.state();
         state.host.last_data_loss = last_loss;
-        for (event, client) in occasions {
+        for (event, client) in occasions.into_iter().filter(|(_, client)| *client != FIRST_USER) {
             let client = if client == 0 { state.last_granted.unwrap_or(1) } else { client };
             let occasion = Occasion::Point(&Point::Event(event), Sends::Nothing);
             let _no_message = world.occur(&mut state, occasion, client);

@@ -14,13 +14,16 @@ use super::{
 /// The name that leads to the primary.
 pub(super) const ADDRESS: &str = "redis";
 
+/// A day of 2023, in µs. Tokens follow the clock, and a real fence refuses one from the future.
+const PAST_DATE: u64 = 1_700_000_000_000_000;
+
 /// Simulated Redis servers, for [`Harness::on_redis`](crate::harness::Harness::on_redis) and
 /// [`Sim::on_redis`](crate::harness::Sim::on_redis).
 ///
 /// Each client then runs the real Redis backend, and the servers run its real scripts. So a restart
 /// or a failover does to your locks what it does in production. All servers are Redis 7.0.
-/// They are new, so the first lock of a run waits for their first quarantine. `docs/simulator.md`
-/// lists the faults that plans can then have.
+/// They are new, so under a plan of your own the first lock waits for their first quarantine.
+/// `docs/simulator.md` lists the faults that plans can then have.
 ///
 /// Only the lockers and the backend of a [`Node`](crate::harness::Node) reach these servers. A
 /// [`FencedRedis`](leasehold_redis::FencedRedis), or a backend that the service connects itself,
@@ -51,6 +54,8 @@ pub struct SimRedis {
     pub(crate) tuning: Tuning,
     /// Whether a plan is refused if it names what these servers lack.
     pub(crate) checks_plans: bool,
+    /// What the wall clocks of the servers are ahead of the simulation's, in µs.
+    pub(crate) wall_clock_ahead: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,7 +160,14 @@ impl SimRedis {
             observer: None,
         };
         let settings = Arc::new(|config| config);
-        Self { topology, plain_keys: false, settings, tuning, checks_plans: true }
+        Self {
+            topology,
+            plain_keys: false,
+            settings,
+            tuning,
+            checks_plans: true,
+            wall_clock_ahead: PAST_DATE,
+        }
     }
 
     /// Makes the backend of one process. `on_machine` puts its settings into the simulation.

@@ -22,8 +22,6 @@ use crate::sim::{clock::LocalClock, world::World};
 
 /// How often servers, Sentinels and kernels do what they do by themselves.
 pub(super) const TICK: Duration = Duration::from_millis(250);
-/// What the wall clocks of the servers are ahead of the simulation's, in µs. So they show 2027.
-const WALL_CLOCK_AHEAD: u64 = 1_800_000_000_000_000;
 
 #[derive(Debug)]
 pub(super) struct Site {
@@ -146,7 +144,7 @@ impl Site {
     /// What a server's clock shows, in µs.
     pub(super) fn wall_time(&self, server: usize) -> u64 {
         let lead = self.setup.tuning.clock_leads.get(server).copied().unwrap_or_default();
-        WALL_CLOCK_AHEAD + lead + self.wall_clock.now().as_nanos() / 1_000
+        self.setup.wall_clock_ahead + lead + self.wall_clock.now().as_nanos() / 1_000
     }
 
     pub(super) fn schedule(&mut self, at: Timestamp, due: Due) {

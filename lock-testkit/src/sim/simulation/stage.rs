@@ -21,7 +21,7 @@ use crate::{
         ledger::Claims,
         ledger::Tenures,
         ledger::Waits,
-        plan::What,
+        plan::{Line, What},
         server::Server,
         trace::Trace,
         world::{Event, Events, Host, Link, SERVER, State, Tasks, World},
@@ -44,16 +44,20 @@ impl Sim {
     /// Panics if a fault of the plan can never happen on these servers. The run would pass without
     /// having tried it.
     pub(super) fn check_plan(&self) {
-        const NO_REDIS: &str = "this fault needs a simulated Redis, so turn on the feature `redis` \
-            of leasehold-testkit and call `on_redis`";
         for line in self.plan.lines() {
-            let objection = match &self.settings.deploy {
-                Some(deploy) => deploy.objection_to(&line),
-                None => line.needs_redis().then(|| NO_REDIS.to_owned()),
-            };
-            if let Some(objection) = objection {
+            if let Some(objection) = self.objection_to(&line) {
                 panic!("invalid fault plan: {objection}, fault=`{line}`");
             }
+        }
+    }
+
+    /// Why this line can never happen on these servers, if that is so.
+    pub(crate) fn objection_to(&self, line: &Line) -> Option<String> {
+        const NO_REDIS: &str = "this fault needs a simulated Redis, so turn on the feature `redis` \
+            of leasehold-testkit and call `on_redis`";
+        match &self.settings.deploy {
+            Some(deploy) => deploy.objection_to(line),
+            None => line.needs_redis().then(|| NO_REDIS.to_owned()),
         }
     }
 
@@ -131,7 +135,9 @@ impl Sim {
             ahead,
             unsent: Vec::new(),
             up: false,
-            returns: false,
+            returns: true,
+            is_closing: false,
+            lockers: Vec::new(),
             life: 0,
             pauses: 0,
             blocks: 0,

@@ -40,7 +40,7 @@ fn a_broken_variant_ends_with_1_and_a_report() {
     let output = command("--service inventory --variant broken --seed 4");
     assert_eq!(output.status.code(), Some(1));
     let said = said(&output);
-    assert!(said.contains("oversold: 3 of 2") && said.contains("plan: pause holder"), "{said}");
+    assert!(said.contains("oversold: 3 of 2") && said.contains("; pause holder"), "{said}");
     assert!(said.contains("--service inventory --variant broken --seed "), "{said}");
 }
 

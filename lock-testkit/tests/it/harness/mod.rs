@@ -3,7 +3,9 @@
 
 mod causes;
 mod command;
+mod deployments;
 mod everyday;
+mod explained;
 mod failovers;
 mod gaps;
 mod late;

@@ -119,7 +119,7 @@ impl Subject for Moody {
         Some(count.fetch_add(1, Ordering::Relaxed))
     }
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
-        if end.outputs().any(|count| *count > 20) {
+        if end.outputs().any(|count| *count == 21) {
             Err("out of numbers".to_owned())
         } else {
             Ok(())
@@ -152,11 +152,11 @@ fn a_report_says_what_broke_under_which_plan_and_how_to_have_it_again() {
     let parts = [
         "oversold: 3 of 2".to_owned(),
         format!("plan: {}", failure.case.plan),
-        "client 2 asks: Sell, Sell\nclient 3 asks: Sell, Sell, Sell".to_owned(),
+        "client 2 asks: Sell\nclient 3 asks: Sell, Sell".to_owned(),
         "has the answer Sold to Sell".to_owned(),
-        format!("fault: {}", failure.case.plan),
+        format!("fault: {}", failure.case.plan.faults[1]),
         format!("choices: Some(\"{}\".parse().unwrap()),", failure.case.choices.clone().unwrap()),
-        "programs: vec![vec![], vec![Sell, Sell], vec![Sell, Sell, Sell]],".to_owned(),
+        "programs: vec![vec![], vec![Sell], vec![Sell, Sell]],".to_owned(),
         format!("seed: {seed}"),
         format!("again: simulate --seed {seed}"),
     ];

@@ -97,7 +97,7 @@ fn the_page_shows_the_access_that_came_too_late_beside_the_leases_of_the_server(
         ">lease 2 on &quot;stock&quot; to client ",
         "<td class=\"wrong\">write of client ",
         ", which is over: ",
-        " left</td>",
+        " left<small>",
     ];
     for part in steps {
         assert!(page.contains(part), "{part:?} is missing from the page");

@@ -1,0 +1,123 @@
+//! Makes plans with the faults that only Redis has.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use proptest::{prelude::*, sample::select};
+
+use super::{
+    Harness,
+    drawn::{Drawing, plan},
+};
+use crate::sim::{Kinds, Line, Span, redis::slot};
+
+/// A family of faults. Each seed has a plan of each.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Trouble {
+    LostData,
+    Outage,
+    Overload,
+    Network,
+    Maintenance,
+}
+
+impl Trouble {
+    pub(super) const ALL: [Self; 5] =
+        [Self::LostData, Self::Outage, Self::Overload, Self::Network, Self::Maintenance];
+
+    /// The faults that give no holder's key to another client. Under them, no primary is replaced
+    /// while it runs.
+    fn survivable(self, drawing: &Drawing) -> Vec<String> {
+        // A grant must arrive with most of its ttl left.
+        let lag = Span::Time((drawing.ttl / 200).min(Duration::from_millis(150)));
+        let gap = Span::Time((drawing.ttl / 10).min(Duration::from_secs(3)));
+        let faults: &[&str] = match self {
+            Self::LostData => &[
+                "stop server keeping nothing",
+                "stop server for 500ms keeping nothing",
+                "stop server for 3s keeping nothing",
+                "stop server for 500ms keeping all but 1s",
+                "failover server losing 1 operations",
+                "failover server losing 3 operations for 3s",
+            ],
+            Self::Outage => &[
+                "stop server for 2s",
+                "stop server for 20s",
+                &format!("freeze server for {gap}"),
+                "stop replica 1 for 20s",
+                "stop sentinel 1 for 20s",
+            ],
+            Self::Overload => &[
+                "throttle server for 2s",
+                "throttle server for 15s",
+                &format!("starve server by {lag} for {gap}"),
+                &format!("slow all clients by {lag} for 15s"),
+            ],
+            Self::Network => &[
+                "disconnect all clients",
+                "unsubscribe all clients",
+                "isolate holder for 1.5 ttl",
+                &format!("isolate server for {gap}"),
+                &format!("cut from servers to holder for {gap}"),
+            ],
+            Self::Maintenance => {
+                let others = ["flush scripts of server", "stop server"].map(str::to_owned);
+                return others.into_iter().chain(moves(drawing)).collect();
+            }
+        };
+        faults.iter().map(|fault| (*fault).to_owned()).collect()
+    }
+
+    /// The faults that only fencing survives. Those with a `;` strike together.
+    const fn severe(self) -> &'static [&'static str] {
+        match self {
+            Self::LostData => &[
+                "flush server",
+                "stop server silently for 3s keeping nothing",
+                "pause holder for 20s; stop server keeping nothing",
+                "isolate holder for 20s; flush server",
+            ],
+            Self::Outage => &["freeze server for 20s", "stop server silently for 20s"],
+            Self::Overload => &["starve server by 500ms for 15s", "block holder for 1.5 ttl"],
+            Self::Network => &["isolate server for 20s", "isolate server + holder for 20s"],
+            Self::Maintenance => &["promote replica of server", "promote replica of server for 5s"],
+        }
+    }
+}
+
+/// Moves of the slots of two of the service's keys, each to the next of the three shards.
+fn moves(drawing: &Drawing) -> impl Iterator<Item = String> {
+    let keys = drawing.survey.keys.iter();
+    let slots: BTreeSet<_> = keys.map(|key| u32::from(slot(key.as_str().as_bytes()))).collect();
+    slots.into_iter().take(2).flat_map(|slot| {
+        let next = (slot * 3 / 16_384 + 1) % 3 + 1;
+        ["20ms", "3s"].map(|span| format!("move slot {slot} to server {next} for {span}"))
+    })
+}
+
+/// Plans with one such trouble, as far as the servers and the settings of the harness allow it.
+pub(super) fn plans<S>(
+    harness: &Harness<S>,
+    drawing: Arc<Drawing>,
+    trouble: Trouble,
+) -> BoxedStrategy<Vec<Line>> {
+    let mut faults = trouble.survivable(&drawing);
+    if !harness.unfenced && harness.kinds == Kinds::All {
+        faults.extend(trouble.severe().iter().map(|fault| (*fault).to_owned()));
+    }
+    faults.retain(|fault| {
+        let lines = lines(fault, "after grant");
+        lines.len() <= harness.faults
+            && lines.iter().all(|it| harness.sim.objection_to(it).is_none())
+    });
+    (select(faults), drawing.moments())
+        .prop_map(|(fault, when)| plan(when.iter().flat_map(|it| lines(&fault, &it.to_string()))))
+        .boxed()
+}
+
+#[expect(clippy::expect_used, reason = "the texts are those above")]
+fn lines(faults: &str, moment: &str) -> Vec<Line> {
+    faults
+        .split(';')
+        .map(|it| format!("{it} {moment}").parse().expect("a line of a plan"))
+        .collect()
+}

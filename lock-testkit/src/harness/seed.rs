@@ -1,0 +1,247 @@
+//! Which plans a seed has, and in which order they run.
+
+use std::{sync::Arc, time::Duration};
+
+use proptest::{
+    collection::vec,
+    prop_oneof,
+    strategy::{BoxedStrategy, Just, Strategy, Union, ValueTree},
+    tuple::TupleValueTree,
+};
+
+use super::{
+    Case, Failure, Harness, Subject,
+    aim::{aimed_plans, slow, slow_plans},
+    drawn::{self, Drawing},
+    everyday::{cancellations, traffic},
+    fleet::Fleet,
+    runner::TriedOf,
+    shrink::{Generated, shrink},
+    survey::Survey,
+    tally::Tally,
+    unfenced::brief,
+};
+use crate::{
+    generate::mix,
+    seeded,
+    sim::{FaultPlan, Kinds, Line, Point, is_point},
+};
+
+type Plans = BoxedStrategy<Vec<Line>>;
+type Passed<T, S> = Result<T, Box<Failure<<S as Subject>::Op, <S as Subject>::Out>>>;
+
+/// A kind of plan that every lock server can have.
+#[derive(Clone, Copy)]
+enum Kind {
+    /// Faults strike between a check and the work that the check should protect.
+    Aimed,
+    /// Users, clients and the store take their time.
+    Slow,
+    /// Accesses take time and requests overlap.
+    Busy,
+    LateHolder,
+    /// An outage, a dropped request, or any fault at any moment.
+    Mixed,
+    Unconfirmed,
+    Shutdown,
+}
+
+pub(super) struct Seed<'a, S> {
+    harness: &'a Harness<S>,
+    number: u64,
+    fleet: Fleet,
+    /// What the run without faults did, once it was made.
+    drawing: Option<Arc<Drawing>>,
+}
+
+impl<'a, S: Subject> Seed<'a, S> {
+    pub(super) fn new(harness: &'a Harness<S>, number: u64, beginning: Duration) -> Self {
+        Self { harness, number, fleet: Fleet::of(harness, number, beginning), drawing: None }
+    }
+
+    pub(super) fn first_case(&self) -> Case<S::Op> {
+        self.case(self.early_tree(0, self.aimed()).map(|tree| tree.current()).unwrap_or_default())
+    }
+
+    /// Runs the plans until one fails.
+    pub(super) fn run(&mut self, tally: &mut Tally) -> Passed<(), S> {
+        use Kind::{Aimed, Busy, LateHolder, Mixed, Shutdown, Slow, Unconfirmed};
+        if self.harness.faults == 0 {
+            return self.run_each(&[Aimed, Slow, Busy], tally);
+        }
+        #[cfg(feature = "redis")]
+        if self.harness.sim.is_on_redis() {
+            return self.run_on_redis(tally);
+        }
+        self.run_each(&[Aimed, Slow, Busy, LateHolder, Mixed, Unconfirmed, Shutdown], tally)
+    }
+
+    /// Runs on Redis are slow, so most of them go to what the memory server can't show.
+    #[cfg(feature = "redis")]
+    fn run_on_redis(&mut self, tally: &mut Tally) -> Passed<(), S> {
+        use super::on_redis::{Trouble, plans};
+        let mut in_turn = [Kind::Busy, Kind::Aimed, Kind::Unconfirmed, Kind::Mixed, Kind::Slow];
+        in_turn.rotate_left(usize::try_from(self.number % 5).unwrap_or(0));
+        self.run_each(&[in_turn[0], Kind::LateHolder, Kind::Shutdown], tally)?;
+        for (stream, trouble) in (5..).zip(Trouble::ALL) {
+            self.drawn(stream, tally, |seed, drawing| plans(seed.harness, drawing, trouble))?;
+        }
+        // What only the other plans reach must not be reported as out of reach.
+        if tally.gaps_of(self.harness).is_empty() {
+            Ok(())
+        } else {
+            self.run_each(&in_turn[1..], tally)
+        }
+    }
+
+    fn run_each(&mut self, kinds: &[Kind], tally: &mut Tally) -> Passed<(), S> {
+        let Harness { operations, faults, points, unfenced, shutdowns, .. } = *self.harness;
+        kinds.iter().try_for_each(|kind| match kind {
+            Kind::Aimed => self.early(0, tally, self.aimed()),
+            Kind::Slow => self.early(
+                1,
+                tally,
+                slow_plans(self.fleet.clients, operations, faults, points).boxed(),
+            ),
+            Kind::Busy => self.early(2, tally, self.busy()),
+            Kind::LateHolder => {
+                self.drawn(1, tally, |seed, it| seed.allowed(it.late_holders(unfenced, faults)))
+            }
+            Kind::Mixed => self.drawn(2, tally, |seed, it| seed.mixed(&it)),
+            Kind::Unconfirmed => self.drawn(3, tally, |_, it| it.unconfirmed_leases().boxed()),
+            Kind::Shutdown if shutdowns => self.drawn(4, tally, |_, it| it.shutdowns().boxed()),
+            Kind::Shutdown => Ok(()),
+        })
+    }
+
+    fn aimed(&self) -> Plans {
+        let Harness { kinds, faults, points, unfenced, .. } = *self.harness;
+        let kinds = if unfenced { Kinds::Survivable } else { kinds };
+        aimed_plans(kinds, self.fleet.clients, faults, points).boxed()
+    }
+
+    /// Requests overlap: alone, with dropped requests, or with aimed faults.
+    fn busy(&self) -> Plans {
+        let harness = self.harness;
+        let asks = !harness.has_own_ask();
+        let dropped = if asks && harness.cancellations && harness.faults > 0 {
+            cancellations(self.fleet.clients, harness.faults).boxed()
+        } else {
+            Just(Vec::new()).boxed()
+        };
+        let traffic = traffic(self.fleet.clients, if asks && harness.overlaps { 3 } else { 0 });
+        (traffic, prop_oneof![Just(Vec::new()), dropped, self.aimed()])
+            .prop_map(|(traffic, plan)| [traffic, plan].concat())
+            .boxed()
+    }
+
+    fn mixed(&self, drawing: &Arc<Drawing>) -> Plans {
+        let of = || Arc::clone(drawing);
+        let moved = |plans| self.allowed(of().moved(plans));
+        let mut each = vec![self.allowed(of().failed_acquires()), moved(self.aimed())];
+        if !self.harness.points.is_empty() {
+            each.push(moved(slow(self.harness.points).prop_map(|it| vec![it]).boxed()));
+        }
+        if drawing.asks && self.harness.cancellations {
+            each.push(of().cancellations().boxed());
+        }
+        Union::new(each).boxed()
+    }
+
+    /// Runs one of these plans, which need to know nothing of the service. They strike early in a
+    /// run, and also at what only a fault leads to. Each `stream` has other random numbers.
+    fn early(&self, stream: u32, tally: &mut Tally, plans: Plans) -> Passed<(), S> {
+        self.attempt(self.early_tree(stream, plans), tally).map(drop)
+    }
+
+    /// Runs one of the plans that are drawn from a run without faults, with that run's operations.
+    fn drawn(
+        &mut self,
+        stream: u32,
+        tally: &mut Tally,
+        plans: impl FnOnce(&Self, Arc<Drawing>) -> Plans,
+    ) -> Passed<(), S> {
+        if self.drawing.is_none() {
+            let calm = self.attempt(self.drawn_tree(0, Just(drawn::plan([])).boxed()), tally)?;
+            self.drawing = calm.map(|calm| Arc::new(self.drawing_from(&calm)));
+        }
+        let tree = self.drawing.clone().and_then(|it| self.drawn_tree(stream, plans(self, it)));
+        self.attempt(tree, tally).map(drop)
+    }
+
+    fn drawing_from(&self, calm: &TriedOf<S>) -> Drawing {
+        let Harness { sim, points, all_points, .. } = self.harness;
+        let (stormy, rest) = sim.phase_lengths();
+        let asks = !self.harness.has_own_ask();
+        let aims_at = |name: &str| {
+            points.contains(&name) || *all_points && is_point(name) && Point::of(name) != Point::Ask
+        };
+        let survey = Survey::of(calm, self.fleet.beginning, stormy, aims_at);
+        Drawing { survey, ttl: sim.lease_ttl(), deadline: stormy + rest / 2, asks }
+    }
+
+    /// Runs the case of this tree, and shrinks it if it fails. There is no tree if a filter of the
+    /// user's strategy rejects every value.
+    fn attempt(
+        &self,
+        tree: Option<impl ValueTree<Value = Generated<S::Op>>>,
+        tally: &mut Tally,
+    ) -> Passed<Option<TriedOf<S>>, S> {
+        let Some(tree) = tree else { return Ok(None) };
+        let tried = self.harness.run(&self.case(tree.current()));
+        tally.add(&tried);
+        if tried.run.is_ok() {
+            return Ok(Some(tried));
+        }
+        Err(Box::new(shrink(self.harness, self.number, tree, tried)))
+    }
+
+    /// These plans without what the settings leave out.
+    fn allowed(&self, plans: impl Strategy<Value = Vec<Line>> + 'static) -> Plans {
+        let ttl = self.harness.sim.lease_ttl();
+        let unfenced = self.harness.unfenced;
+        let keeps_clocks = self.harness.sim.has_clock_offset();
+        let allowed = move |mut plan: Vec<Line>| {
+            plan.retain(|line| !(keeps_clocks && line.what.sets_clock_of_client()));
+            if unfenced { brief(plan, ttl) } else { plan }
+        };
+        plans.prop_map(allowed).boxed()
+    }
+
+    fn of_fleet(&self, plans: Plans) -> BoxedStrategy<FaultPlan> {
+        let fleet = self.fleet.clone();
+        plans.prop_map(move |lines| fleet.plan(lines)).boxed()
+    }
+
+    /// The operations of each client.
+    fn programs(&self) -> impl Strategy<Value = Vec<Vec<S::Op>>> {
+        let clients = usize::try_from(self.fleet.clients).unwrap_or(1);
+        vec(vec(self.harness.subject.operations(), 1..=self.harness.operations), clients)
+    }
+
+    fn early_tree(
+        &self,
+        stream: u32,
+        plans: Plans,
+    ) -> Option<impl ValueTree<Value = Generated<S::Op>>> {
+        let cases = (self.of_fleet(self.allowed(plans)), self.programs());
+        seeded::tree(&cases, mix_times(self.number, stream))
+    }
+
+    fn drawn_tree(
+        &self,
+        stream: u32,
+        plans: Plans,
+    ) -> Option<impl ValueTree<Value = Generated<S::Op>>> {
+        let plan = seeded::tree(&self.of_fleet(plans), mix_times(!self.number, stream))?;
+        Some(TupleValueTree::new((plan, seeded::tree(&self.programs(), !self.number)?)))
+    }
+
+    fn case(&self, (plan, programs): Generated<S::Op>) -> Case<S::Op> {
+        Case { seed: self.number, plan, choices: None, programs }
+    }
+}
+
+fn mix_times(seed: u64, times: u32) -> u64 {
+    (0..times).fold(seed, |seed, _| mix(seed))
+}

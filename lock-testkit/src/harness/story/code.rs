@@ -1,0 +1,34 @@
+//! Says which code made the accesses.
+
+use super::facts::Facts;
+
+/// How many lines of code a story lists. The trace has all.
+const MOST: usize = 10;
+
+/// An access of a spawned task that may belong to an earlier lease than the one it came under.
+pub(super) fn stray_task(facts: &Facts<'_>) -> Option<String> {
+    let of_tasks = facts.accesses.iter().filter(|access| access.origin.in_task);
+    let strays = of_tasks.filter_map(|access| {
+        let lease = facts.held(access).find(|lease| !lease.in_task)?;
+        let own = facts.before(access).filter(|it| it.client == access.client);
+        let mut earlier = own.filter(|it| it.number < lease.number && it.keys.meets(lease.keys));
+        earlier.next().map(|_| (access, lease))
+    });
+    let (access, lease) = strays.min_by_key(|(access, _)| !access.changed)?;
+    Some(format!(
+        "The `{}` of client {} came from a spawned task, while a request of that client held {} \
+         for a second or later time. If an earlier request has spawned the task, this lease does \
+         not protect it: move the guard into the task.",
+        access.name, access.client, lease.keys,
+    ))
+}
+
+/// The line of code of each access, each once.
+pub(super) fn lines(facts: &Facts<'_>) -> Option<String> {
+    let mut lines = Vec::new();
+    for access in &facts.accesses {
+        let line = access.origin.line().map(|code| format!("\n  `{}` at {code}", access.name));
+        lines.extend(line.filter(|line| lines.len() < MOST && !lines.contains(line)));
+    }
+    (!lines.is_empty()).then(|| format!("Where the accesses are:{}", lines.concat()))
+}
