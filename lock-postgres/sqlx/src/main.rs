@@ -4,6 +4,9 @@
 //! `cargo run -p leasehold-sqlx-example -- REDIS_URL POSTGRES_URL`
 #![allow(clippy::print_stdout, reason = "an example for people")]
 
+#[cfg(test)]
+mod simulated;
+
 use std::env;
 
 use leasehold::{Lease, Locker};
