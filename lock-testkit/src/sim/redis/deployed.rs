@@ -37,7 +37,7 @@ impl Deployed {
         let mut site = self.0.lock();
         step(&mut site);
         let (news, occasions) = (mem::take(&mut site.news), mem::take(&mut site.occasions));
-        let last_loss = site.last_loss;
+        let last_loss = site.last_loss();
         drop(site);
         news.into_iter().for_each(|words| world.step(Step::Servers(words.into())));
         let mut state = world.state();

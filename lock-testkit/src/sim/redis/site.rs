@@ -176,10 +176,15 @@ impl Site {
             Topology::Cluster => self.keep_cluster(),
             Topology::OneServer | Topology::OneAddress | Topology::Quorum => {}
         }
+        self.report(&Event::Tick);
+    }
+
+    /// When data was last lost. What an old primary stores is lost from the start.
+    pub(super) fn last_loss(&mut self) -> Option<Timestamp> {
         if (0..self.servers.len()).any(|server| self.is_old_primary(server)) {
             self.last_loss = Some(self.now());
         }
-        self.report(&Event::Tick);
+        self.last_loss
     }
 
     /// Whether the unit with this index has its turn now for what it does at this interval.

@@ -35,10 +35,10 @@ fn outcome(sim: &Sim) -> (bool, Duration) {
 }
 
 #[test]
-fn a_restart_without_data_keeps_the_lease_and_grants_again_within_two_seconds() {
+fn a_restart_without_data_keeps_the_lease_and_grants_again_within_three_seconds() {
     let restart = "restart server without data at 5s";
     let (kept, wait) = outcome(&sim(SimRedis::one_server(), restart));
-    assert!(kept && (seconds(1)..=seconds(2)).contains(&wait), "{kept}, {wait:?}");
+    assert!(kept && (seconds(2)..=seconds(3)).contains(&wait), "{kept}, {wait:?}");
     let (kept, wait) = outcome(&Sim::new(1).ttl(seconds(30)).plan(plan(restart)));
     assert!(!kept && wait >= seconds(59), "in memory: {kept}, {wait:?}");
 }
