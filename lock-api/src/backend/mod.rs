@@ -120,6 +120,9 @@ pub trait LockBackend: Any + Debug + Send + Sync {
     /// [`Queue`](crate::ContentionReason::Queue) whenever somebody else waits. An id that was
     /// released under a minimum hold is `Held` until that hold is over, and never revived.
     ///
+    /// Take a new id for each acquisition. A backend must remember a released id for as long as an
+    /// acquire of it may be under way, but may forget it after that.
+    ///
     /// # Errors
     /// [`IdReused`](crate::ErrorKind::IdReused) (effect none) if the id is live with another mode,
     /// limit or permits, or was released or given up before, or holds only some of the request's
