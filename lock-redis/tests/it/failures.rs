@@ -156,7 +156,9 @@ fn connection(server: &RedisServer) -> String {
     let mut ids = Vec::new();
     until("it has one connection", || {
         let id = |client: String| client.split(' ').next().unwrap().to_owned();
-        ids = support::connections(server).into_iter().map(id).collect();
+        // A probe has no name, and this thread can't close it while it waits here.
+        let is_named = |client: &String| !client.contains(" name= ");
+        ids = support::connections(server).into_iter().filter(is_named).map(id).collect();
         ids.len() == 1
     });
     ids.remove(0)

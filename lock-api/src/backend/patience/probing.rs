@@ -45,6 +45,8 @@ impl Patience {
             if Box::pin(self.examine(clock, &probe)).await {
                 return self.is_dead.store(true, SeqCst);
             }
+            // The other waits see only with their next step that the silence has ended.
+            sleep(clock, self.step).await;
         }
     }
 
