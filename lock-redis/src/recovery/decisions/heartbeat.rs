@@ -130,8 +130,11 @@ pub(crate) fn answered(
     watch_migration(cx, heartbeat.sent, answer.as_ref().is_err_and(is_migrating));
     let reply = reply::heartbeat(&answer?)?;
     if matches!(reply, HeartbeatReply::Unconfirmed) {
-        let message = "this server has taken over, but most Sentinels don't name it yet";
-        return Err(unavailable(message).with_code("UNCONFIRMED"));
+        let error = unavailable("this server has taken over, but most Sentinels don't name it yet");
+        // A new connection outlives only an error with a code. That of a holder must not, since a
+        // release on it would come before the reclaim, and report the lease as lost.
+        let is_holder = cx.leases.has_any(cx.shard(), cx.now) || cx.leases.is_releasing(cx.shard());
+        return Err(if is_holder { error } else { error.with_code("UNCONFIRMED") });
     }
     let HeartbeatReply::Registered(mut reply) = reply else {
         // The connections are replaced, and the new ones find the next epoch.
