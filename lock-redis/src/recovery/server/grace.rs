@@ -71,6 +71,13 @@ impl Server {
                 (left + Duration::from_millis(5)).mul_f64(1.25).min(CLOSED_BEAT)
             }
         };
-        usual.max(self.epoch.answer.earliest_end.since(now).min(GRACE))
+        let answer = &self.epoch.answer;
+        let age = Duration::from_micros(answer.at.saturating_sub(answer.since));
+        // With many absent processes, renewals wait for an answer from after the first second.
+        let news = match GRACE.checked_sub(age).filter(|_| answer.extends_from.is_none()) {
+            Some(rest) => answer.sent + rest,
+            None => answer.earliest_end,
+        };
+        usual.max(news.since(now).min(GRACE))
     }
 }
