@@ -80,6 +80,14 @@ fn costs(server: &RedisServer) -> [u64; 3] {
     [stat(server, "total_commands_processed"), bytes, cpu("used_cpu_sys") + cpu("used_cpu_user")]
 }
 
+/// How many connections the server has had, and how many of them were no probes, and got a name.
+fn connections(server: &RedisServer) -> [u64; 2] {
+    [
+        stat(server, "total_connections_received"),
+        server.calls("client|setname") + server.calls("client"),
+    ]
+}
+
 /// So many processes with a lease each, on a server with half a core, which stalls and restarts.
 /// `LEASEHOLD_FLEET` sets another number.
 #[test]
@@ -102,11 +110,11 @@ fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
     let (mut starved, mut measured) = (None, Vec::new());
     for restarts in [false, true] {
         drop(starved.take());
-        let mut connections = 0;
+        let mut before = [0; 2];
         if restarts {
             server.restart_empty();
         } else {
-            connections = stat(&server, "total_connections_received");
+            before = connections(&server);
             server.pause();
             pass(SECOND * 2);
             server.resume();
@@ -115,8 +123,14 @@ fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
         let pause = block_on(until_granted(&fleet[0]));
         // Each lease is renewed in this time.
         pass(SECOND * 12);
-        let connections = stat(&server, "total_connections_received") - connections;
-        println!("restart: {restarts}, pause: {pause:?}, connections: {connections}");
+        let after = connections(&server);
+        let [all, connections] = [0, 1].map(|it| after[it] - before[it]);
+        let probes = all.saturating_sub(connections);
+        println!(
+            "restart: {restarts}, pause: {pause:?}, connections: {connections}, probes: {probes}"
+        );
+        // One a second for each silent connection.
+        assert!(probes <= size * 2 * 3, "{probes}");
         // A process has two connections.
         measured.push((pause, connections.saturating_sub(u64::from(restarts) * size * 2)));
         assert!(guards.iter().all(|guard| guard.is_valid()));
