@@ -18,6 +18,7 @@ pub(crate) async fn run(
     let election = locker.election("relay");
     loop {
         let leadership = tokio::select! {
+            biased;
             won = election.campaign() => won?,
             () = stop.cancelled() => return Ok(()),
         };
@@ -33,6 +34,7 @@ pub(crate) async fn run(
             }
         });
         tokio::select! {
+            biased;
             _ = leadership.lost() => if !wrong { worker.abort() },
             stopped = &mut worker => return Ok(stopped?),
         }
