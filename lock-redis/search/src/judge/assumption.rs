@@ -209,7 +209,9 @@ impl<'a> Facts<'a> {
 
     fn survives(&self, number: usize, loss: &Outage, until: Time) -> bool {
         let tenure = &self.pages.tenures[number];
-        if self.steps.iter().any(|(at, _)| *at <= until) {
+        let is_hidden = loss.kind == Kind::Flush
+            && self.seen.registry_returns.iter().any(|at| (loss.back..=until).contains(at));
+        if is_hidden || self.steps.iter().any(|(at, _)| *at <= until) {
             return false;
         }
         let (begins, ends) = self.incident(loss, until);
