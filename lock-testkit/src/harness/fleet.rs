@@ -19,6 +19,7 @@ pub(super) struct Fleet {
     ttl: Duration,
     /// All this as lines of a plan, so that a case repeats it.
     lines: Vec<Line>,
+    late_starts: Vec<Line>,
 }
 
 impl Fleet {
@@ -37,14 +38,20 @@ impl Fleet {
             _ => Duration::ZERO,
         };
         let spread = spread.min(harness.sim.phase_lengths().0 / 10);
+        let mut late_starts = Vec::new();
         if !spread.is_zero() {
             // Client 1 stays the first, since a test may have it prepare things for the others.
-            lines.extend((2..=clients).map(|client| {
+            late_starts.extend((2..=clients).map(|client| {
                 let percent = u32::try_from(mix(mix(seed) ^ u64::from(client)) % 100).unwrap_or(0);
                 Line::start(Who::Client(client), beginning + spread * (percent + 1) / 100)
             }));
         }
-        Self { clients, beginning, ttl, lines }
+        Self { clients, beginning, ttl, lines, late_starts }
+    }
+
+    /// The same clients without late starts. `None` if they have none.
+    pub(super) fn starting_together(&self) -> Option<Self> {
+        (!self.late_starts.is_empty()).then(|| Self { late_starts: Vec::new(), ..self.clone() })
     }
 
     /// The plan of this fleet with these lines, whose times count from its beginning.
@@ -56,7 +63,7 @@ impl Fleet {
                 *span = Span::Time((self.beginning + span.of(self.ttl)).min(Span::LONGEST));
             }
         }
-        FaultPlan::of(self.lines.iter().cloned().chain(lines))
+        FaultPlan::of(self.lines.iter().chain(&self.late_starts).cloned().chain(lines))
     }
 }
 

@@ -73,7 +73,10 @@ impl<'a, S: Subject> Seed<'a, S> {
         if self.harness.sim.is_on_redis() {
             return self.run_on_redis(tally);
         }
-        self.run_each(&[Aimed, Slow, Busy, LateHolder, Mixed, Unconfirmed, Shutdown], tally)
+        self.run_each(&[Aimed, Slow, Busy, LateHolder, Mixed, Unconfirmed, Shutdown], tally)?;
+        // The faults of mixed plans are brief, and do harm only if a rival is waiting just then.
+        let Some(fleet) = self.fleet.starting_together() else { return Ok(()) };
+        Self { fleet, drawing: None, ..*self }.run_each(&[Mixed], tally)
     }
 
     /// Runs on Redis are slow, so most of them go to what the memory server can't show.
