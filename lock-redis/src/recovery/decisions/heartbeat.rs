@@ -1,6 +1,6 @@
 //! The heartbeat: this process says what it may hold, and learns who is awaited.
 
-use std::{mem, time::Duration};
+use std::{collections::BTreeSet, mem, time::Duration};
 
 use leasehold::{Result, Timestamp};
 use redis::Value;
@@ -86,8 +86,13 @@ fn next_manifest(
         Drafting { shard: settings.shard, now: cx.now, margin: settings.margin, counted };
     let covers = match reason {
         Reason::Grant(_) => {
-            let wanted = mem::take(&mut writer.wanted);
-            writer.add(cx.leases, &wanted, drafting)
+            let mut wanted = mem::take(&mut writer.wanted);
+            let covers = writer.add(cx.leases, &wanted, drafting);
+            // Grants that still lack their confirmation go into the next one, all together.
+            let covered: BTreeSet<_> = covers.iter().map(|it| it.id).collect();
+            wanted.retain(|id| !covered.contains(id) && !cx.leases.are_published(&[*id]));
+            writer.wanted = wanted;
+            covers
         }
         // The others have no later piece, in case this process does not get to the end.
         Reason::Announce => writer.add(cx.leases, &[], drafting),
