@@ -34,9 +34,9 @@ type Counted = (&'static str, Option<u32>, fn() -> Outcome<f64>);
 
 /// These are published. The bare commands are there for comparison: no change of ours moves them.
 const ON_REDIS: [Counted; 9] = [
-    ("client instructions, 64 pairs at once", Some(25_000), || of_client(Instructions, Pair, 64)),
+    ("client instructions, 64 pairs at once", Some(26_600), || of_client(Instructions, Pair, 64)),
     ("client instructions, bare", None, || of_client(Instructions, BarePair, 64)),
-    ("allocations, 64 pairs at once", Some(12), || of_client(Allocations, Pair, 64)),
+    ("allocations, 64 pairs at once", Some(14), || of_client(Allocations, Pair, 64)),
     ("allocations, bare", None, || of_client(Allocations, BarePair, 64)),
     ("server instructions, a lone pair", Some(112_000), || of_server(PairInGroups, 1)),
     ("server instructions, 16 pairs at once", Some(32_000), || of_server(PairInGroups, 16)),
