@@ -8,7 +8,7 @@ use super::{Case, Failure, Harness, Subject, seed::Seed, tally::Tally};
 pub struct SearchResult<Op, Out> {
     /// How many seeds were run, including the one that failed. Each seed has seven plans: three of
     /// faults early in a run, one without faults, and three that are drawn from what that one did.
-    /// On Redis it has eight, and with shutdowns one more.
+    /// Some seeds repeat two of them. On Redis it has eight, and with shutdowns one more.
     pub plans: u64,
     /// In how many runs a check gave up without a verdict.
     pub undecided: u64,
