@@ -67,8 +67,8 @@ use leasehold::__internal::Mutex;
 ///
 /// let harness = Harness::new(Drawing).ttl(Config::default().ttl().get());
 /// let failure = harness.hunt(0, 200).failure.expect("the lease can end before the write");
-/// // One client is paused. The other gives up twice after a wait of 10 s, and then has the lock.
-/// assert_eq!((failure.after.faults, failure.after.operations), (1, 4));
+/// // One client is paused. The other starts so late that its wait outlasts the lease.
+/// assert_eq!((failure.after.faults, failure.after.operations), (2, 2));
 /// println!("{failure}");
 /// ```
 #[derive(Debug)]
