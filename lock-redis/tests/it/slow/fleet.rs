@@ -89,10 +89,10 @@ fn connections(server: &RedisServer) -> [u64; 2] {
 }
 
 /// So many processes with a lease each, on a server with half a core, which stalls and restarts.
-/// `LEASEHOLD_FLEET` sets another number.
+/// `LEASEHOLD_FLEET` sets another number. All share one thread, of which 300 take half a core.
 #[test]
 fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
-    let size = std::env::var("LEASEHOLD_FLEET").map_or(300, |it| it.parse().unwrap());
+    let size = std::env::var("LEASEHOLD_FLEET").map_or(150, |it| it.parse().unwrap());
     let mut server = RedisServer::start();
     let hold = async |number: u64| {
         let locker = process(server.url()).await;
