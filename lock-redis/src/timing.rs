@@ -28,11 +28,6 @@ pub(crate) const GLANCE: Duration = Duration::from_millis(500);
 /// The longest round trip to a server that answers *promptly*.
 pub(crate) const PROMPT_ROUND_TRIP: Duration = Duration::from_millis(50);
 
-/// How many round trips a holder needs at most to come back, with TLS: the last glance (1), a probe
-/// (4), as long again for the old connection (4), the Sentinels (1), and a new one up to its
-/// announcement (9).
-const ROUND_TRIPS_TO_RETURN: u128 = 19;
-
 /// With Sentinels or in a Cluster: for how long a primary's grants count after it was confirmed.
 pub(crate) const CONFIRMED_FOR: Duration = Duration::from_secs(3);
 
@@ -50,7 +45,10 @@ pub(crate) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
 
 const _: () = {
     let noticing = GLANCE.as_millis() + PROBE_DELAY.as_millis();
-    let returning = ROUND_TRIPS_TO_RETURN * PROMPT_ROUND_TRIP.as_millis();
+    // With TLS: the last glance, a probe, as long again for the old connection, the Sentinels, and
+    // a new connection up to its announcement.
+    let round_trips = 1 + 4 + 4 + 1 + 9;
+    let returning = round_trips * PROMPT_ROUND_TRIP.as_millis();
     assert!(DIAL_INTERVAL.as_millis() <= noticing, "a server that was away must be found as soon");
     assert!(noticing + returning < SHORTEST_GRACE.as_millis(), "a holder must be back in time");
 

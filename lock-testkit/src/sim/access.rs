@@ -120,7 +120,8 @@ impl Node {
         let mut state = self.world.state();
         let before = state.notes.len();
         if state.lives(self.client, self.life) {
-            let occasion = Occasion::Point(&Point::Sending(name.to_owned()), Sends::Nothing);
+            let point = Point::Sending(name.to_owned());
+            let occasion = Occasion::Point(&point, Sends::Nothing);
             let _no_message = self.world.occur(&mut state, occasion, self.client);
         }
         state.notes.len() > before

@@ -44,7 +44,8 @@ impl Deployed {
         state.host.last_data_loss = last_loss;
         for (event, client) in occasions.into_iter().filter(|(_, client)| *client != FIRST_USER) {
             let client = if client == 0 { state.last_granted.unwrap_or(1) } else { client };
-            let occasion = Occasion::Point(&Point::Event(event), Sends::Nothing);
+            let point = Point::Event(event);
+            let occasion = Occasion::Point(&point, Sends::Nothing);
             let _no_message = world.occur(&mut state, occasion, client);
         }
     }
