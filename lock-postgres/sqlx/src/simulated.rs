@@ -69,7 +69,7 @@ impl Bank {
 fn harness(fence: &'static str) -> Harness<impl Subject<Op = (), Out = i64>> {
     let database = Database::start(fence);
     let shared = Arc::clone(&database);
-    // Each run has a new lock server, whose tokens begin anew.
+    // Each run has a new lock server, whose tokens begin again.
     let reset = move || {
         database.execute(ACCOUNTS);
         database.execute("DELETE FROM leasehold.fences");

@@ -1,4 +1,4 @@
-//! Who runs into a default is told which one it was.
+//! An error or a warning that a default has caused names that default.
 
 use std::future::pending;
 

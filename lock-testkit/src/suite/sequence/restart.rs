@@ -1,7 +1,7 @@
 //! A restart of the server, in the middle of a call and of waits.
 //!
 //! Afterwards the keys must be as they were, except that leases may last up to a ttl longer and
-//! count their ages anew, and that waiters may have lost their order. No wait may have ended
+//! count their ages again, and that waiters may have lost their order. No wait may have ended
 //! with an error, and a call whose error says that it had no effect must have had none.
 
 use std::{pin::pin, time::Duration};
