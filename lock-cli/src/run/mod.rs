@@ -197,10 +197,13 @@ async fn leave(
             "the lock on `{key}` was lost before the command ended: another may have run at the same time"
         )),
         Err(error) if error.is_retryable() && confirmed => {}
-        Err(error) => say(format_args!(
-            "`{key}` may stay locked for another {:.0?}, since the server did not answer: {error}",
-            left()
-        )),
+        Err(error) => {
+            let state = match left().as_secs() {
+                0 => "was left to expire".to_owned(),
+                seconds => format!("may stay locked for another {seconds}s"),
+            };
+            say(format_args!("`{key}` {state}, since the server did not answer: {error}"));
+        }
     }
     signal
 }

@@ -133,6 +133,20 @@ fn a_release_without_an_answer_does_not_change_the_status() {
 }
 
 #[test]
+fn a_release_that_fails_until_the_lease_ends_names_no_time_left() {
+    let place = Place::new();
+    let script = "echo > ready; until [ -e go ]; do sleep 0.1; done";
+    let running = place.start(&["run", "--ttl", "8s", "k", "-c", script]);
+    place.line("ready");
+    place.server.pause();
+    std::fs::write(place.file("go"), "").unwrap();
+    let ended = running.ended();
+    place.server.resume();
+    assert_eq!(ended.status, 0, "{}", ended.err);
+    assert!(ended.err.contains("`k` was left to expire"), "{}", ended.err);
+}
+
+#[test]
 fn a_job_that_ends_during_a_restart_releases_and_holds_nobody_up() {
     let mut place =
         Place::on(RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "always"]));
