@@ -40,7 +40,7 @@ const RESOLUTION: Duration = Duration::from_millis(2);
 ///
 /// The [`LockKey`] is the key's name on the server, byte for byte. If the other library puts
 /// something before the name, add it with a [`Prefix`](leasehold::wrap::Prefix). Server and
-/// database number must be the same, too. In a checkout of Leasehold, `docs/migration.md` lists the
+/// database number must be the same, too. The page `migration` of [`leasehold::guide`] lists the
 /// names and options of the common libraries.
 ///
 /// [`RedisBackend`] does not see these locks, and this backend does not see those of

@@ -2,7 +2,8 @@
 //!
 //! A [`History`] is a plain value. It is made with a [`HistoryBuilder`] while a program runs,
 //! written and read as JSON lines ([`History::write_to`], [`History::read_from`]), and merged from
-//! several processes ([`History::merge`]). The format is described in `docs/history-format.md`.
+//! several processes ([`History::merge`]). The format is described on the page `history_format` of
+//! [`leasehold::guide`].
 //!
 //! A [`Recorder`] around any backend records one. [`check`] compares it with the specification of
 //! leases, and [`linear`] with a [`Model`] of your own. A [`Report`] says why it is wrong, as text

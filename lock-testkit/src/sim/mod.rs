@@ -15,7 +15,7 @@
 //! unused lease may be left on the server. And clients can report failures themselves
 //! ([`Node::fail`]).
 //!
-//! The guide is `docs/simulator.md`.
+//! The page `simulator` of [`leasehold::guide`] shows how to use it.
 
 mod access;
 mod armed;

@@ -138,7 +138,7 @@ pub struct FaultNote {
     pub words: Arc<str>,
 }
 
-/// Something that is wrong with a run. `G1` to `G9` are the guarantees in `docs/guarantees.md`.
+/// Something that is wrong with a run. `G1` to `G9` are the guarantees in [`leasehold::guide`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Finding {

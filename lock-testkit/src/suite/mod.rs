@@ -8,7 +8,7 @@
 //!
 //! On a server, [`check_linearizable`] also runs concurrent programs, and checks their histories.
 //!
-//! The guarantees have the numbers of `docs/guarantees.md`:
+//! The guarantees have the numbers of the page `guarantees` in [`leasehold::guide`]:
 //!
 //! | Family | Guarantees | Promise |
 //! |---|---|---|

@@ -23,7 +23,7 @@ const PAST_DATE: u64 = 1_700_000_000_000_000;
 /// Each client then runs the real Redis backend, and the servers run its real scripts. So a restart
 /// or a failover does to your locks what it does in production. All servers are Redis 7.0.
 /// They are new, so under a plan of your own the first lock waits for their first quarantine.
-/// `docs/simulator.md` lists the faults that plans can then have.
+/// The page `simulator` of [`leasehold::guide`] lists the faults that plans can then have.
 ///
 /// Only the lockers and the backend of a [`Node`](crate::harness::Node) reach these servers. A
 /// [`FencedRedis`](leasehold_redis::FencedRedis), or a backend that the service connects itself,
