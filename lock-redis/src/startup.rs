@@ -119,7 +119,7 @@ impl Startup {
                 runtime: config.runtime.clone(),
             });
             if config.quarantine().is_some() {
-                // A server that has just restarted is in quarantine, mostly for about a second, and
+                // A server that has just restarted is in quarantine, mostly for two seconds, and
                 // would refuse the first lock.
                 let until = core.runtime.now() + SHORT_QUARANTINE;
                 for registration in
