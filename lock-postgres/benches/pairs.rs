@@ -3,15 +3,18 @@
 //! connection for each process, or on up to 16 for the tasks of one. All take turns on one server
 //! that flushes its commits; each figure is a median. The server's processor time needs Linux.
 //!
-//! `cargo bench -p leasehold-postgres`
+//! `cargo bench -p leasehold-postgres --bench pairs`
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a program for people")]
 
-use std::{fs, sync::Arc, time::Duration};
+mod sessions;
+
+use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use leasehold::{LockKey, Locker, Runtime};
 use leasehold_postgres::PostgresBackend;
 use leasehold_test_servers::PostgresServer;
+use sessions::Sessions;
 use tokio_postgres::{Client, NoTls, Statement};
 
 const ROUNDS: usize = 7;
@@ -78,23 +81,10 @@ impl Subject {
     }
 }
 
-/// For how many microseconds these processes have run.
-fn processor_time(sessions: &str) -> f64 {
-    let nanos = |pid| {
-        fs::read_to_string(format!("/proc/{pid}/schedstat"))
-            .ok()?
-            .split(' ')
-            .next()?
-            .parse::<f64>()
-            .ok()
-    };
-    sessions.lines().filter_map(nanos).sum::<f64>() / 1000.0
-}
-
 /// Pairs a second, and the processor time of the server's sessions for each pair.
-async fn measure(subjects: &[Arc<Subject>], load: &Load, sessions: &str) -> [f64; 2] {
+async fn measure(subjects: &[Arc<Subject>], load: &Load, sessions: &Sessions) -> [f64; 2] {
     let runtime = Runtime::tokio();
-    let (used, began) = (processor_time(sessions), runtime.now());
+    let (used, began) = (sessions.processor_time(), runtime.now());
     let clients = (0..load.clients).map(|client| {
         let (subject, runtime) = (Arc::clone(&subjects[client % subjects.len()]), runtime.clone());
         let key = LockKey::new(format!("key:{}", client % load.keys)).unwrap();
@@ -109,7 +99,7 @@ async fn measure(subjects: &[Arc<Subject>], load: &Load, sessions: &str) -> [f64
     });
     let pairs: u32 = join_all(clients).await.into_iter().map(Result::unwrap).sum();
     let (pairs, took) = (f64::from(pairs), runtime.now().since(began));
-    [pairs / took.as_secs_f64(), (processor_time(sessions) - used) / pairs]
+    [pairs / took.as_secs_f64(), (sessions.processor_time() - used) / pairs]
 }
 
 #[tokio::main]
@@ -137,7 +127,7 @@ async fn main() {
                 subjects[2].push(Subject::sql(&url, ROW).await);
             }
         }
-        let sessions = server.sql("SELECT pid FROM pg_stat_activity WHERE client_port > 0");
+        let sessions = Sessions::of(&server);
         let mut rounds = [[[0.0; 2]; 3]; ROUNDS];
         for round in &mut rounds {
             for (subjects, figures) in subjects.iter().zip(round) {

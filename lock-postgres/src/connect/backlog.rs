@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::VecDeque, time::Duration};
 use leasehold::{Error, Timestamp};
 
 use super::{
-    job::{BATCH, Job},
+    job::{BATCH, Job, Priority},
     parts::Parts,
 };
 
@@ -42,6 +42,11 @@ impl Backlog {
     /// Whether there are enough jobs for a whole batch.
     pub(super) fn fills_batch(&self) -> bool {
         self.len() >= BATCH
+    }
+
+    /// How many renewals wait for their turn.
+    pub(super) fn renewals(&self) -> usize {
+        self.queues[Priority::Renewal as usize].len()
     }
 
     fn len(&self) -> usize {
@@ -144,7 +149,7 @@ fn is_kept(job: &Job, now: Timestamp, is_overloaded: &mut bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{connect::Priority, protocol::Op};
+    use crate::protocol::Op;
 
     #[test]
     fn renewals_go_first_and_every_priority_has_a_quarter() {

@@ -34,6 +34,10 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(600);
 const LATENCY_PER_BATCH: Duration = Duration::from_millis(50);
 const MAX_BATCHES: usize = 16;
 
+/// A call also has room for a batch for each so many renewals that wait. So round trips and commits
+/// don't limit the number of leases sooner than the server's processor does.
+const RENEWALS_PER_BATCH: usize = 1_024;
+
 pub(crate) struct Link {
     client: Client,
     socket: Socket,
@@ -107,11 +111,11 @@ impl Link {
         serde_json::from_str(text).map_err(|error| unexpected(&error))
     }
 
-    /// How many batches the next call should carry at most.
-    pub(super) fn capacity(&self) -> usize {
+    /// How many batches the next call should carry at most, if so many renewals wait.
+    pub(super) fn capacity(&self, renewals: usize) -> usize {
         let batches = self.latency.expected().as_millis() / LATENCY_PER_BATCH.as_millis();
         let most = if self.takes_several_batches() { MAX_BATCHES } else { 1 };
-        usize::try_from(batches).unwrap_or(most).clamp(1, most)
+        usize::try_from(batches).unwrap_or(most).max(renewals / RENEWALS_PER_BATCH).clamp(1, most)
     }
 
     /// Into how many parts a batch is split that has met a busy key: as many as take a second.

@@ -188,7 +188,8 @@ impl Worker<'_> {
         };
         let runtime = &self.settings.dialer.runtime;
         let sent = runtime.now();
-        let mut batches = self.jobs.backlog.take(link.capacity(), sent);
+        let capacity = link.capacity(self.jobs.backlog.renewals());
+        let mut batches = self.jobs.backlog.take(capacity, sent);
         if batches.is_empty() {
             return self.connection.put_back(link);
         }

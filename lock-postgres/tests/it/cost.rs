@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold::{Config, Extension, LockBackend as _, Locker, Timestamp};
+use leasehold::{Config, Extension, LockBackend as _, Locker, Runtime, Timestamp};
 use leasehold_postgres::BACKEND_SQL;
 use leasehold_test_servers::PostgresServer;
 use tokio_postgres::Client;
@@ -34,6 +34,21 @@ async fn a_call_is_one_round_trip_and_simultaneous_calls_share_theirs() {
     // Ten batches, of which a call carries a further one for each 50 ms that calls take.
     let further = usize::try_from(RUNTIME.now().since(began).as_millis() / 50).unwrap();
     assert!(together + further >= 10 && together < 64, "{together}");
+}
+
+/// The backend's task runs on this thread, so it finds all renewals waiting.
+#[tokio::test]
+async fn the_more_renewals_wait_the_more_share_a_round_trip() {
+    let _alone = BUSY.lock().await;
+    let relay = Database::new().relay();
+    let backend = patient(relay.url()).runtime(Runtime::tokio()).connect().await.unwrap();
+    let lease = request("a", LONG);
+    let before = relay.round_trips();
+    // These are 160 batches. The lease does not exist, so that they cost the server little.
+    let renewals = (0..10_240).map(|_| backend.extend(lease.key(), lease.id(), lease.ttl()));
+    assert!(join_all(renewals).await.iter().all(Result::is_ok));
+    let round_trips = relay.round_trips() - before;
+    assert!(round_trips < 80, "{round_trips}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
