@@ -1,4 +1,4 @@
-//! What the library logs, as lines on stderr, for `--verbose` and for services.
+//! What the library logs, as lines on stderr.
 
 use std::{
     cell::RefCell,
@@ -8,6 +8,7 @@ use std::{
 use tracing::{
     Event, Level, Metadata, Subscriber,
     field::{Field, Visit},
+    level_filters::LevelFilter,
 };
 use tracing_subscriber::{
     Layer,
@@ -17,14 +18,14 @@ use tracing_subscriber::{
 
 use crate::status::say;
 
-/// From now on, prints warnings as lines on stderr.
-pub(crate) fn show_warnings() {
-    let _there_is_one = tracing::subscriber::set_global_default(registry().with(Lines));
+/// From now on, prints these warnings as lines on stderr.
+pub(crate) fn show(warnings: Warnings) {
+    let _there_is_one = tracing::subscriber::set_global_default(registry().with(warnings));
 }
 
 /// Prints the warnings of `read` also without `--verbose`: a setting may not mean what was meant.
 pub(crate) fn with_warnings<T>(read: impl FnOnce() -> T) -> T {
-    tracing::subscriber::with_default(registry().with(Lines), read)
+    tracing::subscriber::with_default(registry().with(Warnings::All), read)
 }
 
 thread_local! {
@@ -46,11 +47,26 @@ impl Drop for HeldBack {
     }
 }
 
-struct Lines;
+/// Which of the library's warnings are printed.
+#[derive(Clone, Copy)]
+pub(crate) enum Warnings {
+    /// For `--verbose` and for services.
+    All,
+    /// Only that the new schema can stop a replication, which no later run would repeat.
+    Installation,
+}
 
-impl<S: Subscriber> Layer<S> for Lines {
+impl<S: Subscriber> Layer<S> for Warnings {
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::WARN)
+    }
+
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        *metadata.level() <= Level::WARN && metadata.target().starts_with("leasehold")
+        let target = match self {
+            Self::All => "leasehold",
+            Self::Installation => "leasehold_postgres::preflight::publications",
+        };
+        *metadata.level() <= Level::WARN && metadata.target().starts_with(target)
     }
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {

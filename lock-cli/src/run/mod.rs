@@ -18,6 +18,7 @@ use leasehold::{Error, Guard, LockKey, Locker, Loss, Release, Runtime, Timestamp
 use crate::{
     args::{Elect, Program, Run},
     backend::Settings,
+    log::{self, Warnings},
     server::{LAST_WORDS, OutageTimeout, Server},
     show,
     status::{self, Failure, say},
@@ -34,9 +35,7 @@ pub(crate) async fn run(args: Run, server: &Server) -> Result<u8, Failure> {
     if let Some(why) = args.refused() {
         return Err(Failure::new(status::USAGE, why));
     }
-    if args.lease.verbose {
-        crate::log::show_warnings();
-    }
+    log::show(if args.lease.verbose { Warnings::All } else { Warnings::Installation });
     // Bad usage is reported before a bad setting of the server.
     let settings = server.config(args.lease.verbose);
     let terms = Terms::of_run(&args, settings.as_ref().ok().map(Settings::kind))?;
@@ -49,7 +48,7 @@ pub(crate) async fn run(args: Run, server: &Server) -> Result<u8, Failure> {
 
 /// Runs a command on one host at a time, for as long as any host can run it.
 pub(crate) async fn elect(args: Elect, server: &Server) -> Result<u8, Failure> {
-    crate::log::show_warnings();
+    log::show(Warnings::All);
     let settings = server.config(args.lease.verbose);
     let terms = Terms::of_elect(&args, settings.as_ref().ok().map(Settings::kind))?;
     hold(&terms, &args.program, &settings?).await
@@ -116,7 +115,7 @@ async fn run_under_lease(
 ) -> Result<Ended, Failure> {
     let runtime = locker.runtime();
     let (since, token) = (runtime.now(), guard.token());
-    let held_back = crate::log::hold_back();
+    let held_back = log::hold_back();
     // This process may have been stopped since the grant.
     let started = guard
         .is_valid()

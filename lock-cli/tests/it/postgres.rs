@@ -55,6 +55,17 @@ fn the_printed_schema_installs_what_check_misses() {
 }
 
 #[test]
+fn only_the_run_that_installs_warns_of_a_publication() {
+    let place = Place::new();
+    let server = PostgresServer::start();
+    server.sql("CREATE PUBLICATION whole FOR ALL TABLES");
+    let run = || place.start_with(&["run", "k", "true"], on(&server.url())).ended();
+    let first = run();
+    assert!(first.status == 0 && first.err.contains("the publication whole"), "{}", first.err);
+    assert_eq!(run().err, "");
+}
+
+#[test]
 fn two_servers_a_visible_password_and_a_missing_certificate_are_refused() {
     let (place, url) = (Place::new(), "postgres://127.0.0.1:1/shop");
     let both = place.start_with(&["list"], |command| {

@@ -55,12 +55,8 @@ pub(crate) async fn check(settings: &Checked, schema_option: Option<&str>) -> Re
 pub(crate) async fn admit(mut link: Link, settings: &Checked, install: bool) -> Result<Link> {
     let mut facts = Facts::read(&mut link, settings).await?;
     or_refuse(&judge(&facts, settings, install))?;
-    if install
-        && facts.can_improve()
-        && facts.lacks_a_table()
-        && let Some(found) = publications::check(&mut link, &facts, settings).await?
-    {
-        observe::warn!(server = settings.dialer.server, "{} -> {}", found.reason, found.remedy);
+    if install && facts.can_improve() && facts.lacks_a_table() {
+        publications::warn(&mut link, &facts, settings).await?;
     }
     // Of processes that start together, one installs and the others only wait for it. If that one
     // fails, each has a try of its own.

@@ -1,7 +1,7 @@
 //! Finds the publications that take in every new table of the schema. A subscriber that lacks such
 //! a table stops at its first row, and then gets none of the application's tables either.
 
-use leasehold::Result;
+use leasehold::{Result, observe};
 
 use super::{
     Finding,
@@ -41,4 +41,12 @@ pub(super) async fn check(
                   tables";
     let severity = if facts.lacks_a_table() { Warn } else { Note };
     Ok((!names.is_empty()).then(|| Finding::new("publication", severity, &reason, remedy)))
+}
+
+/// Logs what [`check`] finds. The command prints this module's warnings also without `--verbose`.
+pub(super) async fn warn(link: &mut Link, facts: &Facts, settings: &Checked) -> Result<()> {
+    if let Some(found) = check(link, facts, settings).await? {
+        observe::warn!(server = settings.dialer.server, "{} -> {}", found.reason, found.remedy);
+    }
+    Ok(())
 }
