@@ -116,6 +116,12 @@ impl Facts {
         if facts.shows_status() {
             facts.status = link.read(&schema.rewrite(STATUS), patience).await?;
         }
+        // The version is in a row, which a copy of the data brings without the functions.
+        if facts.lacking(&PARTS_SINCE_3) == PARTS_SINCE_3
+            && let Some(Status { version: version @ 3, .. }) = &mut facts.status
+        {
+            *version = 2;
+        }
         Ok(facts)
     }
 

@@ -228,6 +228,17 @@ async fn the_fence_is_upgraded_alone_and_the_script_leaves_the_session_as_it_was
     assert_eq!(number(&migration, unchanged).await, 1);
 }
 
+/// As on a logical subscriber whose publisher was upgraded: rows are copied, and functions are not.
+#[tokio::test]
+async fn schema_2_with_the_data_of_schema_3_serves_as_it_is_and_is_upgraded() {
+    let it = Released::second().await;
+    run(&it.owner, "UPDATE leasehold.meta SET version = 3").await;
+    granted(&connect(&it.application).await, &request("a", LONG)).await;
+    assert_eq!(findings(&patient(&it.application)).await[0], ("schema", Severity::Warn));
+    connect(&it.owner).await;
+    all_is_there(&it).await;
+}
+
 /// The sample was restored beside the settings of an installation, and then a standby was promoted.
 #[tokio::test]
 async fn a_released_schema_of_another_name_that_a_restore_has_broken_is_repaired() {
