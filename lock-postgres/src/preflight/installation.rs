@@ -53,12 +53,11 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
             (lacks(format!("the row of {}", name.qualified("meta"))), "repairs", Refuse)
         }
         Schema::Old => {
-            let flaw = match version {
-                1 => "a crowd of waiters is not served",
-                _ => "slow commits can cost leases",
-            };
+            let crowd = if version == 1 { "a crowd of waiters is not served, " } else { "" };
             let reason = format!(
-                "the schema has version {version}, on which {flaw}; the current one is {VERSION}"
+                "the schema has version {version}, on which {crowd}slow commits can cost leases, \
+                 a busy key can fail calls on other keys, and a failover after a restore can stop \
+                 all locks; the current one is {VERSION}"
             );
             (reason, "upgrades", Warn)
         }

@@ -74,8 +74,9 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
         let reason =
             format!("a failover can lose the last grants, so new locks wait {wait} after one");
         let remedy = format!(
-            "keep every ttl within that time, or {synchronous}; then, or for the time of a planned \
-             switchover, UPDATE {meta} SET failover_wait = '0'"
+            "keep every ttl within that time, or {synchronous}; then, or for a planned switchover \
+             as in \"A failover without the pause\" in docs/postgres.md, UPDATE {meta} SET \
+             failover_wait = '0'"
         );
         (Note, reason, remedy)
     } else {

@@ -13,6 +13,7 @@ use crate::{
     error::unexpected,
     inbox::Inbox,
     protocol::{Answer, Batch, By, Op, Reply},
+    schema::LockSchema,
 };
 
 /// The fence refuses a token that is further ahead of the server's clock.
@@ -44,7 +45,9 @@ pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Fi
     };
     link.close();
     Ok(match reply {
-        Ok(replies) => replies.iter().find_map(|it| quarantine(it).or_else(|| clock(it, ttl))),
+        Ok(replies) => replies
+            .iter()
+            .find_map(|it| quarantine(it, &settings.schema).or_else(|| clock(it, ttl))),
         Err(error) => {
             let repair = "as the owner of the schema, run what `leasehold schema` prints";
             let remedy = if error.is_retryable() { slow } else { repair };
@@ -53,10 +56,18 @@ pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Fi
     })
 }
 
-fn quarantine(reply: &Reply) -> Option<Finding> {
+fn quarantine(reply: &Reply, schema: &LockSchema) -> Option<Finding> {
     let left = reply.quarantine.div_ceil(1_000_000);
-    let reason = format!("leases may have been lost, so new locks wait {left} s more");
-    (left > 0).then(|| Finding::new("lock", Warn, &reason, "wait for that"))
+    let mut reason = format!("leases may have been lost, so new locks wait {left} s more");
+    if reply.quarantine > reply.failover_wait {
+        reason += "; since that began, failover_wait was lowered or the clock was set back";
+    }
+    let remedy = format!(
+        "wait for that; or, if no lease was lost or your longest ttl has passed since, UPDATE {} \
+         SET closed_until = 0",
+        schema.qualified("meta")
+    );
+    (left > 0).then(|| Finding::new("lock", Warn, &reason, &remedy))
 }
 
 /// Tokens never fall, so they stay ahead of a clock that was set back.

@@ -52,3 +52,16 @@ async fn the_preflight_reports_tokens_that_the_fence_refuses_and_the_manual_has_
     let token = granted(&backend, &request("a", LONG)).await.token;
     run(&url, &format!("SELECT leasehold.fence('a', {token})")).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_preflight_says_how_to_end_a_pause_that_the_clock_has_prolonged() {
+    let url = Database::new().url();
+    let backend = connect(&url).await;
+    run(&url, "UPDATE leasehold.meta SET timeline = '0'").await;
+    backend.health().await.unwrap();
+    run(&url, &shifted_clock(-7_200)).await;
+    let found = patient(&url).preflight().await.unwrap().remove(0);
+    assert!(found.reason.contains("the clock was set back"), "{found}");
+    run(&url, &found.remedy[found.remedy.find("UPDATE").unwrap()..]).await;
+    granted(&backend, &request("a", LONG)).await;
+}
