@@ -23,6 +23,7 @@ const SEARCH_DATE: u64 = 1_800_000_000_000_000;
 pub fn on_tuned_redis(sim: Sim, mut redis: SimRedis, tune: impl FnOnce(&mut Tuning)) -> Sim {
     tune(&mut redis.tuning);
     redis.checks_plans = false;
+    redis.shortens_first_quarantine = false;
     redis.wall_clock_ahead = SEARCH_DATE;
     sim.on_redis(redis).timer_resolution(Duration::from_secs(1))
 }

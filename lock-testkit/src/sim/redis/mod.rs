@@ -6,6 +6,7 @@
 mod cluster;
 mod deployed;
 mod faults;
+mod first_epoch;
 mod lacks;
 mod network;
 mod process;

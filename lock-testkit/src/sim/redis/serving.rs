@@ -3,7 +3,7 @@
 use std::mem;
 
 use super::{
-    Event,
+    Event, first_epoch,
     network::Host,
     process::{Bytes, ConnectionId, Reply, read_command, text},
     setup::Topology,
@@ -35,7 +35,7 @@ impl Site {
             } else if busy_until > now {
                 return self.schedule(busy_until, Due::Turn(host));
             }
-            let Some((client, words)) = self.next_command(id) else {
+            let Some((client, mut words)) = self.next_command(id) else {
                 self.unit_mut(host).readable.pop_front();
                 continue;
             };
@@ -43,7 +43,7 @@ impl Site {
             unit.busy_until = now + unit.cost;
             let reply = match host {
                 _ if unit.throttles > 0 => Reply::Error("ERR max requests limit exceeded".into()),
-                Host::Server(server) => self.run(server, id, client, &words),
+                Host::Server(server) => self.run(server, id, client, &mut words),
                 Host::Sentinel(sentinel) => self.ask_sentinel(sentinel, &words),
                 Host::Client(_) => Reply::Nil,
             };
@@ -78,8 +78,12 @@ impl Site {
         server: usize,
         connection: ConnectionId,
         client: u32,
-        words: &[Bytes],
+        words: &mut [Bytes],
     ) -> Reply {
+        let shard = self.servers[server].shard;
+        if self.setup.shortens_first_quarantine && !self.opened_shards.contains(&shard) {
+            first_epoch::shorten_quarantine(words);
+        }
         self.set_context(server);
         let was_open = self.servers[server].is_open;
         let process = &mut self.servers[server].process;
@@ -90,12 +94,13 @@ impl Site {
         if let Some(life) = written.iter().find(|name| stored::is_life(name)) {
             let is_open = stored::open_epoch(&process.data, life, process.millis()).is_some();
             self.servers[server].is_open = is_open;
+            self.opened_shards.extend(is_open.then_some(shard));
             self.occasions.push(("heartbeat", client));
             self.occasions.extend((is_open && !was_open).then_some(("opening", client)));
         } else if !written.is_empty() {
             // The script with which a client tries a new server stores nothing.
             let has_stored = written.iter().any(|name| process.data.get(name, 0).is_some());
-            self.last_used = self.servers[server].shard;
+            self.last_used = shard;
             self.occasions.extend((has_stored && !was_open).then_some(("reclaim", client)));
         }
         if !written.is_empty() {

@@ -54,6 +54,8 @@ pub struct SimRedis {
     pub(crate) tuning: Tuning,
     /// Whether a plan is refused if it names what these servers lack.
     pub(crate) checks_plans: bool,
+    /// Whether [new servers grant sooner](super::first_epoch) than real ones.
+    pub(crate) shortens_first_quarantine: bool,
     /// What the wall clocks of the servers are ahead of the simulation's, in µs.
     pub(crate) wall_clock_ahead: u64,
 }
@@ -166,6 +168,7 @@ impl SimRedis {
             settings,
             tuning,
             checks_plans: true,
+            shortens_first_quarantine: true,
             wall_clock_ahead: PAST_DATE,
         }
     }

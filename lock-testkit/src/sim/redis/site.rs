@@ -39,6 +39,8 @@ pub(super) struct Site {
     pub(super) old_primary: Option<usize>,
     /// The shard on which a script has last changed a lock.
     pub(super) last_used: usize,
+    /// The shards that have ever had an open epoch.
+    pub(super) opened_shards: BTreeSet<usize>,
     pub(super) connections: BTreeMap<ConnectionId, Connection>,
     /// The attempts to connect whose packets are lost.
     pub(super) dials: Vec<(u32, Host, Waker)>,
@@ -116,6 +118,7 @@ impl Site {
             failover: None,
             old_primary: None,
             last_used: 0,
+            opened_shards: BTreeSet::new(),
             connections: BTreeMap::new(),
             dials: Vec::new(),
             opened: 0,

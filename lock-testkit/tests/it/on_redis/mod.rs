@@ -2,6 +2,7 @@
 
 mod faults;
 mod setups;
+mod stored;
 
 use std::time::Duration;
 
