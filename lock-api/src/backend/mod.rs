@@ -230,9 +230,10 @@ pub trait LockBackend: Any + Debug + Send + Sync {
         self.inner_backend().map_or_else(|| key.as_str().to_owned(), |inner| inner.fence_name(key))
     }
 
-    /// Leaves the backend: this process is about to end, and holds nothing any more. A backend that
-    /// keeps a list of possible holders removes the process from it. Called by
-    /// [`Locker::shutdown`](crate::Locker::shutdown). By default it does nothing.
+    /// Leaves the backend: this process is about to end. A backend that keeps a list of possible
+    /// holders removes the process from it, if it holds nothing. This ends no lease, since another
+    /// locker may use the same backend. Called by [`Locker::shutdown`](crate::Locker::shutdown). By
+    /// default it does nothing.
     async fn sign_off(&self) {}
 
     /// The operation that a node of a [quorum](crate::wrap::QuorumBackend) needs, if the backend

@@ -83,12 +83,16 @@ fn right_clients_pass_every_case() {
     }
 }
 
-#[test]
-fn a_restart_that_forgets_any_kind_of_change_is_found() {
+fn every_change() -> impl Iterator<Item = Change> {
     use Change::*;
     let grants = [ExclusiveGrant, SharedGrant, GrantWithMinimumHold, Resume];
     let others = [Renewal, Batch, Release, Revocation, Downgrade, ReturnOfPermits, Raise];
-    for change in grants.into_iter().chain(others) {
+    grants.into_iter().chain(others)
+}
+
+#[test]
+fn a_restart_that_forgets_any_kind_of_change_is_found() {
+    for change in every_change() {
         let forgetful = Remotes { time: Time::Paused, flaw: None, forgets: Some(change) };
         let message = forgetful.fails("generated_restarts");
         assert!(message.contains("restart the server"), "{change:?}: {message}");
@@ -128,7 +132,29 @@ fn an_answer_that_a_restart_loses_must_have_an_unknown_effect() {
         let message = losing(Effect::None).fails("generated_restarts");
         assert!(message.contains("that call fails with `Effect::None`"), "{change:?}: {message}");
         let report = losing(Effect::Unknown).run("restart");
-        assert_eq!(report.passed.len(), 4, "{change:?}: {report}");
+        assert_eq!(report.passed.len(), 7, "{change:?}: {report}");
+    }
+}
+
+#[test]
+fn a_wrong_effect_of_any_kind_of_change_is_found() {
+    for change in every_change() {
+        let losing = |effect| Remotes::with(Flaw::LosesAnswers(change, effect), Time::Paused);
+        let message = losing(Effect::None).fails("without_effect");
+        assert!(message.contains(" has made "), "{change:?}: {message}");
+        let report = losing(Effect::Unknown).run("without_effect");
+        assert_eq!(report.passed.len(), 1, "{change:?}: {report}");
+    }
+}
+
+#[test]
+fn a_restart_that_prolongs_a_wait_or_repeats_a_revocation_is_found() {
+    for (flaw, case, words) in [
+        (Flaw::ARestartProlongsWaits, "keeps_its_deadline", "too late"),
+        (Flaw::RepeatsRevocations, "not_repeated", "the next holder is revoked"),
+    ] {
+        let message = Remotes::with(flaw, Time::Paused).fails(case);
+        assert!(message.contains(words), "{flaw:?}: {message}");
     }
 }
 
@@ -139,6 +165,7 @@ fn flaws_at_large_values_and_after_a_sign_off_are_found() {
         (Flaw::CountsHolders(1_024), "large_semaphore", "to be held"),
         (Flaw::MinimumHoldsOfAnHour, "longest_minimum_hold", "too short"),
         (Flaw::DeadlinesIn32Bits, "distant_deadline", "has ended"),
+        (Flaw::SigningOffFreesEveryKey, "outlasts_its_sign_off", ":held"),
         (Flaw::SigningOffEndsMinimumHolds, "outlasts_its_sign_off", "after the sign-off"),
     ] {
         let message = Remotes::with(flaw, Time::Paused).fails(case);

@@ -86,8 +86,9 @@ fn flaws_between_processes_are_found() {
 }
 
 #[test]
-fn a_server_that_forgets_in_a_restart_fails_every_case_with_one() {
-    let report = Suite::run_those(&Unlogged, |name| name.contains("restart"));
+fn a_server_that_forgets_in_a_restart_fails_every_case_on_what_it_keeps() {
+    let report =
+        Suite::run_those(&Unlogged, |name| name.contains("restart") && !name.starts_with("g8"));
     assert_eq!((report.failed.len(), report.passed.len()), (4, 0), "{report}");
 }
 

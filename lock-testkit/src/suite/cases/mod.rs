@@ -21,6 +21,7 @@ pub(crate) mod min_hold;
 pub(crate) mod ownership;
 pub(crate) mod processes;
 pub(crate) mod queue;
+pub(crate) mod restarts;
 pub(crate) mod several_keys;
 pub(crate) mod shared;
 pub(crate) mod sizes;

@@ -1,18 +1,14 @@
-//! Promises between processes, and over a crash of the server. A case does not apply if the
-//! fixture has no second client, or no restart.
+//! Promises between processes. A case does not apply if the fixture has no second client.
 
 use std::{thread, time::Duration};
 
 use futures::future::join;
 use leasehold::{
-    Capability, ErrorKind, Extension, FencingToken, LockBackend, Release, Timestamp,
-    backend::{Acquire, AcquireRequest, Raise, Resume, ResumeRequest, TryAcquire},
+    Capability, ErrorKind, Extension, FencingToken, LockBackend, Release,
+    backend::{AcquireRequest, Raise, Resume, ResumeRequest, TryAcquire},
 };
 
-use crate::suite::{
-    sequence::restart_until_it_grants,
-    trial::{Lease, Trial, UNDER_WAY, expect_ok, holding, ttl},
-};
+use crate::suite::trial::{Lease, Trial, UNDER_WAY, expect_ok, holding, ttl};
 
 /// Requests of one client may be served one after the other anyway. Those of two truly race.
 pub(crate) async fn g1_of_two_clients_that_try_at_once_at_most_one_is_granted(trial: &Trial) {
@@ -93,12 +89,13 @@ pub(crate) async fn g4_a_client_that_signs_off_touches_nobody(trial: &Trial) {
     assert!(after.grant.token > before.grant.token, "{after:?} after {before:?}");
 }
 
-/// A process that ends holds nothing, but others still rely on what it has left behind.
+/// Others rely on what a process has left behind. And when one of its lockers is shut down, another
+/// may still hold a lease.
 pub(crate) async fn g1_what_a_client_was_promised_outlasts_its_sign_off(trial: &Trial) {
     let Some(leaving) = trial.take_second_client() else { return };
     let began = trial.now();
     let request = |name| trial.request(&trial.key(name), trial.long());
-    let mut kept = Vec::new();
+    let mut kept = vec![take(trial, &*leaving, &request("held")).await];
     if trial.has(Capability::MinHold) {
         let permit =
             trial.has(Capability::Shared).then(|| trial.shared(&trial.key("permit"), 1, 1));
@@ -154,80 +151,4 @@ pub(crate) async fn g1_what_a_client_was_promised_outlasts_its_sign_off(trial: &
 
 async fn take(trial: &Trial, client: &dyn LockBackend, request: &AcquireRequest) -> Lease {
     trial.granted(request, &expect_ok(client.try_acquire(request).await))
-}
-
-/// Each way to wait, of each client. Generated sequences have only those that a queue shows.
-pub(crate) async fn g7_a_wait_outlasts_a_restart(trial: &Trial) {
-    if !trial.can_restart() {
-        return;
-    }
-    let mut requests = Vec::new();
-    for client in ["first", "second"] {
-        let [one, read, a, b] =
-            ["one", "read", "a", "b"].map(|it| trial.key(&format!("{client}:{it}")));
-        requests.push(trial.request(&one, trial.long()));
-        requests.extend(trial.has(Capability::Shared).then(|| trial.read(&read)));
-        requests.extend(
-            trial.has(Capability::SeveralKeys).then(|| trial.request_all(&[a, b], trial.long())),
-        );
-    }
-    let (of_one, of_the_other) = requests.split_at(requests.len() / 2);
-    for (one, other) in of_one.iter().zip(of_the_other) {
-        trial.give_to_the_other_client(other.id(), one.id());
-    }
-    let mut holders = Vec::new();
-    let mut waits = Vec::new();
-    for request in &requests {
-        holders.push(trial.hold(request.key()).await);
-        waits.push(trial.wait_until(request, Timestamp::MAX));
-    }
-    trial.linger().await;
-    restart_until_it_grants(trial).await;
-    trial.settle().await;
-    for (holder, wait) in holders.iter().zip(&mut waits) {
-        if wait.is_finished() && !trial.too_late(holder.grant.since, holder.grant.ttl) {
-            panic!("a restart has ended the wait behind {holder:?}: {:?}", wait.await);
-        }
-        expect_ok(trial.once_it_answers(|| trial.backend.release(&holder.key, holder.id)).await);
-    }
-    for ended in trial.finish(waits).await {
-        assert!(matches!(ended, Ok(Ok(Acquire::Granted(_)))), "a wait over a restart: {ended:?}");
-    }
-}
-
-/// The server keeps the lease, or grants nothing until it must have ended.
-pub(crate) async fn g1_a_restart_gives_a_held_key_to_nobody_else(trial: &Trial) {
-    if !trial.can_restart() {
-        return;
-    }
-    let lease = trial.hold(&trial.key("a")).await;
-    trial.restart().await;
-    let other = trial.request(&lease.key, trial.long());
-    let outcome = expect_ok(trial.once_it_answers(|| trial.backend.try_acquire(&other)).await);
-    let granted = matches!(outcome, TryAcquire::Granted(_));
-    assert!(
-        !granted || trial.too_late(lease.grant.since, lease.grant.ttl),
-        "after a restart, {outcome:?} beside {lease:?}"
-    );
-}
-
-pub(crate) async fn g2_tokens_grow_over_a_restart(trial: &Trial) {
-    if !trial.can_restart() {
-        return;
-    }
-    let before = trial.is_free(&trial.key("a")).await;
-    trial.restart().await;
-    let after = granted_at_last(trial, &trial.request(&before.key, trial.long())).await;
-    assert!(after.grant.token > before.grant.token, "{after:?} after {before:?}");
-}
-
-/// Waits out a quarantine, which may last as long as the longest lease.
-async fn granted_at_last(trial: &Trial, request: &AcquireRequest) -> Lease {
-    let deadline = trial.now() + trial.long().get() * 2;
-    let outcome =
-        trial.finish_within(trial.long().get() * 5 / 2, [trial.backend.acquire(request, deadline)]);
-    match outcome.await.pop() {
-        Some(Ok(Acquire::Granted(grant))) => trial.granted(request, &TryAcquire::Granted(grant)),
-        other => panic!("a free key is not granted after a restart: {other:?}"),
-    }
 }

@@ -25,7 +25,12 @@ mod waiter;
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 
-pub(super) use self::{names::alike, restart::begin as restart_until_it_grants, step::Mix};
+pub(super) use self::{
+    names::alike,
+    restart::{begin as restart_until_it_grants, suspend_over},
+    send::had_no_effect,
+    step::Mix,
+};
 use self::{
     player::Player,
     restart::Restart,

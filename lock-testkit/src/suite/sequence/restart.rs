@@ -22,7 +22,7 @@ use super::{
 use crate::{call::Request, suite::trial::Trial};
 
 /// A restart that several sequences await. Its output is how long the server granted nothing.
-pub(super) type Restart<'a> = Shared<BoxFuture<'a, Duration>>;
+pub(in crate::suite) type Restart<'a> = Shared<BoxFuture<'a, Duration>>;
 
 /// Restarts the server, and waits until each client is granted a free key again. A quarantine may
 /// last as long as the longest lease.
@@ -214,15 +214,8 @@ async fn send_over(
 ) -> Option<Vec<Event>> {
     let end = Some(trial.now() + trial.long().get() * 2);
     if trial.is_virtual() || dice.one_in(3) {
-        let mut call = pin!(maybe_done(send_until_certain(trial, call, end)));
-        poll_times(call.as_mut(), dice.among([1, 1, 2])).await;
-        // The restart ends with calls, which may need a connection that this one has.
-        let resumed = async {
-            trial.linger().await;
-            call.as_mut().await;
-        };
-        join(restart, resumed).await;
-        return call.take_output().flatten();
+        let call = send_until_certain(trial, call, end);
+        return suspend_over(trial, restart, call, dice.among([1, 1, 2])).await;
     }
     let delay = Duration::from_millis(dice.among([0, 1, 2, 4, 10, 30]));
     let call = async {
@@ -230,4 +223,22 @@ async fn send_over(
         send_until_certain(trial, call, end).await
     };
     join(restart, call).await.1
+}
+
+/// Polls a call so many times, and suspends it while the server crashes.
+pub(in crate::suite) async fn suspend_over<T: Send>(
+    trial: &Trial,
+    restart: Restart<'_>,
+    call: impl Future<Output = T> + Send,
+    polls: u32,
+) -> T {
+    let mut call = pin!(maybe_done(call));
+    poll_times(call.as_mut(), polls).await;
+    // The restart ends with calls, which may need a connection that this one has.
+    let resumed = async {
+        trial.linger().await;
+        call.as_mut().await;
+    };
+    join(restart, resumed).await;
+    call.take_output().unwrap_or_else(|| unreachable!("the call has ended"))
 }

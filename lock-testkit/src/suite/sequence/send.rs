@@ -113,7 +113,7 @@ fn is_retryable(answer: &Result<Response>) -> bool {
     }
 }
 
-fn had_no_effect(answer: &Result<Response>) -> bool {
+pub(in crate::suite) fn had_no_effect(answer: &Result<Response>) -> bool {
     let says_so = |error: &Error| error.effect() == Effect::None;
     match answer {
         Ok(Response::ExtendMany(each)) => each.iter().all(|one| one.as_ref().is_err_and(says_so)),

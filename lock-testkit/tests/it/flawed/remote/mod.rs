@@ -30,6 +30,10 @@ pub(crate) enum Flaw {
     ARestartEndsWaits(usize),
     /// A restart loses the answer to a change of this kind, and the error names this effect.
     LosesAnswers(Change, Effect),
+    /// After a restart, a wait has its whole time again.
+    ARestartProlongsWaits,
+    /// It sends a revocation again if a restart has lost the answer.
+    RepeatsRevocations,
     /// It counts only so many holders of permits.
     CountsHolders(usize),
     MinimumHoldsOfAnHour,
@@ -193,6 +197,7 @@ impl LockBackend for Remote {
             let millis = u64::try_from(deadline.since(self.runtime.now()).as_millis()).unwrap();
             deadline = self.runtime.now() + Duration::from_millis(millis % (1 << 32));
         }
+        let length = deadline.since(self.runtime.now());
         let mut restarts = self.server.copies.subscribe();
         loop {
             let mut wait = self.wait(request, deadline).boxed();
@@ -205,6 +210,9 @@ impl LockBackend for Remote {
                     woken.0 = None;
                     return ended;
                 }
+            }
+            if self.is(Flaw::ARestartProlongsWaits) {
+                deadline = self.runtime.now() + length;
             }
             if matches!(self.flaw, Some(Flaw::ARestartEndsWaits(keys)) if request.keys().len() >= keys)
             {

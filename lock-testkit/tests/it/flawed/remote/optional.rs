@@ -23,14 +23,20 @@ impl BatchBackend for Remote {
         leases: &[ExtendRequest],
         end: Timestamp,
     ) -> Vec<Result<Extension>> {
-        change!(self, Change::Batch, [leases], |it| it.extend_many(&leases, end))
+        let answers = change!(self, Change::Batch, [leases], |it| it.extend_many(&leases, end));
+        let delivered = self.deliver(Change::Batch, answers).await;
+        delivered.unwrap_or_else(|error| vec![Err(error); leases.len()])
     }
 }
 
 #[async_trait]
 impl AdminBackend for Remote {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
-        change!(self, Change::Revocation, [key], |it| it.revoke(&key))
+        let answer = change!(self, Change::Revocation, [key], |it| it.revoke(&key))?;
+        if self.is(Flaw::RepeatsRevocations) && self.restarts_under_way().await {
+            return self.revoke(key).await;
+        }
+        self.deliver(Change::Revocation, answer).await
     }
 
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
@@ -52,12 +58,15 @@ impl AdminBackend for Remote {
 impl DowngradeBackend for Remote {
     async fn downgrade(&self, key: &LockKey, id: LeaseId) -> Result<Downgrade> {
         let id = self.hit(Change::Downgrade, key, id).await?;
-        change!(self, Change::Downgrade, [key], |it| it.downgrade(&key, id))
+        let answer = change!(self, Change::Downgrade, [key], |it| it.downgrade(&key, id))?;
+        self.deliver(Change::Downgrade, answer).await
     }
 
     async fn keep_permits(&self, key: &LockKey, id: LeaseId, permits: u32) -> Result<Downgrade> {
         let id = self.hit(Change::ReturnOfPermits, key, id).await?;
-        change!(self, Change::ReturnOfPermits, [key], |it| it.keep_permits(&key, id, permits))
+        let answer =
+            change!(self, Change::ReturnOfPermits, [key], |it| it.keep_permits(&key, id, permits))?;
+        self.deliver(Change::ReturnOfPermits, answer).await
     }
 }
 
@@ -65,7 +74,8 @@ impl DowngradeBackend for Remote {
 impl VotingBackend for Remote {
     async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
         let id = self.hit(Change::Raise, key, id).await?;
-        change!(self, Change::Raise, [key], |it| it.raise(&key, id, token))
+        let answer = change!(self, Change::Raise, [key], |it| it.raise(&key, id, token))?;
+        self.deliver(Change::Raise, answer).await
     }
 }
 
@@ -81,6 +91,7 @@ impl HandoverBackend for Remote {
         let request =
             ResumeRequest::new(from, request.to().clone()).unwrap_or_else(|_| request.clone());
         let request = &request;
-        change!(self, Change::Resume, [request], |it| it.resume(&request))
+        let answer = change!(self, Change::Resume, [request], |it| it.resume(&request))?;
+        self.deliver(Change::Resume, answer).await
     }
 }

@@ -28,13 +28,17 @@ impl Remote {
     pub(super) async fn deliver<T: Send>(&self, change: Change, answer: T) -> Result<T> {
         if let Some(Flaw::LosesAnswers(lost, effect)) = self.flaw
             && lost == change
+            && self.restarts_under_way().await
         {
-            let restarts = self.server.copies.subscribe();
-            self.runtime.sleep(Duration::from_millis(1)).await;
-            if restarts.has_changed().unwrap() {
-                return Err(Error::new(ErrorKind::Unavailable, effect, "a restart"));
-            }
+            return Err(Error::new(ErrorKind::Unavailable, effect, "a restart"));
         }
         Ok(answer)
+    }
+
+    /// Whether the server restarts in the time that an answer takes.
+    pub(super) async fn restarts_under_way(&self) -> bool {
+        let restarts = self.server.copies.subscribe();
+        self.runtime.sleep(Duration::from_millis(1)).await;
+        restarts.has_changed().unwrap()
     }
 }
