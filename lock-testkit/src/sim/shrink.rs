@@ -41,6 +41,8 @@ pub(crate) struct Smallest<'a, T, X> {
     flaw: Option<Finding>,
     /// Whether repeated runs were the same in every detail. A hash map or a random id ends that.
     is_exact: bool,
+    /// How many words at the start of the check's error were the same in all repeated runs.
+    stable_words: usize,
     attempt: Rerun<'a, T, X>,
 }
 
@@ -55,8 +57,17 @@ pub(crate) fn shrink<'a, T: Parts, X>(
 ) -> Smallest<'a, T, X> {
     let parts = tree.current();
     let flaw = run.finding().cloned();
-    let mut smallest =
-        Smallest { parts, run, extra, tried: 0, most, flaw, is_exact: true, attempt };
+    let mut smallest = Smallest {
+        parts,
+        run,
+        extra,
+        tried: 0,
+        most,
+        flaw,
+        is_exact: true,
+        stable_words: usize::MAX,
+        attempt,
+    };
     if smallest.flaw.as_ref().is_some_and(takes_real_time) {
         return smallest;
     }
@@ -76,6 +87,13 @@ impl<T: Parts, X> Smallest<'_, T, X> {
     fn fails_again(&mut self) -> bool {
         let (again, _) = (self.attempt)(&self.parts, Some(self.run.replay.choices.clone()));
         self.is_exact &= again.trace == self.run.trace && again.findings == self.run.findings;
+        if let Some((Finding::Failed(first), Finding::Failed(this))) =
+            self.flaw.as_ref().zip(again.finding())
+            && plain_words(first).ne(plain_words(this))
+        {
+            let same = plain_words(first).zip(plain_words(this)).take_while(|(a, b)| a == b);
+            self.stable_words = self.stable_words.min(same.count());
+        }
         self.has_the_flaw(&again)
     }
 
@@ -83,7 +101,8 @@ impl<T: Parts, X> Smallest<'_, T, X> {
     fn has_the_flaw(&self, run: &Run) -> bool {
         match self.flaw.as_ref().zip(run.finding()) {
             Some((Finding::Failed(first), Finding::Failed(this))) if !self.is_exact => {
-                plain_words(first).eq(plain_words(this))
+                let stable = |sentence| plain_words(sentence).take(self.stable_words);
+                stable(first).eq(stable(this))
             }
             both => both.is_some_and(|(first, this)| first.check() == this.check()),
         }
@@ -123,8 +142,10 @@ impl<T: Parts, X> Smallest<'_, T, X> {
     /// Whether these parts fail in the same way with every choice 0, with the choices of the
     /// smallest run so far, or with those of the seed.
     fn fails_somehow(&mut self, parts: &T) -> bool {
-        let ways = [Some(Choices::default()), Some(self.run.replay.choices.clone()), None];
-        ways.into_iter().any(|choices| self.fails(parts.clone(), choices))
+        let smallest = self.run.replay.choices.clone();
+        self.fails(parts.clone(), Some(Choices::default()))
+            || smallest.unusual() > 0 && self.fails(parts.clone(), Some(smallest))
+            || self.fails(parts.clone(), None)
     }
 
     /// Leaves out every part that the failure does not need. Returns whether there was one.
