@@ -55,6 +55,7 @@ impl Trouble {
             Self::Network => &[
                 "disconnect all clients",
                 "unsubscribe all clients",
+                "mute all clients",
                 "isolate holder for 1.5 ttl",
                 &format!("isolate server for {gap}"),
                 &format!("cut from servers to holder for {gap}"),
