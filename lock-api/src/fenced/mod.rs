@@ -95,12 +95,14 @@ impl From<StaleFence> for crate::Error {
 /// assert_eq!(stock.write("apples", second.fence(), b"9").await?, FencedAccess::Done(()));
 /// # Ok(()) }
 /// ```
+// With `track_caller` here, the testkit's store can name its caller also behind a `dyn`.
 #[async_trait]
 pub trait FencedStore: fmt::Debug + Send + Sync + 'static {
     /// Reads a value and raises the fence to this one.
     ///
     /// # Errors
     /// The store failed, or refused the token as implausibly great.
+    #[track_caller]
     async fn read(&self, name: &str, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>>;
 
     /// Writes a value and raises the fence to this one.
@@ -109,12 +111,14 @@ pub trait FencedStore: fmt::Debug + Send + Sync + 'static {
     /// [`Invalid`](crate::ErrorKind::Invalid) if others may hold the key too, as
     /// [`Fence::for_writing`] says; else as [`read`](Self::read). If the effect is unknown, the
     /// value may have been written.
+    #[track_caller]
     async fn write(&self, name: &str, fence: Fence, value: &[u8]) -> Result<FencedAccess<()>>;
 
     /// Removes a value; the fence stays.
     ///
     /// # Errors
     /// As [`write`](Self::write).
+    #[track_caller]
     async fn remove(&self, name: &str, fence: Fence) -> Result<FencedAccess<()>>;
 }
 

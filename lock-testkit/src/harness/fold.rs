@@ -16,7 +16,7 @@ pub(super) fn folded(trace: &Trace) -> Vec<String> {
         let (text, known) = (step.to_string(), seen.len());
         let mut line = format!("{:?} {text}", Duration::from_nanos(at_ns));
         if let Step::Does { origin, .. } = step {
-            line.extend(origin.line().map(|code| format!(" ({code})")));
+            line.extend([" (", &origin.line(), ")"]);
         }
         let (since, count) = seen.entry(shape(step, text)).or_default();
         let is_new = *count == 0;

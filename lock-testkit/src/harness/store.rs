@@ -7,8 +7,7 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use leasehold::{
     __internal::Mutex,
     Effect, Error, ErrorKind, Result,
@@ -16,7 +15,7 @@ use leasehold::{
 };
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use crate::sim::{Code, NO_REAL_ANSWER, Node};
+use crate::sim::{NO_REAL_ANSWER, Node};
 
 /// How long a real database may take for an answer, in real time.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -86,7 +85,7 @@ impl<T: Send + 'static> SimStore<T> {
         point: &str,
         touch: impl FnOnce(&mut T) -> R + Send + 'static,
     ) -> impl Future<Output = R> + Send {
-        self.node.access(point, Some(Location::caller()), self.touching(touch))
+        self.node.access(point, Location::caller(), self.touching(touch))
     }
 
     /// As [`access`](Self::access), over a connection that can break: plans can lose the request
@@ -100,7 +99,10 @@ impl<T: Send + 'static> SimStore<T> {
         point: &str,
         touch: impl FnOnce(&mut T) -> R + Send + 'static,
     ) -> impl Future<Output = Result<R>> + Send {
-        self.try_access_from(Some(Location::caller()), point, touch)
+        let lost =
+            || Error::new(ErrorKind::Unavailable, Effect::Unknown, "the store did not answer");
+        let access = self.node.try_access(point, Location::caller(), self.touching(touch));
+        access.map(move |answer| answer.ok_or_else(lost))
     }
 
     /// As [`access`](Self::access), for a call of a real driver, such as a transaction of sqlx.
@@ -126,17 +128,6 @@ impl<T: Send + 'static> SimStore<T> {
         );
         let runtime = runtime.clone();
         self.access(point, move |_| run_on(&runtime, call))
-    }
-
-    async fn try_access_from<R: Send + 'static>(
-        &self,
-        code: Code,
-        point: &str,
-        touch: impl FnOnce(&mut T) -> R + Send + 'static,
-    ) -> Result<R> {
-        let lost =
-            || Error::new(ErrorKind::Unavailable, Effect::Unknown, "the store did not answer");
-        self.node.try_access(point, code, self.touching(touch)).await.ok_or_else(lost)
     }
 
     /// Wraps `touch` so that it also returns how the data looks afterwards.
@@ -187,34 +178,52 @@ impl<T> fmt::Debug for SimStore<T> {
     }
 }
 
-#[async_trait]
+// These are the signatures that `async_trait` makes. In its bodies, the caller is no longer known.
 impl<S: FencedStore> FencedStore for SimStore<Arc<S>> {
-    async fn read(&self, name: &str, fence: Fence) -> Result<FencedAccess<Option<Vec<u8>>>> {
+    fn read<'store: 'call, 'name: 'call, 'call>(
+        &'store self,
+        name: &'name str,
+        fence: Fence,
+    ) -> BoxFuture<'call, Result<FencedAccess<Option<Vec<u8>>>>> {
         let name = name.to_owned();
-        self.at_once("read", move |store| store.read(&name, fence).now_or_never()).await
+        self.at_once("read", move |store| store.read(&name, fence).now_or_never())
     }
 
-    async fn write(&self, name: &str, fence: Fence, value: &[u8]) -> Result<FencedAccess<()>> {
-        let (name, value) = (name.to_owned(), value.to_vec());
-        self.at_once("write", move |store| store.write(&name, fence, &value).now_or_never()).await
+    fn write<'store: 'call, 'name: 'call, 'value: 'call, 'call>(
+        &'store self,
+        name: &'name str,
+        fence: Fence,
+        value: &'value [u8],
+    ) -> BoxFuture<'call, Result<FencedAccess<()>>> {
+        let name = name.to_owned();
+        let value = value.to_vec();
+        self.at_once("write", move |store| store.write(&name, fence, &value).now_or_never())
     }
 
-    async fn remove(&self, name: &str, fence: Fence) -> Result<FencedAccess<()>> {
+    fn remove<'store: 'call, 'name: 'call, 'call>(
+        &'store self,
+        name: &'name str,
+        fence: Fence,
+    ) -> BoxFuture<'call, Result<FencedAccess<()>>> {
         let name = name.to_owned();
-        self.at_once("remove", move |store| store.remove(&name, fence).now_or_never()).await
+        self.at_once("remove", move |store| store.remove(&name, fence).now_or_never())
     }
 }
 
 impl<S: FencedStore> SimStore<Arc<S>> {
     /// An access to a store that must not wait. `touch` returns `None` if it does.
-    async fn at_once<R: Send + 'static>(
+    #[track_caller]
+    fn at_once<R: Send + 'static>(
         &self,
-        point: &str,
+        point: &'static str,
         touch: impl FnOnce(&mut Arc<S>) -> Option<Result<R>> + Send + 'static,
-    ) -> Result<R> {
-        self.try_access_from(None, point, touch).await?.unwrap_or_else(|| {
-            self.node.unsupported("a fenced store that waits");
-            Err(Error::unsupported("a store of the simulation that waits"))
+    ) -> BoxFuture<'_, Result<R>> {
+        let access = self.try_access(point, touch);
+        Box::pin(async move {
+            access.await?.unwrap_or_else(|| {
+                self.node.unsupported("a fenced store that waits");
+                Err(Error::unsupported("a store of the simulation that waits"))
+            })
         })
     }
 }

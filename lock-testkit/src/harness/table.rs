@@ -146,7 +146,7 @@ impl Table {
                 let words = format!("{name} of client {client}, {under}{shows}");
                 self.row(at_ns, Column::Store { wrong: !live }, &words);
                 if let Some(row) = self.rows.get_mut(self.total - 1) {
-                    row.note = origin.line();
+                    row.note = Some(origin.line());
                 }
             }
             Step::Unheard { client, name } => {

@@ -61,10 +61,11 @@ impl Node {
     pub(crate) async fn request<R: Send + 'static>(
         &self,
         name: &str,
+        code: Code,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> (R, Duration) {
         let Ways { there, back, struck } = self.ways(name, Sends::Surely).await;
-        (self.deliver(name, None, there.delay, struck, work).await, back.delay)
+        (self.deliver(name, code, there.delay, struck, work).await, back.delay)
     }
 
     async fn reach<R: Send + 'static>(

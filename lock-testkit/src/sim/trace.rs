@@ -166,8 +166,8 @@ pub(crate) enum Step {
     },
 }
 
-/// The line of the user's code that makes an access, if that is known.
-pub(crate) type Code = Option<&'static Location<'static>>;
+/// The line of the user's code that makes an access, or that has opened its connection.
+pub(crate) type Code = &'static Location<'static>;
 
 /// Where an access comes from. Reports show it, but the text of a trace does not: that stays the
 /// same when code is moved.
@@ -180,8 +180,8 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// The file and the line, as in `tests/shop.rs:12`.
-    pub(crate) fn line(self) -> Option<String> {
-        self.code.map(|code| format!("{}:{}", code.file(), code.line()))
+    pub(crate) fn line(self) -> String {
+        format!("{}:{}", self.code.file(), self.code.line())
     }
 }
 

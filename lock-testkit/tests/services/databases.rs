@@ -14,6 +14,9 @@ use tokio_postgres::NoTls;
 
 use crate::session::Session;
 
+/// How a report names the code that has opened a connection.
+const CODE: &str = concat!("`db` at ", file!());
+
 /// Counts by `GET` and `SET`, with the lock or without it.
 fn counter(server: &Arc<RedisServer>, locks: bool) -> Harness<impl Subject<Op = ()> + use<>> {
     let (port, server) = (server.listen(), Arc::clone(server));
@@ -39,7 +42,7 @@ fn counter(server: &Arc<RedisServer>, locks: bool) -> Harness<impl Subject<Op = 
 #[test]
 fn a_real_redis_is_the_store_and_its_runs_repeat() {
     let server = Arc::new(RedisServer::start());
-    crate::is_caught(&counter(&server, false), &["done twice", "did `db` without a lease"]);
+    crate::is_caught(&counter(&server, false), &["done twice", "did `db` without a lease", CODE]);
     let right = counter(&server, true);
     right.check(crate::seeds() / 5);
     for case in (0..10).map(|seed| right.case(seed)) {
@@ -116,7 +119,7 @@ fn an_insert_after_many_round_trips_needs_a_fence() {
     let server = PostgresServer::shared();
     server
         .sql("CREATE TABLE numbers (number int); CREATE TABLE fence AS SELECT 0::bigint AS token");
-    crate::is_caught(&numbering(server, false), &["used twice", "The `db` of client"]);
+    crate::is_caught(&numbering(server, false), &["used twice", "The `db` of client", CODE]);
     numbering(server, true).check(crate::seeds() / 20);
 }
 

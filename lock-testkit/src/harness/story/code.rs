@@ -27,8 +27,10 @@ pub(super) fn stray_task(facts: &Facts<'_>) -> Option<String> {
 pub(super) fn lines(facts: &Facts<'_>) -> Option<String> {
     let mut lines = Vec::new();
     for access in &facts.accesses {
-        let line = access.origin.line().map(|code| format!("\n  `{}` at {code}", access.name));
-        lines.extend(line.filter(|line| lines.len() < MOST && !lines.contains(line)));
+        let line = format!("\n  `{}` at {}", access.name, access.origin.line());
+        if lines.len() < MOST && !lines.contains(&line) {
+            lines.push(line);
+        }
     }
     (!lines.is_empty()).then(|| format!("Where the accesses are:{}", lines.concat()))
 }

@@ -7,6 +7,7 @@ mod redis;
 use std::{
     io::{self, BufReader, Read as _, Write as _},
     net::{Shutdown, SocketAddr, TcpStream},
+    panic::Location,
     sync::Arc,
     time::Duration,
 };
@@ -16,7 +17,7 @@ use leasehold::{__internal::Mutex, Timestamp};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf};
 
 use super::{SimStore, store::TIMEOUT};
-use crate::sim::{NO_REAL_ANSWER, Node};
+use crate::sim::{Code, NO_REAL_ANSWER, Node};
 
 /// The name of the point at which each round trip to a real database stops.
 const POINT: &str = "db";
@@ -24,7 +25,7 @@ const POINT: &str = "db";
 impl<T> SimStore<T> {
     /// A connection to the real PostgreSQL on this port of the loopback, for a driver that takes a
     /// stream, such as `tokio_postgres::Config::connect_raw`. Each round trip is an access at the
-    /// point `db`.
+    /// point `db`, for which reports name the line of code that has called this method.
     ///
     /// A statement may wait for a lock of another client, if the server trusts the user. TLS,
     /// `COPY` and notifications are not simulated, and the server's own clock is the real one.
@@ -32,6 +33,7 @@ impl<T> SimStore<T> {
     /// # Panics
     /// Within the run, if the server can't be reached or does not answer.
     #[must_use]
+    #[track_caller]
     pub fn postgres(&self, port: u16) -> DuplexStream {
         connect(self.node(), port, postgres::Postgres::default())
     }
@@ -39,6 +41,7 @@ impl<T> SimStore<T> {
     /// As [`postgres`](Self::postgres), for Redis and `redis::aio::MultiplexedConnection::new`.
     /// Subscriptions and blocking commands are not simulated, and keys expire in real time.
     #[must_use]
+    #[track_caller]
     pub fn redis(&self, port: u16) -> DuplexStream {
         connect(self.node(), port, redis::Redis::default())
     }
@@ -96,6 +99,7 @@ impl<P: Protocol> Drop for Server<P> {
     }
 }
 
+#[track_caller]
 fn connect(node: &Node, port: u16, protocol: impl Protocol) -> DuplexStream {
     let socket = open(SocketAddr::from(([127, 0, 0, 1], port)));
     let socket = socket.unwrap_or_else(|error| panic!("no database on port {port}: {error}"));
@@ -103,7 +107,8 @@ fn connect(node: &Node, port: u16, protocol: impl Protocol) -> DuplexStream {
     let (from_driver, mut to_driver) = tokio::io::split(ours);
     let (answers, mut answered) = mpsc::unbounded::<(Vec<u8>, Timestamp)>();
     let (runtime, server) = (node.runtime().clone(), Server { socket, protocol, blocked: false });
-    node.runtime().spawn(Box::pin(send(node.clone(), server, from_driver, answers)));
+    let sending = send(node.clone(), Location::caller(), server, from_driver, answers);
+    node.runtime().spawn(Box::pin(sending));
     // A task of its own, because a late answer does not keep later requests from the server.
     node.runtime().spawn(Box::pin(async move {
         while let Some((answer, due)) = answered.next().await {
@@ -120,6 +125,7 @@ fn connect(node: &Node, port: u16, protocol: impl Protocol) -> DuplexStream {
 /// due.
 async fn send<P: Protocol>(
     node: Node,
+    code: Code,
     server: Server<P>,
     mut driver: ReadHalf<DuplexStream>,
     answers: mpsc::UnboundedSender<(Vec<u8>, Timestamp)>,
@@ -134,7 +140,7 @@ async fn send<P: Protocol>(
         let (requests, shared): (Vec<_>, _) =
             (buffer.drain(..length).collect(), Arc::clone(&server));
         let work = move || (shared.lock().round_trip(&requests), None);
-        let (mut answer, delay) = node.request(POINT, work).await;
+        let (mut answer, delay) = node.request(POINT, code, work).await;
         let mut pause = Duration::from_millis(1);
         while locked().blocked {
             node.runtime().sleep(pause).await;

@@ -11,7 +11,8 @@ use std::{
     time::Duration,
 };
 
-use leasehold::Locker;
+use leasehold::{Locker, fenced::FencedStore};
+use leasehold_memory::FencedMemory;
 use leasehold_testkit::harness::{
     Case, Choices, Failure, Finding, Harness, Node, Scenario, SimStore, Size,
 };
@@ -57,6 +58,37 @@ fn a_failure_with_random_ids_in_a_hash_map_is_shrunk_and_names_its_lines() {
     assert!(failure.to_string().contains(&format!("\n  `write` at {code}\n")), "{failure}");
     assert!(failure.html().contains(&format!("<small>{code}</small>")));
     assert!(!failure.ran.run.trace.to_string().contains(file!()));
+}
+
+#[test]
+fn a_failure_is_shrunk_also_if_its_random_ids_look_like_words() {
+    let failure = sold_twice(|id| {
+        let letters: String = id.bytes().map(|byte| char::from(b'a' + byte % 26)).collect();
+        Err(format!("sale {letters} has the number of another"))
+    });
+    assert!(matches!(failure.ran.run.finding(), Some(Finding::Failed(_))), "{failure}");
+    assert!(failure.after.operations < failure.before.operations, "{failure}");
+}
+
+#[test]
+fn the_accesses_of_a_fenced_store_name_their_lines_also_behind_a_dyn() {
+    let start = |node: Node, store: SimStore<Arc<FencedMemory>>| async move {
+        (node.locker(), Box::new(store) as Box<dyn FencedStore>)
+    };
+    let scenario = Scenario::new(Arc::default, start, Just(()), |service, ()| async move {
+        let (locker, store) = &*service;
+        let guard = locker.acquire("stock").await.ok()?;
+        store.read("tea", guard.fence()).await.ok()?.or_lost().ok()?;
+        store.write("tea", guard.fence(), b"1").await.ok()?.or_lost().ok()?;
+        store.remove("tea", guard.fence()).await.ok()?.or_lost().ok()?;
+        Some(line!() - 3)
+    });
+    let scenario = scenario.holds(|end| end.outputs().try_for_each(|_| Err("sold".to_owned())));
+    let failure = Harness::new(scenario).faults(0).hunt(0, 1).failure.unwrap();
+    for (line, name) in (failure.ran.calls[0].out.unwrap()..).zip(["read", "write", "remove"]) {
+        let words = format!("`{name}` at {}:{line}\n", file!());
+        assert!(failure.to_string().contains(&words), "{failure}");
+    }
 }
 
 #[test]
