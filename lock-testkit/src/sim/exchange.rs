@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use leasehold::{
-    ContentionReason, Downgrade, Extension, Mode, Release,
+    ContentionReason, Downgrade, Error, Extension, Mode, Release,
     backend::{Acquire, Raise, Resume, TryAcquire},
 };
 
@@ -85,13 +85,18 @@ pub(crate) enum Said {
 
 impl Said {
     pub(super) fn of(reply: &Reply) -> Self {
+        let failed =
+            |error: &Error| Self::Failed { kind: error.kind().name(), message: error.to_string() };
         match (&reply.answer, reply.token()) {
             (_, Some(token)) => Self::Granted(token.get()),
-            (Err(error), _) => {
-                Self::Failed { kind: error.kind().name(), message: error.to_string() }
-            }
-            (Ok(answer), _) => refusal(answer)
-                .map_or(Self::Done, |why| Self::Refused { why, holders: reply.holders.clone() }),
+            (Err(error), _) => failed(error),
+            (Ok(answer), _) => match (refusal(answer), answer) {
+                (Some(why), _) => Self::Refused { why, holders: reply.holders.clone() },
+                (None, Response::ExtendMany(each)) => {
+                    each.iter().find_map(|one| one.as_ref().err()).map_or(Self::Done, failed)
+                }
+                (None, _) => Self::Done,
+            },
         }
     }
 }
@@ -109,7 +114,7 @@ fn refusal(answer: &Response) -> Option<&'static str> {
             _ => "the wait ran out",
         },
         Response::ExtendMany(each) => {
-            each.iter().any(|one| !matches!(one, Ok(Extension::Extended))).then_some(OVER)?
+            each.iter().any(|one| matches!(one, Ok(Extension::Lost))).then_some(OVER)?
         }
         Response::Extend(Extension::Lost)
         | Response::Downgrade(Downgrade::Lost)

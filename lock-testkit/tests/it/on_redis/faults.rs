@@ -153,3 +153,16 @@ fn a_plan_that_names_what_the_setup_lacks_is_refused() {
         assert_eq!(refusal(&sim(redis, line)), expected);
     }
 }
+
+#[test]
+fn a_renewal_that_fails_is_not_told_as_the_end_of_its_lease() {
+    let sim = sim(SimRedis::one_server(), "stop server for 10s at 5s").clients(1);
+    let run = sim.run(async |node| {
+        let guard = node.locker().lock("held").keep_alive().acquire().await.unwrap();
+        node.runtime().sleep(seconds(25)).await;
+        guard.finish().await.unwrap();
+    });
+    passes(&run);
+    let trace = run.trace.to_string();
+    assert!(trace.contains("the error `unavailable`") && !trace.contains("was over"), "{trace}");
+}
