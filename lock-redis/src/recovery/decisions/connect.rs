@@ -1,11 +1,12 @@
 //! Turns to the epoch that a new connection has found, and for a while refuses an old primary that
 //! another server took over from.
 
-use leasehold::{Result, Timestamp};
+use leasehold::{Effect, Error, Result, Timestamp};
 use redis::Value;
 
 use super::{
     context::{Context, Request, get},
+    heartbeat::UNCONFIRMED,
     notice::Notice,
     report::{self, ReportPart},
     statement::Reason,
@@ -92,9 +93,15 @@ fn join(cx: &mut Context<'_>) -> Result<Joined> {
     cx.notify(Notice::Entered);
     // Only a heartbeat shows a flush. A holder must not miss one, and a repeated release would take
     // it for its own work.
-    let must_report = !cx.server.epoch.is_settled()
-        || cx.leases.has_any(cx.shard(), cx.now)
-        || cx.leases.is_releasing(cx.shard());
+    let must_report = !cx.server.epoch.is_settled() || cx.has_leases();
     let report = must_report.then(|| report::begin(cx, Reason::Beat)).transpose()?;
     Ok(Joined { epoch: cx.epoch, report })
+}
+
+/// Whether a new connection is kept although its report has failed. A server that refuses the
+/// report refuses new locks too, and says why each time. But one that is merely unconfirmed would
+/// run a release before its lease is reclaimed, and report that lease as lost.
+pub(crate) fn outlives(cx: &Context<'_>, error: &Error) -> bool {
+    error.effect() == Effect::None
+        && error.code().is_some_and(|code| code != UNCONFIRMED || !cx.has_leases())
 }

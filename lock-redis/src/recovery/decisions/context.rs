@@ -67,6 +67,11 @@ impl Context<'_> {
         if self.is_current() { Ok(()) } else { Err(epoch_over()) }
     }
 
+    /// Whether this process holds a lease here, or is releasing one.
+    pub(crate) fn has_leases(&self) -> bool {
+        self.leases.has_any(self.shard(), self.now) || self.leases.is_releasing(self.shard())
+    }
+
     pub(super) fn notify(&mut self, notice: Notice) {
         self.notices.push(notice);
     }

@@ -28,6 +28,9 @@ use crate::{
 /// If the migration of a slot takes longer than this, it was interrupted.
 const MAX_MIGRATION: Duration = Duration::from_secs(2);
 
+/// The code of the error for a promoted server whose epoch may not begin yet.
+pub(super) const UNCONFIRMED: &str = "UNCONFIRMED";
+
 pub(super) fn prepare(cx: &mut Context<'_>, reason: Reason) -> Call<Box<Heartbeat>> {
     let [term, term_beside_replicas] = next_entry(cx, reason);
     let (head, covers, names_leases) = next_manifest(cx, reason, term_beside_replicas);
@@ -136,10 +139,7 @@ pub(crate) fn answered(
     let reply = reply::heartbeat(&answer?)?;
     if matches!(reply, HeartbeatReply::Unconfirmed) {
         let error = unavailable("this server has taken over, but most Sentinels don't name it yet");
-        // A new connection outlives only an error with a code. That of a holder must not, since a
-        // release on it would come before the reclaim, and report the lease as lost.
-        let is_holder = cx.leases.has_any(cx.shard(), cx.now) || cx.leases.is_releasing(cx.shard());
-        return Err(if is_holder { error } else { error.with_code("UNCONFIRMED") });
+        return Err(error.with_code(UNCONFIRMED));
     }
     let HeartbeatReply::Registered(mut reply) = reply else {
         // The connections are replaced, and the new ones find the next epoch.

@@ -2,7 +2,7 @@
 //! says that it is present.
 
 use futures::future::BoxFuture;
-use leasehold::{Effect, Result, Timestamp, observe};
+use leasehold::{Result, Timestamp, observe};
 
 use super::session::{Session, Turn};
 use crate::recovery::decisions::{
@@ -33,8 +33,7 @@ impl<'a> Session<'a> {
             self.reclaim_for_absent().await
         };
         match reporting.await {
-            // A server that refuses this refuses new locks too, and says why each time.
-            Err(error) if error.effect() == Effect::None && error.code().is_some() => Ok(()),
+            Err(error) if self.with(|cx| connect::outlives(cx, &error)) => Ok(()),
             result => result,
         }
     }
