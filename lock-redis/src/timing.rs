@@ -51,6 +51,7 @@ const _: () = {
     let returning = round_trips * PROMPT_ROUND_TRIP.as_millis();
     assert!(DIAL_INTERVAL.as_millis() <= noticing, "a server that was away must be found as soon");
     assert!(noticing + returning < SHORTEST_GRACE.as_millis(), "a holder must be back in time");
+    assert!(GRACE.as_millis() + returning < SHORTEST_GRACE.as_millis(), "also from a closed epoch");
 
     let beat = BEAT.as_millis();
     assert!(

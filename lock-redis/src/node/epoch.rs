@@ -2,7 +2,7 @@
 //! belong to no operation.
 
 use futures::FutureExt as _;
-use leasehold::{Effect, Result};
+use leasehold::{Effect, Result, Timestamp};
 
 use super::link::Link;
 use crate::{error::unavailable, info::ServerInfo, recovery::Session, reply};
@@ -17,9 +17,9 @@ impl Link {
     }
 
     /// Sends the regular heartbeat, and does all work that can wait for one.
-    pub(super) async fn beat(&self) -> Result<()> {
+    pub(super) async fn beat(&self, due: Option<Timestamp>) -> Result<()> {
         let Some(session) = self.session() else { return Ok(()) };
-        session.beat().boxed().await
+        session.beat(due).boxed().await
     }
 
     /// Writes the manifest.

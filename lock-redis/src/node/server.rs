@@ -88,7 +88,7 @@ impl Node {
 
     /// Sends a heartbeat on that connection.
     pub(crate) async fn beat(&self) -> Result<()> {
-        self.first_link().await?.beat().await
+        self.first_link().await?.beat(None).await
     }
 
     /// Writes the manifest on that connection.

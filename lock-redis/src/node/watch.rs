@@ -86,7 +86,7 @@ impl Node {
         let runtime = self.connector.runtime();
         let until = self.unreachable_since().unwrap_or_else(|| runtime.now()) + SIGN_OFF_TIME;
         loop {
-            match self.check(&mut None).await {
+            match self.check(None, &mut None).await {
                 Err(error) if error.is_retryable() && runtime.now() < until => {
                     runtime.sleep(SIGN_OFF_PAUSE).await;
                 }
@@ -95,8 +95,9 @@ impl Node {
         }
     }
 
-    /// Checks the server once. `ended` is set to notice the end of the connection that was used.
-    async fn check(&self, ended: &mut Option<Ended>) -> Result<()> {
+    /// Checks the server once. `ended` is set to notice the end of the connection that was used. A
+    /// report after `due` saves the heartbeat.
+    async fn check(&self, due: Option<Timestamp>, ended: &mut Option<Ended>) -> Result<()> {
         let resolver = self.connector.resolver();
         let address = self.connector.address();
         let checked = async {
@@ -108,7 +109,7 @@ impl Node {
             // The server may have moved just now. A new connection reclaims this process's leases.
             let link = self.first_link().await?;
             *ended = Some(link.ended());
-            link.beat().await?;
+            link.beat(due).await?;
             // An idle process has nothing to lose, and reads the settings with its next acquire.
             if !self.is_idle() {
                 link.check_settings(link.runtime().now()).await?;
@@ -237,7 +238,7 @@ async fn watch(weak: Weak<Node>) -> Option<()> {
         if node.registration().is_some_and(|it| it.take_registry_is_stuck()) {
             node.connector.resolver().move_registry();
         }
-        match node.check(&mut ended).await {
+        match node.check(Some(runtime.now()), &mut ended).await {
             Ok(()) => failures = None,
             Err(error) => failures.get_or_insert_default().note(&node, &error, ended.as_ref()),
         }

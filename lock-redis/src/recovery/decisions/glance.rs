@@ -3,15 +3,12 @@
 //!
 //! It writes nothing to the name of the epoch. A server that has become a replica refuses that. Any
 //! other answers with the length of the value. After a flush that value is missing, or is that of a
-//! closed epoch, which is longer than that of an open one.
+//! closed epoch, which is longer than that of an open one. Two closed epochs look alike, but a
+//! process in a closed epoch sends a heartbeat each second.
 
-use leasehold::Result;
 use redis::Value;
 
-use super::{
-    context::{Context, Request},
-    notice::Notice,
-};
+use super::context::{Context, Request};
 use crate::{recovery::server::Setup, reply};
 
 pub(crate) fn request(cx: &mut Context<'_>) -> Request {
@@ -19,18 +16,13 @@ pub(crate) fn request(cx: &mut Context<'_>) -> Request {
     Request::Command("SETRANGE", vec![name, "0".to_owned(), String::new()])
 }
 
-/// If anything is not as expected, a check of the server finds out why. Returns whether the epoch
-/// has changed.
-pub(crate) fn answered(cx: &mut Context<'_>, answer: Result<Value>) -> bool {
+/// Whether the answer shows the epoch as this process knows it.
+pub(crate) fn is_as_known(cx: &Context<'_>, length: &Value) -> bool {
     let epoch = &cx.server.epoch;
     // As `store_epoch` in `scripts/heartbeat/epoch.lua` writes it.
     let mut stored = format!("{} {} {}", epoch.id, epoch.answer.since, epoch.answer.closed);
     if cx.server.settings.setup == Setup::Cluster {
         stored = format!("{stored} {}", epoch.answer.at);
     }
-    let is_same = answer.ok().map(|length| reply::number(&length) == Some(stored.len() as u64));
-    if is_same != Some(true) {
-        cx.notify(Notice::BeatIsDue);
-    }
-    is_same == Some(false)
+    reply::number(length) == Some(stored.len() as u64)
 }

@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use futures::future::{Either, select};
-use leasehold::Result;
+use leasehold::{Result, Timestamp};
 
 use super::session::{Session, Turn};
 use crate::recovery::decisions::{
@@ -14,8 +14,11 @@ use crate::recovery::decisions::{
 };
 
 impl Session<'_> {
-    pub(crate) async fn beat(self) -> Result<()> {
-        self.renew_entry().await?;
+    /// A report to a new epoch after `due` stands for the heartbeat. Without `due`, nothing does.
+    pub(crate) async fn beat(self, due: Option<Timestamp>) -> Result<()> {
+        if !due.is_some_and(|due| self.with(|cx| cx.server.epoch.has_just_settled(due))) {
+            self.renew_entry().await?;
+        }
         self.reclaim_for_absent().await?;
         self.reclaim_releases().await?;
         self.copy_manifests().await
@@ -23,11 +26,14 @@ impl Session<'_> {
 
     /// Checks that the server is still there, is still a primary, and has kept its data.
     pub(crate) async fn glance(self) {
-        let answer = self.send(self.with(glance::request)).await;
-        if self.with(|cx| glance::answered(cx, answer)) {
-            // The check that is now due asks the Sentinels first, which may be silent. It also
-            // deals with a failure of this.
-            drop(self.renew_entry().await);
+        let is_well = match self.send(self.with(glance::request)).await {
+            Ok(length) if self.with(|cx| glance::is_as_known(cx, &length)) => true,
+            // The regular check would ask the Sentinels first, which may be silent.
+            Ok(_) => self.renew_entry().await.is_ok(),
+            Err(_) => false,
+        };
+        if !is_well {
+            self.registration.beat_is_due.notify_one();
         }
     }
 

@@ -175,6 +175,12 @@ impl KnownEpoch {
         matches!(self.phase, Phase::Settled | Phase::Complete)
     }
 
+    /// Whether this process has settled after that instant, and the server is still closed. All
+    /// other processes are then coming back too, and the next heartbeat follows within a second.
+    pub(crate) fn has_just_settled(&self, instant: Timestamp) -> bool {
+        self.is_settled() && !self.is_open() && self.settlement > Some(instant)
+    }
+
     /// Whether the server has answered a heartbeat of this process in this epoch.
     pub(crate) const fn has_answer(&self) -> bool {
         self.answer.at != 0

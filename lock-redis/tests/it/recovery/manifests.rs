@@ -167,6 +167,5 @@ async fn two_hundred_processes_return_in_few_commands() {
         life.starts_with(&run[..12]) && life.ends_with(" 0")
     });
     let commands = stat(&server, "stats", "total_commands_processed");
-    // Each process sends heartbeats when it comes back, and after each second of the grace period.
-    assert!(commands < 90_000, "{commands}");
+    assert!(commands < 60_000, "{commands}");
 }
