@@ -75,6 +75,9 @@ impl Facts {
             Some("slave") => Some(Replica::Refuses),
             _ => None,
         };
+        let connected: u32 = field("connected_slaves").and_then(|it| it.parse().ok()).unwrap_or(0);
+        // A backup, or a tool that follows the server, is listed too. It has no port and no offset.
+        let is_tool = |line: &&str| line.contains(",port=0,") && line.contains(",offset=0,");
         Self {
             process: field("run_id").map(str::to_owned),
             unserved: info::check_server(info).err().map(|error| error.to_string()),
@@ -84,7 +87,8 @@ impl Facts {
             maxmemory: field("maxmemory").and_then(|bytes| bytes.parse().ok()),
             maxmemory_policy: field("maxmemory_policy").map(str::to_owned),
             appends: field("aof_enabled").map(|enabled| enabled == "1"),
-            replicas: field("connected_slaves").and_then(|it| it.parse().ok()).unwrap_or(0),
+            replicas: connected
+                .saturating_sub(info.lines().filter(is_tool).count().try_into().unwrap_or(0)),
             // The server shows this field only if a minimum is set.
             min_replicas: field("min_slaves_good_slaves").is_some(),
             scripts_need_replicas: field("redis_version").and_then(version) >= Some([6, 2, 7]),
@@ -114,6 +118,14 @@ fn version(text: &str) -> Option<[u32; 3]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tool_that_follows_the_server_is_no_replica() {
+        let info = "connected_slaves:2\r\n\
+            slave0:ip=127.0.0.1,port=0,state=online,offset=0,lag=3\r\n\
+            slave1:ip=127.0.0.1,port=6380,state=wait_bgsave,offset=0,lag=0\r\n";
+        assert_eq!(Facts::read(info).replicas, 1);
+    }
 
     #[test]
     fn scripts_obey_the_minimum_of_replicas_from_redis_6_2_7_on() {
