@@ -17,5 +17,6 @@ redis.call('DEL', key)
 -- Only a lease that was released under its minimum hold counts as released. The tombstone lasts as
 -- long as the token above, which the next lease of the key replaces.
 redis.call('SET', gone, state, 'PX', left + millis({{ahead}} + {{tombstone}}))
-redis.pcall('PUBLISH', ARGV[3], 'revoked ' .. id)
+-- In a Cluster, processes listen only on the channel for messages that may name a key.
+redis.pcall('PUBLISH', ARGV[3] .. ({{cluster}} and ':keys' or ''), 'revoked ' .. id)
 return {left * 1000, id}
