@@ -69,7 +69,7 @@ impl Context<'_> {
 
     /// Whether this process holds a lease here, or is releasing one.
     pub(crate) fn has_leases(&self) -> bool {
-        self.leases.has_any(self.shard(), self.now) || self.leases.is_releasing(self.shard())
+        self.leases.has_any(self.shard(), self.now)
     }
 
     pub(super) fn notify(&mut self, notice: Notice) {

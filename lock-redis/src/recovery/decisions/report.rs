@@ -37,7 +37,7 @@ pub(crate) fn begin(cx: &mut Context<'_>, reason: Reason) -> Result<ReportPart> 
     // A server knows a lease that has moved there with its slot only once it is reclaimed.
     Ok(if cx.server.epoch.is_settled() && !cx.leases.has_unreclaimed(cx.shard()) {
         ReportPart::Heartbeat(heartbeat::prepare(cx, reason))
-    } else if !cx.server.epoch.has_answer() && cx.leases.has_any(cx.shard(), cx.now) {
+    } else if !cx.server.epoch.has_answer() && cx.has_leases() {
         ReportPart::Announcement(heartbeat::prepare(cx, Reason::Announce), reason)
     } else {
         leases(cx, reason)

@@ -100,12 +100,6 @@ impl Leases {
             self.recent_releases.push(&lease, lease.keys | released, Duration::ZERO);
         }
     }
-
-    /// Whether a release on this server has no answer yet.
-    pub(crate) fn is_releasing(&self, shard: usize) -> bool {
-        let here = self.all.values().filter(|lease| lease.shard == shard);
-        here.filter_map(|lease| lease.state.release()).any(|release| release.unanswered != 0)
-    }
 }
 
 impl Lease {
@@ -153,10 +147,10 @@ mod tests {
         leases.granted(both);
         for (key, stays_held) in keys.iter().zip([true, false]) {
             leases.releasing(id, key, now);
-            assert!(leases.is_releasing(0) && leases.are_consistent());
+            assert!(leases.has_any(0, now) && leases.are_consistent());
             assert_eq!(leases.held(id).is_some(), stays_held);
             leases.released(id, key, Freed::Now, || now);
-            assert!(!leases.is_releasing(0) && leases.are_consistent());
+            assert!(leases.are_consistent());
             assert_eq!(leases.has_any(0, now), stays_held);
         }
         assert_eq!(leases.recent_releases.claims(0, now).len(), 2);
