@@ -2,14 +2,21 @@
 
 use std::{
     cell::Cell,
+    collections::BTreeMap,
     ops::Range,
     sync::{Arc, MutexGuard},
     time::Duration,
 };
 
 use leasehold::{__internal::Mutex, FencingToken, Handover, Lease, Loss, Runtime, Timestamp};
+use leasehold_redis::RedisConfig;
 
-use crate::{habits::Habits, share::Share, site::Site};
+use crate::{
+    expectation::{Access, Surprise},
+    habits::Habits,
+    share::Share,
+    site::Site,
+};
 
 /// The limit of every semaphore.
 pub(crate) const LIMIT: u32 = 3;
@@ -33,6 +40,10 @@ pub(crate) struct Pages {
     /// The tenures whose guards were valid at the same time, although they exclude each other.
     pub(crate) overlaps: Vec<(Time, Vec<usize>)>,
     pub(crate) revocations: Vec<Revocation>,
+    pub(crate) surprises: Vec<Surprise>,
+    pub(crate) accesses: Vec<Access>,
+    /// How each new process reaches the fenced store, until its program has taken that.
+    pub(crate) stores: BTreeMap<u32, RedisConfig>,
     /// The leases that wait for their next holder, each with its key.
     pub(crate) handovers: Vec<(usize, Handover)>,
     /// When a server was last lost, or anybody was cut off.
@@ -79,6 +90,8 @@ pub(crate) struct Tenure {
     pub(crate) met_grace: bool,
     /// When its acquire or its release failed, other than by contention.
     pub(crate) failed: Option<Time>,
+    /// Whether its acquire has failed with `Effect::None`.
+    pub(crate) denies_effect: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -163,6 +176,14 @@ impl Held {
         }
     }
 
+    /// Whether its program has been notified of a loss, as far as it can be.
+    pub(crate) fn is_notified(&self) -> bool {
+        match self {
+            Self::Guarded(lease) => lease.lost_token().is_cancelled(),
+            Self::Direct { .. } => true,
+        }
+    }
+
     pub(crate) fn loss(&self) -> Option<Loss> {
         match self {
             Self::Guarded(lease) => lease.loss(),
@@ -210,6 +231,7 @@ impl Pages {
             end: None,
             met_grace: false,
             failed: None,
+            denies_effect: false,
         }));
         request
     }

@@ -22,6 +22,10 @@ pub(crate) struct Habits {
     roles: Vec<Role>,
     /// How many of a hundred requests have a minimum hold, and how long that is.
     pub(crate) min_holds: (u32, u32),
+    /// How many of a hundred requests have each of the rarer options and calls.
+    pub(crate) rarities: u32,
+    /// Whether some requests have a `Locker` of their own, which is then shut down.
+    pub(crate) shuts_down: bool,
     pub(crate) revokes: bool,
     pub(crate) is_simple: bool,
     /// The requests of a fixed plan. The programs then draw none.
@@ -44,6 +48,10 @@ pub(crate) enum Role {
     Reader,
     /// It holds more read locks than one script reclaims.
     Hoarder,
+    /// It holds more keys than one batch renews, and must keep each.
+    Bulk,
+    /// It has more waiters for one key than one script serves.
+    Crowd,
     /// It asks for free keys at a steady rate, and must get each.
     Steady,
     /// It takes one lock at most, when it starts. Only then does it listen to its servers.
@@ -58,7 +66,9 @@ impl Role {
     }
 
     fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
-        use Role::{Busy, Direct, Hasty, Hoarder, Idle, Probe, Reader, Sporadic, Steady};
+        use Role::{
+            Bulk, Busy, Crowd, Direct, Hasty, Hoarder, Idle, Probe, Reader, Sporadic, Steady,
+        };
         const ANY: &[Role] = &[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Direct, Probe, Idle];
         // Little happens, so a fault goes unnoticed for a while.
         let is_quiet = dice.percent(if site.theme == Theme::Anything { 30 } else { 45 });
@@ -67,6 +77,11 @@ impl Role {
             match (site.theme, client) {
                 (Theme::Fleet, 1) => &[Busy(1)],
                 (Theme::Fleet, _) => &[Reader],
+                (Theme::Masses, 1) => &[Bulk],
+                (Theme::Masses, 2) if !site.is_simple() => &[Crowd],
+                (Theme::Masses, _) => &[Probe],
+                (Theme::Contract, 1 | 2) => &[Busy(2), Busy(3)],
+                (Theme::Contract, _) => &[Busy(1), Direct, Probe],
                 (Theme::Slowness, 2) if is_heavy => &[Steady],
                 (Theme::Absence | Theme::Replacement, 1) if is_heavy => &[Hoarder],
                 (Theme::Replacement, _) if client == site.clients => &[Busy(2)],
@@ -79,7 +94,7 @@ impl Role {
                 (Theme::Lag, _) => &[Busy(1), Busy(2), Sporadic, Probe],
                 (Theme::Absence, _) if client == site.clients => &[Busy(2), Probe],
                 (Theme::Absence, 2..) => &[Idle, Sporadic],
-                (Theme::SplitBrain | Theme::OldPrimary, 2) => &[Busy(2)],
+                (Theme::SplitBrain | Theme::OldPrimary | Theme::Votes, 2) => &[Busy(2)],
                 (Theme::OldPrimary, 3..) => &[Busy(1), Direct, Hasty, Hasty, Probe],
                 (Theme::Rewind, 2..) if is_quiet => &[Probe, Idle],
                 (Theme::Anything | Theme::Slowness, 1) if is_quiet => &[Busy(2)],
@@ -97,18 +112,21 @@ impl Habits {
         let kinds: &[_] = match site.theme {
             _ if site.is_simple() => &["k"],
             Theme::Rewind | Theme::SplitBrain => &["k", "rw", "sem"],
+            Theme::Contract => &["k", "k", "rw", "sem"],
             _ => &["k", "k", "k", "rw", "sem"],
         };
         let keys = dice.pick(match site.theme {
-            Theme::Rewind => &[1, 2, 4][..],
+            Theme::Rewind | Theme::Votes => &[1, 2, 4][..],
             Theme::Resets => &[1, 2],
             Theme::OldPrimary => &[6, 16],
+            Theme::Contract => &[1, 2, 3, 6],
             Theme::Lag => &[16],
             _ => &[2, 4, 6, 10],
         });
         let ttls: &[_] = match site.theme {
             _ if site.full_quarantine => &[3, 10],
-            Theme::Fleet => &[30],
+            Theme::Fleet | Theme::Masses => &[30],
+            Theme::Contract => &[2, 2, 3, 10, 10],
             Theme::Absence | Theme::Rewind | Theme::Lag => &[10, 30, 30, 30, 70],
             _ => &[3, 5, 10, 10, 30, 30, 70],
         };
@@ -117,6 +135,7 @@ impl Habits {
             Theme::Resets => &[&[5, 30], &[30, 300], &[600, 2_000]],
             Theme::OldPrimary => &[&[100, 600], &[30, 300, 2_000]],
             Theme::Absence | Theme::Replacement => &[&[300, 2_000], &[1_000, 20_000], &[20_000]],
+            Theme::Contract => &[&[30, 300, 1_000], &[100, 600, 5_000], &[300, 3_000, 16_000]],
             Theme::Lag => &[&[300, 4_000], &[4_000, 8_000]],
             _ => {
                 &[&[100, 1_000, 10_000], &[5_000, 25_000], &[30, 300, 2_000, 20_000], &[2, 20_000]]
@@ -129,9 +148,24 @@ impl Habits {
             roles: Role::draw_all(dice, site),
             min_holds: match site.theme {
                 Theme::Resets => dice.pick(&[(4, 1_000), (40, 400)]),
+                Theme::Contract => dice.pick(&[(4, 1_000), (25, 1_000), (15, 4_000)]),
+                Theme::Rewind | Theme::Replacement => {
+                    dice.pick(&[(4, 1_000), (4, 1_000), (30, 8_000)])
+                }
                 _ => (4, 1_000),
             },
-            revokes: dice.percent(if site.theme == Theme::Anything { 25 } else { 10 }),
+            rarities: match site.theme {
+                Theme::Contract => 15,
+                Theme::Slowness => 0,
+                _ => 3,
+            },
+            // A shutdown also signs off, which a process beside replicas does only at its end.
+            shuts_down: site.theme == Theme::Contract && site.replicas == 0,
+            revokes: dice.percent(if matches!(site.theme, Theme::Anything | Theme::Contract) {
+                25
+            } else {
+                10
+            }),
             is_simple: site.is_simple(),
             requests: Vec::new(),
         }
@@ -149,6 +183,8 @@ impl Habits {
             holds: &[],
             roles: (1..=site.clients).map(role).collect(),
             min_holds: (0, 0),
+            rarities: 0,
+            shuts_down: false,
             revokes: false,
             is_simple: site.is_simple(),
             requests: requests.to_vec(),

@@ -5,6 +5,7 @@
 mod book;
 mod case;
 mod dice;
+mod expectation;
 mod habits;
 mod judge;
 mod mirror;

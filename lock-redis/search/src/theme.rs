@@ -1,7 +1,7 @@
 //! What a run is about.
 //!
 //! Some faults do harm only under certain programs, and in a narrow order. A run that draws all its
-//! parts by themselves hardly ever has them together. So half of the seeds have a theme, which
+//! parts by themselves hardly ever has them together. So most seeds have a theme, which
 //! narrows the servers, the programs and the storm to one part of the protocol.
 
 use std::ops::Range;
@@ -36,13 +36,18 @@ pub(crate) enum Theme {
     Replacement,
     /// Each client of a quorum loses its way to other servers, and those fail in turn.
     Votes,
+    /// The servers keep their data, so nearly every answer can be judged. Leases are short, and the
+    /// programs use all options of a request, foreign ids and a fenced store.
+    Contract,
+    /// One process has more leases, and another more waiters, than one batch or script takes.
+    Masses,
     /// The servers are only slow, or refuse for a time. That must cost nothing but time.
     Slowness,
 }
 
 impl Theme {
     pub(crate) fn draw(seed: u64) -> Self {
-        match Dice::new(seed, 0).number(0..250) {
+        match Dice::new(seed, 0).number(0..290) {
             _ if SLOW_SEEDS.contains(&seed) => Self::Slowness,
             0..3 => Self::Fleet,
             3..29 => Self::Absence,
@@ -54,6 +59,8 @@ impl Theme {
             115..125 => Self::Silence,
             125..153 => Self::Replacement,
             153..165 => Self::Votes,
+            165..215 => Self::Contract,
+            215..219 => Self::Masses,
             _ => Self::Anything,
         }
     }
@@ -74,7 +81,8 @@ impl Theme {
             Self::SplitBrain => &[Address],
             Self::OldPrimary => &[Sentinels, Sentinels, Cluster],
             Self::Lag => &[Address, Address, Sentinels, Cluster],
-            Self::Fleet => &[One],
+            Self::Contract => &[One, One, One, One, Address, Sentinels, Cluster, Quorum, Quorum],
+            Self::Fleet | Self::Masses => &[One],
         }
     }
 }

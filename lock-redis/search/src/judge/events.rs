@@ -127,11 +127,17 @@ pub(super) struct Stored {
     pub(super) over_the_limit: Option<Time>,
     pub(super) published_as_exclusive: Option<Time>,
     pub(super) too_long: Option<Time>,
+    pub(super) revived: Option<Time>,
     pub(super) grown: Option<Time>,
     pub(super) still_queued: Option<Time>,
     pub(super) unregistered: Option<Time>,
     pub(super) granted_whole: Option<Time>,
     pub(super) back_after_revocation: Option<Time>,
+    /// When its guard was last seen to be valid, and to be over without a notification.
+    pub(super) last_valid: Time,
+    pub(super) last_unnotified: Time,
+    /// When its guard was valid, and its key was free on a server of a quorum.
+    pub(super) lacks_a_vote: Spans,
     /// When its guard was valid, and an open server did not have it.
     pub(super) missing: Vec<Time>,
     /// When no manifest named it although its guard was valid, and when one did after its end.
@@ -139,6 +145,8 @@ pub(super) struct Stored {
     pub(super) published_after_its_end: Vec<Time>,
     /// When it was seen with more than its program still had.
     pub(super) left_over: Vec<Time>,
+    /// When only a minority of a quorum had it, after its end.
+    pub(super) stray_votes: Vec<Time>,
 }
 
 /// All that the [`Watcher`](super::Watcher) has seen.

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::{
-    assumption::{Facts, TO_READ},
+    assumption::{Facts, MARGIN, TO_READ},
     events::{Grace, Heartbeat, Kind, Outage},
 };
 use crate::{
     book::{Process, Time},
+    habits::SHORT_TTLS,
     setup::Setup,
     theme::Theme,
 };
@@ -46,7 +47,11 @@ pub(super) fn is_too_short(facts: &Facts<'_>, number: usize) -> bool {
         Kind::Flush => is_noticed(facts, number, it.down),
         Kind::Restart => false,
     });
-    let least = if needs_a_beat { SECOND * 4 } else { SECOND * 2 };
+    let least = match needs_a_beat {
+        _ if facts.site.full_quarantine => SHORT_TTLS + MARGIN,
+        true => SECOND * 4,
+        false => SECOND * 2,
+    };
     grace.has_opened
         && grace.ends + Duration::from_millis(1) < grace.begins + least
         && is_measurable(facts, grace.ends)

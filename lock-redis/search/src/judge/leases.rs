@@ -61,6 +61,11 @@ impl<'a> Look<'a> {
             {
                 stored.granted_whole = Some(now);
             }
+            let last_here = stored.prolonged.iter().rfind(|it| it.0 == server);
+            let had_ended = last_here.is_some_and(|(.., end)| *end <= self.view.wall_time(server));
+            if had_ended && stored.grants.iter().any(|grant| grant.token == token) {
+                stored.revived.get_or_insert(now);
+            }
             if stored.grants.iter().all(|grant| grant.token != token) {
                 stored.grants.push(Grant { token, permits, server, shard, at: now, replaced_for });
             }
@@ -225,11 +230,12 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// Until when a guard is valid, on a server's clock. The votes of a quorum end one by one,
-    /// and only the present majority counts.
+    /// Until when a guard is valid, on a server's clock. After a loss of data the votes of a quorum
+    /// end one by one, and only the present majority counts.
     fn valid_until(&self, server: usize, guard: &Held) -> u64 {
-        let remaining =
-            if self.site.setup == Setup::Quorum { Duration::ZERO } else { guard.remaining() };
+        let is_patched = self.site.setup == Setup::Quorum
+            && self.state.seen.outages.iter().any(Outage::has_lost_data);
+        let remaining = if is_patched { Duration::ZERO } else { guard.remaining() };
         self.view.wall_time(server) + u64::try_from(remaining.as_micros()).unwrap_or(0)
     }
 
@@ -241,11 +247,13 @@ impl<'a> Look<'a> {
         number: usize,
         guard: &Held,
     ) -> bool {
-        let (terms, seen) = (self.pages.tenures[number].terms, &self.state.seen);
+        let Tenure { terms, got, changed, .. } = self.pages.tenures[number];
+        let seen = &self.state.seen;
         let (permits, mut end) = (terms.share.permits(), self.valid_until(server, guard));
-        // A replica may lack the renewal of a long lease. Its holder then gives it up at the end
-        // that the replica has, which the guard does not show before.
-        if terms.ttl > PUBLISHED_AHEAD && seen.has_failed_over() {
+        // A replica may lack an `extend`, or the renewal of a long lease. The holder then gives the
+        // lease up at the end that the replica has, which the guard does not show before.
+        let was_extended = !terms.renews && got.is_some_and(|(at, _)| changed > at);
+        if (was_extended || terms.ttl > PUBLISHED_AHEAD) && seen.has_failed_over() {
             end = seen.stored[number].prolonged.first().map_or(end, |first| end.min(first.2));
         }
         leases.iter().any(|(of, lease)| {
@@ -282,6 +290,8 @@ impl<'a> Look<'a> {
         self.state.seen.taken[key].note(is_taken, self.now);
         for &(number, permits) in &leases {
             if leases.iter().filter(|it| it.0 == number).count() < self.majority() {
+                let is_over = self.pages.tenures[number].end.is_some();
+                self.state.seen.stored[number].stray_votes.extend(is_over.then_some(self.now));
                 continue;
             }
             let (tenure, stored) =

@@ -1,9 +1,11 @@
 //! Judges a run: by what the programs have seen, and by the state of the servers after each step.
 
+mod answers;
 mod assumption;
 mod claims;
 mod events;
 mod graces;
+mod guards;
 mod leases;
 mod manifests;
 mod old_primaries;
@@ -64,6 +66,19 @@ const RULES: &[Rule] = &[
     ("a wait has outlasted its deadline", terms::outlasts_its_deadline),
     ("a key was granted within a minimum hold", terms::ends_within_its_minimum_hold),
     ("a lease is longer than its ttl", terms::outlasts_its_ttl),
+    ("a key was freed late", terms::is_freed_late),
+    ("a request that fits was kept out", terms::is_kept_out),
+    ("a lease that had ended is live again", answers::is_revived),
+    ("a server has granted an old token", answers::is_granted_an_old_token),
+    ("a failed request has left its lease", answers::is_orphaned),
+    ("a release has left a vote", answers::leaves_a_vote),
+    ("a request without effect has left a lease", answers::denies_its_effect),
+    ("a release has hidden a rival", answers::hides_a_rival),
+    ("a holder was notified late", guards::is_notified_late),
+    ("a guard has outlived its revocation", guards::outlives_its_revocation),
+    ("a guard has ignored a step of the clock", guards::ignores_a_step),
+    ("a failed renewal was not repeated", guards::is_not_renewed_again),
+    ("a lease has not regained a vote", guards::regains_no_vote),
     ("a silent connection has cost a lease", terms::is_lost_to_silence),
     ("a slow server has cost a lease", slowness::costs_a_lease),
     ("a slow server has cost a wait", slowness::costs_a_wait),
@@ -101,10 +116,20 @@ pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) 
         let number = (0..state.seen.graces.len()).find(|it| is_broken(&facts, *it))?;
         Some(format!("{rule}: {:?}", state.seen.graces[number]))
     });
+    let surprise = pages.surprises.iter().find(|it| !answers::is_excused(&facts, it));
+    let surprise =
+        surprise.map(|it| format!("{}: at {:?}, {}", it.rule, it.at, describe(&facts, it.tenure)));
     let failed =
         state.seen.failed_scripts.first().map(|error| format!("a command has failed: {error}"));
-    run.findings
-        .extend(overlap.into_iter().chain(broken).chain(graces).chain(failed).map(Finding::Failed));
+    run.findings.extend(
+        overlap
+            .into_iter()
+            .chain(broken)
+            .chain(surprise)
+            .chain(graces)
+            .chain(failed)
+            .map(Finding::Failed),
+    );
     Covered::count(&facts)
 }
 

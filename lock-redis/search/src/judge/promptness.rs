@@ -12,7 +12,7 @@ use crate::{
 /// How long a waiter may take to learn that its key is free, beside its round trips.
 const TO_NOTICE: Duration = Duration::from_millis(300);
 /// The longest time between two polls of a waiter.
-const POLL: Duration = Duration::from_millis(1_100);
+pub(super) const POLL: Duration = Duration::from_millis(1_100);
 /// For how long a reset can hold a process back. It connects more slowly if it has to do so often.
 const AFTER_A_RESET: Duration = Duration::from_secs(4);
 

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// How long a process that is in contact again may take to reach its server, and to act.
-const TO_ACT: Duration = Duration::from_secs(6);
+pub(super) const TO_ACT: Duration = Duration::from_secs(6);
 
 pub(super) fn is_missing(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let missing = facts.seen.stored[number].missing.first().copied();
@@ -34,6 +34,7 @@ pub(super) fn is_unregistered(facts: &Facts<'_>, number: usize) -> Option<Time> 
     };
     let is_undisturbed = facts.losses(number, at).next().is_none()
         && !facts.may_be_revoked(number, at)
+        && !facts.has_two_newest_primaries(asked, at)
         && !facts.seen.outages.iter().any(is_unnoticed)
         && !facts.seen.migrations.touch(asked.saturating_sub(TO_ACT), at);
     (is_undisturbed && facts.steps.is_empty()).then_some(at)

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use leasehold::Loss;
 
-use super::{assumption::Facts, progress::TO_RECOVER};
+use super::{assumption::Facts, progress::TO_RECOVER, promptness::POLL};
 use crate::{
-    book::{How, Tenure, Time},
+    book::{How, LIMIT, Tenure, Time},
+    setup::Setup,
+    share::Share,
     theme::Theme,
 };
 
@@ -21,22 +23,25 @@ const ALLOWANCE: Duration = Duration::from_secs(7);
 const ROBUST_TTL: Duration = Duration::from_secs(5);
 
 /// Whether no fault and no grace period was going on in this time, or shortly before.
-fn is_calm(facts: &Facts<'_>, from: Time, to: Time) -> bool {
+pub(super) fn is_calm(facts: &Facts<'_>, from: Time, to: Time) -> bool {
     let before = from.saturating_sub(TO_RECOVER);
     facts.steps.is_empty()
         && !facts.faults.touch(before, to)
+        && facts.seen.troubles.iter().all(|it| !it.touch(from, to))
         && facts.are_servers_serving(before, to)
-        && facts.seen.graces.iter().all(|it| it.begins > to || it.ends + LAST_CALLS < from)
+        && facts
+            .seen
+            .graces
+            .iter()
+            .all(|it| it.begins > to || it.ends < from.saturating_sub(LAST_CALLS))
 }
 
-/// The tenures that exclude the one with this number, each with the time of its grant.
+/// The other tenures on the key of the one with this number, each with the time of its grant.
 fn rivals<'a>(facts: &'a Facts<'_>, number: usize) -> impl Iterator<Item = (&'a Tenure, Time)> {
     let own = &facts.pages.tenures[number];
     let all = facts.pages.tenures.iter().zip(&facts.seen.stored);
-    all.filter(move |(it, _)| {
-        it.key == own.key && it.request != own.request && it.terms.share.excludes(own.terms.share)
-    })
-    .filter_map(|(tenure, stored)| Some((tenure, stored.grants.first()?.at)))
+    all.filter(move |(it, _)| it.key == own.key && it.request != own.request)
+        .filter_map(|(tenure, stored)| Some((tenure, stored.grants.first()?.at)))
 }
 
 pub(super) fn is_overtaken(facts: &Facts<'_>, number: usize) -> Option<Time> {
@@ -67,15 +72,77 @@ pub(super) fn outlasts_its_deadline(facts: &Facts<'_>, number: usize) -> Option<
 }
 
 pub(super) fn ends_within_its_minimum_hold(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, got, .. } = facts.pages.tenures[number];
+    let Tenure { terms, process, got, end, .. } = facts.pages.tenures[number];
     let granted =
         got.filter(|_| !terms.min_hold.is_zero() && !terms.resumes).and(facts.grant(number))?.at;
-    let mut next = rivals(facts, number).filter(|(_, at)| *at > granted).collect::<Vec<_>>();
+    let mut next = rivals(facts, number)
+        .filter(|(it, at)| *at > granted && it.terms.share.excludes(terms.share))
+        .collect::<Vec<_>>();
+    // The hold takes effect with the release.
+    let is_released = end?.loss.is_none() && end?.valid_until > end?.at + QUEUEING_TIME;
+    let hold = if is_released { terms.min_hold } else { terms.min_hold.min(terms.ttl) };
     next.sort_by_key(|(_, at)| *at);
-    let (_, at) = *next
-        .first()
-        .filter(|(it, at)| !it.terms.resumes && *at < granted + terms.min_hold * 98 / 100)?;
-    (is_calm(facts, granted, at) && !facts.may_be_revoked(number, at)).then_some(at)
+    let (_, at) =
+        *next.first().filter(|(it, at)| !it.terms.resumes && *at < granted + hold * 98 / 100)?;
+    // A process reclaims its holds as it does its leases.
+    let is_reclaimed = facts.site.setup == Setup::One
+        && end?.answer.is_some_and(|(was_held, _)| was_held)
+        && facts.is_in_contact(process, granted, at)
+        && facts.is_promised(number, at);
+    ((is_calm(facts, granted, at) || is_reclaimed) && !facts.may_be_revoked(number, at))
+        .then_some(at)
+}
+
+/// On well servers a lease is gone at once when its program is done, and its minimum hold is over.
+pub(super) fn is_freed_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, asked, end, .. } = facts.pages.tenures[number];
+    let due = end?.at.max(facts.grant(number)?.at + terms.min_hold) + QUEUEING_TIME;
+    let at = *facts.seen.stored[number].left_over.iter().find(|at| **at > due)?;
+    let is_released = !terms.may_stay || !terms.min_hold.is_zero();
+    (is_released && is_before_all_faults(facts, asked, at)).then_some(at)
+}
+
+fn is_before_all_faults(facts: &Facts<'_>, from: Time, to: Time) -> bool {
+    is_calm(facts, from, to) && !facts.faults.touch(Time::ZERO, to)
+}
+
+/// Whether the key of a tenure had room for it in all of this time, beside all who may have held it
+/// or waited for it.
+fn has_room(facts: &Facts<'_>, number: usize, from: Time, to: Time) -> bool {
+    let share = |number: usize| {
+        let Tenure { terms, changed, got, narrowed, .. } = facts.pages.tenures[number];
+        let may_be_wider =
+            got.is_some_and(|(at, _)| changed > at) && narrowed.is_none_or(|at| at > from);
+        let was_wider = narrowed.is_some_and(|at| at > from);
+        if may_be_wider || was_wider { Share::All } else { terms.share }
+    };
+    let is_there = |other: &usize| {
+        let Tenure { key, asked, end, .. } = facts.pages.tenures[*other];
+        let last_seen = facts.seen.stored[*other].left_over.last().copied().unwrap_or_default();
+        key == facts.pages.tenures[number].key
+            && asked <= to
+            && end.is_none_or(|end| end.at.max(last_seen) + QUEUEING_TIME >= from)
+    };
+    let all: Vec<_> = (0..facts.seen.stored.len()).filter(is_there).map(share).collect();
+    all.len() == 1
+        || all.iter().all(|it| *it == Share::Read)
+        || (!all.contains(&Share::All) && all.iter().map(|it| it.permits()).sum::<u32>() <= LIMIT)
+}
+
+/// Before the first fault, no request is refused that fits, and none waits in a queue.
+pub(super) fn is_kept_out(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { request, terms, asked, got, end, .. } = facts.pages.tenures[number];
+    let (from, at) = match got {
+        Some((at, _)) if terms.must_get_a_free_key => (at.checked_sub(QUEUEING_TIME)?, at),
+        None if end?.how == How::Refused && !terms.resumes => {
+            (asked.max(end?.at.saturating_sub(POLL + QUEUEING_TIME)), end?.at)
+        }
+        _ => return None,
+    };
+    let fits = from >= asked
+        && is_before_all_faults(facts, asked, at)
+        && facts.pages.siblings(request).all(|it| has_room(facts, it, from, at));
+    (fits && !facts.may_be_revoked(number, at)).then_some(at)
 }
 
 /// The key of a dead holder would stay taken for too long.

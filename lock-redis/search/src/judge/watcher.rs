@@ -9,12 +9,14 @@ use std::{
 };
 
 use leasehold::{__internal::Mutex, Timestamp};
+use leasehold_redis::RedisConfig;
 use leasehold_testkit::__internal::{Bytes, Event, Observer, Reply, View};
 
 use super::events::{Grace, Heartbeat, Kind, Outage, Seen, Spans, Stored};
 use crate::{
     book::{Book, Pages, Time},
     site::Site,
+    theme::Theme,
 };
 
 /// How long a process may take to replace all its mute connections. It uses some only every 3 s.
@@ -76,6 +78,13 @@ impl Observer for Watcher {
         state.seen.stored.resize_with(pages.tenures.len(), Stored::default);
         Look { site: &self.site, view, pages, state, now: time(view.now()) }.at(event);
     }
+
+    /// A fenced store must keep its data, which only the servers of this theme do.
+    fn configure(&self, client: u32, config: &RedisConfig) {
+        if self.site.theme == Theme::Contract {
+            self.book.open().stores.insert(client, config.clone());
+        }
+    }
 }
 
 const fn time(instant: Timestamp) -> Time {
@@ -102,8 +111,8 @@ impl Look<'_> {
                 return self.state.seen.troubles[client as usize].add(now, now);
             }
             Event::Muted { client } => {
-                // A further lane may be idle for any time.
-                let until = if self.site.lanes > 1 { Time::MAX } else { now + MUTE_TIME };
+                // A further lane may be idle for any time. A span without an end would be closed.
+                let until = if self.site.lanes > 1 { Time::MAX / 2 } else { now + MUTE_TIME };
                 return self.state.seen.troubles[client as usize].add(now, until);
             }
             Event::Stopped { server, kept_until, .. } => {
@@ -231,6 +240,7 @@ impl Look<'_> {
         self.state.seen.migrations.note(view.is_migrating(), now);
         self.note_open();
         self.check_held(|_| true);
+        self.note_guards();
         // Once a second, since it takes long to read them.
         if now.subsec_nanos() == 0 {
             self.check_manifests();

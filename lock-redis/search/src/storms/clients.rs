@@ -53,6 +53,9 @@ impl Storm<'_> {
 
     /// Makes the servers of a quorum differ, and the ways of each client to them.
     pub(super) fn votes(&mut self) {
+        if self.dice.percent(40) {
+            return self.changing_majorities();
+        }
         let mut after = 0;
         while after < 20_000 {
             let server = format!("server {}", self.dice.number(1..4));
@@ -66,6 +69,22 @@ impl Storm<'_> {
             }
             after += self.dice.below(&[500, 4_000]);
         }
+    }
+
+    /// The first client loses one server after the other. Just before it has one back, the second
+    /// leaves a vote there that it can't release.
+    fn changing_majorities(&mut self) {
+        let mut after = 0;
+        for server in 1..=3 {
+            let lasts = self.dice.number(4_000..9_000);
+            self.add_for(&format!("cut between client 1 and server {server}"), after, lasts);
+            after += lasts;
+            let fault =
+                format!("cut from client 2 to server {server} for 6s at acquire of client 2");
+            let delay = self.site.latency.as_micros();
+            self.lines.push(format!("{fault} from {}ms plus {delay}us", self.from + after - 2_000));
+        }
+        self.end += 6_000;
     }
 
     /// Others go on with the key before the call is sent again.

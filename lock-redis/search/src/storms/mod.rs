@@ -5,6 +5,7 @@
 //! ms.
 
 mod clients;
+mod contract;
 mod failovers;
 mod losses;
 mod servers;
@@ -50,14 +51,19 @@ struct Storm<'a> {
 /// Returns a plan, and when its last fault is over.
 pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan, Duration) {
     let (mut lines, mut from, mut end) = (Vec::new(), 6_000 + dice.below(&[6_000]), 0);
-    // The readers of a fleet have all begun by then.
-    from = if site.theme == Theme::Fleet { 12_000 } else { from };
+    // Their many holders have all begun by then.
+    from = if matches!(site.theme, Theme::Fleet | Theme::Masses) { 12_000 } else { from };
     // Nobody has a lock to lose before the first quarantine is over.
     from += if site.full_quarantine { FULL_QUARANTINE } else { 0 };
     let storms = if site.theme == Theme::Anything { dice.pick(&[1, 2, 2, 3]) } else { 1 };
     for _ in 0..storms {
         let moment = match site.theme {
-            Theme::Fleet | Theme::OldPrimary | Theme::Resets | Theme::Votes => None,
+            Theme::Fleet
+            | Theme::OldPrimary
+            | Theme::Resets
+            | Theme::Votes
+            | Theme::Contract
+            | Theme::Masses => None,
             Theme::Replacement => dice.pick(&[None, Some("on heartbeat of client 1")]),
             Theme::Absence => dice.pick(&[None, Some("after grant to client 1")]),
             _ => Some(dice.pick(&MOMENTS)),
@@ -97,6 +103,8 @@ impl Storm<'_> {
             Theme::OldPrimary => self.old_primary(),
             Theme::Lag => self.lag(),
             Theme::Fleet => self.fleet(),
+            Theme::Contract => self.contract(),
+            Theme::Masses => self.masses(),
             Theme::Resets => self.resets(),
             Theme::Slowness => self.slow_down(),
         }

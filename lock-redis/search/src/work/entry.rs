@@ -1,10 +1,11 @@
 //! Writes into the book what comes of one request.
 
-use leasehold::{ContentionReason, Error, ErrorKind, Release, Result};
+use leasehold::{ContentionReason, Effect, Error, ErrorKind, Guard, Loss, Release, Result};
 
 use super::Program;
 use crate::{
     book::{Held, How},
+    expectation::{Excuse, Surprise},
     share::Share,
 };
 
@@ -22,6 +23,37 @@ impl Entry<'_> {
         let key = self.program.key(key);
         node.say(format!("request {} holds {key} by token {}", self.request, lease.token()));
         book.open().get(number, lease, self.program.now());
+    }
+
+    /// Records the answer to a request for one key.
+    pub(super) fn take(&self, answer: Result<Guard>) -> Option<Guard> {
+        let guard = answer.inspect_err(|error| self.refused(error)).ok()?;
+        self.get(0, Held::Guarded(guard.lease().clone()));
+        Some(guard)
+    }
+
+    /// Records a breach of this rule unless things are as expected.
+    pub(super) fn expect(&self, is_expected: bool, rule: &'static str, excuse: Excuse) {
+        let surprise = Surprise { rule, tenure: self.request, at: self.program.now(), excuse };
+        self.program.book.open().surprises.extend((!is_expected).then_some(surprise));
+    }
+
+    /// Ends the work by this `finish`, and checks that against what the guard has said.
+    pub(super) async fn finish(&self, finishing: impl Future<Output = Result<()>> + Send) {
+        self.end(How::Done);
+        let is_ok = finishing.await.is_ok();
+        let (mut is_over, mut is_lost) = (false, false);
+        let pages = self.program.book.open();
+        for tenure in &pages.tenures[pages.siblings(self.request)] {
+            let loss = tenure.end.and_then(|end| end.loss);
+            is_over |= loss.is_some() || tenure.got.is_none();
+            is_lost |= matches!(loss, Some(Loss::Revoked | Loss::Refused));
+        }
+        let has_rival = pages.siblings(self.request).any(|it| pages.tenures[it].rival.is_some());
+        drop(pages);
+        self.expect(is_ok || is_over, "`finish` has made up a loss", Excuse::Servers);
+        self.expect(!(is_ok && is_lost), "`finish` has hidden a loss", Excuse::Nothing);
+        self.expect(!(is_ok && has_rival), "`finish` has hidden a rival", Excuse::Servers);
     }
 
     /// Records that the program changes the mode or the ttl of its lease.
@@ -46,6 +78,7 @@ impl Entry<'_> {
         // The second is the error if the request then can't take its id back.
         tenure.met_grace = error.held().is_some_and(|it| it.reason == ContentionReason::Quarantine)
             || error.to_string().starts_with("the wait is over");
+        tenure.denies_effect = error.effect() == Effect::None;
         tenure.failed = (error.kind() == ErrorKind::Unavailable).then(|| self.program.now());
     }
 

@@ -1,26 +1,29 @@
 //! The programs of a run. They use only the public interface.
 
+mod checks;
 mod direct;
 mod entry;
+mod holding;
+mod masses;
 mod planned;
+mod round;
 mod steady;
 
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
-use leasehold::{Config, Downgrade, Guard, Lease, LockRequest, Locker, timeout_at};
+use leasehold::{Config, Guard, LockRequest, Locker, timeout_at};
+use leasehold_redis::FencedRedis;
 use leasehold_testkit::harness::Node;
 
 use self::entry::Entry;
 use crate::{
-    book::{Book, Held, How, LIMIT, Process, Revocation, Terms, Time},
+    book::{Book, How, LIMIT, Process, Revocation, Terms, Time},
     dice::Dice,
     habits::{Habits, PROBED, READ, Role},
     share::Share,
 };
 
-/// For how long some holders go on after a storm.
-const AFTER_A_STORM: Duration = Duration::from_secs(10);
 /// How long an idle process waits for its only lock.
 const ONCE: Duration = Duration::from_secs(2);
 
@@ -31,6 +34,7 @@ const HOARD: usize = 140;
 struct Program {
     node: Node,
     locker: Locker,
+    store: Option<FencedRedis>,
     process: Process,
     habits: Habits,
     book: Book,
@@ -42,8 +46,13 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
     let process = (node.number(), node.life());
     let mut dice = Dice::new(seed, 1 << 32 | u64::from(process.0) << 16 | u64::from(process.1));
     let role = habits.role(process.0);
-    let program =
-        Program { locker: node.locker_with(Config::default()), node, process, habits, book, until };
+    let config = book.open().stores.remove(&process.0);
+    let store = config.map(FencedRedis::connect_lazy).transpose().unwrap_or_else(|error| {
+        node.fail(error.to_string());
+        None
+    });
+    let locker = node.locker_with(Config::default());
+    let program = Program { node, locker, store, process, habits, book, until };
     program.book.open().processes.push((process, program.now(), Time::MAX));
     let mut tasks = FuturesUnordered::new();
     match role {
@@ -64,6 +73,11 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
         Role::Reader => tasks.push(program.read(dice.span(&[2_000, 2_000, 11_000])).boxed()),
         Role::Hoarder => {
             tasks.extend((0..HOARD).map(|_| program.read(dice.span(&[6_000])).boxed()));
+        }
+        Role::Bulk => tasks.push(program.hold_in_bulk().boxed()),
+        Role::Crowd => {
+            tasks.push(program.wait_in_a_crowd().boxed());
+            tasks.push(program.probe(dice.split()).boxed());
         }
         Role::Steady => tasks.push(program.ask_steadily().boxed()),
         Role::Idle if dice.percent(60) => _ = program.try_a_free_key(&mut dice, ONCE).await,
@@ -122,74 +136,6 @@ impl Program {
         }
     }
 
-    async fn round(&self, dice: &mut Dice) {
-        let key = self.habits.draw_key(dice);
-        let (name, is_simple) = (&self.habits.keys[key], self.habits.is_simple);
-        let share = match &name[..1] {
-            "r" if dice.percent(55) => Share::Read,
-            "s" => Share::Permits(dice.pick(&[1, 1, 2])),
-            _ => Share::All,
-        };
-        let wait = Duration::from_secs(dice.pick(&[0, 0, 1, 6, 10]));
-        let ttl = Duration::from_millis(dice.pick(&self.habits.ttls).into());
-        let mut terms = Terms {
-            renews: dice.percent(75),
-            must_get_a_free_key: wait.as_secs() > 5,
-            ..Terms::of(share, ttl, wait)
-        };
-        let is_plain_lock = |key: &String| key.starts_with('k') && !is_simple;
-        if is_plain_lock(name)
-            && self.habits.keys.get(key + 1).is_some_and(is_plain_lock)
-            && dice.percent(15)
-        {
-            return self
-                .hold_two(key, Terms { must_get_a_free_key: false, renews: true, ..terms }, dice)
-                .await;
-        }
-        let handed = self.book.open().handovers.pop_if(|(of, _)| *of == key);
-        let (min_holds, least) = self.habits.min_holds;
-        let (hands_over, min_hold) =
-            (is_plain_lock(name) && dice.percent(5), !is_simple && dice.percent(min_holds));
-        terms.may_stay = hands_over || min_hold;
-        terms.must_get_a_free_key &= handed.is_none();
-        terms.resumes = handed.is_some();
-        let request = match handed {
-            Some((_, handover)) => self.locker.resume(handover),
-            None => self.request(name, share),
-        };
-        let least = Duration::from_millis(least.into());
-        terms.min_hold = if min_hold { least } else { Duration::ZERO };
-        let request = if min_hold { request.min_hold(least) } else { request };
-        let patience = if dice.percent(8) { dice.span(&[3, 50, 2_000]) } else { self.until * 2 };
-        let Some((entry, mut guard)) = self.acquire(request, key, terms, patience).await else {
-            return;
-        };
-        let (hold, stops) = (dice.span(self.habits.holds), dice.percent(60));
-        if dice.percent(40) {
-            self.hold(guard.lease(), hold / 2, stops).await;
-            self.change(&entry, &mut guard, dice).await;
-        }
-        self.hold(guard.lease(), hold, stops).await;
-        if dice.percent(50) {
-            self.hold_through_the_storm(guard.lease()).await;
-        }
-        entry.end(How::Done);
-        match dice.number(0..10) {
-            _ if hands_over => _ = self.hand_over(key, guard).await,
-            0..2 => drop(guard),
-            2 => drop(guard.finish().await),
-            _ => entry.answered(&guard.release().await),
-        }
-    }
-
-    fn request(&self, name: &str, share: Share) -> LockRequest {
-        match share {
-            Share::All => self.locker.lock(name),
-            Share::Read => self.locker.read(name),
-            Share::Permits(permits) => self.locker.semaphore(name, LIMIT).permits(permits),
-        }
-    }
-
     /// Leaves a lease to its next holder. Returns whether that has worked.
     async fn hand_over(&self, key: usize, guard: Guard) -> bool {
         let handover = guard.detach().await;
@@ -204,79 +150,9 @@ impl Program {
         patience: Duration,
     ) -> Option<(Entry<'_>, Guard)> {
         let entry = self.enter(&[key], terms);
-        let request = request.label(entry.request.to_string()).ttl(terms.ttl).wait(terms.wait);
-        let request =
-            if terms.renews { request.keep_alive() } else { request.without_keep_alive() };
-        match self.within(patience, request.acquire()).await? {
-            Ok(guard) => {
-                entry.get(0, Held::Guarded(guard.lease().clone()));
-                Some((entry, guard))
-            }
-            Err(error) => {
-                entry.refused(&error);
-                None
-            }
-        }
-    }
-
-    async fn hold_two(&self, first: usize, terms: Terms, dice: &mut Dice) {
-        let (entry, keys) =
-            (self.enter(&[first, first + 1], terms), &self.habits.keys[first..first + 2]);
-        let request = self.locker.lock_all(keys).label(entry.request.to_string()).ttl(terms.ttl);
-        let Ok(set) = request.wait(terms.wait).keep_alive().acquire().await else { return };
-        let leases: Vec<_> = keys.iter().filter_map(|key| set.lease(key)).collect();
-        for (place, &lease) in leases.iter().enumerate() {
-            entry.get(place, Held::Guarded(lease.clone()));
-        }
-        self.hold(leases[0], dice.span(self.habits.holds), dice.percent(60)).await;
-        entry.end(How::Done);
-        drop(set.finish().await);
-    }
-
-    /// Works for a time. Some programs do not stop when they lose their lease.
-    async fn hold(&self, lease: &Lease, time: Duration, stops: bool) {
-        let (work, lost) = (self.sleep(time).boxed(), lease.lost().boxed());
-        if stops { drop(futures::future::select(work, lost).await) } else { work.await }
-    }
-
-    fn is_stormy(&self) -> bool {
-        let last = self.book.open().last_storm.get();
-        last.is_some_and(|at| self.now() < self.until.min(at + AFTER_A_STORM))
-    }
-
-    /// Most faults can only harm a lease that is still held when the recovery is over.
-    async fn hold_through_the_storm(&self, lease: &Lease) {
-        while self.is_stormy() && lease.is_valid() {
-            self.sleep(Duration::from_secs(1)).await;
-        }
-    }
-
-    /// Narrows or extends a lease.
-    async fn change(&self, entry: &Entry<'_>, guard: &mut Guard, dice: &mut Dice) {
-        let Terms { share, renews, .. } = self.book.open().tenures[entry.request].terms;
-        let is_writer = share == Share::All && guard.lease().key().as_str().starts_with('r');
-        if is_writer || share == Share::Permits(2) {
-            self.narrow(entry, guard).await;
-        } else if !renews {
-            entry.change(share);
-            drop(guard.extend(Duration::from_millis(dice.pick(&self.habits.ttls).into())).await);
-            entry.change(share);
-        }
-    }
-
-    /// Downgrades an exclusive lease, or keeps one permit.
-    async fn narrow(&self, entry: &Entry<'_>, guard: &mut Guard) {
-        let share = self.book.open().tenures[entry.request].terms.share;
-        let narrowed = if share == Share::All {
-            entry.change(Share::Read);
-            guard.downgrade().await
-        } else {
-            entry.change(Share::Permits(1));
-            guard.keep_permits(1).await
-        };
-        if matches!(narrowed, Ok(Downgrade::Downgraded)) {
-            self.book.open().tenures[entry.request].narrowed = Some(self.now());
-        }
+        let request = with_terms(request, terms).label(entry.request.to_string());
+        let guard = entry.take(self.within(patience, request.acquire()).await?)?;
+        Some((entry, guard))
     }
 
     async fn read(&self, after: Duration) {
@@ -341,6 +217,19 @@ impl Program {
         let request = self.book.open().ask(keys, self.process, terms, self.now());
         Entry { program: self, request }
     }
+}
+
+fn request_for(locker: &Locker, name: &str, share: Share) -> LockRequest {
+    match share {
+        Share::All => locker.lock(name),
+        Share::Read => locker.read(name),
+        Share::Permits(permits) => locker.semaphore(name, LIMIT).permits(permits),
+    }
+}
+
+const fn with_terms(request: LockRequest, terms: Terms) -> LockRequest {
+    let request = request.ttl(terms.ttl).wait(terms.wait);
+    if terms.renews { request.keep_alive() } else { request.without_keep_alive() }
 }
 
 impl Drop for Program {

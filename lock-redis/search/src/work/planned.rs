@@ -2,7 +2,7 @@
 
 use leasehold::{Loss, Release, Result};
 
-use super::Program;
+use super::{Program, request_for};
 use crate::{
     book::{How, Terms, Time},
     request::{Action, Manner, Outcome, Request},
@@ -40,7 +40,7 @@ impl Program {
         let request = if planned.action == Action::Resume {
             self.locker.resume(self.book.open().handovers.iter().rfind(|it| it.0 == key)?.1.clone())
         } else {
-            self.request(&planned.key, terms.share)
+            request_for(&self.locker, &planned.key, terms.share)
         };
         let request = planned.min_hold.into_iter().fold(request, |it, hold| it.min_hold(hold));
         let detaches = planned.manner == Manner::Detaching;

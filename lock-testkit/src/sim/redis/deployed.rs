@@ -59,7 +59,10 @@ impl Deployment for Deployed {
         let machine = Arc::new(ClientMachine { site, client, process, is_broken });
         let setup = self.0.lock().setup.clone();
         let made = setup.backend(|config| {
-            on_machine(config.runtime(runtime.clone()), Arc::<ClientMachine>::clone(&machine))
+            let config =
+                on_machine(config.runtime(runtime.clone()), Arc::<ClientMachine>::clone(&machine));
+            setup.tuning.observer.iter().for_each(|it| it.configure(client, &config));
+            config
         });
         made.unwrap_or_else(|error| panic!("invalid settings of the simulated Redis: {error}"))
     }

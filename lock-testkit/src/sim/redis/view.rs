@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, fmt::Debug, time::Duration};
 
 use leasehold::Timestamp;
+use leasehold_redis::RedisConfig;
 
 use super::{
     network::Host,
@@ -16,6 +17,9 @@ use super::{
 pub trait Observer: Debug + Send + Sync {
     /// Called when this has just happened. No client's code runs meanwhile.
     fn observe(&self, event: &Event<'_>, view: &View<'_>);
+
+    /// Called with the settings by which a new process of this client reaches a server.
+    fn configure(&self, _client: u32, _config: &RedisConfig) {}
 }
 
 /// A step of the servers.

@@ -38,6 +38,12 @@ impl Process {
                 Reply::Array(names.iter().map(|it| or_nil(self.text(it).unwrap_or(None))).collect())
             }
             ("HGET", [name, field]) => or_nil(self.hash(name)?.and_then(|it| it.get(field))),
+            ("HMGET", [name, fields @ ..]) => {
+                let hash = self.hash(name)?;
+                Reply::Array(
+                    fields.iter().map(|field| or_nil(hash.and_then(|it| it.get(field)))).collect(),
+                )
+            }
             ("ZSCORE", [name, member]) => {
                 let score = self.sorted(name)?.and_then(|members| members.get(member));
                 score.map_or(Reply::Nil, |score| Reply::bulk(score.to_string()))

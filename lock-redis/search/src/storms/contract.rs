@@ -1,0 +1,68 @@
+//! The storms that excuse little, so that the programs can expect much.
+
+use super::Storm;
+
+/// For how long the programs go on from the start of such a storm.
+const LENGTH: u32 = 18_000;
+
+impl Storm<'_> {
+    /// No fault at all, steps of the servers' clock, or faults that only hold calls up.
+    pub(super) fn contract(&mut self) {
+        self.end = LENGTH;
+        match self.dice.number(0..10) {
+            0..2 => {}
+            2..5 => {
+                let sign = self.dice.pick(&['+', '+', '-']);
+                for after in [0, 4_000, 8_000, 12_000] {
+                    let by = self.dice.number(1_500..12_000);
+                    let call = self.dice.pick(&["acquire", "renewal", "renewal", "release"]);
+                    self.add_awaiting(
+                        &format!("step clock of server by {sign}{by}ms at {call}"),
+                        after,
+                        0,
+                    );
+                }
+            }
+            _ => {
+                let mut after = 0;
+                while after < LENGTH / 2 {
+                    self.hold_up(after);
+                    after += self.dice.below(&[2_000, 9_000]);
+                }
+            }
+        }
+    }
+
+    fn hold_up(&mut self, after: u32) {
+        let client = self.client();
+        let server = self.server();
+        let call = self.dice.pick(&["acquire", "acquire", "renewal", "renewal", "release"]);
+        let lasts = self.dice.below(&[600, 2_500, 5_000]);
+        let fault = match self.dice.number(0..8) {
+            0 => format!("cut from servers to {client}"),
+            1 => format!("cut from {client} to servers"),
+            2 => format!("slow {client} by {}ms", self.dice.pick(&[100, 400])),
+            3 => format!("pause {client}"),
+            // A longer silence would start a failover.
+            4 if self.site.replicas == 0 => format!("freeze {server}"),
+            5 if self.site.replicas == 0 => format!("throttle {server}"),
+            _ => return self.trouble(&client, after, lasts),
+        };
+        self.add_awaiting(&format!("{fault} for {lasts}ms at {call} of {client}"), after, lasts);
+    }
+
+    /// Every lease of the first client must outlive this. After its pause, all are due at once.
+    pub(super) fn masses(&mut self) {
+        self.end = LENGTH;
+        if self.dice.percent(60) {
+            self.add_for("pause client 1", 0, 7_000);
+        }
+        let fault = self.dice.pick(&[
+            "stop server for 100ms keeping nothing",
+            "stop server for 100ms keeping nothing",
+            "stop server for 100ms",
+            "disconnect client 1",
+        ]);
+        self.add(fault, 10, 0);
+    }
+}

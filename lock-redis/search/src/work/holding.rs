@@ -1,0 +1,78 @@
+//! What a program does while it has a guard.
+
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use leasehold::{Downgrade, Extension, Guard, Lease};
+
+use super::{Program, entry::Entry};
+use crate::{book::Terms, dice::Dice, expectation::Excuse, share::Share};
+
+/// For how long some holders go on after a storm.
+const AFTER_A_STORM: Duration = Duration::from_secs(10);
+/// Shorter than every ttl, so that an extension by it mostly changes nothing.
+const SHORT_EXTENSION: Duration = Duration::from_secs(1);
+
+impl Program {
+    /// Works for a time. Some programs do not stop when they lose their lease.
+    pub(super) async fn hold(&self, lease: &Lease, time: Duration, stops: bool) {
+        let (work, lost) = (self.sleep(time).boxed(), lease.lost().boxed());
+        if stops { drop(futures::future::select(work, lost).await) } else { work.await }
+    }
+
+    pub(super) fn is_stormy(&self) -> bool {
+        let last = self.book.open().last_storm.get();
+        last.is_some_and(|at| self.now() < self.until.min(at + AFTER_A_STORM))
+    }
+
+    /// Most faults can only harm a lease that is still held when the recovery is over.
+    pub(super) async fn hold_through_the_storm(&self, lease: &Lease) {
+        while self.is_stormy() && lease.is_valid() {
+            self.sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Narrows or extends a lease.
+    pub(super) async fn change(&self, entry: &Entry<'_>, guard: &mut Guard, dice: &mut Dice) {
+        let Terms { share, renews, .. } = self.book.open().tenures[entry.request].terms;
+        let is_writer = share == Share::All && guard.lease().key().as_str().starts_with('r');
+        if is_writer || share == Share::Permits(2) {
+            self.narrow(entry, guard).await;
+        } else if dice.percent(self.habits.rarities * 2) {
+            self.extend(entry, guard, SHORT_EXTENSION).await;
+        } else if !renews {
+            entry.change(share);
+            self.extend(entry, guard, Duration::from_millis(dice.pick(&self.habits.ttls).into()))
+                .await;
+            entry.change(share);
+        }
+    }
+
+    pub(super) async fn extend(&self, entry: &Entry<'_>, lease: &Lease, ttl: Duration) {
+        let was_valid = lease.is_valid();
+        let least = lease.valid_until().max(self.node.runtime().now() + ttl * 98 / 100);
+        if matches!(lease.extend(ttl).await, Ok(Extension::Extended)) {
+            entry.expect(was_valid, "an extension has revived a guard", Excuse::Nothing);
+            entry.expect(
+                lease.valid_until() >= least,
+                "an extension is too short",
+                Excuse::Servers,
+            );
+        }
+    }
+
+    /// Downgrades an exclusive lease, or keeps one permit.
+    pub(super) async fn narrow(&self, entry: &Entry<'_>, guard: &mut Guard) {
+        let share = self.book.open().tenures[entry.request].terms.share;
+        let narrowed = if share == Share::All {
+            entry.change(Share::Read);
+            guard.downgrade().await
+        } else {
+            entry.change(Share::Permits(1));
+            guard.keep_permits(1).await
+        };
+        if matches!(narrowed, Ok(Downgrade::Downgraded)) {
+            self.book.open().tenures[entry.request].narrowed = Some(self.now());
+        }
+    }
+}

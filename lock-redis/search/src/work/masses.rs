@@ -1,0 +1,59 @@
+//! More leases and waiters than one batch or one script takes.
+
+use std::time::Duration;
+
+use futures::future::{join, join_all, try_join_all};
+use leasehold::{Error, Guard};
+
+use super::{Program, request_for};
+use crate::{
+    book::{How, Terms},
+    habits::{PROBED, READ},
+    share::Share,
+};
+
+const LEASES: usize = 600;
+const WAITERS: usize = 140;
+const START: Duration = Duration::from_secs(5);
+const TTL: Duration = Duration::from_secs(15);
+const SECOND: Duration = Duration::from_secs(1);
+
+impl Program {
+    /// Nobody else asks for these keys, so the book need not know them. A lease that a new epoch
+    /// has missed fails its `finish`, since other keys are granted all the time.
+    pub(super) async fn hold_in_bulk(&self) {
+        self.sleep(START).await;
+        let request = |number| self.locker.lock(format!("bulk:{number}")).ttl(TTL);
+        let holding = async {
+            let mut guards = try_join_all((0..LEASES).map(|it| request(it).keep_alive())).await?;
+            self.sleep(self.until).await;
+            let is_valid = guards.iter().all(|guard| guard.is_valid());
+            // The others are dropped, and released in the background.
+            try_join_all(guards.drain(..).step_by(10).map(Guard::finish)).await?;
+            try_join_all((1..LEASES).step_by(7).map(|it| request(it).wait(SECOND))).await?;
+            Ok::<_, Error>(is_valid)
+        };
+        match holding.await {
+            Ok(true) => {}
+            Ok(false) => self.node.fail("one of many leases is lost"),
+            Err(error) => self.node.fail(format!("one of many leases has failed: {error}")),
+        }
+    }
+
+    /// Many readers wait behind one writer.
+    pub(super) async fn wait_in_a_crowd(&self) {
+        let readers = (0..WAITERS).map(|_| self.visit(Share::Read, START + SECOND / 2));
+        join(self.visit(Share::All, START), join_all(readers)).await;
+    }
+
+    async fn visit(&self, share: Share, at: Duration) {
+        self.sleep(at).await;
+        let key = self.habits.keys.len() + PROBED;
+        let terms = Terms { must_get_a_free_key: true, ..Terms::of(share, TTL, TTL / 2) };
+        let request = request_for(&self.locker, READ, share);
+        if let Some((entry, _guard)) = self.acquire(request, key, terms, TTL).await {
+            self.sleep(SECOND).await;
+            entry.end(How::Done);
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! One drawn request of a program with a `Locker`, from its options to its end.
+
+use std::time::Duration;
+
+use leasehold::{Backoff, Config, Guard, LockRequest, Locker};
+
+use super::{Program, entry::Entry, request_for, with_terms};
+use crate::{
+    book::{Held, How, Terms},
+    dice::Dice,
+    expectation::Excuse,
+    share::Share,
+};
+
+const POLLING: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_millis(400));
+/// More than the default of 1 %.
+const DRIFT_PPM: u32 = 15_000;
+/// The default `op_timeout`, and a little more.
+const LAST_CALL: Duration = Duration::from_millis(1_100);
+
+/// What a request asks for beside its [`Terms`].
+#[derive(Clone, Copy)]
+struct Options {
+    /// For how long the lease is renewed. To the judge, it is one that is not.
+    max_lifetime: Option<Duration>,
+    backoff: Option<Backoff>,
+}
+
+impl Options {
+    fn on_request(self, request: LockRequest, terms: Terms) -> LockRequest {
+        let request =
+            self.backoff.into_iter().fold(with_terms(request, terms), LockRequest::backoff);
+        self.max_lifetime.into_iter().fold(request, |it, most| it.keep_alive().max_lifetime(most))
+    }
+
+    /// The same as the defaults of a locker.
+    #[expect(clippy::expect_used, reason = "only this file draws the values")]
+    fn as_config(self, terms: Terms) -> Config {
+        let config = Config::builder()
+            .ttl(terms.ttl)
+            .wait(terms.wait)
+            .renew_interval(terms.ttl / 4)
+            .drift(DRIFT_PPM, Duration::ZERO);
+        let config = self
+            .backoff
+            .into_iter()
+            .fold(config.keep_alive(terms.renews), |it, policy| it.backoff(policy));
+        let config = self
+            .max_lifetime
+            .into_iter()
+            .fold(config, |it, most| it.keep_alive(true).max_lifetime(most));
+        config.build().expect("the drawn settings are within their bounds")
+    }
+}
+
+impl Program {
+    pub(super) async fn round(&self, dice: &mut Dice) {
+        let key = self.habits.draw_key(dice);
+        let share = match &self.habits.keys[key][..1] {
+            "r" if dice.percent(55) => Share::Read,
+            "s" => Share::Permits(dice.pick(&[1, 1, 2])),
+            _ => Share::All,
+        };
+        let wait = Duration::from_secs(dice.pick(&[0, 0, 1, 6, 10]));
+        let ttl = Duration::from_millis(dice.pick(&self.habits.ttls).into());
+        let terms = Terms { renews: dice.percent(75), ..Terms::of(share, ttl, wait) };
+        let mutexes = (key..self.habits.keys.len()).filter(|it| self.is_mutex(*it));
+        let keys: Vec<_> = mutexes.take(dice.pick(&[2, 2, 3])).collect();
+        if self.is_mutex(key) && keys.len() > 1 && dice.percent(15) {
+            self.lock_several(&keys, Terms { renews: true, ..terms }, dice).await;
+        } else {
+            self.lock_one(key, terms, dice).await;
+        }
+    }
+
+    /// Whether this key is only ever locked exclusively, on a backend that has all abilities.
+    fn is_mutex(&self, key: usize) -> bool {
+        self.habits.keys[key].starts_with('k') && !self.habits.is_simple
+    }
+
+    async fn lock_one(&self, key: usize, mut terms: Terms, dice: &mut Dice) {
+        let rarities = self.habits.rarities;
+        let options = Options {
+            max_lifetime: (!terms.renews && dice.percent(rarities * 3)).then_some(terms.ttl),
+            backoff: dice.percent(rarities).then_some(POLLING),
+        };
+        let handed = self.book.open().handovers.pop_if(|(of, _)| *of == key);
+        let hands_over = self.is_mutex(key) && dice.percent(rarities.max(5));
+        let (min_holds, least) = self.habits.min_holds;
+        if !self.habits.is_simple && !hands_over && dice.percent(min_holds) {
+            terms.min_hold = Duration::from_millis(least.into());
+        }
+        terms.may_stay = hands_over || !terms.min_hold.is_zero();
+        terms.resumes = handed.is_some();
+        terms.must_get_a_free_key =
+            terms.wait.as_secs() > 5 && !terms.resumes && options.backoff.is_none();
+        let own = (self.habits.shuts_down && !terms.may_stay && dice.percent(rarities))
+            .then(|| self.node.locker_with(options.as_config(terms)));
+        let locker = own.as_ref().unwrap_or(&self.locker);
+        let mut request = match &handed {
+            Some((_, handover)) => locker.resume(handover.clone()),
+            None => request_for(locker, &self.habits.keys[key], terms.share),
+        };
+        if own.is_none() || terms.resumes {
+            request = options.on_request(request, terms).min_hold(terms.min_hold);
+        }
+        let entry = self.enter(&[key], terms);
+        let acquiring = request.label(entry.request.to_string()).acquire();
+        let patience = if dice.percent(8) { dice.span(&[3, 50, 2_000]) } else { self.until * 2 };
+        let Some(mut guard) = self.within(patience, acquiring).await.and_then(|it| entry.take(it))
+        else {
+            return;
+        };
+        let drift = terms.ttl * if own.is_some() { DRIFT_PPM } else { 10_000 } / 1_000_000;
+        entry.expect(
+            guard.remaining() + drift <= terms.ttl,
+            "a guard allows for no drift",
+            Excuse::Servers,
+        );
+        self.work_under(&entry, &mut guard, options, dice).await;
+        if let Some((_, handover)) = handed.filter(|_| dice.percent(rarities * 3)) {
+            self.resume_again(&entry, handover).await;
+        }
+        if let Some(locker) = own {
+            self.shut_down(&entry, &locker, &guard, dice.span(&[1, 1_500])).await;
+        }
+        entry.end(How::Done);
+        match dice.number(0..10) {
+            _ if hands_over => _ = self.hand_over(key, guard).await,
+            0..2 => drop(guard),
+            2..4 => entry.finish(guard.finish()).await,
+            _ => self.release(&entry, guard, dice).await,
+        }
+    }
+
+    async fn work_under(
+        &self,
+        entry: &Entry<'_>,
+        guard: &mut Guard,
+        options: Options,
+        dice: &mut Dice,
+    ) {
+        let Terms { ttl, renews, .. } = self.book.open().tenures[entry.request].terms;
+        let mut changed = self.node.runtime().now();
+        let hold = dice.span(self.habits.holds);
+        let stops = dice.percent(60);
+        self.access_store(entry, guard, dice).await;
+        if dice.percent(self.habits.rarities) {
+            self.check_guard(entry, guard, hold / 2).await;
+        }
+        // After a step back of the clock, a grant can be longer than its ttl.
+        let mut longest = ttl.max(guard.remaining()) + options.max_lifetime.unwrap_or_default();
+        if dice.percent(40) {
+            self.hold(guard.lease(), hold / 2, stops).await;
+            self.change(entry, guard, dice).await;
+            (changed, longest) =
+                (self.node.runtime().now(), longest.max(self.habits.longest_ttl()));
+        }
+        self.hold(guard.lease(), hold, stops).await;
+        if dice.percent(50) {
+            self.hold_through_the_storm(guard.lease()).await;
+        }
+        let is_bounded = renews || guard.valid_until() <= changed + longest;
+        entry.expect(is_bounded, "a lease is renewed for longer than was asked", Excuse::Nothing);
+        self.access_store(entry, guard, dice).await;
+    }
+
+    async fn shut_down(
+        &self,
+        entry: &Entry<'_>,
+        locker: &Locker,
+        guard: &Guard,
+        timeout: Duration,
+    ) {
+        let due = self.now() + timeout + LAST_CALL;
+        let report = locker.shutdown(timeout).await;
+        entry.expect(!guard.is_valid(), "a guard has outlived a shutdown", Excuse::Nothing);
+        let is_complete = self.now() <= due && report.unconfirmed == 0;
+        entry.expect(is_complete, "a shutdown is late or incomplete", Excuse::AnyFault);
+    }
+
+    async fn lock_several(&self, keys: &[usize], terms: Terms, dice: &mut Dice) {
+        let entry = self.enter(keys, terms);
+        let names: Vec<_> = keys.iter().map(|key| &self.habits.keys[*key]).collect();
+        let mut order = names.clone();
+        order.rotate_left(dice.pick(&[0, 1]));
+        let request = self.locker.lock_all(order).label(entry.request.to_string()).ttl(terms.ttl);
+        let Ok(set) = request.wait(terms.wait).keep_alive().acquire().await else {
+            return entry.end(How::Refused);
+        };
+        let leases: Vec<_> = names.iter().filter_map(|key| set.lease(key)).collect();
+        entry.expect(leases.len() == keys.len(), "`lock_all` has left a key out", Excuse::Nothing);
+        for (place, &lease) in leases.iter().enumerate() {
+            entry.get(place, Held::Guarded(lease.clone()));
+        }
+        self.hold(leases[0], dice.span(self.habits.holds), dice.percent(60)).await;
+        if dice.percent(self.habits.rarities) {
+            self.extend(&entry, leases[0], terms.ttl).await;
+        }
+        if dice.percent(50) {
+            self.hold_through_the_storm(leases[0]).await;
+        }
+        let is_honest = set.is_valid() == leases.iter().all(|lease| lease.is_valid());
+        entry.expect(is_honest, "a set is valid without one of its keys", Excuse::Nothing);
+        entry.end(How::Done);
+        if dice.percent(80) {
+            entry.finish(set.finish()).await;
+        }
+    }
+}
