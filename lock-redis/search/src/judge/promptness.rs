@@ -40,13 +40,19 @@ fn may_get_no_message(facts: &Facts<'_>, key: usize, from: Time, to: Time) -> bo
         let its = facts.pages.tenures.iter().filter(|it| it.key == key && is_one(it));
         its.filter_map(|it| it.end).any(|end| end.at <= to && from <= end.at + POLL)
     };
-    // Only the first waiter learns when a minimum hold ends, and it may leave before that.
-    let first_may_have_left = has_ended(|it| it.terms.may_stay && it.got.is_some())
-        && has_ended(|it| it.got.is_none() && !it.terms.wait.is_zero());
+    let is_held_up = |it: &Tenure| {
+        let until = it.got.map(|(at, _)| at).or(it.end.map(|end| end.at)).unwrap_or(Time::MAX);
+        let waits = it.key == key && (it.asked..until).contains(&from);
+        waits && !is_hardly_disturbed(facts, it.process, to)
+    };
+    // Only the first waiter learns when a minimum hold ends. It may leave before, or be held up.
+    let first_may_miss_it = has_ended(|it| it.terms.may_stay && it.got.is_some())
+        && (has_ended(|it| it.got.is_none() && !it.terms.wait.is_zero())
+            || facts.pages.tenures.iter().any(is_held_up));
     // A first replica changes the epoch id. A process that has the earlier one hands nothing on.
     let may_get_a_first_replica =
         facts.site.replicas > 0 && facts.seen.outages.iter().any(|it| it.down <= to);
-    may_get_a_first_replica || first_may_have_left
+    may_get_a_first_replica || first_may_miss_it
 }
 
 /// A call is sent again if its connection breaks, and there is time for that once.
