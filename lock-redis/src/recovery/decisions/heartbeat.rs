@@ -169,6 +169,8 @@ fn watch_migration(cx: &mut Context<'_>, sent: Timestamp, is_migrating: bool) {
 /// Called with the first answer in an epoch.
 fn meet_epoch(cx: &mut Context<'_>, reply: &Registered, sent: Timestamp) {
     cx.server.absent = Absent::default();
+    // The server may have refused to begin the epoch until now.
+    cx.server.epoch.met = sent;
     // This epoch has not waited for this process. Behind one address, nothing has told it when its
     // old primary was replaced. What that one granted after the first second may follow a lease
     // that is over there, but was extended here. A release must not end that lease.

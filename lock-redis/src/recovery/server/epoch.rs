@@ -20,7 +20,7 @@ pub(crate) struct KnownEpoch {
     pub(crate) number: u64,
     pub(crate) id: String,
     origin: Origin,
-    /// When this process first connected in it.
+    /// When this process has sent its first answered heartbeat in it, or else has first connected.
     pub(crate) met: Timestamp,
     phase: Phase,
     /// The answer to the last heartbeat in it.
