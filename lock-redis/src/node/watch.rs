@@ -123,14 +123,17 @@ impl Node {
         checked
     }
 
-    /// Looks for a successor once if a prompt connection falls silent, and never ends. Those to the
-    /// other nodes of a Cluster may be dead too, and this search makes new ones.
-    async fn search_if_silent(&self, link: &Link) {
-        self.connector.runtime().sleep(PROBE_DELAY).await;
-        if link.commands().patience().is_suspicious(PROBE_DELAY) {
-            drop(self.connector.resolver().resolve(self.connector.address()).await);
+    /// Looks for a successor while a prompt connection is silent, until that has ended. Those to
+    /// the other nodes of a Cluster may be dead too, and this search makes new ones.
+    async fn search_while_silent(&self, link: &Link) {
+        let mut pause = PROBE_DELAY;
+        while !link.has_ended() {
+            self.connector.runtime().sleep(pause).await;
+            if link.commands().patience().is_suspicious(PROBE_DELAY) {
+                drop(self.connector.resolver().resolve(self.connector.address()).await);
+            }
+            pause = RETRY_PAUSE;
         }
-        pending::<()>().await;
     }
 
     /// Awaits `work`, and asks the majority for the primary if that takes long.
@@ -203,8 +206,10 @@ async fn keep_glancing(weak: Weak<Node>) -> Option<()> {
             && let Some(link) = node.try_nth(0)
         {
             let glance = pin!(link.session()?.glance());
-            let search = pin!(node.search_if_silent(&link));
+            let search = pin!(node.search_while_silent(&link));
             node.asking_majority(pin!(select(glance, search))).await;
+            // If the connection has ended, the regular check may still be waiting on it.
+            drop(node.try_nth(0));
         }
         drop(node);
         if let Some(mut change) = change {

@@ -112,6 +112,7 @@ impl Cluster {
         let mut foreign = None;
         'asking: for addresses in [first, rest] {
             let mut reports = self.ask_all(&addresses);
+            let mut answers = 0;
             while let Some(report) = reports.next().await {
                 if self.is_foreign(&report) {
                     if self.seeds.contains(&report.from) && report.ensure_up().is_ok() {
@@ -121,6 +122,11 @@ impl Cluster {
                 }
                 known_answers = true;
                 reports.note_answer();
+                answers += 1;
+                // The suspect may be silent, and a holder must soon ask the others again.
+                if answers * 2 > addresses.len() {
+                    reports.note_enough();
+                }
                 // It may be an old primary that does not know yet that it was replaced.
                 if report.from == *suspect {
                     of_suspect = Some(report);
