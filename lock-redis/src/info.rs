@@ -61,6 +61,13 @@ impl ServerInfo {
         let digits = |name| field(&self.text, name)?.get(..12);
         Some([digits("run_id")?, digits("master_replid")?].concat())
     }
+
+    /// The beginning of `id` that all ids of its epoch share. A first replica changes the rest,
+    /// and so does a promotion, which begins another epoch.
+    pub(crate) fn stem_of<'a>(&self, id: &'a str) -> &'a str {
+        let was_promoted = field(&self.text, "second_repl_offset") != Some("-1");
+        id.get(..12).filter(|_| !was_promoted).unwrap_or(id)
+    }
 }
 
 fn unlike() -> Error {

@@ -35,7 +35,7 @@ impl Link {
             Some(id) => id,
             None => self.stored_epoch_id().await?,
         };
-        session.connect(&id).boxed().await
+        session.connect(&id, info.stem_of(&id)).boxed().await
     }
 
     /// Asks the server again for its epoch. `INFO` shows a restart, and the heartbeat a flush.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bb8::{Pool, PooledConnection};
-use futures::future::try_join_all;
+use futures::future::join_all;
 use leasehold::{Error, LockKey, Result, Timestamp};
 
 use super::{
@@ -32,11 +32,20 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Makes all connections at the same time. Fails with the first error.
+    /// Makes all connections at the same time. Once one is made, the others are tried again in the
+    /// background: a new start would forget which primary is the latest.
     pub(crate) async fn connect(connector: &Connector, lanes: usize) -> Result<Arc<Self>> {
         let outage_log = Arc::<OutageLog>::default();
         let lane = |number| Lane::connect(connector.clone(), Arc::clone(&outage_log), number);
-        let lanes = try_join_all((0..lanes).map(lane)).await?;
+        let attempts = join_all((0..lanes).map(lane)).await;
+        let has_one = attempts.iter().any(Result::is_ok);
+        let lanes = attempts.into_iter().enumerate().map(|(number, attempt)| match attempt {
+            Err(error) if has_one && error.is_retryable() => {
+                Ok(Lane::begin_to_connect(connector.clone(), Arc::clone(&outage_log), number))
+            }
+            attempt => attempt,
+        });
+        let lanes = lanes.collect::<Result<_>>()?;
         Ok(Self::with(lanes, connector, outage_log))
     }
 

@@ -54,11 +54,12 @@ pub(crate) fn meet(cx: &mut Context<'_>, id: &str) -> Result<Meeting> {
 pub(crate) fn decide(
     cx: &mut Context<'_>,
     id: &str,
+    stem: &str,
     met: Timestamp,
     answer: &Value,
 ) -> Result<Joined> {
     let mut words = reply::text(answer).unwrap_or_default().split(' ');
-    let is_recorded = words.next() == Some(id);
+    let is_recorded = words.next().is_some_and(|recorded| recorded.starts_with(stem));
     let began = words.next().and_then(|since| since.parse::<u64>().ok());
     let is_earlier = is_recorded && began.is_some_and(|began| began < cx.server.last.since);
     turn_to(cx, id, met, is_earlier)

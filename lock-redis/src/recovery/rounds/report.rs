@@ -14,14 +14,14 @@ use crate::recovery::decisions::{
 
 impl<'a> Session<'a> {
     /// Prepares a connection to a server in the epoch with this id. It is not used before the
-    /// server knows all leases of this process.
-    pub(crate) async fn connect(mut self, id: &str) -> Result<()> {
+    /// server knows all leases of this process. Earlier ids of that epoch begin with `stem`.
+    pub(crate) async fn connect(mut self, id: &str, stem: &str) -> Result<()> {
         let turn = self.turn().await?;
         let Joined { epoch, report } = match self.with(|cx| connect::meet(cx, id))? {
             Meeting::Joined(joined) => joined,
             Meeting::Undecided(question, met) => {
                 let answer = self.send(question).await?;
-                self.with(|cx| connect::decide(cx, id, met, &answer))?
+                self.with(|cx| connect::decide(cx, id, stem, met, &answer))?
             }
         };
         self.epoch = epoch;
