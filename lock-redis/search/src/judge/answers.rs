@@ -74,11 +74,13 @@ pub(super) fn leaves_a_vote(facts: &Facts<'_>, number: usize) -> Option<Time> {
     })
 }
 
-/// `Effect::None` is certain.
+/// `Effect::None` is certain. But a grant that has run out on its way is released in the
+/// background, like a dropped guard.
 pub(super) fn denies_its_effect(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { asked, denies_effect, .. } = facts.pages.tenures[number];
+    let Tenure { terms, asked, denies_effect, .. } = facts.pages.tenures[number];
     let at = *facts.seen.stored[number].left_over.first()?;
-    (denies_effect && facts.keeps_data(asked, at)).then_some(at)
+    let may_have_run_out = at >= asked + terms.ttl * 98 / 100 && facts.faults.touch(asked, at);
+    (denies_effect && !may_have_run_out && facts.keeps_data(asked, at)).then_some(at)
 }
 
 /// This one also holds on a quorum, after the end of the guard, and after a step of the clock. A

@@ -136,6 +136,8 @@ pub(super) struct Stored {
     /// When its guard was last seen to be valid, and to be over without a notification.
     pub(super) last_valid: Time,
     pub(super) last_unnotified: Time,
+    /// Whether it was about to run out when it was last seen to be valid.
+    pub(super) has_run_out: bool,
     /// When its guard was valid, and its key was free on a server of a quorum.
     pub(super) lacks_a_vote: Spans,
     /// When its guard was valid, and an open server did not have it.

@@ -14,6 +14,8 @@ use crate::{
 
 /// How long a notification may take, with the time between two looks at a guard.
 const NOTICE_TIME: Duration = Duration::from_millis(500);
+/// The time between two looks, on the fastest clock.
+const LOOK_INTERVAL: Duration = Duration::from_millis(253);
 /// How long a process may take to renew a lease once all faults are over.
 const RENEWAL_TIME: Duration = Duration::from_secs(5);
 
@@ -28,6 +30,7 @@ impl Look<'_> {
             stored.lacks_a_vote.note(lacks_a_vote, self.now);
             if guard.is_valid() {
                 stored.last_valid = self.now;
+                stored.has_run_out = guard.remaining() <= LOOK_INTERVAL;
             } else if !guard.is_notified() {
                 stored.last_unnotified = self.now;
             }

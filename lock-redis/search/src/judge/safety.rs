@@ -104,6 +104,8 @@ pub(super) fn is_lost_without_cause(facts: &Facts<'_>, number: usize) -> Option<
         facts.losses(number, until).any(is_unnoticed)
     };
     let at = match (loss, answer) {
+        // After a pause, a process may read that answer before it looks at its clock.
+        (Some(Loss::Refused), _) if facts.seen.stored[number].has_run_out => return None,
         (Some(Loss::Revoked | Loss::Refused), _) => at,
         (None, Some((false, answered))) if answered < valid_until && !may_come_first(answered) => {
             answered
