@@ -102,8 +102,9 @@ pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) 
     let facts = Facts::new(run, site, &pages, &state.seen);
     // The rule `is_left_over` knows what excuses those.
     run.findings.retain(|finding| !matches!(finding, Finding::Orphan { .. }));
-    let is_fault =
-        |(at, parties): &&(Time, Vec<usize>)| parties.iter().all(|it| facts.must_last(*it, *at));
+    let is_fault = |(at, parties): &&(Time, Vec<usize>)| {
+        parties.iter().all(|it| facts.must_last(*it, *at) && !facts.may_be_displaced(*it, *at))
+    };
     let overlap = pages.overlaps.iter().find(is_fault).map(|(at, parties)| {
         let parties: Vec<_> = parties.iter().map(|it| describe(&facts, *it)).collect();
         format!("two processes hold one lock: at {at:?}, {}", parties.join(", and "))

@@ -177,6 +177,16 @@ pub(super) fn is_over_the_limit(facts: &Facts<'_>, number: usize) -> Option<Time
     .then_some(at)
 }
 
+/// Whether a replaced primary behind one address may have been a replica for so short a time that
+/// its clients have not noticed.
+fn serves_again_at_once(facts: &Facts<'_>, outage: &Outage) -> bool {
+    let last_second = outage.back.saturating_sub(Duration::from_secs(1))..outage.back;
+    let is_recent = |it: &Outage| matches!(it.kind, Kind::Failover { demoted, .. } if last_second.contains(&demoted));
+    facts.site.setup == Setup::Address
+        && matches!(outage.kind, Kind::Failover { .. })
+        && facts.seen.outages.iter().any(is_recent)
+}
+
 /// A server that may have lost leases grants nothing before an epoch has opened there.
 pub(super) fn is_granted_while_closed(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let grant = facts.seen.stored[number].grants.first().filter(|it| it.replaced_for.is_none())?;
@@ -189,7 +199,10 @@ pub(super) fn is_granted_while_closed(facts: &Facts<'_>, number: usize) -> Optio
     let came_with_a_slot = outage.kind == Kind::Flush
         && (facts.seen.moves[facts.pages.tenures[number].key].touch(outage.back, grant.at)
             || facts.seen.registry_returns.iter().any(|at| (outage.back..=grant.at).contains(at)));
-    (!came_with_a_slot && !facts.seen.graces.iter().any(has_opened)).then_some(grant.at)
+    (!came_with_a_slot
+        && !serves_again_at_once(facts, outage)
+        && !facts.seen.graces.iter().any(has_opened))
+    .then_some(grant.at)
 }
 
 /// An old primary that goes on would not see the renewal, and would grant the key at its old end.
@@ -197,7 +210,9 @@ pub(super) fn is_renewed_too_soon(facts: &Facts<'_>, number: usize) -> Option<Ti
     let is_too_soon = |(shard, at): &&(usize, Time)| {
         let outage = facts.seen.outages.iter().rfind(|it| it.shard == *shard && it.back < *at);
         outage.is_some_and(|it| {
-            matches!(it.kind, Kind::Failover { .. }) && *at < it.back + Duration::from_secs(1)
+            matches!(it.kind, Kind::Failover { .. })
+                && *at < it.back + Duration::from_secs(1)
+                && !serves_again_at_once(facts, it)
         })
     };
     let renewed = facts.seen.stored[number].renewed.iter().find(is_too_soon);
