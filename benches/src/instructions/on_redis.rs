@@ -46,7 +46,9 @@ pub(super) enum Work {
 
 /// The client's count for one operation, of so many at once.
 pub(super) fn of_client(count: Count, work: Work, at_once: u64) -> Outcome<f64> {
-    let turn = per_turn([25_600 / at_once, 51_200 / at_once], |turns| {
+    // The sizes of the groups move a count by a percent. Two runs of similar length would triple
+    // that.
+    let turn = per_turn([6_400 / at_once, 102_400 / at_once], |turns| {
         let server = RedisServer::start();
         count.of_worker(&[&server.url(), &serde_json::to_string(&(work, at_once, turns))?])
     })?;
