@@ -340,4 +340,9 @@ impl<'a> Facts<'a> {
         let by_old = self.seen.stored[number].prolonged.iter().filter(|it| it.0 == old);
         by_old.map(|it| it.1).filter(counts).max().unwrap_or_default()
     }
+
+    /// Whether any shard was in a grace period at some point in this time.
+    pub(super) fn has_grace_period(&self, from: Time, to: Time) -> bool {
+        self.seen.graces.iter().any(|it| it.begins <= to && it.ends >= from)
+    }
 }

@@ -75,5 +75,5 @@ fn is_hardly_disturbed(facts: &Facts<'_>, process: Process, at: Time) -> bool {
         && (has_only_resets || !facts.faults.touch(from, at))
         && facts.steps.is_empty()
         && facts.are_servers_serving(from, at)
-        && seen.graces.iter().all(|it| it.begins > at || it.ends < from)
+        && !facts.has_grace_period(from, at)
 }

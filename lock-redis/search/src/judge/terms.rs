@@ -29,11 +29,7 @@ pub(super) fn is_calm(facts: &Facts<'_>, from: Time, to: Time) -> bool {
         && !facts.faults.touch(before, to)
         && facts.seen.troubles.iter().all(|it| !it.touch(from, to))
         && facts.are_servers_serving(before, to)
-        && facts
-            .seen
-            .graces
-            .iter()
-            .all(|it| it.begins > to || it.ends < from.saturating_sub(LAST_CALLS))
+        && !facts.has_grace_period(from.saturating_sub(LAST_CALLS), to)
 }
 
 /// The other tenures on the key of the one with this number, each with the time of its grant.
