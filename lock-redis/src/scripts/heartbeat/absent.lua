@@ -3,13 +3,13 @@
 -- So many of the awaited stand for all while nothing is to be decided.
 local FEW = 5
 
--- The caller has reclaimed the leases of these processes. Each stays registered, so that the next epoch finds its manifest again.
+-- The caller has reclaimed the leases of these processes.
 local function stop_awaiting_reclaimed()
   for number, other in string.gmatch(caller.reclaimed_for, '(%d+) ([^\n]+)') do
     local ends, manifest = redis.call('ZSCORE', awaited, other), stored_manifest(other)
     if ends and manifest and manifest.number == tonumber(number) then
       redis.call('ZREM', awaited, other)
-      redis.call('ZADD', here, ends, other)
+      register_absent(other, ends)
     end
   end
 end

@@ -26,24 +26,40 @@ local function has_news()
   return not (merged and tonumber(merged) >= tonumber(read)) and redis.call('HSET', manifests, 'merged', since .. ' ' .. caller.copy_from)
 end
 
--- Adds the processes that the caller remembers, and this epoch does not know. `own` is the caller's manifest.
+-- The ids of the absent processes that others have registered in this epoch, each after a space. The field `absent` of `manifests` has
+-- them behind `<since>`.
+local function absent_ids()
+  return string.match(redis.call('HGET', manifests, 'absent') or '', '^' .. since .. '( .*)$') or ''
+end
+
+-- Registers a process for which another one reclaims, so that the next epoch finds its manifest again.
+local function register_absent(process, ends)
+  redis.call('ZADD', here, 'GT', ends, process)
+  redis.call('HSET', manifests, 'absent', since .. absent_ids() .. ' ' .. id_of(process))
+end
+
+-- Adds the processes that the caller remembers, if they are not back and this epoch has no manifest of them that is as recent. `own` is the
+-- caller's manifest.
 local function merge_remembered(own)
   if not (ARGV[caller.first_remembered] and has_news()) then return end
   redis.call('HDEL', manifests, 'extends')
-  local where = {}
+  local where, ids = {}, absent_ids()
   for _, key in ipairs({awaited, here}) do
     for _, other in ipairs(redis.call('ZRANGE', key, 0, -1)) do where[other] = key end
   end
   for i = caller.first_remembered, #ARGV, 3 do
     local other, ends, manifest = ARGV[i], at + ARGV[i + 1], read_manifest(ARGV[i + 2])
-    local stored = manifest and where[other] == awaited and closed ~= '0' and stored_manifest(other)
-    local is_known = where[other] == here or (stored and stored.number >= manifest.number)
+    local is_back = where[other] == here and not (manifest and ids ~= '' and string.find(ids, id_of(other), 1, true))
+    local is_listed = where[other] == here or where[other] == awaited and closed ~= '0'
+    local stored = manifest and is_listed and not is_back and stored_manifest(other)
+    local is_known = is_back or (stored and stored.number >= manifest.number)
     if not is_known and (not manifest or store_manifest(other, manifest, ends)) then
       if closed ~= '0' then
+        if where[other] == here then redis.call('ZREM', here, other) end
         redis.call('ZADD', awaited, 'GT', string.format('%d', ends), other)
       elseif own and manifest and manifest.kind == own.kind then
         -- It is too late to await this process. Its leases still come back on the keys that nobody has taken since.
-        redis.call('ZADD', here, string.format('%d', ends), other)
+        register_absent(other, string.format('%d', ends))
         absent[#absent + 1], absent[#absent + 2] = other, manifest.text
         complete(other, manifest)
       end
