@@ -3,11 +3,13 @@
 -- So many of the awaited stand for all while nothing is to be decided.
 local FEW = 5
 
--- The caller has reclaimed the leases of these processes.
-local function stop_awaiting_reclaimed()
+-- The caller has reclaimed the leases of these processes, so it has all their pieces. The others need those for the next epoch.
+local function note_reclaimed()
   for number, other in string.gmatch(caller.reclaimed_for, '(%d+) ([^\n]+)') do
     local ends, manifest = redis.call('ZSCORE', awaited, other), stored_manifest(other)
-    if ends and manifest and manifest.number == tonumber(number) then
+    if closed == '0' then
+      complete(other, manifest)
+    elseif ends and manifest and manifest.number == tonumber(number) then
       redis.call('ZREM', awaited, other)
       register_absent(other, ends)
     end

@@ -26,9 +26,9 @@ local was_open = closed == '0'
 local is_alone = was_open and server.replicas == 0
 store_revocations()
 merge_remembered(own)
+note_reclaimed()
 if not was_open then
   await_unnamed(caller.fleet)
-  stop_awaiting_reclaimed()
   prolong_grace()
 end
 local registered_until = register(own, is_alone)
