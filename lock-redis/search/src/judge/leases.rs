@@ -63,11 +63,10 @@ impl<'a> Look<'a> {
             }
             let last_here = stored.prolonged.iter().rfind(|it| it.0 == server);
             let had_ended = last_here.is_some_and(|(.., end)| *end <= self.view.wall_time(server));
-            if had_ended && stored.grants.iter().any(|grant| grant.token == token) {
-                stored.revived.get_or_insert(now);
-            }
             if stored.grants.iter().all(|grant| grant.token != token) {
                 stored.grants.push(Grant { token, permits, server, shard, at: now, replaced_for });
+            } else if had_ended {
+                stored.revived.get_or_insert(now);
             }
             if (1..permits).contains(&stored.grants[0].permits) {
                 stored.grown.get_or_insert(now);

@@ -181,7 +181,10 @@ pub(super) fn is_over_the_limit(facts: &Facts<'_>, number: usize) -> Option<Time
 /// its clients have not noticed.
 fn serves_again_at_once(facts: &Facts<'_>, outage: &Outage) -> bool {
     let last_second = outage.back.saturating_sub(Duration::from_secs(1))..outage.back;
-    let is_recent = |it: &Outage| matches!(it.kind, Kind::Failover { demoted, .. } if last_second.contains(&demoted));
+    let is_recent = |it: &Outage| match it.kind {
+        Kind::Failover { demoted, .. } => last_second.contains(&demoted),
+        Kind::Restart | Kind::Flush => false,
+    };
     facts.site.setup == Setup::Address
         && matches!(outage.kind, Kind::Failover { .. })
         && facts.seen.outages.iter().any(is_recent)

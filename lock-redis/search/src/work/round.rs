@@ -15,6 +15,8 @@ use crate::{
 const POLLING: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_millis(400));
 /// More than the default of 1 %.
 const DRIFT_PPM: u32 = 15_000;
+/// The default, as the manual gives it.
+const DEFAULT_DRIFT_PPM: u32 = 10_000;
 /// The default `op_timeout`, and a little more.
 const LAST_CALL: Duration = Duration::from_millis(1_100);
 
@@ -111,7 +113,8 @@ impl Program {
         else {
             return;
         };
-        let drift = terms.ttl * if own.is_some() { DRIFT_PPM } else { 10_000 } / 1_000_000;
+        let drift =
+            terms.ttl * if own.is_some() { DRIFT_PPM } else { DEFAULT_DRIFT_PPM } / 1_000_000;
         entry.expect(
             guard.remaining() + drift <= terms.ttl,
             "a guard allows for no drift",
