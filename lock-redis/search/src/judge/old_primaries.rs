@@ -70,7 +70,12 @@ pub(super) fn goes_back(facts: &Facts<'_>, number: usize) -> Option<Time> {
             && it.server != grant.server
             && facts.is_in_contact(*process, it.at, answered)
     };
-    let has_restarted = facts.has_two_newest_primaries(replaced, grant.at);
-    let is_wrong = facts.site.setup == Setup::Address && !has_restarted && facts.steps.is_empty();
+    // An epoch begins with its first heartbeat, which may come after that of the next primary.
+    let began = facts.seen.outages.iter().rfind(|it| it.back < replaced);
+    let was_unused = began.is_some_and(|began| {
+        facts.seen.heartbeats.iter().all(|it| !(began.back..=replaced).contains(&it.at))
+    });
+    let looks_newest = was_unused || facts.has_two_newest_primaries(replaced, grant.at);
+    let is_wrong = facts.site.setup == Setup::Address && !looks_newest && facts.steps.is_empty();
     got.map(|(at, _)| at).filter(|_| is_wrong && facts.seen.heartbeats.iter().any(has_met))
 }
