@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold_testkit::harness::Run;
 
 use super::{
-    events::{Grant, Heartbeat, Kind, Outage, Seen, Spans},
+    events::{Grant, Heartbeat, Kind, Outage, Seen, Spans, Stored},
     manifests::PUBLISHED_AHEAD,
 };
 use crate::{
@@ -300,6 +300,21 @@ impl<'a> Facts<'a> {
         its.any(|it| it.got.is_some_and(|(at, _)| at <= before))
     }
 
+    /// Whether this loss is a power cut that a process may sleep through. Unless it holds a lease
+    /// on that server, it asks only every 3 s, which is longer than the shortest grace period.
+    fn may_sleep_through(&self, process: Process, loss: &Outage, until: Time) -> bool {
+        let is_held_there = |(tenure, stored): (&Tenure, &Stored)| {
+            tenure.process == process
+                && tenure.got.is_some_and(|(at, _)| at <= loss.down)
+                && tenure.end.is_none_or(|end| end.at >= until)
+                && stored.last_valid + SECOND >= until
+                && stored.grants.iter().any(|it| it.shard == loss.shard)
+        };
+        self.seen.power_cuts.contains(&loss.down)
+            && loss.serves < loss.down + AROUND
+            && !self.pages.tenures.iter().zip(&self.seen.stored).any(is_held_there)
+    }
+
     fn has_witness(&self, number: usize, loss: &Outage, begins: Time, ends: Time) -> bool {
         let to_read = if self.site.theme == Theme::Fleet { TO_READ_IN_A_FLEET } else { TO_READ };
         let from = begins.saturating_sub(to_read);
@@ -309,6 +324,7 @@ impl<'a> Facts<'a> {
             *started <= from
                 && is_told
                 && self.listens(*process, loss)
+                && !self.may_sleep_through(*process, loss, ends)
                 && self.is_in_contact(*process, from, ends)
         };
         self.is_published(number, loss, from + SECOND)

@@ -159,6 +159,8 @@ pub(super) struct Seen {
     pub(super) heartbeats: Vec<Heartbeat>,
     /// When any rightful primary was up, and refused all writes.
     pub(super) refusals: Spans,
+    /// When a server has stopped without ending its connections.
+    pub(super) power_cuts: Vec<Time>,
     /// When a server has started that was no rightful primary.
     pub(super) other_starts: Vec<Time>,
     /// When each client was cut off, or delayed, or had a connection reset.

@@ -115,7 +115,8 @@ impl Look<'_> {
                 let until = if self.site.lanes > 1 { Time::MAX / 2 } else { now + MUTE_TIME };
                 return self.state.seen.troubles[client as usize].add(now, until);
             }
-            Event::Stopped { server, kept_until, .. } => {
+            Event::Stopped { server, kept_until, silently } => {
+                self.state.seen.power_cuts.extend(silently.then_some(now));
                 self.state.stopped.insert(server, (now, time(kept_until)));
             }
             Event::Started { server } => {
