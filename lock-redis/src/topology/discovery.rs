@@ -107,12 +107,11 @@ impl Cluster {
             return;
         }
         let (first, rest) = self.candidates(suspect);
-        let mut known_answers = false;
+        let mut answers = 0;
         let mut of_suspect = None;
         let mut foreign = None;
         'asking: for addresses in [first, rest] {
             let mut reports = self.ask_all(&addresses);
-            let mut answers = 0;
             while let Some(report) = reports.next().await {
                 if self.is_foreign(&report) {
                     if self.seeds.contains(&report.from) && report.ensure_up().is_ok() {
@@ -120,7 +119,6 @@ impl Cluster {
                     }
                     continue;
                 }
-                known_answers = true;
                 reports.note_answer();
                 answers += 1;
                 // The suspect may be silent, and a holder must soon ask the others again.
@@ -135,13 +133,13 @@ impl Cluster {
                     break 'asking;
                 }
             }
-            if known_answers {
+            if answers > 0 {
                 break;
             }
         }
         let learned = match (of_suspect, foreign) {
             (Some(report), _) => self.learn(&report),
-            (None, Some(report)) if !known_answers => {
+            (None, Some(report)) if answers == 0 => {
                 let server = report.from.to_string();
                 observe::warn!(server, "no known node answers: using the new Cluster at this host");
                 let state = &mut *self.state.lock();

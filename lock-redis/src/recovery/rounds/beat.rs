@@ -14,7 +14,7 @@ use crate::recovery::decisions::{
 };
 
 impl Session<'_> {
-    /// A report to a new epoch after `due` stands for the heartbeat. Without `due`, nothing does.
+    /// A report to a new epoch after `due` replaces the heartbeat. Without `due`, nothing does.
     pub(crate) async fn beat(self, due: Option<Timestamp>) -> Result<()> {
         if !due.is_some_and(|due| self.with(|cx| cx.server.epoch.has_just_settled(due))) {
             self.renew_entry().await?;
