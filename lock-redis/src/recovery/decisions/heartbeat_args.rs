@@ -39,6 +39,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
     };
     let stored_end = mem::take(&mut entry.stored_end);
     let (reclaimed_for, has_progressed) = absent.take_args();
+    let has_failed_over = settings.setup == Setup::Sentinels && cx.surroundings.failover > Some(0);
     let mut args = vec![
         epoch.id.clone(),
         knows,
@@ -62,6 +63,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         if has_progressed { "1" } else { "" }.to_owned(),
         if cx.surroundings.is_named { 0 } else { cx.surroundings.replicas }.to_string(),
         epoch.followed_from.map(|time| time.to_string()).unwrap_or_default(),
+        if has_failed_over { "1" } else { "" }.to_owned(),
     ];
     let mut pieces = pieces(cx.server, &statement.uploads);
     args.push((pieces.len() / 3).to_string());

@@ -51,7 +51,7 @@ local function find_due(missing, own, turn, extends)
     local process = missing[i]
     local manifest = manifest_for(process, missing[i + 1])
     -- No old primary serves anybody after a restart.
-    local served = manifest and served_until(manifest) or (process == UNNAMED and not server.was_promoted and since + {{grace}})
+    local served = manifest and served_until(manifest) or (process == UNNAMED and not server.may_be_successor and since + {{grace}})
     extends = extends and served and math.max(extends, served)
     if manifest then
       -- With pieces, `rest` is for those who don't have them all.
@@ -70,10 +70,10 @@ end
 -- Until when an old primary may serve a process that nobody knows, and miss an extension. Nothing if that is for the whole margin.
 -- `own` is the caller's manifest, which it lacks under a full quarantine.
 local function unknown_served_until(own)
-  if caller.setup == 'sentinels' and (server.was_promoted or not own) then
+  if caller.setup == 'sentinels' and (server.may_be_successor or not own) then
     return math.max(since + {{grace}}, math.min(since + {{confirmed}}, caller.followed or math.huge))
   end
-  if own or not server.was_promoted then return since + {{grace}} end
+  if own or not server.may_be_successor then return since + {{grace}} end
   return {{cluster}} and since + {{confirmed}}
 end
 

@@ -52,12 +52,14 @@ local caller = {
   needed_replicas = tonumber(ARGV[21]),
   -- From when all replicas that the Sentinels know follow this server, and so the old primary too. Nil if that is not known.
   followed = tonumber(ARGV[22]),
-  -- The pieces of manifests that it brings, by process and number. `ARGV[23]` is their count, and three arguments follow for each.
+  -- Whether its Sentinels have ever replaced a primary.
+  has_failed_over = ARGV[23] == '1',
+  -- The pieces of manifests that it brings, by process and number. `ARGV[24]` is their count, and three arguments follow for each.
   pieces = {},
   -- From this place on, three for each process that it remembers: name, for how long that may hold leases, the head of its manifest.
-  first_remembered = 24 + 3 * ARGV[23],
+  first_remembered = 25 + 3 * ARGV[24],
 }
-for i = 24, caller.first_remembered - 1, 3 do
+for i = 25, caller.first_remembered - 1, 3 do
   local process, number, text = ARGV[i], tonumber(ARGV[i + 1]), ARGV[i + 2]
   caller.pieces[process] = caller.pieces[process] or {}
   caller.pieces[process][number] = text

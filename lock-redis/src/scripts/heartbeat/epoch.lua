@@ -74,7 +74,7 @@ end
 -- When a closed epoch opens, if nobody is awaited. After a failover by Sentinels, a process that nobody knows may use the old primary until it
 -- next asks them, or until that server follows this one. This wait can get shorter, so it is not stored.
 local function opens_at()
-  if not (caller.setup == 'sentinels' and server.was_promoted) then return tonumber(closed) end
+  if not (caller.setup == 'sentinels' and server.may_be_successor) then return tonumber(closed) end
   return math.max(closed, math.min(since + {{grace}} + {{confirmed}}, (caller.followed or math.huge) + {{shortest_grace}}))
 end
 

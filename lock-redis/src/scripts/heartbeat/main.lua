@@ -3,7 +3,8 @@ local ANOTHER_EPOCH, BEGAN_AGAIN, REGISTERED, UNCONFIRMED = 0, 1, 2, 3
 
 server.replication = server_is(caller.epoch_id)
 if not server.replication then return {ANOTHER_EPOCH} end
-server.was_promoted = was_promoted(server.replication)
+-- A server that restarts forgets its promotion.
+server.may_be_successor = was_promoted(server.replication) or caller.has_failed_over
 count_replicas()
 
 if {{cluster}} then
@@ -17,7 +18,7 @@ end
 local is_known, is_over = find_epoch()
 if not is_known then return {BEGAN_AGAIN} end
 -- The grace period must not run while most Sentinels still confirm the old primary.
-if is_over and server.was_promoted and server.replicas < caller.needed_replicas then return {UNCONFIRMED} end
+if is_over and server.may_be_successor and server.replicas < caller.needed_replicas then return {UNCONFIRMED} end
 if is_over then begin_epoch() end
 
 -- What the caller brings.
