@@ -4,7 +4,8 @@ local call, sub, match, format = redis.call, string.sub, string.match, string.fo
 local key, claim = KEYS[1], ARGV[1]
 local ends = v and sub(v, {{expiry}})
 if v and ends > now and sub(v, {{epoch}}) == sub(ARGV[3], {{first epoch}}) and sub(v, 1, 4) == 'lh1 ' then
-  local known = sub(v, {{first released}}, sub(v, {{hold}}) == 'r' and {{first id + 15}} or {{last released}})
+  local is_released = sub(v, {{hold}}) == 'r'
+  local known = sub(v, {{first released}}, is_released and {{first id + 15}} or {{last released}})
   if sub(v, {{id}}) ~= sub(claim, 1, 32) and not string.find(known, sub(claim, 1, 16), 1, true) then
     -- Where they are: a pattern that reads on to the end of a record costs more than all the rest.
     local extras, holder = match(v, '^%w+ ()%S+() ', {{first hold}})
@@ -14,8 +15,8 @@ if v and ends > now and sub(v, {{epoch}}) == sub(ARGV[3], {{first epoch}}) and s
         tombs, head, tail, count, ends_at = match(v, '^(t?%d*)q(%d+)%.(%d+)%.(%d+)%.0%.0()', extras)
       end
       local queue = key .. ':w'
-      -- Where most places were left, `acquire.lua` tidies up.
-      if ends_at == holder and tail - head <= 2 * count + 64
+      -- Where most places were left, `acquire.lua` tidies up. It also prolongs the short life of a record in its minimum hold.
+      if ends_at == holder and tail - head <= 2 * count + 64 and not (is_released and count == 0)
         and not (tombs ~= '' and call('ZSCORE', key .. ':t', sub(claim, 1, 32)))
         and not (count ~= 0 and call('HGET', queue, sub(claim, 1, 32))) then
         local place, gap = format('%d', tail + 1), string.find(ARGV[4], ' ', 1, true)

@@ -105,6 +105,18 @@ async fn the_manifest_of_a_process_goes_when_its_entries_have_ended() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_in_its_minimum_hold_lives_as_long_as_its_queue() {
+    let server = RedisServer::start();
+    let locker = Locker::new(RedisBackend::connect(server.url()).await.unwrap());
+    locker.lock("k").min_hold(Duration::from_secs(20)).await.unwrap().finish().await.unwrap();
+    let waiter = tokio::spawn(locker.lock("k").acquire());
+    eventually("it has a place", async || pttl(&server, "lh:{k}:w") > 0).await;
+    let lifetime = pttl(&server, "lh:{k}");
+    assert!(lifetime > 24 * 3_600_000, "{lifetime} ms");
+    waiter.abort();
+}
+
 #[tokio::test]
 async fn an_explicit_retention_keeps_idle_records() {
     let (server, day) = (RedisServer::start(), Duration::from_secs(24 * 3_600));
