@@ -111,6 +111,7 @@ impl Case {
                 tuning.failover_timeout = Duration::from_millis(site.failover_timeout.into());
                 tuning.sentinels_in_url = site.sentinels_in_url;
                 tuning.failover_step = site.failover_step;
+                tuning.has_real_elections = true;
                 let mut dice = Dice::new(self.seed, 5);
                 tuning.clock_leads = (0..3 * (1 + site.replicas))
                     .map(|_| dice.number(0..site.skew + 1).into())

@@ -4,6 +4,7 @@
 //! and counts its times from there. Further faults wait for the steps of the recovery. Times are in
 //! ms.
 
+mod cascade;
 mod clients;
 mod contract;
 mod failovers;
@@ -98,6 +99,7 @@ impl Storm<'_> {
                 self.minority();
             }
             Theme::Silence => self.silences(),
+            Theme::Replacement if self.dice.percent(40) => self.cascade(),
             Theme::Replacement => self.replacement(),
             Theme::Votes => self.votes(),
             Theme::OldPrimary => self.old_primary(),
@@ -174,12 +176,17 @@ impl Storm<'_> {
 
     /// About how long it takes a majority to replace a silent primary.
     fn failover_time(&self) -> u32 {
+        self.site.failover_timeout + 1_500 + self.failover_steps()
+    }
+
+    /// About how long it takes Sentinels from their election until most name the new primary.
+    fn failover_steps(&self) -> u32 {
         let steps = if self.site.setup == Setup::Sentinels {
             self.site.failover_step.as_millis() * 2 + 500
         } else {
             0
         };
-        self.site.failover_timeout + 1_500 + u32::try_from(steps).unwrap_or_default()
+        u32::try_from(steps).unwrap_or_default()
     }
 
     fn client(&mut self) -> String {

@@ -71,10 +71,8 @@ impl Site {
 
     /// Replaces the primary of a shard, if one of its replicas reaches most primaries.
     pub(super) fn elect(&mut self, shard: usize) {
-        // A real replica does not stand before it has had a copy. In stored plans, whose failovers
-        // have one step, it does.
         let has_copy = |it: usize| {
-            self.servers[it].synced.as_nanos() > 0 || self.setup.tuning.failover_step.is_zero()
+            self.servers[it].synced.as_nanos() > 0 || !self.setup.tuning.has_real_elections
         };
         let replicas = self.replicas_of(shard).filter(|it| self.reaches_most(*it) && has_copy(*it));
         if let Some(new) = replicas.max_by_key(|it| self.servers[*it].offset) {

@@ -291,7 +291,7 @@ impl Site {
                     self.talk(Host::Server(old), Host::Server(it))
                         && self.servers[it].synced == self.now()
                 };
-                if self.replicas_of(shard).all(is_ready) {
+                if self.setup.tuning.has_real_elections || self.replicas_of(shard).all(is_ready) {
                     self.elect(shard);
                 }
             }

@@ -79,6 +79,9 @@ pub struct Tuning {
     /// How long a Sentinel takes from its election to the promotion, and from there to its
     /// announcement. With zero, all that is one step.
     pub failover_step: Duration,
+    /// In a Cluster: whether a replica stands only once it has had a copy, and a promotion is
+    /// forced if the primary does not take part. The stored plans of users count on neither.
+    pub has_real_elections: bool,
     /// By how many µs the clock of each server is ahead.
     pub clock_leads: Vec<u64>,
     /// How many of the Sentinels the url names.
@@ -156,6 +159,7 @@ impl SimRedis {
             failover_timeout: Duration::from_secs(5),
             sentinels_in_url: Sentinel::COUNT,
             failover_step: Duration::ZERO,
+            has_real_elections: false,
             clock_leads: Vec::new(),
             needs_replica: false,
             may_evict: false,
