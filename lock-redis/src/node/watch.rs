@@ -21,7 +21,7 @@ use super::{
     link::Link,
     server::Node,
     sweep::sweep,
-    timers::{keep_confirmed, keep_ringing},
+    timers::{keep_asking_voter, keep_confirmed, keep_ringing},
 };
 use crate::{
     connection::Ended,
@@ -57,9 +57,10 @@ impl Node {
         let running = Running(Arc::clone(&self.is_watched));
         let node = Weak::clone(&self.me);
         let publishes_manifest = self.registration().is_some_and(|it| it.publishes_manifest());
-        let has_sentinels = self.connector.resolver().setup() == Setup::Sentinels;
+        let setup = self.connector.resolver().setup();
         let has_quarantine = self.registration().is_some();
-        let needs_confirmation = has_sentinels && has_quarantine;
+        let needs_confirmation = setup == Setup::Sentinels && has_quarantine;
+        let is_voter = setup == Setup::Cluster && has_quarantine;
         self.connector.runtime().spawn(Box::pin(async move {
             let node = || Weak::clone(&node);
             let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
@@ -70,6 +71,7 @@ impl Node {
                 );
             }
             duties.extend(needs_confirmation.then(|| keep_confirmed(node()).boxed()));
+            duties.extend(is_voter.then(|| keep_asking_voter(node()).boxed()));
             select_all(duties).await;
             drop(running);
         }));

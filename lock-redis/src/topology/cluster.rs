@@ -41,6 +41,8 @@ pub(super) struct State {
     pub(super) refreshed: Timestamp,
     /// The Cluster's epoch at that time. It grows with each failover and each slot that moves.
     pub(super) epoch: u64,
+    /// When a map has last shown another epoch than the one before.
+    pub(super) epoch_changed: Timestamp,
     /// The last epochs of the Clusters that this one has replaced, added up.
     pub(super) earlier_epochs: u64,
     /// What a majority of the primaries has last said of each shard, by its number.

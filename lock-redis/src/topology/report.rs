@@ -51,9 +51,8 @@ impl Report {
         let [info, ranges] = answers else { return Err(unexpected_reply(&Value::Nil)) };
         let info = reply::text(info).ok_or_else(|| unexpected_reply(info))?;
         let ranges = slots::read(ranges).ok_or_else(|| unexpected_reply(ranges))?;
-        let epoch = field(info, "cluster_current_epoch").and_then(|epoch| epoch.parse().ok());
         let is_up = !ranges.is_empty() && field(info, "cluster_state") == Some("ok");
-        Ok(Self { from: from.clone(), ranges, epoch: epoch.unwrap_or_default(), is_up })
+        Ok(Self { from: from.clone(), ranges, epoch: epoch_in(info), is_up })
     }
 
     pub(super) fn ensure_up(&self) -> Result<()> {
@@ -75,6 +74,16 @@ impl Report {
     pub(super) fn is_complete(&self) -> bool {
         self.served() >= SLOTS
     }
+}
+
+/// Asks only for the Cluster's epoch, which costs the server much less than a report.
+pub(super) async fn ask_epoch(connection: &Connection) -> Result<u64> {
+    let info = connection.command(&command("INFO")).await?;
+    reply::text(&info).map(epoch_in).ok_or_else(|| unexpected_reply(&info))
+}
+
+fn epoch_in(info: &str) -> u64 {
+    field(info, "cluster_current_epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or_default()
 }
 
 /// A subcommand of `CLUSTER`.

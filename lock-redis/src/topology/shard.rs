@@ -25,6 +25,9 @@ use crate::{
 /// time.
 const MAX_ANSWER_AGE: Duration = Duration::from_millis(400);
 
+/// How long after a vote its result may reach the voter.
+const ELECTION_TIME: Duration = Duration::from_secs(3);
+
 pub(super) struct Shard {
     pub(super) cluster: Weak<Cluster>,
     pub(super) number: usize,
@@ -35,6 +38,16 @@ impl State {
     fn named(&self, number: usize) -> Option<&Named> {
         let primary = &self.map.shard(number)?.primary.id;
         self.named.get(&number).filter(|named| named.primary == *primary)
+    }
+
+    /// Whether a node with this epoch may know of a failover that the map lacks. The epoch grows
+    /// with the vote, so a map that was read just then still has the old primary.
+    fn may_lack_failover(&self, epoch: u64, now: Timestamp) -> bool {
+        epoch > self.epoch || now.since(self.epoch_changed) < ELECTION_TIME
+    }
+
+    fn has_other_primaries(&self, report: &Report) -> bool {
+        self.map.shards.iter().any(|shard| report.replicas_of(&shard.primary.id).is_none())
     }
 
     /// Records each shard whose primary is named in the reports of most primaries.
@@ -150,6 +163,19 @@ impl Resolver for Shard {
         if let Some(cluster) = self.cluster.upgrade() {
             cluster.refresh(connection).await;
         }
+    }
+
+    async fn ask_voter(&self, connection: &Connection) -> Result<()> {
+        let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
+        let epoch = report::ask_epoch(connection).await?;
+        if !cluster.state.lock().may_lack_failover(epoch, cluster.runtime().now()) {
+            return Ok(());
+        }
+        let report = Report::ask_on(connection).await?;
+        if !cluster.state.lock().has_other_primaries(&report) {
+            return Ok(());
+        }
+        cluster.learn(&report.translated(&cluster.config.address_map).await?)
     }
 
     fn shard(&self) -> Option<usize> {
