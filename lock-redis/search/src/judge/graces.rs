@@ -39,14 +39,17 @@ fn is_measurable(facts: &Facts<'_>, until: Time) -> bool {
 /// Processes that the server does not know get the time to come back.
 pub(super) fn is_too_short(facts: &Facts<'_>, number: usize) -> bool {
     let grace = &facts.seen.graces[number];
-    let needs_a_beat = cause(facts, grace).is_some_and(|it| match it.kind {
-        // A holder leaves an old primary within the shortest grace period once that is a replica.
+    // A holder leaves an old primary within the shortest grace period once that is a replica.
+    let may_have_a_holder = |it: &Outage| match it.kind {
         Kind::Failover { demoted, .. } => {
-            facts.site.setup == Setup::Sentinels && grace.ends.saturating_sub(demoted) < SECOND * 2
+            it.back <= grace.begins && grace.ends.saturating_sub(demoted) < SECOND * 2
         }
-        Kind::Flush => is_noticed(facts, number, it.down),
-        Kind::Restart => false,
-    });
+        Kind::Restart | Kind::Flush => false,
+    };
+    let needs_a_beat = (facts.site.setup == Setup::Sentinels
+        && facts.seen.outages.iter().any(may_have_a_holder))
+        || cause(facts, grace)
+            .is_some_and(|it| it.kind == Kind::Flush && is_noticed(facts, number, it.down));
     let least = match needs_a_beat {
         _ if facts.site.full_quarantine => SHORT_TTLS + MARGIN,
         true => SECOND * 4,

@@ -22,7 +22,10 @@ impl Storm<'_> {
             }
             let fails_over = self.site.replicas > 0 && self.dice.percent(percent);
             at = if fails_over { self.replace_in_reach(at) } else { self.lose_on_each(at) };
-            self.add_for(&format!("crash client {}", self.site.clients), at, 1);
+            // Nobody else remembers the first client.
+            for client in 2..=self.site.clients {
+                self.add_for(&format!("crash client {client}"), at, 1);
+            }
             at += 2 + self.dice.below(&[100, 100, 1_000, 3_000]);
         }
         self.end = self.end.max(at + 6_000);
@@ -32,9 +35,11 @@ impl Storm<'_> {
     /// Returns about when it happens.
     fn replace_in_reach(&mut self, at: u32) -> u32 {
         let server = self.server();
-        if self.site.setup.has_majority() && self.dice.percent(50) {
-            self.add_for(&format!("cut between {server} and servers"), at, APART);
-            if self.dice.percent(40) {
+        if self.site.setup.has_majority() && self.dice.percent(70) {
+            let has_sentinel = self.site.setup == Setup::Sentinels && self.dice.percent(40);
+            let side = if has_sentinel { format!("{server} + sentinel 1") } else { server.clone() };
+            self.add_for(&format!("cut between {side} and servers"), at, APART);
+            if self.dice.percent(25) {
                 // A node of a Cluster that restarts serves for another timeout.
                 let restarts = at + self.dice.number(0..self.site.failover_timeout);
                 self.add_for(&format!("stop {server}"), restarts, 10);
