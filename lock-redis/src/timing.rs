@@ -31,6 +31,10 @@ pub(crate) const PROMPT_ROUND_TRIP: Duration = Duration::from_millis(50);
 /// With Sentinels or in a Cluster: for how long a primary's grants count after it was confirmed.
 pub(crate) const CONFIRMED_FOR: Duration = Duration::from_secs(3);
 
+/// In a Cluster with replicas, a grant or a renewal must also have arrived within this time of the
+/// confirmation, or before it. A successor there gives an old primary only its first second.
+pub(crate) const CLUSTER_WINDOW: Duration = Duration::from_millis(900);
+
 /// The time between two heartbeats while only the replicas confirm a primary. They report each
 /// within a second, so one of them is always recent enough.
 pub(crate) const FOR_REPLICAS: Duration = Duration::from_millis(1_500);
@@ -52,6 +56,12 @@ const _: () = {
     assert!(DIAL_INTERVAL.as_millis() <= noticing, "a server that was away must be found as soon");
     assert!(noticing + returning < SHORTEST_GRACE.as_millis(), "a holder must be back in time");
     assert!(GRACE.as_millis() + returning < SHORTEST_GRACE.as_millis(), "also from a closed epoch");
+
+    let window = CLUSTER_WINDOW.as_millis();
+    // The epochs of the other primaries, their slot maps, and a new connection.
+    let following = GLANCE.as_millis() + (1 + 1 + 9) * PROMPT_ROUND_TRIP.as_millis();
+    assert!(window <= GRACE.as_millis(), "an old primary must be done before a lease is extended");
+    assert!(window + following < SHORTEST_GRACE.as_millis(), "its last holder must follow in time");
 
     let beat = BEAT.as_millis();
     assert!(

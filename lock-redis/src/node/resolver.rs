@@ -31,12 +31,6 @@ pub(crate) trait Resolver: Majority {
     /// Looks for a failover that this connection does not show. Called every few seconds.
     async fn watch(&self, _address: &Address, _connection: &Connection) {}
 
-    /// Asks this server whether it has helped to replace another one. A holder calls this as often
-    /// as it glances.
-    async fn ask_voter(&self, _connection: &Connection) -> Result<()> {
-        Ok(())
-    }
-
     /// For how long the primary must be silent before it is replaced, if the resolver knows that.
     fn failover_timeout(&self) -> Option<Duration> {
         None

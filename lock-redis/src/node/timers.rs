@@ -7,7 +7,7 @@ use leasehold::{observe, timeout_at};
 use super::server::Node;
 use crate::{
     recovery::{Duty, Timer},
-    timing::{BEAT, FOR_REPLICAS, GLANCE},
+    timing::{BEAT, FOR_REPLICAS},
 };
 
 impl Node {
@@ -58,28 +58,5 @@ pub(super) async fn keep_confirmed(weak: Weak<Node>) -> Option<()> {
         }
         drop(node);
         runtime.sleep_until(due).await;
-    }
-}
-
-/// Lets a holder learn from this primary of a Cluster that its own was replaced. That one goes on
-/// serving if it is cut off from the others. Ends when nothing else uses the node.
-pub(super) async fn keep_asking_voter(weak: Weak<Node>) -> Option<()> {
-    let runtime = weak.upgrade()?.connector.runtime().clone();
-    loop {
-        let node = weak.upgrade()?;
-        let change = node.registration()?.until_holding_elsewhere();
-        if node.registration()?.may_vote()
-            && let Some(link) = node.try_nth(0)
-            && let Err(error) = node.connector.resolver().ask_voter(&link).await
-        {
-            observe::debug!(%error, "a primary of the Cluster does not say whether it has voted");
-            // A new connection begins with a search for the slot map.
-            drop(node.try_nth(0));
-        }
-        drop(node);
-        if let Some(mut change) = change {
-            change.changed().await.ok()?;
-        }
-        runtime.sleep(GLANCE).await;
     }
 }

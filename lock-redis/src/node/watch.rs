@@ -13,7 +13,7 @@ use std::{
 
 use futures::{
     FutureExt as _,
-    future::{pending, select, select_all},
+    future::{BoxFuture, pending, select, select_all},
 };
 use leasehold::{__internal::PROBE_DELAY, Error, Result, Timestamp, observe};
 
@@ -21,7 +21,7 @@ use super::{
     link::Link,
     server::Node,
     sweep::sweep,
-    timers::{keep_asking_voter, keep_confirmed, keep_ringing},
+    timers::{keep_confirmed, keep_ringing},
 };
 use crate::{
     connection::Ended,
@@ -60,18 +60,21 @@ impl Node {
         let setup = self.connector.resolver().setup();
         let has_quarantine = self.registration().is_some();
         let needs_confirmation = setup == Setup::Sentinels && has_quarantine;
-        let is_voter = setup == Setup::Cluster && has_quarantine;
         self.connector.runtime().spawn(Box::pin(async move {
             let node = || Weak::clone(&node);
             let mut duties = vec![watch(node()).boxed(), sweep(node()).boxed()];
-            duties.extend(has_quarantine.then(|| keep_glancing(node()).boxed()));
+            duties.extend(
+                has_quarantine.then(|| while_holding(node(), |it| it.glance().boxed()).boxed()),
+            );
+            if setup == Setup::Cluster && has_quarantine {
+                duties.push(while_holding(node(), |it| it.ask_voters().boxed()).boxed());
+            }
             if publishes_manifest {
                 duties.extend(
                     [Timer::Manifest, Timer::Contact].map(|it| keep_ringing(node(), it).boxed()),
                 );
             }
             duties.extend(needs_confirmation.then(|| keep_confirmed(node()).boxed()));
-            duties.extend(is_voter.then(|| keep_asking_voter(node()).boxed()));
             select_all(duties).await;
             drop(running);
         }));
@@ -123,6 +126,24 @@ impl Node {
             resolver.resolve(address).await?;
         }
         checked
+    }
+
+    /// Lets a holder notice a new epoch, or a dead connection.
+    async fn glance(&self) {
+        // Without a connection, this starts to make one, which begins with a look at the epoch.
+        let Some(link) = self.try_nth(0) else { return };
+        let Some(session) = link.session() else { return };
+        let (glance, search) = (pin!(session.glance()), pin!(self.search_while_silent(&link)));
+        self.asking_majority(pin!(select(glance, search))).await;
+        // If the connection has ended, the regular check may still be waiting on it.
+        drop(self.try_nth(0));
+    }
+
+    /// Lets a holder in a Cluster notice a failover of which its primary knows nothing.
+    async fn ask_voters(&self) {
+        if let Some(registration) = self.registration().filter(|it| it.has_replicas()) {
+            registration.ask_majority().await;
+        }
     }
 
     /// Looks for a successor while a prompt connection is silent, until that has ended. Those to
@@ -196,22 +217,15 @@ impl Drop for Running {
     }
 }
 
-/// Lets a holder notice a new epoch, or a dead connection, well within the shortest grace period.
-/// Ends when nothing else uses the node.
-async fn keep_glancing(weak: Weak<Node>) -> Option<()> {
+/// Repeats a check well within the shortest grace period, while this process holds something on the
+/// node. Ends when nothing else uses the node.
+async fn while_holding(weak: Weak<Node>, check: fn(&Node) -> BoxFuture<'_, ()>) -> Option<()> {
     let runtime = weak.upgrade()?.connector.runtime().clone();
     loop {
         let node = weak.upgrade()?;
         let change = node.registration()?.until_holding();
-        // Without a connection, this starts to make one, which begins with a look at the epoch.
-        if change.is_none()
-            && let Some(link) = node.try_nth(0)
-        {
-            let glance = pin!(link.session()?.glance());
-            let search = pin!(node.search_while_silent(&link));
-            node.asking_majority(pin!(select(glance, search))).await;
-            // If the connection has ended, the regular check may still be waiting on it.
-            drop(node.try_nth(0));
+        if change.is_none() {
+            check(&node).await;
         }
         drop(node);
         if let Some(mut change) = change {

@@ -82,18 +82,6 @@ impl ProcessState {
         number
     }
 
-    /// The other shards on which it holds something.
-    pub(super) fn other_holdings(
-        &self,
-        shard: usize,
-        now: Timestamp,
-    ) -> impl Iterator<Item = &Server> {
-        let servers = self.servers.iter().map(|known| &known.server);
-        servers.filter(move |it| {
-            it.settings.shard != shard && self.leases.has_any(it.settings.shard, now)
-        })
-    }
-
     /// Whether a holder learns of it when its lease is given up as unconfirmed.
     pub(super) const fn notifies_holders(&self) -> bool {
         self.has_listener && !self.has_voted

@@ -185,28 +185,17 @@ impl Registration {
     /// `None` if this process holds something here. Otherwise, what is notified of the next change
     /// of a lease.
     pub(crate) fn until_holding(&self) -> Option<watch::Receiver<()>> {
-        self.until(|state| state.leases.has_any(self.settings.shard, self.now()))
-    }
-
-    /// The same for the other shards of a Cluster.
-    pub(crate) fn until_holding_elsewhere(&self) -> Option<watch::Receiver<()>> {
-        self.until(|state| state.other_holdings(self.settings.shard, self.now()).next().is_some())
-    }
-
-    /// Whether this server would vote in a failover of a shard on which this process holds
-    /// something.
-    pub(crate) fn may_vote(&self) -> bool {
-        self.process
-            .with(|it| it.other_holdings(self.settings.shard, self.now()).any(Server::has_replicas))
-    }
-
-    fn until(&self, holds: impl FnOnce(&ProcessState) -> bool) -> Option<watch::Receiver<()>> {
         let change = self.process.changes();
         self.process.with(|state| {
-            let holds_nothing = !holds(state);
+            let holds_nothing = !state.leases.has_any(self.settings.shard, self.now());
             state.awaits_change |= holds_nothing;
             holds_nothing.then_some(change)
         })
+    }
+
+    /// Whether a replica may take over.
+    pub(crate) fn has_replicas(&self) -> bool {
+        self.with(|server, _| server.has_replicas())
     }
 
     /// Called when the server has announced a new epoch. Its id may be the same, as after a flush.

@@ -41,8 +41,6 @@ pub(super) struct State {
     pub(super) refreshed: Timestamp,
     /// The Cluster's epoch at that time. It grows with each failover and each slot that moves.
     pub(super) epoch: u64,
-    /// When a map has last shown another epoch than the one before.
-    pub(super) epoch_changed: Timestamp,
     /// The last epochs of the Clusters that this one has replaced, added up.
     pub(super) earlier_epochs: u64,
     /// What a majority of the primaries has last said of each shard, by its number.
@@ -56,6 +54,11 @@ pub(super) struct Named {
     /// How many replicas they know that have not failed.
     pub(super) replicas: usize,
     pub(super) asked: Timestamp,
+    /// When their slot maps were read for that. Later questions were only for their epochs.
+    pub(super) read: Timestamp,
+    /// The greatest of their epochs, and when it was first read.
+    pub(super) epoch: u64,
+    pub(super) epoch_since: Timestamp,
 }
 
 impl Cluster {

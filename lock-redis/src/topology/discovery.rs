@@ -208,9 +208,6 @@ impl Cluster {
 
     /// Updates the map, and the connections with it.
     fn install(&self, state: &mut State, report: &Report) -> Result<()> {
-        if report.epoch != state.epoch {
-            state.epoch_changed = self.runtime().now();
-        }
         (state.epoch, state.updated) = (report.epoch, self.runtime().now());
         state.map.learn(&report.ranges, state.updated);
         let mut before = std::mem::take(&mut state.primaries);

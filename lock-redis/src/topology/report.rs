@@ -76,7 +76,7 @@ impl Report {
     }
 }
 
-/// Asks only for the Cluster's epoch, which costs the server much less than a report.
+/// Asks only for the Cluster's epoch. Unlike a report, that answer does not grow with the Cluster.
 pub(super) async fn ask_epoch(connection: &Connection) -> Result<u64> {
     let info = connection.command(&command("INFO")).await?;
     reply::text(&info).map(epoch_in).ok_or_else(|| unexpected_reply(&info))

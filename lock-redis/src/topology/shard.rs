@@ -18,6 +18,7 @@ use crate::{
     info::ServerInfo,
     node::Resolver,
     recovery::{Confirmation, Majority, Setup},
+    timing::BEAT,
 };
 
 /// For how long the answers of a Cluster are used again, for a new connection or for the
@@ -25,52 +26,82 @@ use crate::{
 /// time.
 const MAX_ANSWER_AGE: Duration = Duration::from_millis(400);
 
-/// How long after a vote its result may reach the voter.
-const ELECTION_TIME: Duration = Duration::from_secs(3);
+/// How long after its vote a primary may learn the result.
+const ELECTION_TIME: Duration = Duration::from_secs(2);
 
 pub(super) struct Shard {
     pub(super) cluster: Weak<Cluster>,
     pub(super) number: usize,
 }
 
+impl Named {
+    /// The epoch that shows, without a slot map, that this is still so. An epoch grows with the
+    /// vote, so a map that was read just then may lack the result.
+    fn settled_epoch(&self, now: Timestamp) -> Option<u64> {
+        let is_settled = self.read.since(self.epoch_since) >= ELECTION_TIME;
+        (is_settled && now.since(self.read) < BEAT).then_some(self.epoch)
+    }
+}
+
 impl State {
+    const fn majority(&self) -> usize {
+        self.map.shards.len() / 2 + 1
+    }
+
     /// What the majority has said of a shard, if that is about its present primary.
     fn named(&self, number: usize) -> Option<&Named> {
         let primary = &self.map.shard(number)?.primary.id;
         self.named.get(&number).filter(|named| named.primary == *primary)
     }
 
-    /// Whether a node with this epoch may know of a failover that the map lacks. The epoch grows
-    /// with the vote, so a map that was read just then still has the old primary.
-    fn may_lack_failover(&self, epoch: u64, now: Timestamp) -> bool {
-        epoch > self.epoch || now.since(self.epoch_changed) < ELECTION_TIME
-    }
-
-    fn has_other_primaries(&self, report: &Report) -> bool {
-        self.map.shards.iter().any(|shard| report.replicas_of(&shard.primary.id).is_none())
-    }
-
     /// Records each shard whose primary is named in the reports of most primaries.
     fn count(&mut self, reports: &[Report], asked: Timestamp) {
         self.named.retain(|number, _| self.map.shard(*number).is_some());
+        let epoch = reports.iter().map(|it| it.epoch).max().unwrap_or_default();
         for shard in &self.map.shards {
             let primary = &shard.primary.id;
             let counts: Vec<_> = reports.iter().filter_map(|it| it.replicas_of(primary)).collect();
-            if counts.len() * 2 > self.map.shards.len() {
+            if counts.len() >= self.majority() {
                 let replicas = counts.into_iter().max().unwrap_or_default();
-                self.named
-                    .insert(shard.number, Named { primary: primary.clone(), replicas, asked });
+                let before = self.named(shard.number).filter(|it| it.epoch == epoch);
+                let epoch_since = before.map_or(asked, |it| it.epoch_since);
+                let primary = primary.clone();
+                let named = Named { primary, replicas, asked, read: asked, epoch, epoch_since };
+                self.named.insert(shard.number, named);
             }
         }
     }
 }
 
 impl Cluster {
+    /// Whether a primary has left this epoch. If most have not, they have voted in no failover, and
+    /// what they have said in it counts anew.
+    async fn has_left(&self, epoch: u64) -> bool {
+        let (asked, nodes) = (self.runtime().now(), self.nodes());
+        let mut missing = self.state.lock().majority();
+        let each =
+            nodes.iter().map(|node| async { report::ask_epoch(&*node.first_link().await?).await });
+        let mut asking: FuturesUnordered<_> = each.collect();
+        while missing > 0 {
+            match asking.next().await {
+                Some(Ok(its)) if its == epoch => missing -= 1,
+                Some(Ok(_)) => return true,
+                Some(Err(_)) => {}
+                None => return false,
+            }
+        }
+        let all = &mut self.state.lock().named;
+        for named in all.values_mut().filter(|it| it.settled_epoch(asked) == Some(epoch)) {
+            named.asked = named.asked.max(asked);
+        }
+        false
+    }
+
     /// Asks all primaries on the connections that exist, until most of them have named this one, or
     /// one has named its successor. The count is by node ids, and does not wait for `address_map`.
     async fn ask_primaries(&self, primary: &str) {
         let (asked, nodes) = (self.runtime().now(), self.nodes());
-        let mut missing = self.state.lock().map.shards.len() / 2 + 1;
+        let mut missing = self.state.lock().majority();
         let each =
             nodes.iter().map(|node| async { Report::ask_on(&*node.first_link().await?).await });
         let (mut asking, mut reports) = (each.collect::<FuturesUnordered<_>>(), Vec::new());
@@ -108,8 +139,14 @@ impl Majority for Shard {
             let state = cluster.state.lock();
             state.named(self.number).filter(|it| it.primary == id).map(|it| it.asked)
         };
-        if last_asked().is_none_or(|asked| cluster.runtime().now().since(asked) >= MAX_ANSWER_AGE) {
-            cluster.ask_primaries(&id).await;
+        let now = cluster.runtime().now();
+        if last_asked().is_none_or(|asked| now.since(asked) >= MAX_ANSWER_AGE) {
+            let epoch =
+                cluster.state.lock().named(self.number).and_then(|it| it.settled_epoch(now));
+            match epoch {
+                Some(epoch) if !cluster.has_left(epoch).await => {}
+                _ => cluster.ask_primaries(&id).await,
+            }
         }
         last_asked().map(|asked| Confirmation { asked, age: Duration::ZERO })
     }
@@ -163,19 +200,6 @@ impl Resolver for Shard {
         if let Some(cluster) = self.cluster.upgrade() {
             cluster.refresh(connection).await;
         }
-    }
-
-    async fn ask_voter(&self, connection: &Connection) -> Result<()> {
-        let Some(cluster) = self.cluster.upgrade() else { return Ok(()) };
-        let epoch = report::ask_epoch(connection).await?;
-        if !cluster.state.lock().may_lack_failover(epoch, cluster.runtime().now()) {
-            return Ok(());
-        }
-        let report = Report::ask_on(connection).await?;
-        if !cluster.state.lock().has_other_primaries(&report) {
-            return Ok(());
-        }
-        cluster.learn(&report.translated(&cluster.config.address_map).await?)
     }
 
     fn shard(&self) -> Option<usize> {

@@ -198,7 +198,9 @@ impl Reliance {
     pub(crate) fn heartbeat(&self, cx: &mut Context<'_>) -> Option<Reason> {
         let is_needed = !cx.server.is_registered(self.start + self.ttl)
             || self.lacks_manifest(cx)
-            || (!self.is_confirmed(cx) && cx.server.last.sent < self.start);
+            || (cx.server.settings.setup.lets_replicas_confirm()
+                && !self.is_confirmed(cx)
+                && cx.server.last.sent < self.start);
         is_needed.then(|| {
             // Again, since a heartbeat that failed may have taken them.
             cx.server.writer.wanted.extend(&self.ids);
@@ -207,7 +209,14 @@ impl Reliance {
     }
 
     pub(crate) fn is_confirmed(&self, cx: &mut Context<'_>) -> bool {
-        cx.server.accepts(self.write_time, cx.now)
+        cx.server.is_in_window(self.start) && cx.server.accepts(self.write_time, cx.now)
+    }
+
+    /// Whether the primary has a confirmation, but from too long before the leases came. On slow
+    /// servers, that happens to a round that has shared the question of another.
+    pub(crate) fn has_missed_window(&self, cx: &Context<'_>) -> bool {
+        let trust = cx.server.trust.as_ref();
+        trust.is_some_and(|it| it.is_confirmed(cx.now) && !it.is_in_window(self.start))
     }
 
     fn lacks_manifest(&self, cx: &Context<'_>) -> bool {
@@ -236,12 +245,14 @@ impl Reliance {
 }
 
 fn unconfirmed(setup: Setup) -> Error {
-    let who = match setup {
-        Setup::Cluster => "the Cluster's primaries",
-        Setup::Sentinels | Setup::Address => "the Sentinels, or fewer than their `quorum`,",
-    };
-    unavailable(format!(
-        "this server may have been replaced: not all of its replicas follow it, and no majority of \
-         {who} names it as the primary"
-    ))
+    unavailable(match setup {
+        Setup::Cluster => {
+            "this server may have been replaced: no majority of the Cluster's primaries names it \
+             as the primary"
+        }
+        Setup::Sentinels | Setup::Address => {
+            "this server may have been replaced: not all of its replicas follow it, and no majority \
+             of the Sentinels, or fewer than their `quorum`, names it as the primary"
+        }
+    })
 }

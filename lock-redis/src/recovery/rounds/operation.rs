@@ -84,6 +84,9 @@ impl Session<'_> {
                     Some(result) => result?,
                     None => {
                         self.registration.ask_majority().await;
+                        if self.with(|cx| reliance.has_missed_window(cx)) {
+                            self.registration.ask_majority().await;
+                        }
                         self.with(|cx| reliance.end_try(cx))?
                     }
                 };

@@ -131,6 +131,11 @@ impl Server {
         self.trust.as_mut().is_none_or(|trust| trust.accepted(sent, now))
     }
 
+    /// See [`Trust::is_in_window`].
+    pub(crate) fn is_in_window(&self, arrival: Timestamp) -> bool {
+        self.trust.as_ref().is_none_or(|trust| trust.is_in_window(arrival))
+    }
+
     /// Whether this process is in the registry until then.
     pub(crate) fn is_registered(&self, until: Timestamp) -> bool {
         self.entry.until >= until
@@ -145,7 +150,7 @@ impl Server {
 
     /// Whether a holder may rely on a lease with this ttl at once. Its call was sent at `sent`.
     pub(crate) fn covers(&mut self, sent: Timestamp, ttl: Duration, now: Timestamp) -> bool {
-        !self.needs_manifest_first(now, ttl) && self.accepts(sent, now)
+        !self.needs_manifest_first(now, ttl) && self.is_in_window(now) && self.accepts(sent, now)
     }
 
     /// Whether a release may delete its record. Older versions need the record: for its token, or

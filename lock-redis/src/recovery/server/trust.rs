@@ -12,7 +12,7 @@ use redis::ConnectionAddr;
 use super::replicas::{Replicas, Replication};
 use crate::{
     recovery::leases::Covered,
-    timing::{CONFIRMED_FOR, DOUBT, FOR_REPLICAS},
+    timing::{CLUSTER_WINDOW, CONFIRMED_FOR, DOUBT, FOR_REPLICAS},
 };
 
 /// Who decides which server is the primary.
@@ -22,6 +22,13 @@ pub(crate) enum Setup {
     Address,
     Sentinels,
     Cluster,
+}
+
+impl Setup {
+    /// A Cluster does not list a replica that has failed, which may come back and take over.
+    pub(crate) fn lets_replicas_confirm(self) -> bool {
+        self != Self::Cluster
+    }
 }
 
 /// Evidence that a server was the primary, at most `age` before the instant `asked`. That moment is
@@ -53,6 +60,8 @@ pub(crate) struct Trust {
     /// The answers that come before this count, by a confirmation of all its replicas or of a
     /// majority.
     confirmed_until: Option<Timestamp>,
+    /// A grant or a renewal must also have arrived before this.
+    window_ends: Timestamp,
     /// Whether its replicas have confirmed it by the answer to the last heartbeat.
     pub(crate) is_followed: bool,
     /// As `confirmed_until`, by a majority alone.
@@ -83,6 +92,7 @@ impl Trust {
             replica_seen: None,
             replicas: Replicas::default(),
             confirmed_until: None,
+            window_ends: Timestamp::ORIGIN,
             is_followed: false,
             named_until: Timestamp::ORIGIN,
             met: sent,
@@ -93,11 +103,20 @@ impl Trust {
     /// Records a write that was sent at `sent` and accepted. Returns whether it counts: an old
     /// primary may accept writes for long, without knowing that it was replaced.
     pub(crate) fn accepted(&mut self, sent: Timestamp, now: Timestamp) -> bool {
-        let counts = !self.needs_confirmation() || Some(now) < self.confirmed_until;
+        let counts = !self.needs_confirmation() || self.is_confirmed(now);
         if counts {
             self.contact = self.contact.max(sent);
         }
         counts
+    }
+
+    pub(crate) fn is_confirmed(&self, now: Timestamp) -> bool {
+        Some(now) < self.confirmed_until
+    }
+
+    /// Whether a confirmation is recent enough for a grant or a renewal that has arrived then.
+    pub(crate) fn is_in_window(&self, arrival: Timestamp) -> bool {
+        !self.needs_confirmation() || arrival < self.window_ends
     }
 
     pub(crate) fn confirm_by_majority(&mut self, confirmation: Confirmation) {
@@ -107,6 +126,9 @@ impl Trust {
 
     fn confirm(&mut self, confirmation: Confirmation) {
         self.confirmed_until = self.confirmed_until.max(Some(confirmation.ends()));
+        let is_short = self.setup == Setup::Cluster && self.has_replicas;
+        let ends = if is_short { confirmation.asked + CLUSTER_WINDOW } else { confirmation.ends() };
+        self.window_ends = self.window_ends.max(ends);
         self.contact = self.contact.max(confirmation.asked.before(confirmation.age));
     }
 
@@ -118,7 +140,7 @@ impl Trust {
 
     /// No grant has counted that came after this. `None` if all count.
     pub(crate) fn grants_until(&self) -> Option<Timestamp> {
-        self.needs_confirmation().then(|| self.confirmed_until.unwrap_or_default().max(self.met))
+        self.needs_confirmation().then(|| self.window_ends.max(self.met))
     }
 
     fn needs_confirmation(&self) -> bool {
@@ -143,7 +165,7 @@ impl Trust {
         self.replicas.record(seen, now, margin);
         let followed = self.replicas.followed_after(seen, sent, known);
         self.is_followed = followed.is_some();
-        if let Some(asked) = followed {
+        if let Some(asked) = followed.filter(|_| self.setup.lets_replicas_confirm()) {
             self.confirm(Confirmation { asked, age: Duration::ZERO });
         }
         let counts = self.accepted(sent, now);
