@@ -209,6 +209,10 @@ fn record(cx: &mut Context<'_>, heartbeat: &Heartbeat, reply: &Registered) {
         failover: heartbeat.failover.unwrap_or_default(),
         flushes: flushes.and_then(|it| it.parse().ok()).unwrap_or_default(),
     };
+    // The connection to an old primary ends when this process learns of the next.
+    if server.epoch.is_open() && !cx.surroundings.has_ended {
+        server.settled_failover = server.last.failover;
+    }
     server.absent.answered(reply);
     server.revoked.answered(reply.last_revocation.clone());
     if !reply.absent.is_empty() && reply.closed == 0 {

@@ -23,6 +23,8 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
     let Heartbeat { statement, name, reads_registry, .. } = heartbeat;
     let now = cx.now;
     let [setup, setup_with_replicas] = setups(cx.server);
+    let has_failed_over = cx.server.settings.setup == Setup::Sentinels
+        && heartbeat.failover > Some(cx.server.settled_failover);
     let Server { settings, epoch, last, entry, copies, revoked, absent, .. } = &mut *cx.server;
     // If the registry had a name in another slot until now, or the epoch is new, all that this
     // process remembers is sent along.
@@ -39,7 +41,6 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
     };
     let stored_end = mem::take(&mut entry.stored_end);
     let (reclaimed_for, has_progressed) = absent.take_args();
-    let has_failed_over = settings.setup == Setup::Sentinels && cx.surroundings.failover > Some(0);
     let mut args = vec![
         epoch.id.clone(),
         knows,

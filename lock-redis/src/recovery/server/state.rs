@@ -45,6 +45,8 @@ pub(crate) struct Server {
     pub(crate) epoch: KnownEpoch,
     /// When the last epoch was first recorded in which this process has reclaimed all its leases.
     pub(crate) settled_since: u64,
+    /// The number of the latest failover after which this process has seen an open epoch.
+    pub(crate) settled_failover: u64,
     pub(crate) last: LastHeartbeat,
     pub(crate) entry: OwnEntry,
     /// What is known of the primary that has answered the last heartbeat.
@@ -82,6 +84,7 @@ impl Server {
             settings,
             epoch: KnownEpoch::new(1, String::new(), Origin::New, Timestamp::ORIGIN),
             settled_since: 0,
+            settled_failover: 0,
             last: LastHeartbeat::default(),
             entry: OwnEntry::default(),
             trust: None,

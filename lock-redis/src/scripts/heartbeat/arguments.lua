@@ -52,7 +52,7 @@ local caller = {
   needed_replicas = tonumber(ARGV[21]),
   -- From when all replicas that the Sentinels know follow this server, and so the old primary too. Nil if that is not known.
   followed = tonumber(ARGV[22]),
-  -- Whether its Sentinels have ever replaced a primary.
+  -- Whether its Sentinels have replaced a primary, and it has seen no open epoch since.
   has_failed_over = ARGV[23] == '1',
   -- The pieces of manifests that it brings, by process and number. `ARGV[24]` is their count, and three arguments follow for each.
   pieces = {},
