@@ -35,7 +35,8 @@ end
 -- Registers a process for which another one reclaims, so that the next epoch finds its manifest again.
 local function register_absent(process, ends)
   redis.call('ZADD', here, 'GT', ends, process)
-  redis.call('HSET', manifests, 'absent', since .. absent_ids() .. ' ' .. id_of(process))
+  local ids, id = absent_ids(), id_of(process)
+  if not string.find(ids, id, 1, true) then redis.call('HSET', manifests, 'absent', since .. ids .. ' ' .. id) end
 end
 
 -- Adds the processes that the caller remembers, if they are not back and this epoch has no manifest of them that is as recent. `own` is the
