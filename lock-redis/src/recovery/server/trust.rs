@@ -25,7 +25,8 @@ pub(crate) enum Setup {
 }
 
 impl Setup {
-    /// A Cluster does not list a replica that has failed, which may come back and take over.
+    /// Whether their confirmation is enough for a grant or a renewal. A Cluster does not list a
+    /// replica that has failed, which may come back and take over.
     pub(crate) fn lets_replicas_confirm(self) -> bool {
         self != Self::Cluster
     }
@@ -121,14 +122,14 @@ impl Trust {
 
     pub(crate) fn confirm_by_majority(&mut self, confirmation: Confirmation) {
         self.named_until = self.named_until.max(confirmation.ends());
+        let is_short = self.setup == Setup::Cluster && self.has_replicas;
+        let ends = if is_short { confirmation.asked + CLUSTER_WINDOW } else { confirmation.ends() };
+        self.window_ends = self.window_ends.max(ends);
         self.confirm(confirmation);
     }
 
     fn confirm(&mut self, confirmation: Confirmation) {
         self.confirmed_until = self.confirmed_until.max(Some(confirmation.ends()));
-        let is_short = self.setup == Setup::Cluster && self.has_replicas;
-        let ends = if is_short { confirmation.asked + CLUSTER_WINDOW } else { confirmation.ends() };
-        self.window_ends = self.window_ends.max(ends);
         self.contact = self.contact.max(confirmation.asked.before(confirmation.age));
     }
 
@@ -165,8 +166,12 @@ impl Trust {
         self.replicas.record(seen, now, margin);
         let followed = self.replicas.followed_after(seen, sent, known);
         self.is_followed = followed.is_some();
-        if let Some(asked) = followed.filter(|_| self.setup.lets_replicas_confirm()) {
-            self.confirm(Confirmation { asked, age: Duration::ZERO });
+        if let Some(asked) = followed {
+            let confirmation = Confirmation { asked, age: Duration::ZERO };
+            self.confirm(confirmation);
+            if self.setup.lets_replicas_confirm() {
+                self.window_ends = self.window_ends.max(confirmation.ends());
+            }
         }
         let counts = self.accepted(sent, now);
         if !self.has_replicas {
