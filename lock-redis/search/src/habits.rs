@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::{dice::Dice, request::Request, site::Site, theme::Theme};
+use crate::{dice::Dice, request::Request, setup::Setup, site::Site, theme::Theme};
 
 /// The longest ttl under a full quarantine.
 pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
@@ -26,6 +26,8 @@ pub(crate) struct Habits {
     pub(crate) rarities: u32,
     /// Whether some requests have a `Locker` of their own, which is then shut down.
     pub(crate) shuts_down: bool,
+    /// Whether readers and writers also ask for the keys of semaphores.
+    pub(crate) mixes_modes: bool,
     pub(crate) revokes: bool,
     pub(crate) is_simple: bool,
     /// The requests of a fixed plan. The programs then draw none.
@@ -84,6 +86,9 @@ impl Role {
                 (Theme::Contract, _) => &[Busy(1), Direct, Probe],
                 (Theme::Slowness, 2) if is_heavy => &[Steady],
                 (Theme::Absence | Theme::Replacement, 1) if is_heavy => &[Hoarder],
+                (Theme::Absence, 1) if !site.is_simple() => {
+                    &[Busy(3), Busy(3), Busy(3), Busy(3), Reader]
+                }
                 (Theme::Replacement, _) if client == site.clients => &[Busy(2)],
                 (Theme::Replacement, 1) => &[Busy(1), Busy(2)],
                 (Theme::Replacement, _) => &[Idle, Sporadic],
@@ -116,7 +121,8 @@ impl Habits {
             _ => &["k", "k", "k", "rw", "sem"],
         };
         let keys = dice.pick(match site.theme {
-            Theme::Rewind | Theme::Votes => &[1, 2, 4][..],
+            Theme::Rewind => &[1, 2, 4][..],
+            Theme::Votes => &[1, 1, 2, 4],
             Theme::Resets => &[1, 2],
             Theme::OldPrimary => &[6, 16],
             Theme::Contract => &[1, 2, 3, 6],
@@ -127,6 +133,7 @@ impl Habits {
             _ if site.full_quarantine => &[3, 10],
             Theme::Fleet | Theme::Masses => &[30],
             Theme::Contract => &[2, 2, 3, 10, 10],
+            Theme::Votes => &[3, 5, 5, 10, 10, 30],
             Theme::Absence | Theme::Rewind | Theme::Lag => &[10, 30, 30, 30, 70],
             _ => &[3, 5, 10, 10, 30, 30, 70],
         };
@@ -147,6 +154,7 @@ impl Habits {
             holds: dice.pick(holds),
             roles: Role::draw_all(dice, site),
             min_holds: match site.theme {
+                _ if site.setup == Setup::Quorum => (0, 0),
                 Theme::Resets => dice.pick(&[(4, 1_000), (40, 400)]),
                 Theme::Contract => dice.pick(&[(4, 1_000), (25, 1_000), (15, 4_000)]),
                 Theme::Rewind | Theme::Replacement => {
@@ -161,6 +169,7 @@ impl Habits {
             },
             // A shutdown also signs off, which a process beside replicas does only at its end.
             shuts_down: site.theme == Theme::Contract && site.replicas == 0,
+            mixes_modes: site.theme == Theme::Contract,
             revokes: dice.percent(if matches!(site.theme, Theme::Anything | Theme::Contract) {
                 25
             } else {
@@ -185,6 +194,7 @@ impl Habits {
             min_holds: (0, 0),
             rarities: 0,
             shuts_down: false,
+            mixes_modes: false,
             revokes: false,
             is_simple: site.is_simple(),
             requests: requests.to_vec(),

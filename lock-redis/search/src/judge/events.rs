@@ -130,6 +130,7 @@ pub(super) struct Stored {
     pub(super) revived: Option<Time>,
     pub(super) grown: Option<Time>,
     pub(super) still_queued: Option<Time>,
+    pub(super) misplaced: Option<Time>,
     pub(super) unregistered: Option<Time>,
     pub(super) granted_whole: Option<Time>,
     pub(super) back_after_revocation: Option<Time>,

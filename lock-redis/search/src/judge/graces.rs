@@ -40,9 +40,12 @@ fn is_measurable(facts: &Facts<'_>, until: Time) -> bool {
 pub(super) fn is_too_short(facts: &Facts<'_>, number: usize) -> bool {
     let grace = &facts.seen.graces[number];
     // A holder leaves an old primary within the shortest grace period once that is a replica.
+    // It has also left when an earlier grace period of the successor is over.
+    let opened = facts.seen.graces[..number].iter().rfind(|it| it.has_opened).map(|it| it.ends);
     let may_have_a_holder = |it: &Outage| match it.kind {
         Kind::Failover { demoted, .. } => {
-            it.back <= grace.begins && grace.ends.saturating_sub(demoted) < SECOND * 2
+            (opened.unwrap_or_default()..=grace.begins).contains(&it.back)
+                && grace.ends.saturating_sub(demoted) < SECOND * 2
         }
         Kind::Restart | Kind::Flush => false,
     };

@@ -125,7 +125,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// Looks for holders of a key that also wait for it.
+    /// Looks for holders of a key that also wait for it, and for places that no id leads to.
     fn check_queue(&mut self, server: usize, key: usize) {
         let name = format!("{}:w", self.pages.keys[key].1);
         let Some(Entry { value: Value::Hash(places), .. }) =
@@ -133,6 +133,15 @@ impl<'a> Look<'a> {
         else {
             return;
         };
+        for (place, waiter) in places.iter() {
+            let mut words = text(waiter).splitn(10, ' ');
+            if let (Some(id), Some(holder)) = (words.nth(6), words.nth(2))
+                && places.get(id.as_bytes()) != Some(place)
+                && let Some(number) = self.pages.tenure_of(holder, key)
+            {
+                self.state.seen.stored[number].misplaced.get_or_insert(self.now);
+            }
+        }
         for (number, lease) in self.leases(server, key) {
             if places.contains_key(lease.id.as_bytes()) {
                 self.state.seen.stored[number].still_queued.get_or_insert(self.now);
@@ -165,8 +174,10 @@ impl<'a> Look<'a> {
     fn check_limit(&mut self, server: usize, key: usize) {
         let is_permit =
             |number: usize| matches!(self.pages.tenures[number].terms.share, Share::Permits(_));
-        let permits: Vec<_> = self.leases(server, key).filter(|it| is_permit(it.0)).collect();
-        if permits.iter().map(|(_, lease)| lease.permits).sum::<u32>() <= LIMIT
+        let permits: Vec<_> = self.leases(server, key).collect();
+        // Beside permits, a reader counts as one.
+        if !permits.iter().any(|it| is_permit(it.0))
+            || permits.iter().map(|(_, lease)| lease.permits).sum::<u32>() <= LIMIT
             || !self.granting(key).any(|it| it == server)
         {
             return;

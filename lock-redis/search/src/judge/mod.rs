@@ -63,6 +63,7 @@ const RULES: &[Rule] = &[
     ("a waiter has not noticed that its key is free", promptness::waits_for_a_free_key),
     ("a call has failed without a cause", promptness::fails_without_cause),
     ("a waiter was overtaken", terms::is_overtaken),
+    ("an id does not lead to its place in the queue", terms::is_misplaced),
     ("a wait has outlasted its deadline", terms::outlasts_its_deadline),
     ("a key was granted within a minimum hold", terms::ends_within_its_minimum_hold),
     ("a lease is longer than its ttl", terms::outlasts_its_ttl),

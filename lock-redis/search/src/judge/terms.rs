@@ -52,6 +52,12 @@ pub(super) fn is_overtaken(facts: &Facts<'_>, number: usize) -> Option<Time> {
     later.find(|(_, at)| *at < until && is_calm(facts, asked, *at)).map(|(_, at)| at)
 }
 
+/// It could not leave the queue, and would join it again.
+pub(super) fn is_misplaced(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let at = facts.seen.stored[number].misplaced?;
+    (!facts.seen.moves[facts.pages.tenures[number].key].touch(Time::ZERO, at)).then_some(at)
+}
+
 /// This one holds whatever the servers and the network do.
 pub(super) fn outlasts_its_deadline(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { terms, process, asked, got, end, .. } = facts.pages.tenures[number];

@@ -53,7 +53,7 @@ impl Storm<'_> {
 
     /// Makes the servers of a quorum differ, and the ways of each client to them.
     pub(super) fn votes(&mut self) {
-        if self.dice.percent(40) {
+        if self.dice.percent(55) {
             return self.changing_majorities();
         }
         let mut after = 0;

@@ -1,6 +1,9 @@
 //! The storms that excuse little, so that the programs can expect much.
 
+use leasehold_testkit::__internal::slot;
+
 use super::Storm;
+use crate::{book::name_of, setup::Setup};
 
 /// For how long the programs go on from the start of such a storm.
 const LENGTH: u32 = 18_000;
@@ -23,6 +26,7 @@ impl Storm<'_> {
                     );
                 }
             }
+            5..8 if self.site.setup == Setup::Cluster => self.move_under_calls(),
             _ => {
                 let mut after = 0;
                 while after < LENGTH / 2 {
@@ -30,6 +34,21 @@ impl Storm<'_> {
                     after += self.dice.below(&[2_000, 9_000]);
                 }
             }
+        }
+    }
+
+    /// The keys move between a call whose answer is lost and its repetition.
+    fn move_under_calls(&mut self) {
+        for to in 1..=3 {
+            let call = self.dice.pick(&["acquire", "release", "release"]);
+            let moment = format!("at {call} of client 1 from {}ms", self.from + to * 3_000);
+            self.lines.push(format!("cut from servers to client 1 for 200ms {moment}"));
+            for key in &self.habits.keys {
+                let slot = slot(name_of(key, self.site).as_bytes());
+                self.lines
+                    .push(format!("move slot {slot} to server {to} for 10ms {moment} plus 50ms"));
+            }
+            self.lines.push(format!("disconnect client 1 {moment} plus 199ms"));
         }
     }
 

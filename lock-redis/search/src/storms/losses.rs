@@ -1,7 +1,7 @@
 //! The storms of the themes in which a server loses data.
 
 use super::Storm;
-use crate::setup::Setup;
+use crate::{habits::Role, setup::Setup};
 
 impl Storm<'_> {
     /// The last client restarts. Most others are away, from the loss on or from a step of their
@@ -9,6 +9,11 @@ impl Storm<'_> {
     pub(super) fn absence(&mut self) {
         // Some leases have then been renewed for longer than the margin.
         self.from += self.dice.pick(&[0, 0, 0, 18_000]);
+        if self.habits.role(1) == Role::Reader {
+            // Its only lease is then past the end with which it was written to the manifest.
+            self.from = 25_000 + self.habits.ttls.iter().max().unwrap_or(&0);
+            self.moment = None;
+        }
         let (at, new) = (self.dice.pick(&[0, 30, 30, 4_500]), self.site.clients);
         let (loss, down) = match self.dice.percent(35) {
             true => (format!("stop {} for 700ms keeping nothing", self.server()), 700),

@@ -60,6 +60,9 @@ impl Program {
         let key = self.habits.draw_key(dice);
         let share = match &self.habits.keys[key][..1] {
             "r" if dice.percent(55) => Share::Read,
+            "s" if self.habits.mixes_modes && dice.percent(25) => {
+                dice.pick(&[Share::Read, Share::Read, Share::All])
+            }
             "s" => Share::Permits(dice.pick(&[1, 1, 2])),
             _ => Share::All,
         };
@@ -89,7 +92,7 @@ impl Program {
         let handed = self.book.open().handovers.pop_if(|(of, _)| *of == key);
         let hands_over = self.is_mutex(key) && dice.percent(rarities.max(5));
         let (min_holds, least) = self.habits.min_holds;
-        if !self.habits.is_simple && !hands_over && dice.percent(min_holds) {
+        if !hands_over && dice.percent(min_holds) {
             terms.min_hold = Duration::from_millis(least.into());
         }
         terms.may_stay = hands_over || !terms.min_hold.is_zero();
