@@ -37,8 +37,8 @@ impl Storm<'_> {
         let server = self.server();
         if self.site.setup.has_majority() && self.dice.percent(70) {
             let has_sentinel = self.site.setup == Setup::Sentinels && self.dice.percent(40);
-            let side = if has_sentinel { format!("{server} + sentinel 1") } else { server.clone() };
-            self.add_for(&format!("cut between {side} and servers"), at, APART);
+            let beside = if has_sentinel { " + sentinel 1" } else { "" };
+            self.add_for(&format!("cut between {server}{beside} and servers"), at, APART);
             if self.dice.percent(25) {
                 // A node of a Cluster that restarts serves for another timeout.
                 let restarts = at + self.dice.number(0..self.site.failover_timeout);
