@@ -141,7 +141,9 @@ impl Node {
 
     /// Lets a holder in a Cluster notice a failover of which its primary knows nothing.
     async fn ask_voters(&self) {
-        if let Some(registration) = self.registration().filter(|it| it.has_replicas()) {
+        if let Some(registration) = self.registration()
+            && self.connector.resolver().has_short_window()
+        {
             registration.ask_majority().await;
         }
     }

@@ -21,6 +21,11 @@ pub(crate) trait Majority: Send + Sync {
         None
     }
 
+    /// Whether they can elect a successor that does not wait until a confirmation has run out.
+    fn has_short_window(&self) -> bool {
+        false
+    }
+
     /// False if this primary may be known to a minority only. That can be so with Sentinels, whose
     /// votes for a failover change none of their answers.
     fn has_named(&self, _primary: &ConnectionAddr) -> bool {

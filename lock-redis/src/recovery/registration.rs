@@ -114,7 +114,8 @@ impl Registration {
         let primary = self.with(|server, _| Some(server.trust.as_ref()?.primary.clone()));
         let Some(primary) = primary.filter(|_| *answered <= began) else { return };
         if let Some(confirmation) = self.majority.confirm(&primary, &self.address).await {
-            self.with(|server, _| server.confirm(&primary, confirmation));
+            let is_short = self.majority.has_short_window();
+            self.with(|server, _| server.confirm(&primary, confirmation, is_short));
         }
         *answered = self.now();
     }
@@ -191,11 +192,6 @@ impl Registration {
             state.awaits_change |= holds_nothing;
             holds_nothing.then_some(change)
         })
-    }
-
-    /// Whether a replica may take over.
-    pub(crate) fn has_replicas(&self) -> bool {
-        self.with(|server, _| server.has_replicas())
     }
 
     /// Called when the server has announced a new epoch. Its id may be the same, as after a flush.

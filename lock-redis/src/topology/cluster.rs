@@ -41,6 +41,8 @@ pub(super) struct State {
     pub(super) refreshed: Timestamp,
     /// The Cluster's epoch at that time. It grows with each failover and each slot that moves.
     pub(super) epoch: u64,
+    /// Whether it had a node without slots then, which may take over from a primary.
+    pub(super) has_spare_node: bool,
     /// The last epochs of the Clusters that this one has replaced, added up.
     pub(super) earlier_epochs: u64,
     /// What a majority of the primaries has last said of each shard, by its number.

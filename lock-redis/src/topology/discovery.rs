@@ -209,6 +209,7 @@ impl Cluster {
     /// Updates the map, and the connections with it.
     fn install(&self, state: &mut State, report: &Report) -> Result<()> {
         (state.epoch, state.updated) = (report.epoch, self.runtime().now());
+        state.has_spare_node = report.has_spare_node;
         state.map.learn(&report.ranges, state.updated);
         let mut before = std::mem::take(&mut state.primaries);
         for shard in &state.map.shards {

@@ -20,6 +20,8 @@ pub(super) struct Report {
     pub(super) ranges: Vec<SlotRange>,
     /// It grows with each failover and each slot that moves. Epochs of two Clusters are unrelated.
     pub(super) epoch: u64,
+    /// Whether it knows a node without slots. The ranges leave out a replica that has failed.
+    pub(super) has_spare_node: bool,
     is_up: bool,
 }
 
@@ -52,7 +54,9 @@ impl Report {
         let info = reply::text(info).ok_or_else(|| unexpected_reply(info))?;
         let ranges = slots::read(ranges).ok_or_else(|| unexpected_reply(ranges))?;
         let is_up = !ranges.is_empty() && field(info, "cluster_state") == Some("ok");
-        Ok(Self { from: from.clone(), ranges, epoch: epoch_in(info), is_up })
+        let nodes = field(info, "cluster_known_nodes");
+        let has_spare_node = nodes.is_none() || nodes != field(info, "cluster_size");
+        Ok(Self { from: from.clone(), ranges, epoch: epoch_in(info), has_spare_node, is_up })
     }
 
     pub(super) fn ensure_up(&self) -> Result<()> {

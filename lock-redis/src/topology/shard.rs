@@ -76,8 +76,8 @@ impl State {
 impl Cluster {
     /// Whether a primary has left this epoch. If most have not, they have voted in no failover, and
     /// what they have said in it counts anew.
-    async fn has_left(&self, epoch: u64) -> bool {
-        let (asked, nodes) = (self.runtime().now(), self.nodes());
+    async fn has_left(&self, epoch: u64, asked: Timestamp) -> bool {
+        let nodes = self.nodes();
         let mut missing = self.state.lock().majority();
         let each =
             nodes.iter().map(|node| async { report::ask_epoch(&*node.first_link().await?).await });
@@ -144,11 +144,16 @@ impl Majority for Shard {
             let epoch =
                 cluster.state.lock().named(self.number).and_then(|it| it.settled_epoch(now));
             match epoch {
-                Some(epoch) if !cluster.has_left(epoch).await => {}
+                // A new connection may have discarded the earlier answer meanwhile.
+                Some(epoch) if !cluster.has_left(epoch, now).await && last_asked().is_some() => {}
                 _ => cluster.ask_primaries(&id).await,
             }
         }
         last_asked().map(|asked| Confirmation { asked, age: Duration::ZERO })
+    }
+
+    fn has_short_window(&self) -> bool {
+        self.cluster.upgrade().is_some_and(|cluster| cluster.state.lock().has_spare_node)
     }
 
     /// No number of replicas is enough until the majority has said how many there are.

@@ -113,9 +113,14 @@ impl Server {
     }
 
     /// Records that the majority has named this primary.
-    pub(crate) fn confirm(&mut self, primary: &ConnectionAddr, confirmation: Confirmation) {
+    pub(crate) fn confirm(
+        &mut self,
+        primary: &ConnectionAddr,
+        confirmation: Confirmation,
+        is_short: bool,
+    ) {
         if let Some(trust) = self.trust.as_mut().filter(|trust| trust.primary == *primary) {
-            trust.confirm_by_majority(confirmation);
+            trust.confirm_by_majority(confirmation, is_short);
         }
     }
 

@@ -120,9 +120,9 @@ impl Trust {
         !self.needs_confirmation() || arrival < self.window_ends
     }
 
-    pub(crate) fn confirm_by_majority(&mut self, confirmation: Confirmation) {
+    /// `is_short`: whether its window is only [`CLUSTER_WINDOW`].
+    pub(crate) fn confirm_by_majority(&mut self, confirmation: Confirmation, is_short: bool) {
         self.named_until = self.named_until.max(confirmation.ends());
-        let is_short = self.setup == Setup::Cluster && self.has_replicas;
         let ends = if is_short { confirmation.asked + CLUSTER_WINDOW } else { confirmation.ends() };
         self.window_ends = self.window_ends.max(ends);
         self.confirm(confirmation);

@@ -153,7 +153,10 @@ impl Process {
                 match text(question) {
                     "SLOTS" => layout.ranges(),
                     _ => Reply::bulk(format!(
-                        "cluster_state:{state}\r\ncluster_current_epoch:{epoch}\r\n"
+                        "cluster_state:{state}\r\ncluster_current_epoch:{epoch}\r\n\
+                         cluster_known_nodes:{}\r\ncluster_size:{}\r\n",
+                        layout.shards.iter().flatten().count(),
+                        layout.shards.len()
                     )),
                 }
             }
