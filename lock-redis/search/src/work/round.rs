@@ -148,14 +148,14 @@ impl Program {
     ) {
         let Terms { ttl, renews, .. } = self.book.open().tenures[entry.request].terms;
         let mut changed = self.node.runtime().now();
+        // After a step back of the clock, a grant can be longer than its ttl.
+        let mut longest = ttl.max(guard.remaining()) + options.max_lifetime.unwrap_or_default();
         let hold = dice.span(self.habits.holds);
         let stops = dice.percent(60);
         self.access_store(entry, guard, dice).await;
         if dice.percent(self.habits.rarities) {
             self.check_guard(entry, guard, hold / 2).await;
         }
-        // After a step back of the clock, a grant can be longer than its ttl.
-        let mut longest = ttl.max(guard.remaining()) + options.max_lifetime.unwrap_or_default();
         if dice.percent(40) {
             self.hold(guard.lease(), hold / 2, stops).await;
             self.change(entry, guard, dice).await;
