@@ -75,12 +75,17 @@ pub(super) fn leaves_a_vote(facts: &Facts<'_>, number: usize) -> Option<Time> {
 }
 
 /// `Effect::None` is certain. But a grant that has run out on its way is released in the
-/// background, like a dropped guard.
+/// background, like a dropped guard. So are the votes of a refused request on the servers of a
+/// quorum that it can't reach.
 pub(super) fn denies_its_effect(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, asked, denies_effect, .. } = facts.pages.tenures[number];
+    let Tenure { terms, process, asked, failed, denies_effect, .. } = facts.pages.tenures[number];
     let at = *facts.seen.stored[number].left_over.first()?;
     let may_have_run_out = at >= asked + terms.ttl * 98 / 100 && facts.faults.touch(asked, at);
-    (denies_effect && !may_have_run_out && facts.keeps_data(asked, at)).then_some(at)
+    let may_be_votes = facts.site.setup == Setup::Quorum
+        && failed.is_none()
+        && !facts.is_in_contact(process, asked, at);
+    (denies_effect && !may_have_run_out && !may_be_votes && facts.keeps_data(asked, at))
+        .then_some(at)
 }
 
 /// This one also holds on a quorum, after the end of the guard, and after a step of the clock. A
