@@ -235,7 +235,7 @@ impl<'a> Facts<'a> {
                     && self.is_in_contact(tenure.process, begins.saturating_sub(AROUND), ends);
                 let is_kept = loss.down <= loss.kept_until + LOST_IN_A_RESTART
                     && self.is_published(number, loss, loss.kept_until);
-                let is_known = is_kept || is_told && self.has_witness(number, loss, begins, ends);
+                let is_known = is_kept || is_told && self.has_witness(number, loss, until);
                 (is_told && reclaims && !key_has_moved) || (is_known && !has_moved)
             }
         }
@@ -315,7 +315,16 @@ impl<'a> Facts<'a> {
             && !self.pages.tenures.iter().zip(&self.seen.stored).any(is_held_there)
     }
 
-    fn has_witness(&self, number: usize, loss: &Outage, begins: Time, ends: Time) -> bool {
+    fn has_witness(&self, number: usize, loss: &Outage, until: Time) -> bool {
+        let (begins, mut ends) = self.incident(loss, until);
+        // Only the first heartbeat after a flush announces it.
+        for flush in
+            self.losses(number, ends).filter(|it| it.kind == Kind::Flush && it.down >= begins)
+        {
+            let mut heartbeats = self.seen.heartbeats.iter();
+            let first = heartbeats.find(|it| it.shard == flush.shard && it.at >= flush.down);
+            ends = ends.max(first.map_or(until, |it| until.min(it.at + AROUND)));
+        }
         let to_read = if self.site.theme == Theme::Fleet { TO_READ_IN_A_FLEET } else { TO_READ };
         let from = begins.saturating_sub(to_read);
         let is_witness = |(process, started, _): &(Process, Time, Time)| {
