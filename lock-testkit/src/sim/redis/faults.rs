@@ -246,10 +246,7 @@ impl Site {
         let now = self.now();
         self.network.dark.remove(&host);
         match host {
-            Host::Server(index) => {
-                self.start(index);
-                self.judge_state(index);
-            }
+            Host::Server(index) => self.start(index),
             Host::Sentinel(index) => self.sentinels[index].restart(now),
             Host::Client(_) => {}
         }

@@ -144,6 +144,7 @@ impl Site {
         server.replicas.clear();
         server.versions.clear();
         server.save(now);
+        self.judge_state(index);
         self.report(&Event::Started { server: index });
     }
 
