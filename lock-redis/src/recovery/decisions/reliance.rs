@@ -196,7 +196,11 @@ impl Reliance {
 
     /// `None` if the rounds that had the turn before have done what is needed.
     pub(crate) fn heartbeat(&self, cx: &mut Context<'_>) -> Option<Reason> {
-        let is_needed = !cx.server.is_registered(self.start + self.ttl)
+        // The answer to a renewal may be read after the release, and must not undo a sign-off.
+        let has_signed_off = matches!(self.purpose, Purpose::Renewal)
+            && cx.leases.longest_ever().is_zero()
+            && !cx.has_leases();
+        let is_needed = !(has_signed_off || cx.server.is_registered(self.start + self.ttl))
             || self.lacks_manifest(cx)
             || (cx.server.settings.setup.lets_replicas_confirm()
                 && !self.is_confirmed(cx)
@@ -204,7 +208,7 @@ impl Reliance {
         is_needed.then(|| {
             // Again, since a heartbeat that failed may have taken them.
             cx.server.writer.wanted.extend(&self.ids);
-            Reason::Grant(self.ttl)
+            Reason::Grant(if has_signed_off { Duration::ZERO } else { self.ttl })
         })
     }
 
