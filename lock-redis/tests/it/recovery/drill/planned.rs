@@ -93,9 +93,11 @@ async fn a_failover_behind_one_address() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_by_sentinels() {
     let (_old, new, sentinels) = sentinels::watched();
+    // The promotion ends all connections to that server.
+    let port = port(&new);
     let pause = beside_a_service(sentinels.url(), keys(), || {
         sentinels.fail_over();
-        until("all Sentinels name it", || sentinels.all_name(&port(&new)));
+        until("all Sentinels name it", || sentinels.all_name(&port));
     });
     assert!(pause.await < PAUSE + SECOND * 3);
 }
