@@ -75,7 +75,7 @@ impl State {
 
 impl Cluster {
     /// Whether a primary has left this epoch. If most have not, they have voted in no failover, and
-    /// what they have said in it counts anew.
+    /// what they have said in it counts again.
     async fn has_left(&self, epoch: u64, asked: Timestamp) -> bool {
         let nodes = self.nodes();
         let mut missing = self.state.lock().majority();

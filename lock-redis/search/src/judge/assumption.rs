@@ -366,6 +366,11 @@ impl<'a> Facts<'a> {
         by_old.map(|it| it.1).filter(counts).max().unwrap_or_default()
     }
 
+    /// Whether the slot of a tenure's key has ever migrated before this time.
+    pub(super) fn has_key_moved(&self, number: usize, until: Time) -> bool {
+        self.seen.moves[self.pages.tenures[number].key].touch(Time::ZERO, until)
+    }
+
     /// Whether any shard was in a grace period at some point in this time.
     pub(super) fn has_grace_period(&self, from: Time, to: Time) -> bool {
         self.seen.graces.iter().any(|it| it.begins <= to && it.ends >= from)

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use leasehold_testkit::__internal::{Bytes, Entry, StoredLease, Value, text};
+use leasehold_testkit::__internal::{Bytes, Entry, StoredLease, Value, text, words};
 
 use super::{
     claims,
@@ -134,8 +134,7 @@ impl<'a> Look<'a> {
             return;
         };
         for (place, waiter) in places.iter() {
-            let mut words = text(waiter).splitn(10, ' ');
-            if let (Some(id), Some(holder)) = (words.nth(6), words.nth(2))
+            if let Some([.., id, _hold, "-", holder]) = words::<10>(text(waiter))
                 && places.get(id.as_bytes()) != Some(place)
                 && let Some(number) = self.pages.tenure_of(holder, key)
             {

@@ -52,7 +52,7 @@ pub(super) fn is_unregistered_beside_replicas(facts: &Facts<'_>, number: usize) 
 /// It would be granted again at that place, and an offer would cut it short.
 pub(super) fn is_still_queued(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let at = facts.seen.stored[number].still_queued?;
-    (!facts.seen.moves[facts.pages.tenures[number].key].touch(Time::ZERO, at)).then_some(at)
+    (!facts.has_key_moved(number, at)).then_some(at)
 }
 
 pub(super) fn has_grown(facts: &Facts<'_>, number: usize) -> Option<Time> {
@@ -172,9 +172,7 @@ pub(super) fn is_not_told(facts: &Facts<'_>, number: usize) -> Option<Time> {
 
 pub(super) fn is_over_the_limit(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let at = facts.seen.stored[number].over_the_limit?;
-    (facts.steps.is_empty()
-        && !facts.seen.moves[facts.pages.tenures[number].key].touch(Time::ZERO, at))
-    .then_some(at)
+    (facts.steps.is_empty() && !facts.has_key_moved(number, at)).then_some(at)
 }
 
 /// Whether a replaced primary behind one address may have been a replica for so short a time that

@@ -55,7 +55,7 @@ pub(super) fn is_overtaken(facts: &Facts<'_>, number: usize) -> Option<Time> {
 /// It could not leave the queue, and would join it again.
 pub(super) fn is_misplaced(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let at = facts.seen.stored[number].misplaced?;
-    (!facts.seen.moves[facts.pages.tenures[number].key].touch(Time::ZERO, at)).then_some(at)
+    (!facts.has_key_moved(number, at)).then_some(at)
 }
 
 /// This one holds whatever the servers and the network do.
