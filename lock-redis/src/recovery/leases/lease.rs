@@ -7,7 +7,7 @@
 //!            └───> lost, revoked or run out: removed
 //! ```
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use leasehold::{FencingToken, Limit, LockKey, Mode, Timestamp, backend::Grant};
 
@@ -101,6 +101,8 @@ pub(super) struct Release {
 pub(crate) struct Coverage {
     /// Whether it is in a manifest that was sent.
     pub(crate) sent: bool,
+    /// Whether the last of these names it as exclusive. No downgrade is sent while that is so.
+    is_exclusive: bool,
     /// Counts the changes after which earlier manifests no longer describe it.
     pub(crate) revision: u32,
     /// Its end in the last manifest that the server has stored.
@@ -198,6 +200,12 @@ impl Lease {
         self.is_live(shard, now) && (self.coverage.sent || now.since(self.since) >= SHORT_HOLD)
     }
 
+    /// Called when it is written to a manifest. Returns whether an earlier one has named it.
+    pub(crate) fn enter_manifest(&mut self) -> bool {
+        self.coverage.is_exclusive = self.share().0.is_exclusive();
+        mem::replace(&mut self.coverage.sent, true)
+    }
+
     /// Called when neither its grant nor earlier manifests describe it any more. It gets the usual
     /// time for the next replication.
     pub(super) fn revise(&mut self, now: Timestamp) {
@@ -218,14 +226,16 @@ impl Lease {
         all.filter(move |(place, _)| keys & (1 << place) != 0).map(|(_, name)| name)
     }
 
-    /// What to reclaim on these keys, so that the lease lasts until `until`.
+    /// What to reclaim on these keys, so that the lease lasts until `until`. It stays exclusive for
+    /// as long as the manifest says so, since no reader may stand beside it until then.
     pub(crate) fn claims(
         &self,
         keys: Keys,
         now: Timestamp,
         until: Timestamp,
     ) -> impl Iterator<Item = Claim> {
-        let (its_mode, permits) = self.share();
+        let (its_mode, permits) =
+            if self.coverage.is_exclusive { (Mode::Exclusive, 1) } else { self.share() };
         self.records(keys).map(move |key| Claim {
             key: key.to_owned(),
             holder: self.args.claim().to_owned(),

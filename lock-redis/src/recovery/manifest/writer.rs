@@ -124,7 +124,7 @@ impl Writer {
     fn enter(&mut self, id: LeaseId, held: &mut Lease, it: Drafting) -> Covered {
         let first = self.pieces.first();
         let ahead = held.ttl.min(PUBLISHED_AHEAD);
-        let was_sent = mem::replace(&mut held.coverage.sent, true);
+        let was_sent = held.enter_manifest();
         let is_current = |entry: &WrittenLease| {
             (entry.revision, entry.keys, entry.ahead) == (held.coverage.revision, held.keys, ahead)
                 && (held.ttl <= PUBLISHED_AHEAD || held.until <= entry.until)
