@@ -112,6 +112,7 @@ impl Case {
                 tuning.sentinels_in_url = site.sentinels_in_url;
                 tuning.failover_step = site.failover_step;
                 tuning.has_real_elections = true;
+                tuning.catches_up = site.theme == Theme::Slowness;
                 let mut dice = Dice::new(self.seed, 5);
                 tuning.clock_leads = (0..3 * (1 + site.replicas))
                     .map(|_| dice.number(0..site.skew + 1).into())

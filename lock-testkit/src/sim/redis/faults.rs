@@ -142,7 +142,12 @@ impl Site {
 
     pub(super) fn heal(&mut self, number: usize) {
         self.network.cuts.retain(|(fault, ..)| *fault != number);
-        self.network.delays.retain(|(fault, ..)| *fault != number);
+        let delays: Vec<_> = self.network.delays.extract_if(.., |it| it.0 == number).collect();
+        if self.setup.tuning.catches_up {
+            for (_, client, _) in delays {
+                self.catch_up(client);
+            }
+        }
         match self.undo.remove(&number) {
             Some(Undo::Start(host)) => self.restart(host),
             Some(Undo::Thaw(host)) => self.thaw(host),

@@ -82,6 +82,9 @@ pub struct Tuning {
     /// In a Cluster: whether a replica stands only once it has had a copy, and a promotion is
     /// forced if the primary does not take part. The stored plans of users count on neither.
     pub has_real_elections: bool,
+    /// Whether the end of a delay lets all that it has held up arrive, as a slow server answers in
+    /// turn. Otherwise later messages overtake them on other connections, as in a network.
+    pub catches_up: bool,
     /// By how many µs the clock of each server is ahead.
     pub clock_leads: Vec<u64>,
     /// How many of the Sentinels the url names.
@@ -160,6 +163,7 @@ impl SimRedis {
             sentinels_in_url: Sentinel::COUNT,
             failover_step: Duration::ZERO,
             has_real_elections: false,
+            catches_up: false,
             clock_leads: Vec::new(),
             needs_replica: false,
             may_evict: false,

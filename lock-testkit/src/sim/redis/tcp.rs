@@ -112,6 +112,19 @@ impl Site {
         self.schedule(due, Due::Delivery(id, direction));
     }
 
+    /// Makes all that is on its way from or to a client due at once.
+    pub(super) fn catch_up(&mut self, client: u32) {
+        let now = self.now();
+        let its = self.connections.values_mut().filter(|it| it.client == client);
+        for segment in its.flat_map(|it| &mut it.in_flight).flatten() {
+            segment.due = segment.due.min(now);
+        }
+        for id in self.connections_where(|_, it| it.client == client) {
+            self.schedule(now, Due::Delivery(id, Direction::ToServer));
+            self.schedule(now, Due::Delivery(id, Direction::ToClient));
+        }
+    }
+
     /// Delivers what is due, unless the way is cut.
     pub(super) fn deliver(&mut self, id: ConnectionId, direction: Direction) {
         let now = self.now();
