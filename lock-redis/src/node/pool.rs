@@ -32,16 +32,15 @@ pub(super) async fn get<'a>(
     pool: &'a Pool<Connector>,
     connector: &Connector,
 ) -> Result<PooledConnection<'a, Connector>> {
-    match pool.get().await {
-        Ok(connection) => Ok(connection),
-        Err(RunError::User(error)) => Err(error),
-        // The pool does not say why. Another attempt does.
-        Err(RunError::TimedOut) => {
-            Err(connector.connect(Dialing::Once).await.err().unwrap_or_else(|| {
-                unavailable("all connections for work beside the locks are in use")
-            }))
-        }
+    if let Ok(connection) = pool.get().await {
+        return Ok(connection);
     }
+    // The pool does not say why it has none. Another attempt does, or else the server is only slow.
+    let _unless_full = pool.add(connector.connect(Dialing::Once).await?);
+    pool.get().await.map_err(|error| match error {
+        RunError::User(error) => error,
+        RunError::TimedOut => unavailable("all connections for work beside the locks are in use"),
+    })
 }
 
 impl ManageConnection for Connector {

@@ -1,7 +1,7 @@
 //! Answers that come late, or not at all.
 
 use futures::future::{join, join3};
-use leasehold::ErrorKind;
+use leasehold::{ErrorKind, ListRequest, LockBackend as _};
 
 use super::*;
 use crate::support::{Relay, eventually};
@@ -39,6 +39,18 @@ async fn of_3_s_cost_no_lease_no_wait_and_no_connection() {
     assert_eq!(old.connections(), probed, "probes go on");
     assert!(probed <= before + 6, "{probed} after {before}");
     assert_eq!(server.calls("client|setname") + server.calls("client"), 4, "one was replaced");
+}
+
+/// Its connection takes four answers, and so longer than the pool waits.
+#[tokio::test(flavor = "multi_thread")]
+async fn of_a_second_cost_no_listing() {
+    let server = RedisServer::start();
+    let relay = Relay::to(&server);
+    let backend = RedisBackend::connect(relay.url()).await.unwrap();
+    let _guard = process(server.tcp_url()).await.lock("k").keep_alive().await.unwrap();
+    relay.delay(SECOND * 3 / 5);
+    let page = backend.admin().unwrap().list(&ListRequest::new("").unwrap()).await.unwrap();
+    assert_eq!(page.keys.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
