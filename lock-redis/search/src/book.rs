@@ -21,6 +21,9 @@ use crate::{
 /// The limit of every semaphore.
 pub(crate) const LIMIT: u32 = 3;
 
+/// How many permits of the server one of a resizable semaphore takes.
+pub(crate) const RESIZABLE_PERMIT: u32 = 3_491_888_400 / LIMIT;
+
 /// The time since the run began.
 pub(crate) type Time = Duration;
 
@@ -44,8 +47,8 @@ pub(crate) struct Pages {
     pub(crate) accesses: Vec<Access>,
     /// How each new process reaches the fenced store, until its program has taken that.
     pub(crate) stores: BTreeMap<u32, RedisConfig>,
-    /// The leases that wait for their next holder, each with its key.
-    pub(crate) handovers: Vec<(usize, Handover)>,
+    /// The leases that wait for their next holder.
+    pub(crate) handovers: Vec<Detached>,
     /// When a server was last lost, or anybody was cut off.
     pub(crate) last_storm: Cell<Option<Time>>,
     /// The keys whose holders have crashed.
@@ -54,6 +57,18 @@ pub(crate) struct Pages {
     pub(crate) processes: Vec<(Process, Time, Time)>,
     /// The clients that call the backend without a `Locker`.
     direct: Vec<u32>,
+}
+
+/// A lease that its program has handed over.
+#[derive(Clone, Debug)]
+pub(crate) struct Detached {
+    pub(crate) handover: Handover,
+    pub(crate) tenure: usize,
+    pub(crate) key: usize,
+    /// What is left of its minimum hold.
+    pub(crate) min_hold: Duration,
+    /// Until when it can certainly be resumed.
+    pub(crate) until: Time,
 }
 
 /// A lease, as its program knows it.
@@ -103,6 +118,7 @@ pub(crate) struct Terms {
     pub(crate) renews: bool,
     /// Whether it takes over a lease that was handed over.
     pub(crate) resumes: bool,
+    pub(crate) hands_over: bool,
     /// Whether the lease may stay when the program is done with it: for a minimum hold or a
     /// handover.
     pub(crate) may_stay: bool,
@@ -201,6 +217,7 @@ impl Terms {
             wait,
             min_hold: Duration::ZERO,
             resumes: false,
+            hands_over: false,
             renews: false,
             may_stay: false,
             must_get_a_free_key: false,

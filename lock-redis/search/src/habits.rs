@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::{dice::Dice, request::Request, setup::Setup, site::Site, theme::Theme};
+use crate::{dice::Dice, mix::Mix, request::Request, site::Site, theme::Theme};
 
 /// The longest ttl under a full quarantine.
 pub(crate) const SHORT_TTLS: Duration = Duration::from_secs(10);
 /// How many keys only probes ask for. In a Cluster they are on all shards.
 pub(crate) const PROBED: usize = 3;
 /// The last key, on which read locks are kept until the end.
-pub(crate) const READ: &str = "read";
+const READ: &str = "read";
 
 /// What the programs of a run have in common. Times are in ms.
 #[derive(Clone, Debug)]
@@ -20,14 +20,15 @@ pub(crate) struct Habits {
     pub(crate) holds: &'static [u32],
     /// The role of each client.
     roles: Vec<Role>,
-    /// How many of a hundred requests have a minimum hold, and how long that is.
-    pub(crate) min_holds: (u32, u32),
-    /// How many of a hundred requests have each of the rarer options and calls.
-    pub(crate) rarities: u32,
+    pub(crate) mix: Mix,
+    /// Whether the semaphores are resizable ones.
+    pub(crate) is_resizable: bool,
     /// Whether some requests have a `Locker` of their own, which is then shut down.
     pub(crate) shuts_down: bool,
     /// Whether readers and writers also ask for the keys of semaphores.
     pub(crate) mixes_modes: bool,
+    /// Whether some holders keep their leases until a storm is over.
+    pub(crate) outlasts_storms: bool,
     pub(crate) revokes: bool,
     pub(crate) is_simple: bool,
     /// The requests of a fixed plan. The programs then draw none.
@@ -48,6 +49,8 @@ pub(crate) enum Role {
     Probe,
     /// It begins to hold a read lock at some time, and keeps it. So it stays in the registry.
     Reader,
+    /// It takes all keys at its start, and keeps them.
+    Leader,
     /// It holds more read locks than one script reclaims.
     Hoarder,
     /// It holds more keys than one batch renews, and must keep each.
@@ -69,7 +72,8 @@ impl Role {
 
     fn draw_all(dice: &mut Dice, site: &Site) -> Vec<Self> {
         use Role::{
-            Bulk, Busy, Crowd, Direct, Hasty, Hoarder, Idle, Probe, Reader, Sporadic, Steady,
+            Bulk, Busy, Crowd, Direct, Hasty, Hoarder, Idle, Leader, Probe, Reader, Sporadic,
+            Steady,
         };
         const ANY: &[Role] = &[Busy(1), Busy(2), Busy(4), Sporadic, Sporadic, Direct, Probe, Idle];
         // Little happens, so a fault goes unnoticed for a while.
@@ -82,6 +86,8 @@ impl Role {
                 (Theme::Masses, 1) => &[Bulk],
                 (Theme::Masses, 2) if !site.is_simple() => &[Crowd],
                 (Theme::Masses, _) => &[Probe],
+                (Theme::Repeats | Theme::Restarts, 1 | 2) => &[Busy(3)],
+                (Theme::Repeats | Theme::Restarts, _) => &[Sporadic, Direct, Probe],
                 (Theme::Contract, 1 | 2) => &[Busy(2), Busy(3)],
                 (Theme::Contract, _) => &[Busy(1), Direct, Probe],
                 (Theme::Slowness, 2) if is_heavy => &[Steady],
@@ -99,6 +105,7 @@ impl Role {
                 (Theme::Lag, _) => &[Busy(1), Busy(2), Sporadic, Probe],
                 (Theme::Absence, _) if client == site.clients => &[Busy(2), Probe],
                 (Theme::Absence, 2..) => &[Idle, Sporadic],
+                (Theme::Votes, 1) => &[Leader, Busy(3)],
                 (Theme::SplitBrain | Theme::OldPrimary | Theme::Votes, 2) => &[Busy(2)],
                 (Theme::OldPrimary, 3..) => &[Busy(1), Direct, Hasty, Hasty, Probe],
                 (Theme::Rewind, 2..) if is_quiet => &[Probe, Idle],
@@ -126,19 +133,22 @@ impl Habits {
             Theme::Resets => &[1, 2],
             Theme::OldPrimary => &[6, 16],
             Theme::Contract => &[1, 2, 3, 6],
-            Theme::Lag => &[16],
+            Theme::Repeats => &[4, 8],
+            Theme::Lag | Theme::Restarts => &[16],
             _ => &[2, 4, 6, 10],
         });
         let ttls: &[_] = match site.theme {
             _ if site.full_quarantine => &[3, 10],
             Theme::Fleet | Theme::Masses => &[30],
-            Theme::Contract => &[2, 2, 3, 10, 10],
+            Theme::Contract | Theme::Repeats => &[2, 2, 3, 10, 10],
             Theme::Votes => &[3, 5, 5, 10, 10, 30],
             Theme::Absence | Theme::Rewind | Theme::Lag => &[10, 30, 30, 30, 70],
             _ => &[3, 5, 10, 10, 30, 30, 70],
         };
         let holds: &[&[_]] = match site.theme {
             Theme::Rewind => &[&[100, 600], &[30, 300, 2_000], &[300, 6_000]],
+            Theme::Repeats => &[&[30, 300], &[100, 600]],
+            Theme::Restarts => &[&[300, 2_000], &[300, 6_000]],
             Theme::Resets => &[&[5, 30], &[30, 300], &[600, 2_000]],
             Theme::OldPrimary => &[&[100, 600], &[30, 300, 2_000]],
             Theme::Absence | Theme::Replacement => &[&[300, 2_000], &[1_000, 20_000], &[20_000]],
@@ -148,28 +158,21 @@ impl Habits {
                 &[&[100, 1_000, 10_000], &[5_000, 25_000], &[30, 300, 2_000, 20_000], &[2, 20_000]]
             }
         };
+        let roles = Role::draw_all(dice, site);
+        let mixes_modes = site.theme == Theme::Contract && dice.percent(70);
         Self {
             keys: (0..keys).map(|it| format!("{}{it}", dice.pick(kinds))).collect(),
             ttls: (0..2).map(|_| dice.pick(ttls) * 1_000).collect(),
             holds: dice.pick(holds),
-            roles: Role::draw_all(dice, site),
-            min_holds: match site.theme {
-                _ if site.setup == Setup::Quorum => (0, 0),
-                Theme::Resets => dice.pick(&[(4, 1_000), (40, 400)]),
-                Theme::Contract => dice.pick(&[(4, 1_000), (25, 1_000), (15, 4_000)]),
-                Theme::Rewind | Theme::Replacement => {
-                    dice.pick(&[(4, 1_000), (4, 1_000), (30, 8_000)])
-                }
-                _ => (4, 1_000),
-            },
-            rarities: match site.theme {
-                Theme::Contract => 15,
-                Theme::Slowness => 0,
-                _ => 3,
-            },
+            is_resizable: dice.percent(25)
+                && !mixes_modes
+                && roles.iter().all(|it| it.has_locker()),
+            roles,
+            mix: Mix::draw(dice, site),
             // A shutdown also signs off, which a process beside replicas does only at its end.
             shuts_down: site.theme == Theme::Contract && site.replicas == 0,
-            mixes_modes: site.theme == Theme::Contract,
+            mixes_modes,
+            outlasts_storms: !matches!(site.theme, Theme::Repeats | Theme::Restarts),
             revokes: dice.percent(if matches!(site.theme, Theme::Anything | Theme::Contract) {
                 25
             } else {
@@ -191,10 +194,11 @@ impl Habits {
             ttls: Vec::new(),
             holds: &[],
             roles: (1..=site.clients).map(role).collect(),
-            min_holds: (0, 0),
-            rarities: 0,
+            mix: Mix::default(),
+            is_resizable: false,
             shuts_down: false,
             mixes_modes: false,
+            outlasts_storms: false,
             revokes: false,
             is_simple: site.is_simple(),
             requests: requests.to_vec(),

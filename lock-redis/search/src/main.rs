@@ -9,6 +9,7 @@ mod expectation;
 mod habits;
 mod judge;
 mod mirror;
+mod mix;
 mod plans;
 mod repeat;
 mod request;

@@ -39,6 +39,10 @@ pub(crate) enum Theme {
     /// The servers keep their data, so nearly every answer can be judged. Leases are short, and the
     /// programs use all options of a request, foreign ids and a fenced store.
     Contract,
+    /// The servers stay well, and most keys are free. Very many calls lose their answers.
+    Repeats,
+    /// A server loses data again and again. The processes stay well, and use all kinds of request.
+    Restarts,
     /// One process has more leases, and another more waiters, than one batch or script takes.
     Masses,
     /// The servers are only slow, or refuse for a time. That must cost nothing but time.
@@ -47,7 +51,7 @@ pub(crate) enum Theme {
 
 impl Theme {
     pub(crate) fn draw(seed: u64) -> Self {
-        match Dice::new(seed, 0).number(0..290) {
+        match Dice::new(seed, 0).number(0..320) {
             _ if SLOW_SEEDS.contains(&seed) => Self::Slowness,
             0..3 => Self::Fleet,
             3..29 => Self::Absence,
@@ -61,6 +65,8 @@ impl Theme {
             153..165 => Self::Votes,
             165..215 => Self::Contract,
             215..219 => Self::Masses,
+            219..235 => Self::Repeats,
+            235..255 => Self::Restarts,
             _ => Self::Anything,
         }
     }
@@ -73,7 +79,7 @@ impl Theme {
                 One, One, One, One, Address, Address, Sentinels, Sentinels, Sentinels, Cluster,
                 Cluster, Cluster, Quorum,
             ],
-            Self::Absence | Self::Rewind => {
+            Self::Absence | Self::Rewind | Self::Restarts => {
                 &[One, One, One, One, One, One, One, Address, Sentinels, Cluster]
             }
             Self::Silence | Self::Replacement => &[One, Address, Sentinels, Cluster, Quorum],
@@ -81,7 +87,9 @@ impl Theme {
             Self::SplitBrain => &[Address],
             Self::OldPrimary => &[Sentinels, Sentinels, Cluster],
             Self::Lag => &[Address, Address, Sentinels, Cluster],
-            Self::Contract => &[One, One, One, One, Address, Sentinels, Cluster, Quorum, Quorum],
+            Self::Contract | Self::Repeats => {
+                &[One, One, One, One, Address, Sentinels, Cluster, Quorum, Quorum]
+            }
             Self::Fleet | Self::Masses => &[One],
         }
     }

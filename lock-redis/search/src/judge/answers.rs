@@ -3,6 +3,7 @@
 
 use super::{
     assumption::{Facts, MARGIN, TO_READ},
+    events::Outage,
     guards::is_undisturbed,
     safety::TO_ACT,
     terms::is_calm,
@@ -84,8 +85,10 @@ pub(super) fn denies_its_effect(facts: &Facts<'_>, number: usize) -> Option<Time
     let may_be_votes = facts.site.setup == Setup::Quorum
         && failed.is_none()
         && !facts.is_in_contact(process, asked, at);
-    (denies_effect && !may_have_run_out && !may_be_votes && facts.keeps_data(asked, at))
-        .then_some(at)
+    let keeps_data = facts.keeps_data(asked, at)
+        || (facts.site.setup == Setup::One
+            && !facts.seen.outages.iter().any(Outage::has_lost_data));
+    (denies_effect && !may_have_run_out && !may_be_votes && keeps_data).then_some(at)
 }
 
 /// This one also holds on a quorum, after the end of the guard, and after a step of the clock. A

@@ -123,6 +123,7 @@ pub(super) struct Stored {
     pub(super) revoked: Option<Time>,
     pub(super) mentions: Vec<Mention>,
     /// When it was first seen in each of the states that break a rule.
+    pub(super) without_its_hold: Option<Time>,
     pub(super) passed_over: Option<Time>,
     pub(super) over_the_limit: Option<Time>,
     pub(super) published_as_exclusive: Option<Time>,

@@ -68,6 +68,17 @@ pub(super) fn outlives_its_revocation(facts: &Facts<'_>, number: usize) -> Optio
     (is_due && listens && is_its_grant && facts.keeps_data(revoked, at)).then_some(at)
 }
 
+/// A revocation ends all leases that its key had before.
+pub(super) fn escapes_a_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { key, process, got, .. } = facts.pages.tenures[number];
+    let (got, _) = got.filter(|_| facts.pages.has_locker(process))?;
+    let mut later = facts.pages.revocations.iter().filter(|it| it.key == key && it.asked > got);
+    let answered = later.find_map(|it| it.answered)?;
+    let at = facts.seen.stored[number].last_valid;
+    (at > answered + NOTICE_TIME && is_calm(facts, got, at) && facts.keeps_data(got, at))
+        .then_some(at)
+}
+
 /// Each grant shows the server's time. Only this theme has steps that no slow answer can hide.
 pub(super) fn ignores_a_step(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let process = facts.pages.tenures[number].process;

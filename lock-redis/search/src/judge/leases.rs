@@ -11,7 +11,7 @@ use super::{
     watcher::{Look, State},
 };
 use crate::{
-    book::{Held, LIMIT, Process, Tenure, Time},
+    book::{Held, LIMIT, Process, RESIZABLE_PERMIT, Tenure, Time},
     setup::Setup,
     share::Share,
 };
@@ -23,14 +23,19 @@ const AGAIN: Duration = Duration::from_millis(200);
 
 impl<'a> Look<'a> {
     /// The leases of a key on a server, each with its tenure.
-    fn leases(
+    pub(super) fn leases(
         &self,
         server: usize,
         key: usize,
     ) -> impl Iterator<Item = (usize, StoredLease<'a>)> + use<'a> {
         let (view, pages) = (self.view, self.pages);
         let leases = view.leases(server, pages.keys[key].1.as_bytes()).into_iter();
-        leases.filter_map(move |lease| Some((pages.tenure_of(lease.holder, key)?, lease)))
+        leases.filter_map(move |mut lease| {
+            if lease.permits % RESIZABLE_PERMIT == 0 {
+                lease.permits /= RESIZABLE_PERMIT;
+            }
+            Some((pages.tenure_of(lease.holder, key)?, lease))
+        })
     }
 
     /// Records what a script of this client has done to a key.

@@ -6,6 +6,7 @@ mod claims;
 mod events;
 mod graces;
 mod guards;
+mod holds;
 mod leases;
 mod manifests;
 mod old_primaries;
@@ -65,7 +66,7 @@ const RULES: &[Rule] = &[
     ("a waiter was overtaken", terms::is_overtaken),
     ("an id does not lead to its place in the queue", terms::is_misplaced),
     ("a wait has outlasted its deadline", terms::outlasts_its_deadline),
-    ("a key was granted within a minimum hold", terms::ends_within_its_minimum_hold),
+    ("a key is free within a minimum hold", holds::ends_early),
     ("a lease is longer than its ttl", terms::outlasts_its_ttl),
     ("a key was freed late", terms::is_freed_late),
     ("a request that fits was kept out", terms::is_kept_out),
@@ -77,6 +78,7 @@ const RULES: &[Rule] = &[
     ("a release has hidden a rival", answers::hides_a_rival),
     ("a holder was notified late", guards::is_notified_late),
     ("a guard has outlived its revocation", guards::outlives_its_revocation),
+    ("a revocation has left a lease", guards::escapes_a_revocation),
     ("a guard has ignored a step of the clock", guards::ignores_a_step),
     ("a failed renewal was not repeated", guards::is_not_renewed_again),
     ("a lease has not regained a vote", guards::regains_no_vote),

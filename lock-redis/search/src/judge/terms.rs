@@ -1,4 +1,4 @@
-//! The rules for what a request asks for: its turn, its deadline, its ttl and its minimum hold.
+//! The rules for what a request asks for: its turn, its deadline and its ttl.
 //! Each says when the tenure with a number broke it.
 
 use std::time::Duration;
@@ -8,13 +8,12 @@ use leasehold::Loss;
 use super::{assumption::Facts, progress::TO_RECOVER, promptness::POLL};
 use crate::{
     book::{How, LIMIT, Tenure, Time},
-    setup::Setup,
     share::Share,
     theme::Theme,
 };
 
 /// How long a request may take to get its place in the queue.
-const QUEUEING_TIME: Duration = Duration::from_millis(300);
+pub(super) const QUEUEING_TIME: Duration = Duration::from_millis(300);
 /// The default `op_timeout`, for the last call of a wait and for naming the key at fault.
 const LAST_CALLS: Duration = Duration::from_secs(2);
 /// For how long a first call may wait for its backend to connect.
@@ -73,34 +72,12 @@ pub(super) fn outlasts_its_deadline(facts: &Facts<'_>, number: usize) -> Option<
     (at > due && !is_held_up && is_single && facts.pages.has_locker(process)).then_some(at)
 }
 
-pub(super) fn ends_within_its_minimum_hold(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, process, got, end, .. } = facts.pages.tenures[number];
-    let granted =
-        got.filter(|_| !terms.min_hold.is_zero() && !terms.resumes).and(facts.grant(number))?.at;
-    let mut next = rivals(facts, number)
-        .filter(|(it, at)| *at > granted && it.terms.share.excludes(terms.share))
-        .collect::<Vec<_>>();
-    // The hold takes effect with the release.
-    let is_released = end?.loss.is_none() && end?.valid_until > end?.at + QUEUEING_TIME;
-    let hold = if is_released { terms.min_hold } else { terms.min_hold.min(terms.ttl) };
-    next.sort_by_key(|(_, at)| *at);
-    let (_, at) =
-        *next.first().filter(|(it, at)| !it.terms.resumes && *at < granted + hold * 98 / 100)?;
-    // A process reclaims its holds as it does its leases.
-    let is_reclaimed = facts.site.setup == Setup::One
-        && end?.answer.is_some_and(|(was_held, _)| was_held)
-        && facts.is_in_contact(process, granted, at)
-        && facts.is_promised(number, at);
-    ((is_calm(facts, granted, at) || is_reclaimed) && !facts.may_be_revoked(number, at))
-        .then_some(at)
-}
-
 /// On well servers a lease is gone at once when its program is done, and its minimum hold is over.
 pub(super) fn is_freed_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { terms, asked, end, .. } = facts.pages.tenures[number];
     let due = end?.at.max(facts.grant(number)?.at + terms.min_hold) + QUEUEING_TIME;
     let at = *facts.seen.stored[number].left_over.iter().find(|at| **at > due)?;
-    let is_released = !terms.may_stay || !terms.min_hold.is_zero();
+    let is_released = !terms.may_stay || !(terms.min_hold.is_zero() || terms.hands_over);
     (is_released && is_before_all_faults(facts, asked, at)).then_some(at)
 }
 

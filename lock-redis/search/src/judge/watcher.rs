@@ -206,6 +206,7 @@ impl Look<'_> {
             if written.iter().any(|it| it.starts_with(name.as_bytes())) {
                 self.note_leases(server, key, client, is_revocation());
                 self.check_held(|tenure| tenure.key == key);
+                self.note_holds();
             }
         }
         self.note_mentions(server, client, words);
@@ -242,6 +243,7 @@ impl Look<'_> {
         self.note_open();
         self.check_held(|_| true);
         self.note_guards();
+        self.note_holds();
         // Once a second, since it takes long to read them.
         if now.subsec_nanos() == 0 {
             self.check_manifests();

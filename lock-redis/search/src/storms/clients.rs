@@ -76,7 +76,9 @@ impl Storm<'_> {
     fn changing_majorities(&mut self) {
         let mut after = 0;
         for server in 1..=3 {
-            let lasts = self.dice.number(4_000..9_000);
+            // Its vote there must run out meanwhile.
+            let ttl = self.habits.ttls.iter().copied().max().unwrap_or_default().min(10_000);
+            let lasts = ttl + self.dice.number(1_000..4_000);
             self.add_for(&format!("cut between client 1 and server {server}"), after, lasts);
             after += lasts;
             let fault =

@@ -12,7 +12,7 @@ impl Storm<'_> {
     /// No fault at all, steps of the servers' clock, or faults that only hold calls up.
     pub(super) fn contract(&mut self) {
         self.end = LENGTH;
-        match self.dice.number(0..10) {
+        match self.dice.number(0..13) {
             0..2 => {}
             2..5 => {
                 let sign = self.dice.pick(&['+', '+', '-']);
@@ -27,6 +27,7 @@ impl Storm<'_> {
                 }
             }
             5..8 if self.site.setup == Setup::Cluster => self.move_under_calls(),
+            8..12 => self.interrupt_calls(),
             _ => {
                 let mut after = 0;
                 while after < LENGTH / 2 {
@@ -34,6 +35,20 @@ impl Storm<'_> {
                     after += self.dice.below(&[2_000, 9_000]);
                 }
             }
+        }
+    }
+
+    /// Each busy client loses an answer about once a second. At the end, one may be cut off for
+    /// longer than a short lease lasts.
+    pub(super) fn repeats(&mut self) {
+        for after in (0..12_000).step_by(500) {
+            let call =
+                self.dice.pick(&["acquire", "acquire", "acquire", "release", "release", "renewal"]);
+            let client = after / 500 % 2 + 1;
+            self.add_awaiting(&format!("lose reply of {call} of client {client}"), after, 2_000);
+        }
+        if self.dice.percent(50) {
+            self.add_awaiting("cut from all clients to servers for 5s at release", 14_000, 13_000);
         }
     }
 
@@ -49,6 +64,23 @@ impl Storm<'_> {
                     .push(format!("move slot {slot} to server {to} for 10ms {moment} plus 50ms"));
             }
             self.lines.push(format!("disconnect client 1 {moment} plus 199ms"));
+        }
+    }
+
+    /// Calls lose their answers, and then their connections. No new one can be made for a while.
+    fn interrupt_calls(&mut self) {
+        let restarts =
+            self.site.setup == Setup::One && !self.site.full_quarantine && self.dice.percent(50);
+        for (client, after) in [(1, 0), (2, 4_000), (1, 8_000)] {
+            let call = self.dice.pick(&["acquire", "acquire", "renewal", "release"]);
+            let moment = format!("at {call} of client {client} from {}ms", self.from + after);
+            let (breaks, lasts) = (30 + self.dice.below(&[400]), self.dice.number(500..4_000));
+            let (cut, fault) = match restarts {
+                true => (breaks + 1, "stop server for 1s".to_owned()),
+                false => (lasts, format!("disconnect client {client}")),
+            };
+            self.lines.push(format!("cut from servers to client {client} for {cut}ms {moment}"));
+            self.lines.push(format!("{fault} {moment} plus {breaks}ms"));
         }
     }
 

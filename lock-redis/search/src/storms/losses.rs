@@ -1,6 +1,6 @@
 //! The storms of the themes in which a server loses data.
 
-use super::Storm;
+use super::{FLUSHES, Storm};
 use crate::{habits::Role, setup::Setup};
 
 impl Storm<'_> {
@@ -55,6 +55,13 @@ impl Storm<'_> {
         }
         let starts = down + 1 + self.dice.below(&[10, 1_000, 5_000]);
         self.add_for(&format!("crash client {new}"), at, starts);
+        if self.dice.percent(25) {
+            // What the others have reclaimed for the first client must outlive the next loss too.
+            let again = at + down + self.dice.number(9_000..12_000);
+            let (loss, down) = self.loss(&self.server(), 20);
+            self.add_for("isolate client 1", at + 5_000, again + down + 2_000);
+            self.add(&loss, again, down);
+        }
     }
 
     /// The first promise must cover every holder here.
@@ -104,6 +111,16 @@ impl Storm<'_> {
         }
         self.add_for(&format!("crash client {}", self.site.clients), at, back - at + 1);
         self.end = self.end.max(back + 6_000);
+    }
+
+    /// Each loss comes when the programs have been back at work for some seconds.
+    pub(super) fn restarts(&mut self) {
+        let mut at = 0;
+        for _ in 0..3 {
+            let (loss, down) = self.loss(&self.server(), FLUSHES);
+            self.add(&loss, at, down + 6_000);
+            at += down + self.dice.number(5_000..9_000);
+        }
     }
 
     /// Those who must reclaim their releases are often late.

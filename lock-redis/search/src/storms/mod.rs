@@ -64,6 +64,8 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
             | Theme::Resets
             | Theme::Votes
             | Theme::Contract
+            | Theme::Repeats
+            | Theme::Restarts
             | Theme::Masses => None,
             Theme::Replacement => dice.pick(&[None, Some("on heartbeat of client 1")]),
             Theme::Absence => dice.pick(&[None, Some("after grant to client 1")]),
@@ -106,6 +108,8 @@ impl Storm<'_> {
             Theme::Lag => self.lag(),
             Theme::Fleet => self.fleet(),
             Theme::Contract => self.contract(),
+            Theme::Repeats => self.repeats(),
+            Theme::Restarts => self.restarts(),
             Theme::Masses => self.masses(),
             Theme::Resets => self.resets(),
             Theme::Slowness => self.slow_down(),

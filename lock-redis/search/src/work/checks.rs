@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use leasehold::{
-    Downgrade, Extension, Guard, Handover, Lease, LeaseId, LockKey, Release, Ttl,
+    Downgrade, Extension, Guard, Lease, LeaseId, LeaseInfo, Limit, LockKey, Mode, Release, Result,
+    Ttl,
     backend::{AcquireRequest, TryAcquire},
     fenced::{Fence, FencedAccess, FencedStore as _},
 };
@@ -12,7 +13,7 @@ use leasehold_redis::FencedRedis;
 
 use super::{Program, entry::Entry};
 use crate::{
-    book::Tenure,
+    book::{LIMIT, Tenure},
     dice::Dice,
     expectation::{Access, Excuse},
     share::Share,
@@ -32,7 +33,13 @@ impl Program {
             && let Ok(state) = self.locker.inspect(lease.key().clone()).await
         {
             let label = entry.request.to_string();
-            let is_shown = state.leases.iter().any(|it| it.holder.label() == Some(&label));
+            let is_its = |it: &LeaseInfo| {
+                it.holder.label() == Some(&label)
+                    && it.token == lease.token()
+                    && it.mode.is_exclusive() == (terms.share == Share::All)
+                    && !it.released
+            };
+            let is_shown = state.leases.iter().any(is_its);
             entry.expect(
                 is_shown || !lease.is_valid(),
                 "`inspect` hides a lease",
@@ -43,9 +50,31 @@ impl Program {
         entry.expect(!(is_free && lease.is_valid()), "a held key is called free", Excuse::Servers);
         let has_power = self.has_power(lease.key(), self.node.runtime().lease_id()).await;
         entry.expect(!has_power, "a foreign id has changed a lease", Excuse::Nothing);
+        if let Share::Permits(permits) = terms.share {
+            self.check_permits(entry, lease, permits).await;
+        }
         let warning = lease.remaining().min(terms.ttl / 5);
         self.within(time.min(self.until.saturating_sub(self.now())), lease.expiring()).await;
         entry.expect(lease.remaining() >= warning, "`expiring` is late", Excuse::AnyFault);
+    }
+
+    async fn check_permits(&self, entry: &Entry<'_>, lease: &Lease, permits: u32) {
+        let free = self.semaphore(&self.locker, lease.key().as_str()).available().await;
+        let is_hidden = free.is_ok_and(|free| free + permits > LIMIT) && lease.is_valid();
+        entry.expect(!is_hidden, "a held permit is called free", Excuse::Servers);
+        let is_raised = lease.is_valid()
+            && matches!(self.ask_beyond_the_limit(lease.key()).await, Ok(TryAcquire::Granted(_)));
+        entry.expect(
+            !(is_raised && lease.is_valid()),
+            "a semaphore has two limits",
+            Excuse::Servers,
+        );
+    }
+
+    async fn ask_beyond_the_limit(&self, key: &LockKey) -> Result<TryAcquire> {
+        let request = AcquireRequest::new(key.clone(), self.node.runtime().lease_id(), Ttl::MIN);
+        let request = request.with_mode(Mode::Shared { limit: Limit::new(LIMIT + 1)? }, 1)?;
+        self.node.backend().try_acquire(&request).await
     }
 
     /// Whether the backend extends or narrows a lease for this id. It is released too, and the
@@ -71,7 +100,7 @@ impl Program {
         let answer = guard.release().await;
         entry.answered(&answer);
         entry.expect(!lease.is_valid(), "a released lease is valid", Excuse::Nothing);
-        if matches!(answer, Ok(Release::Released)) && dice.percent(self.habits.rarities) {
+        if matches!(answer, Ok(Release::Released)) && dice.percent(self.habits.mix.rarities) {
             let has_power = self.has_power(lease.key(), lease.id()).await;
             entry.expect(!has_power, "a released id has changed a lease", Excuse::Servers);
             let is_granted = self.grants_a_late_copy(lease.key()).await;
@@ -85,12 +114,6 @@ impl Program {
         let request = AcquireRequest::new(key.clone(), self.node.runtime().lease_id(), Ttl::MIN);
         backend.release(key, request.id()).await.is_ok()
             && matches!(backend.try_acquire(&request).await, Ok(TryAcquire::Granted(_)))
-    }
-
-    pub(super) async fn resume_again(&self, entry: &Entry<'_>, handover: Handover) {
-        let ttl = self.book.open().tenures[entry.request].terms.ttl;
-        let is_refused = self.locker.resume(handover).ttl(ttl).fail_fast().acquire().await.is_err();
-        entry.expect(is_refused, "a handover was resumed twice", Excuse::Servers);
     }
 
     /// Reads or changes the fenced value of a key, also if the lease is long over. The holder
@@ -128,6 +151,11 @@ impl Program {
             "a store has refused the newest fence",
             Excuse::Nothing,
         );
+        if is_done && !fence.shared && dice.percent(10) {
+            let twin = Fence { owner: self.node.runtime().lease_id(), ..fence };
+            let is_admitted = store.read(&name, twin).await.is_ok_and(|it| it.or_lost().is_ok());
+            entry.expect(!is_admitted, "a store has admitted a token twice", Excuse::Nothing);
+        }
     }
 }
 

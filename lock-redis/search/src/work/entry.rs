@@ -49,11 +49,16 @@ impl Entry<'_> {
             is_over |= loss.is_some() || tenure.got.is_none();
             is_lost |= matches!(loss, Some(Loss::Revoked | Loss::Refused));
         }
-        let has_rival = pages.siblings(self.request).any(|it| pages.tenures[it].rival.is_some());
         drop(pages);
         self.expect(is_ok || is_over, "`finish` has made up a loss", Excuse::Servers);
         self.expect(!(is_ok && is_lost), "`finish` has hidden a loss", Excuse::Nothing);
-        self.expect(!(is_ok && has_rival), "`finish` has hidden a rival", Excuse::Servers);
+        self.expect(!(is_ok && self.has_rival()), "`finish` has hidden a rival", Excuse::Servers);
+    }
+
+    /// Whether another program has got one of its keys while it worked.
+    pub(super) fn has_rival(&self) -> bool {
+        let pages = self.program.book.open();
+        pages.siblings(self.request).any(|it| pages.tenures[it].rival.is_some())
     }
 
     /// Records that the program changes the mode or the ttl of its lease.

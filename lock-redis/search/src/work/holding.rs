@@ -12,6 +12,8 @@ use crate::{book::Terms, dice::Dice, expectation::Excuse, share::Share};
 const AFTER_A_STORM: Duration = Duration::from_secs(10);
 /// Shorter than every ttl, so that an extension by it mostly changes nothing.
 const SHORT_EXTENSION: Duration = Duration::from_secs(1);
+/// Longer than most ttls, and than the faults of most runs.
+const LONG_EXTENSION: Duration = Duration::from_secs(25);
 
 impl Program {
     /// Works for a time. Some programs do not stop when they lose their lease.
@@ -21,7 +23,7 @@ impl Program {
     }
 
     pub(super) fn is_stormy(&self) -> bool {
-        let last = self.book.open().last_storm.get();
+        let last = self.book.open().last_storm.get().filter(|_| self.habits.outlasts_storms);
         last.is_some_and(|at| self.now() < self.until.min(at + AFTER_A_STORM))
     }
 
@@ -32,26 +34,41 @@ impl Program {
         }
     }
 
-    /// Narrows or extends a lease.
-    pub(super) async fn change(&self, entry: &Entry<'_>, guard: &mut Guard, dice: &mut Dice) {
+    /// Narrows or extends a lease. Returns the ttl of the extension, or zero.
+    pub(super) async fn change(
+        &self,
+        entry: &Entry<'_>,
+        guard: &mut Guard,
+        dice: &mut Dice,
+    ) -> Duration {
         let Terms { share, renews, .. } = self.book.open().tenures[entry.request].terms;
         let is_writer = share == Share::All && guard.lease().key().as_str().starts_with('r');
         if is_writer || share == Share::Permits(2) {
             self.narrow(entry, guard).await;
-        } else if dice.percent(self.habits.rarities * 2) {
+            Duration::ZERO
+        } else if dice.percent(self.habits.mix.rarities * 2) {
             self.extend(entry, guard, SHORT_EXTENSION).await;
-        } else if !renews {
+            SHORT_EXTENSION
+        } else if renews {
+            Duration::ZERO
+        } else {
+            let usual = Duration::from_millis(dice.pick(&self.habits.ttls).into());
+            let ttl =
+                if dice.percent(self.habits.mix.rarities * 4) { LONG_EXTENSION } else { usual };
             entry.change(share);
-            self.extend(entry, guard, Duration::from_millis(dice.pick(&self.habits.ttls).into()))
-                .await;
+            self.extend(entry, guard, ttl).await;
             entry.change(share);
+            ttl
         }
     }
 
-    pub(super) async fn extend(&self, entry: &Entry<'_>, lease: &Lease, ttl: Duration) {
+    async fn extend(&self, entry: &Entry<'_>, lease: &Lease, ttl: Duration) {
         let was_valid = lease.is_valid();
         let least = lease.valid_until().max(self.node.runtime().now() + ttl * 98 / 100);
-        if matches!(lease.extend(ttl).await, Ok(Extension::Extended)) {
+        let answer = lease.extend(ttl).await;
+        let is_ignored = matches!(answer, Ok(Extension::Lost)) && lease.is_valid();
+        entry.expect(!is_ignored, "a guard has outlived a refused extension", Excuse::Nothing);
+        if matches!(answer, Ok(Extension::Extended)) {
             entry.expect(was_valid, "an extension has revived a guard", Excuse::Nothing);
             entry.expect(
                 lease.valid_until() >= least,
@@ -71,6 +88,8 @@ impl Program {
             entry.change(Share::Permits(1));
             guard.keep_permits(1).await
         };
+        let is_ignored = matches!(narrowed, Ok(Downgrade::Lost)) && guard.is_valid();
+        entry.expect(!is_ignored, "a guard has outlived a refused downgrade", Excuse::Nothing);
         if matches!(narrowed, Ok(Downgrade::Downgraded)) {
             self.book.open().tenures[entry.request].narrowed = Some(self.now());
         }

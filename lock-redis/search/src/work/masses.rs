@@ -5,10 +5,10 @@ use std::time::Duration;
 use futures::future::{join, join_all, try_join_all};
 use leasehold::{Error, Guard};
 
-use super::{Program, request_for};
+use super::Program;
 use crate::{
     book::{How, Terms},
-    habits::{PROBED, READ},
+    habits::PROBED,
     share::Share,
 };
 
@@ -50,7 +50,7 @@ impl Program {
         self.sleep(at).await;
         let key = self.habits.keys.len() + PROBED;
         let terms = Terms { must_get_a_free_key: true, ..Terms::of(share, TTL, TTL / 2) };
-        let request = request_for(&self.locker, READ, share);
+        let request = self.request(&self.locker, key, share);
         if let Some((entry, _guard)) = self.acquire(request, key, terms, TTL).await {
             self.sleep(SECOND).await;
             entry.end(How::Done);

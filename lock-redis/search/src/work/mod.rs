@@ -3,16 +3,18 @@
 mod checks;
 mod direct;
 mod entry;
+mod handovers;
 mod holding;
 mod masses;
 mod planned;
 mod round;
+mod several;
 mod steady;
 
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
-use leasehold::{Config, Guard, LockRequest, Locker, timeout_at};
+use leasehold::{Config, Guard, LockRequest, Locker, Semaphore, timeout_at};
 use leasehold_redis::FencedRedis;
 use leasehold_testkit::harness::Node;
 
@@ -20,7 +22,7 @@ use self::entry::Entry;
 use crate::{
     book::{Book, How, LIMIT, Process, Revocation, Terms, Time},
     dice::Dice,
-    habits::{Habits, PROBED, READ, Role},
+    habits::{Habits, PROBED, Role},
     share::Share,
 };
 
@@ -71,6 +73,10 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
         Role::Hasty => tasks.push(program.work(dice.split(), &[1_000, 4_000]).boxed()),
         Role::Probe => tasks.push(program.probe(dice.split()).boxed()),
         Role::Reader => tasks.push(program.read(dice.span(&[2_000, 2_000, 11_000])).boxed()),
+        Role::Leader => {
+            let keys = 0..program.habits.keys.len();
+            tasks.extend(keys.map(|key| program.keep(key, Share::All, until).boxed()));
+        }
         Role::Hoarder => {
             tasks.extend((0..HOARD).map(|_| program.read(dice.span(&[6_000])).boxed()));
         }
@@ -136,10 +142,17 @@ impl Program {
         }
     }
 
-    /// Leaves a lease to its next holder. Returns whether that has worked.
-    async fn hand_over(&self, key: usize, guard: Guard) -> bool {
-        let handover = guard.detach().await;
-        handover.map(|handover| self.book.open().handovers.push((key, handover))).is_ok()
+    fn request(&self, locker: &Locker, key: usize, share: Share) -> LockRequest {
+        match share {
+            Share::All => locker.lock(self.key(key)),
+            Share::Read => locker.read(self.key(key)),
+            Share::Permits(permits) => self.semaphore(locker, &self.key(key)).permits(permits),
+        }
+    }
+
+    fn semaphore(&self, locker: &Locker, name: &str) -> Semaphore {
+        let semaphore = locker.semaphore(name, LIMIT);
+        if self.habits.is_resizable { semaphore.resizable() } else { semaphore }
     }
 
     async fn acquire(
@@ -157,9 +170,15 @@ impl Program {
 
     async fn read(&self, after: Duration) {
         self.sleep(after).await;
-        let (key, ttl) = (self.habits.keys.len() + PROBED, self.habits.longest_ttl());
-        let terms = Terms { renews: true, ..Terms::of(Share::Read, ttl, ttl / 3) };
-        if let Some((entry, _guard)) = self.acquire(self.locker.read(READ), key, terms, ttl).await {
+        self.keep(self.habits.keys.len() + PROBED, Share::Read, self.habits.longest_ttl() / 3)
+            .await;
+    }
+
+    /// Takes a lease, and has it renewed until the end.
+    async fn keep(&self, key: usize, share: Share, wait: Duration) {
+        let terms = Terms { renews: true, ..Terms::of(share, self.habits.longest_ttl(), wait) };
+        let request = self.request(&self.locker, key, share);
+        if let Some((entry, _guard)) = self.acquire(request, key, terms, wait * 3).await {
             self.sleep(self.until).await;
             entry.end(How::Done);
         }
@@ -216,14 +235,6 @@ impl Program {
     fn enter(&self, keys: &[usize], terms: Terms) -> Entry<'_> {
         let request = self.book.open().ask(keys, self.process, terms, self.now());
         Entry { program: self, request }
-    }
-}
-
-fn request_for(locker: &Locker, name: &str, share: Share) -> LockRequest {
-    match share {
-        Share::All => locker.lock(name),
-        Share::Read => locker.read(name),
-        Share::Permits(permits) => locker.semaphore(name, LIMIT).permits(permits),
     }
 }
 

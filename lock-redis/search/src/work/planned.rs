@@ -2,7 +2,7 @@
 
 use leasehold::{Loss, Release, Result};
 
-use super::{Program, request_for};
+use super::Program;
 use crate::{
     book::{How, Terms, Time},
     request::{Action, Manner, Outcome, Request},
@@ -38,9 +38,11 @@ impl Program {
     /// `None` if there is no handover to resume.
     async fn with_a_locker(&self, planned: &Request, key: usize, terms: Terms) -> Option<Outcome> {
         let request = if planned.action == Action::Resume {
-            self.locker.resume(self.book.open().handovers.iter().rfind(|it| it.0 == key)?.1.clone())
+            self.locker.resume(
+                self.book.open().handovers.iter().rfind(|it| it.key == key)?.handover.clone(),
+            )
         } else {
-            request_for(&self.locker, &planned.key, terms.share)
+            self.request(&self.locker, key, terms.share)
         };
         let request = planned.min_hold.into_iter().fold(request, |it, hold| it.min_hold(hold));
         let detaches = planned.manner == Manner::Detaching;
@@ -48,6 +50,7 @@ impl Program {
             renews: true,
             resumes: planned.action == Action::Resume,
             min_hold: planned.min_hold.unwrap_or_default(),
+            hands_over: detaches,
             may_stay: detaches || planned.min_hold.is_some(),
             ..terms
         };
@@ -55,6 +58,7 @@ impl Program {
         else {
             return Some(Outcome::Refused);
         };
+        let got = self.node.runtime().now();
         if let Some(at) = planned.narrows {
             self.sleep_until(at).await;
             self.narrow(&entry, &mut guard).await;
@@ -65,7 +69,7 @@ impl Program {
             return Some(Outcome::GivenUp);
         }
         let is_kept = match detaches {
-            true => self.hand_over(key, guard).await,
+            true => self.hand_over(&entry, guard, got).await,
             false => guard.finish().await.is_ok(),
         };
         Some(if is_kept { Outcome::Kept } else { Outcome::Lost })

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use leasehold::{Backoff, Config, Guard, LockRequest, Locker};
 
-use super::{Program, entry::Entry, request_for, with_terms};
+use super::{Program, entry::Entry, with_terms};
 use crate::{
     book::{Held, How, Terms},
     dice::Dice,
     expectation::Excuse,
+    mix::Mix,
     share::Share,
 };
 
@@ -66,13 +67,17 @@ impl Program {
             "s" => Share::Permits(dice.pick(&[1, 1, 2])),
             _ => Share::All,
         };
-        let wait = Duration::from_secs(dice.pick(&[0, 0, 1, 6, 10]));
+        let is_try = dice.percent(self.habits.mix.tries);
+        let wait = Duration::from_secs(if is_try { 0 } else { dice.pick(&[1, 6, 10]) });
         let ttl = Duration::from_millis(dice.pick(&self.habits.ttls).into());
-        let terms = Terms { renews: dice.percent(75), ..Terms::of(share, ttl, wait) };
+        let terms =
+            Terms { renews: dice.percent(self.habits.mix.renewals), ..Terms::of(share, ttl, wait) };
         let mutexes = (key..self.habits.keys.len()).filter(|it| self.is_mutex(*it));
         let keys: Vec<_> = mutexes.take(dice.pick(&[2, 2, 3])).collect();
-        if self.is_mutex(key) && keys.len() > 1 && dice.percent(15) {
+        if self.is_mutex(key) && keys.len() > 1 && dice.percent(self.habits.mix.sets) {
             self.lock_several(&keys, Terms { renews: true, ..terms }, dice).await;
+        } else if dice.percent(self.habits.mix.rarities / 2) {
+            self.run_a_body(key, terms, dice.span(self.habits.holds)).await;
         } else {
             self.lock_one(key, terms, dice).await;
         }
@@ -83,19 +88,37 @@ impl Program {
         self.habits.keys[key].starts_with('k') && !self.habits.is_simple
     }
 
+    /// Works for a time under `with`.
+    async fn run_a_body(&self, key: usize, terms: Terms, time: Duration) {
+        let entry = &self.enter(&[key], terms);
+        let request = with_terms(self.request(&self.locker, key, terms.share), terms);
+        let running = request.label(entry.request.to_string()).with(|lease| async move {
+            entry.get(0, Held::Guarded(lease.clone()));
+            self.sleep(time).await;
+            entry.expect(lease.is_valid(), "a body has outlived its lease", Excuse::Nothing);
+            entry.end(How::Done);
+        });
+        let Err(error) = running.await else { return };
+        let has_ended = self.book.open().tenures[entry.request].end.is_some();
+        entry.expect(!has_ended, "a finished body was overruled", Excuse::Nothing);
+        if error.is_lease_lost() { entry.end(How::Done) } else { entry.refused(&error) }
+    }
+
     async fn lock_one(&self, key: usize, mut terms: Terms, dice: &mut Dice) {
-        let rarities = self.habits.rarities;
+        let mix @ Mix { rarities, .. } = self.habits.mix;
         let options = Options {
             max_lifetime: (!terms.renews && dice.percent(rarities * 3)).then_some(terms.ttl),
             backoff: dice.percent(rarities).then_some(POLLING),
         };
-        let handed = self.book.open().handovers.pop_if(|(of, _)| *of == key);
-        let hands_over = self.is_mutex(key) && dice.percent(rarities.max(5));
-        let (min_holds, least) = self.habits.min_holds;
-        if !hands_over && dice.percent(min_holds) {
-            terms.min_hold = Duration::from_millis(least.into());
-        }
-        terms.may_stay = hands_over || !terms.min_hold.is_zero();
+        let handed = self.book.open().handovers.pop_if(|it| it.key == key);
+        let min_hold = Duration::from_millis(if dice.percent(mix.min_holds) {
+            mix.min_hold.into()
+        } else {
+            0
+        });
+        terms.min_hold = handed.as_ref().map_or(min_hold, |it| it.min_hold.max(min_hold));
+        terms.hands_over = self.is_mutex(key) && dice.percent(mix.handovers);
+        terms.may_stay = terms.hands_over || !terms.min_hold.is_zero();
         terms.resumes = handed.is_some();
         terms.must_get_a_free_key =
             terms.wait.as_secs() > 5 && !terms.resumes && options.backoff.is_none();
@@ -103,19 +126,25 @@ impl Program {
             .then(|| self.node.locker_with(options.as_config(terms)));
         let locker = own.as_ref().unwrap_or(&self.locker);
         let mut request = match &handed {
-            Some((_, handover)) => locker.resume(handover.clone()),
-            None => request_for(locker, &self.habits.keys[key], terms.share),
+            Some(it) => locker.resume(it.handover.clone()),
+            None => self.request(locker, key, terms.share),
         };
         if own.is_none() || terms.resumes {
-            request = options.on_request(request, terms).min_hold(terms.min_hold);
+            request = options.on_request(request, terms).min_hold(min_hold);
         }
         let entry = self.enter(&[key], terms);
         let acquiring = request.label(entry.request.to_string()).acquire();
-        let patience = if dice.percent(8) { dice.span(&[3, 50, 2_000]) } else { self.until * 2 };
-        let Some(mut guard) = self.within(patience, acquiring).await.and_then(|it| entry.take(it))
-        else {
-            return;
+        let patience = if dice.percent(mix.cancellations) {
+            dice.span(&[3, 50, 2_000])
+        } else {
+            self.until * 2
         };
+        let Some(answer) = self.within(patience, acquiring).await else { return };
+        if let (Some(detached), Err(error)) = (&handed, &answer) {
+            self.check_refusal(detached, error);
+        }
+        let Some(mut guard) = entry.take(answer) else { return };
+        let got = self.node.runtime().now();
         let drift =
             terms.ttl * if own.is_some() { DRIFT_PPM } else { DEFAULT_DRIFT_PPM } / 1_000_000;
         entry.expect(
@@ -124,15 +153,15 @@ impl Program {
             Excuse::Servers,
         );
         self.work_under(&entry, &mut guard, options, dice).await;
-        if let Some((_, handover)) = handed.filter(|_| dice.percent(rarities * 3)) {
-            self.resume_again(&entry, handover).await;
+        if let Some(detached) = handed.filter(|_| dice.percent(rarities * 3)) {
+            self.resume_again(&entry, detached).await;
         }
         if let Some(locker) = own {
             self.shut_down(&entry, &locker, &guard, dice.span(&[1, 1_500])).await;
         }
         entry.end(How::Done);
         match dice.number(0..10) {
-            _ if hands_over => _ = self.hand_over(key, guard).await,
+            _ if terms.hands_over => _ = self.hand_over(&entry, guard, got).await,
             0..2 => drop(guard),
             2..4 => entry.finish(guard.finish()).await,
             _ => self.release(&entry, guard, dice).await,
@@ -147,26 +176,33 @@ impl Program {
         dice: &mut Dice,
     ) {
         let Terms { ttl, renews, .. } = self.book.open().tenures[entry.request].terms;
-        let mut changed = self.node.runtime().now();
+        let lifetime = options.max_lifetime.unwrap_or_default();
         // After a step back of the clock, a grant can be longer than its ttl.
-        let mut longest = ttl.max(guard.remaining()) + options.max_lifetime.unwrap_or_default();
+        let mut latest = self.node.runtime().now() + ttl.max(guard.remaining()) + lifetime;
+        if options.max_lifetime.is_some() && dice.percent(30) {
+            self.sleep(lifetime).await;
+            entry.expect(
+                guard.is_valid(),
+                "a lease has not reached its lifetime",
+                Excuse::AnyFault,
+            );
+        }
         let hold = dice.span(self.habits.holds);
         let stops = dice.percent(60);
         self.access_store(entry, guard, dice).await;
-        if dice.percent(self.habits.rarities) {
+        if dice.percent(self.habits.mix.rarities) {
             self.check_guard(entry, guard, hold / 2).await;
         }
-        if dice.percent(40) {
+        if dice.percent(self.habits.mix.changes) {
             self.hold(guard.lease(), hold / 2, stops).await;
-            self.change(entry, guard, dice).await;
-            (changed, longest) =
-                (self.node.runtime().now(), longest.max(self.habits.longest_ttl()));
+            let extension = self.change(entry, guard, dice).await;
+            latest = latest.max(self.node.runtime().now() + extension);
         }
         self.hold(guard.lease(), hold, stops).await;
         if dice.percent(50) {
             self.hold_through_the_storm(guard.lease()).await;
         }
-        let is_bounded = renews || guard.valid_until() <= changed + longest;
+        let is_bounded = renews || guard.valid_until() <= latest;
         entry.expect(is_bounded, "a lease is renewed for longer than was asked", Excuse::Nothing);
         self.access_store(entry, guard, dice).await;
     }
@@ -183,34 +219,5 @@ impl Program {
         entry.expect(!guard.is_valid(), "a guard has outlived a shutdown", Excuse::Nothing);
         let is_complete = self.now() <= due && report.unconfirmed == 0;
         entry.expect(is_complete, "a shutdown is late or incomplete", Excuse::AnyFault);
-    }
-
-    async fn lock_several(&self, keys: &[usize], terms: Terms, dice: &mut Dice) {
-        let entry = self.enter(keys, terms);
-        let names: Vec<_> = keys.iter().map(|key| &self.habits.keys[*key]).collect();
-        let mut order = names.clone();
-        order.rotate_left(dice.pick(&[0, 1]));
-        let request = self.locker.lock_all(order).label(entry.request.to_string()).ttl(terms.ttl);
-        let Ok(set) = request.wait(terms.wait).keep_alive().acquire().await else {
-            return entry.end(How::Refused);
-        };
-        let leases: Vec<_> = names.iter().filter_map(|key| set.lease(key)).collect();
-        entry.expect(leases.len() == keys.len(), "`lock_all` has left a key out", Excuse::Nothing);
-        for (place, &lease) in leases.iter().enumerate() {
-            entry.get(place, Held::Guarded(lease.clone()));
-        }
-        self.hold(leases[0], dice.span(self.habits.holds), dice.percent(60)).await;
-        if dice.percent(self.habits.rarities) {
-            self.extend(&entry, leases[0], terms.ttl).await;
-        }
-        if dice.percent(50) {
-            self.hold_through_the_storm(leases[0]).await;
-        }
-        let is_honest = set.is_valid() == leases.iter().all(|lease| lease.is_valid());
-        entry.expect(is_honest, "a set is valid without one of its keys", Excuse::Nothing);
-        entry.end(How::Done);
-        if dice.percent(80) {
-            entry.finish(set.finish()).await;
-        }
     }
 }
