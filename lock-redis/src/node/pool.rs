@@ -36,7 +36,8 @@ pub(super) async fn get<'a>(
         return Ok(connection);
     }
     // The pool does not say why it has none. Another attempt does, or else the server is only slow.
-    let _unless_full = pool.add(connector.connect(Dialing::Once).await?);
+    // A full pool refuses that connection.
+    drop(pool.add(connector.connect(Dialing::Once).await?));
     pool.get().await.map_err(|error| match error {
         RunError::User(error) => error,
         RunError::TimedOut => unavailable("all connections for work beside the locks are in use"),

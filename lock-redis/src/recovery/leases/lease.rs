@@ -101,7 +101,8 @@ pub(super) struct Release {
 pub(crate) struct Coverage {
     /// Whether it is in a manifest that was sent.
     pub(crate) sent: bool,
-    /// Whether the last of these names it as exclusive. No downgrade is sent while that is so.
+    /// Whether the last of these names it as exclusive. A held lease is not downgraded while that
+    /// is so.
     is_exclusive: bool,
     /// Counts the changes after which earlier manifests no longer describe it.
     pub(crate) revision: u32,
