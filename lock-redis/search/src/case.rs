@@ -39,7 +39,12 @@ impl Case {
         let habits = Habits::draw(&mut Dice::new(seed, 2), &site);
         let (plan, storms_end) = storms::draw(&mut Dice::new(seed, 3), &site, &habits);
         let calm = Duration::from_secs(match site.theme {
-            Theme::Fleet | Theme::Masses | Theme::Contract | Theme::Repeats | Theme::Restarts => 0,
+            Theme::Fleet
+            | Theme::Masses
+            | Theme::Contract
+            | Theme::Repeats
+            | Theme::Restarts
+            | Theme::Revocations => 0,
             Theme::Rewind => 10,
             _ => Dice::new(seed, 4).pick(&[1, 10]),
         });

@@ -30,6 +30,9 @@ pub(crate) struct Habits {
     /// Whether some holders keep their leases until a storm is over.
     pub(crate) outlasts_storms: bool,
     pub(crate) revokes: bool,
+    /// Whether the lockers have that setting. Only then are leases of different ttls renewed
+    /// together.
+    pub(crate) has_renew_timeout: bool,
     pub(crate) is_simple: bool,
     /// The requests of a fixed plan. The programs then draw none.
     pub(crate) requests: Vec<Request>,
@@ -86,8 +89,10 @@ impl Role {
                 (Theme::Masses, 1) => &[Bulk],
                 (Theme::Masses, 2) if !site.is_simple() => &[Crowd],
                 (Theme::Masses, _) => &[Probe],
-                (Theme::Repeats | Theme::Restarts, 1 | 2) => &[Busy(3)],
-                (Theme::Repeats | Theme::Restarts, _) => &[Sporadic, Direct, Probe],
+                (Theme::Repeats | Theme::Restarts | Theme::Revocations, 1 | 2) => &[Busy(3)],
+                (Theme::Repeats | Theme::Restarts | Theme::Revocations, _) => {
+                    &[Sporadic, Direct, Probe]
+                }
                 (Theme::Contract, 1 | 2) => &[Busy(2), Busy(3)],
                 (Theme::Contract, _) => &[Busy(1), Direct, Probe],
                 (Theme::Slowness, 2) if is_heavy => &[Steady],
@@ -133,7 +138,7 @@ impl Habits {
             Theme::Resets => &[1, 2],
             Theme::OldPrimary => &[6, 16],
             Theme::Contract => &[1, 2, 3, 6],
-            Theme::Repeats => &[4, 8],
+            Theme::Repeats | Theme::Revocations => &[4, 8],
             Theme::Lag | Theme::Restarts => &[16],
             _ => &[2, 4, 6, 10],
         });
@@ -149,6 +154,7 @@ impl Habits {
             Theme::Rewind => &[&[100, 600], &[30, 300, 2_000], &[300, 6_000]],
             Theme::Repeats => &[&[30, 300], &[100, 600]],
             Theme::Restarts => &[&[300, 2_000], &[300, 6_000]],
+            Theme::Revocations => &[&[2_000, 20_000]],
             Theme::Resets => &[&[5, 30], &[30, 300], &[600, 2_000]],
             Theme::OldPrimary => &[&[100, 600], &[30, 300, 2_000]],
             Theme::Absence | Theme::Replacement => &[&[300, 2_000], &[1_000, 20_000], &[20_000]],
@@ -173,11 +179,13 @@ impl Habits {
             shuts_down: site.theme == Theme::Contract && site.replicas == 0,
             mixes_modes,
             outlasts_storms: !matches!(site.theme, Theme::Repeats | Theme::Restarts),
-            revokes: dice.percent(if matches!(site.theme, Theme::Anything | Theme::Contract) {
-                25
-            } else {
-                10
+            revokes: dice.percent(match site.theme {
+                Theme::Revocations => 100,
+                Theme::Anything | Theme::Contract => 25,
+                _ => 10,
             }),
+            has_renew_timeout: matches!(site.theme, Theme::Contract | Theme::Revocations)
+                && dice.percent(30),
             is_simple: site.is_simple(),
             requests: Vec::new(),
         }
@@ -200,6 +208,7 @@ impl Habits {
             mixes_modes: false,
             outlasts_storms: false,
             revokes: false,
+            has_renew_timeout: false,
             is_simple: site.is_simple(),
             requests: requests.to_vec(),
         }

@@ -19,6 +19,8 @@ pub(crate) struct Mix {
     pub(crate) min_holds: u32,
     /// The length of a minimum hold, in ms.
     pub(crate) min_hold: u32,
+    /// The turns of an operator in which it revokes any key.
+    pub(crate) revocations: u32,
     /// Each of the other options and calls.
     pub(crate) rarities: u32,
 }
@@ -35,7 +37,7 @@ impl Mix {
             _ => (4, 1_000),
         };
         let rarities = match site.theme {
-            Theme::Contract | Theme::Repeats | Theme::Restarts => 15,
+            Theme::Contract | Theme::Repeats | Theme::Restarts | Theme::Revocations => 15,
             Theme::Slowness => 0,
             _ => 3,
         };
@@ -48,6 +50,7 @@ impl Mix {
             handovers: rarities.max(5),
             min_holds,
             min_hold,
+            revocations: if site.theme == Theme::Revocations { 40 } else { 10 },
             rarities,
         };
         match dice.number(0..if rarities > 3 { 5 } else { 16 }) {

@@ -64,7 +64,7 @@ impl Selection {
         files.sort();
         let mut cases = Vec::new();
         for file in files {
-            for plan in fs::read_to_string(file)?.split("\nplan ").skip(1) {
+            for plan in format!("\n{}", fs::read_to_string(file)?).split("\nplan ").skip(1) {
                 let (name, lines) = plan.split_once('\n').unwrap_or((plan, ""));
                 if self.name.as_ref().is_none_or(|wanted| name.split(", ").any(|it| it == wanted)) {
                     cases.extend(read(name, lines).map_err(|it| format!("plan {name}: {it}"))?);

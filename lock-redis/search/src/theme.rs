@@ -43,6 +43,8 @@ pub(crate) enum Theme {
     Repeats,
     /// A server loses data again and again. The processes stay well, and use all kinds of request.
     Restarts,
+    /// The servers stay well. Leases are often revoked, and their holders miss the message.
+    Revocations,
     /// One process has more leases, and another more waiters, than one batch or script takes.
     Masses,
     /// The servers are only slow, or refuse for a time. That must cost nothing but time.
@@ -51,7 +53,7 @@ pub(crate) enum Theme {
 
 impl Theme {
     pub(crate) fn draw(seed: u64) -> Self {
-        match Dice::new(seed, 0).number(0..320) {
+        match Dice::new(seed, 0).number(0..332) {
             _ if SLOW_SEEDS.contains(&seed) => Self::Slowness,
             0..3 => Self::Fleet,
             3..29 => Self::Absence,
@@ -67,6 +69,7 @@ impl Theme {
             215..219 => Self::Masses,
             219..235 => Self::Repeats,
             235..255 => Self::Restarts,
+            255..267 => Self::Revocations,
             _ => Self::Anything,
         }
     }
@@ -84,6 +87,7 @@ impl Theme {
             }
             Self::Silence | Self::Replacement => &[One, Address, Sentinels, Cluster, Quorum],
             Self::Votes => &[Quorum],
+            Self::Revocations => &[One, One, One, Sentinels, Cluster],
             Self::SplitBrain => &[Address],
             Self::OldPrimary => &[Sentinels, Sentinels, Cluster],
             Self::Lag => &[Address, Address, Sentinels, Cluster],

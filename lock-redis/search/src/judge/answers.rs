@@ -91,6 +91,15 @@ pub(super) fn denies_its_effect(facts: &Facts<'_>, number: usize) -> Option<Time
     (denies_effect && !may_have_run_out && !may_be_votes && keeps_data).then_some(at)
 }
 
+/// The server remembers a revocation, so not even a repeated release has to guess.
+pub(super) fn hides_a_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { asked, end, .. } = facts.pages.tenures[number];
+    let (_, at) = end?.answer.filter(|(was_held, _)| *was_held)?;
+    let is_revoked =
+        (facts.grant(number)?.at..end?.at).contains(&facts.seen.stored[number].revoked?);
+    (is_revoked && facts.keeps_data(asked, at) && facts.steps.is_empty()).then_some(at)
+}
+
 /// This one also holds on a quorum, after the end of the guard, and after a step of the clock. A
 /// release that is repeated may guess.
 pub(super) fn hides_a_rival(facts: &Facts<'_>, number: usize) -> Option<Time> {

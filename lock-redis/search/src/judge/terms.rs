@@ -72,6 +72,14 @@ pub(super) fn outlasts_its_deadline(facts: &Facts<'_>, number: usize) -> Option<
     (at > due && !is_held_up && is_single && facts.pages.has_locker(process)).then_some(at)
 }
 
+/// On well servers, a wait ends a few round trips after its deadline, also one for several keys.
+pub(super) fn ends_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { terms, asked, got, end, .. } = facts.pages.tenures[number];
+    let at = got.map(|(at, _)| at).or(end.filter(|it| it.how == How::Refused).map(|it| it.at))?;
+    let due = asked + terms.wait * 102 / 100 + facts.site.latency * 20 + QUEUEING_TIME / 2;
+    (at > due && !terms.wait.is_zero() && is_before_all_faults(facts, asked, at)).then_some(at)
+}
+
 /// On well servers a lease is gone at once when its program is done, and its minimum hold is over.
 pub(super) fn is_freed_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { terms, asked, end, .. } = facts.pages.tenures[number];

@@ -53,6 +53,12 @@ impl Storm<'_> {
 
     /// Makes the servers of a quorum differ, and the ways of each client to them.
     pub(super) fn votes(&mut self) {
+        if self.habits.ttls.contains(&30_000) && self.dice.percent(70) {
+            // The votes that it keeps outlast its absence.
+            let lasts = self.dice.number(4_000..14_000);
+            self.end = lasts + 8_000;
+            return self.add_for(&format!("isolate {}", self.server()), 0, lasts);
+        }
         if self.dice.percent(55) {
             return self.changing_majorities();
         }

@@ -52,6 +52,16 @@ impl Storm<'_> {
         }
     }
 
+    /// A busy client gets no messages for a while, and the other loses answers to its releases.
+    pub(super) fn miss_messages(&mut self) {
+        let lasts = self.dice.number(1_000..3_000);
+        self.add_for("cut from servers to client 1", 0, lasts);
+        self.add("disconnect client 1", lasts - 1, 10_000);
+        for from in (2_000..self.from + lasts).step_by(1_500) {
+            self.lines.push(format!("lose reply of release of client 2 from {from}ms"));
+        }
+    }
+
     /// The keys move between a call whose answer is lost and its repetition.
     fn move_under_calls(&mut self) {
         for to in 1..=3 {

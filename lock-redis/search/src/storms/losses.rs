@@ -123,6 +123,14 @@ impl Storm<'_> {
         }
     }
 
+    /// A server comes back with no data and an earlier time, and a new process knows no token.
+    pub(super) fn restart_in_the_past(&mut self) {
+        let by = self.dice.number(3_000..20_000);
+        self.add(&format!("stop {} for 500ms keeping nothing", self.server()), 0, 500);
+        self.add(&format!("step clock of server by -{by}ms"), 250, by + 4_000);
+        self.add_for("crash client 2", 0, 500);
+    }
+
     /// Those who must reclaim their releases are often late.
     pub(super) fn rewind(&mut self) {
         let (down, lost) = (self.dice.below(&[50, 700]), 300 + self.dice.below(&[2_000, 6_000]));

@@ -66,6 +66,7 @@ pub(crate) fn draw(dice: &mut Dice, site: &Site, habits: &Habits) -> (FaultPlan,
             | Theme::Contract
             | Theme::Repeats
             | Theme::Restarts
+            | Theme::Revocations
             | Theme::Masses => None,
             Theme::Replacement => dice.pick(&[None, Some("on heartbeat of client 1")]),
             Theme::Absence => dice.pick(&[None, Some("after grant to client 1")]),
@@ -109,6 +110,8 @@ impl Storm<'_> {
             Theme::Fleet => self.fleet(),
             Theme::Contract => self.contract(),
             Theme::Repeats => self.repeats(),
+            Theme::Revocations => self.miss_messages(),
+            Theme::Restarts if self.dice.percent(15) => self.restart_in_the_past(),
             Theme::Restarts => self.restarts(),
             Theme::Masses => self.masses(),
             Theme::Resets => self.resets(),

@@ -29,6 +29,8 @@ use crate::{
 /// How long an idle process waits for its only lock.
 const ONCE: Duration = Duration::from_secs(2);
 
+const RENEW_TIMEOUT: Duration = Duration::from_millis(400);
+
 /// How many leases a hoarder has.
 const HOARD: usize = 140;
 
@@ -53,7 +55,7 @@ pub(crate) async fn program(node: Node, seed: u64, habits: Habits, book: Book, u
         node.fail(error.to_string());
         None
     });
-    let locker = node.locker_with(Config::default());
+    let locker = node.locker_with(locker_config(&habits));
     let program = Program { node, locker, store, process, habits, book, until };
     program.book.open().processes.push((process, program.now(), Time::MAX));
     let mut tasks = FuturesUnordered::new();
@@ -218,7 +220,10 @@ impl Program {
             }
             let any = self.habits.draw_key(&mut dice);
             let stuck = self.book.open().left_by_the_dead.pop();
-            let Some(key) = stuck.or(dice.percent(10).then_some(any)) else { continue };
+            let Some(key) = stuck.or(dice.percent(self.habits.mix.revocations).then_some(any))
+            else {
+                continue;
+            };
             self.revoke_key(key).await;
         }
     }
@@ -236,6 +241,17 @@ impl Program {
         let request = self.book.open().ask(keys, self.process, terms, self.now());
         Entry { program: self, request }
     }
+}
+
+#[expect(clippy::expect_used, reason = "the value is a constant")]
+fn locker_config(habits: &Habits) -> Config {
+    if !habits.has_renew_timeout {
+        return Config::default();
+    }
+    Config::builder()
+        .renew_timeout(RENEW_TIMEOUT)
+        .build()
+        .expect("the timeout is within its bounds")
 }
 
 const fn with_terms(request: LockRequest, terms: Terms) -> LockRequest {

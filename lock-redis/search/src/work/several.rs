@@ -46,7 +46,7 @@ impl Program {
                 entry.expect(
                     !is_hidden,
                     "the release of a set has hidden a rival",
-                    Excuse::AnyFault,
+                    Excuse::Servers,
                 );
             }
             _ => entry.finish(set.finish()).await,
