@@ -50,6 +50,25 @@ async fn an_error_names_the_nodes_that_are_missing_and_why() {
 }
 
 #[tokio::test]
+async fn a_wait_whose_votes_are_not_given_back_has_an_unknown_effect() {
+    let (nodes, clock) = nodes(3, 1);
+    let locker = Locker::new(quorum(&nodes));
+    nodes.iter().for_each(|node| node.answer_after(ms(800)));
+    let waiting = tokio::spawn(locker.lock(key()).wait(secs(3)).acquire());
+    clock.advance(ms(450)).await;
+    for node in &nodes {
+        node.answer_after(ms(0));
+        node.go(Away::Refusing);
+    }
+    clock.advance(secs(5)).await;
+    assert!(tokens(&nodes).await.iter().all(Option::is_some));
+    assert_eq!(waiting.await.unwrap().unwrap_err().effect(), Effect::Unknown);
+    nodes.iter().for_each(Node::come_back);
+    clock.advance(secs(5)).await;
+    assert_eq!(tokens(&nodes).await, [None; 3]);
+}
+
+#[tokio::test]
 async fn a_lease_outlives_nodes_that_restart_without_data_one_after_the_other() {
     let (nodes, clock) = nodes(3, 1);
     let quorum = quorum(&nodes);

@@ -120,7 +120,7 @@ impl<'a> Ballot<'a> {
     /// unknown unless every node that may have voted has answered by then.
     pub(super) async fn give_back(&self, awaited: impl Fn(usize) -> bool) -> Effect {
         let Self { quorum, place, vote, ttl } = self;
-        let (mut releasing, mut failed) = (quorum.withdraw(&[Arc::clone(vote)]), false);
+        let (mut releasing, mut released) = (quorum.withdraw(&[Arc::clone(vote)]), 0);
         let now = quorum.runtime.now();
         loop {
             // The releases are sent even if no answer is awaited.
@@ -130,12 +130,14 @@ impl<'a> Ballot<'a> {
             if answers.is_empty() {
                 break;
             }
-            failed |= answers.iter().any(|(_, answer)| answer.is_err());
+            released += answers.iter().filter(|(_, answer)| answer.is_ok()).count();
         }
-        let is_done = !failed && releasing.pending().next().is_none();
         quorum.finish_releasing(releasing);
-        quorum.leases.returned(place, vote);
-        if is_done { Effect::None } else { Effect::Unknown }
+        // Otherwise they may keep the key taken, and the next try or release must answer for them.
+        if released >= quorum.needed {
+            quorum.leases.returned(place, vote);
+        }
+        if released == quorum.nodes.len() { Effect::None } else { Effect::Unknown }
     }
 }
 

@@ -88,7 +88,7 @@ impl Leases {
         self.known().acquisitions.entry(place.clone()).or_default().votes.push(vote);
     }
 
-    /// The votes of tries that were dropped before they had won, or had given them back.
+    /// The votes of tries that have ended before they had won, or had given most of them back.
     pub(super) fn left_over(&self, place: &Place) -> Vec<Arc<Vote>> {
         match self.known().acquisitions.get(place) {
             Some(Acquisition { votes, lease: None, given_up: None }) => {

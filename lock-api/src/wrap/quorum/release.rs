@@ -45,7 +45,7 @@ impl Quorum {
         })
     }
 
-    /// Releases the votes that dropped tries of the acquisition have left. The nodes know them
+    /// Releases the votes that earlier tries of the acquisition have left. The nodes know them
     /// under other ids, and would refuse its next try.
     pub(super) async fn release_left_over(&self, place: &Place, ttl: Ttl) -> Result<()> {
         let votes = self.leases.left_over(place);
