@@ -123,9 +123,10 @@ impl Storm<'_> {
         }
     }
 
-    /// A server comes back with no data and an earlier time, and a new process knows no token.
+    /// A server comes back with no data and an earlier time, and a new process knows no token. That
+    /// time is after the first start of the server, as G2 assumes.
     pub(super) fn restart_in_the_past(&mut self) {
-        let by = self.dice.number(3_000..20_000);
+        let by = self.dice.number(4_000..self.from);
         self.add(&format!("stop {} for 500ms keeping nothing", self.server()), 0, 500);
         self.add(&format!("step clock of server by -{by}ms"), 250, by + 4_000);
         self.add_for("crash client 2", 0, 500);
@@ -143,7 +144,7 @@ impl Storm<'_> {
             }
         }
         if self.dice.percent(10) {
-            let by = self.dice.below(&[8_000]);
+            let by = self.dice.below(&[8_000]).min(self.from - 1_000);
             self.add(&format!("step clock of server by -{by}ms"), down / 2, 0);
         }
         if self.dice.percent(25) {
