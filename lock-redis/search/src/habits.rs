@@ -30,8 +30,7 @@ pub(crate) struct Habits {
     /// Whether some holders keep their leases until a storm is over.
     pub(crate) outlasts_storms: bool,
     pub(crate) revokes: bool,
-    /// Whether the lockers have that setting. Only then are leases of different ttls renewed
-    /// together.
+    /// Whether the lockers give up a renewal that is not answered soon.
     pub(crate) has_renew_timeout: bool,
     pub(crate) is_simple: bool,
     /// The requests of a fixed plan. The programs then draw none.

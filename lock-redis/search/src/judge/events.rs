@@ -138,6 +138,8 @@ pub(super) struct Stored {
     /// When its guard was last seen to be valid, and to be over without a notification.
     pub(super) last_valid: Time,
     pub(super) last_unnotified: Time,
+    /// The latest end that its guard was seen with.
+    pub(super) latest_end: Time,
     /// Whether it was about to run out when it was last seen to be valid.
     pub(super) has_run_out: bool,
     /// When its guard was valid, and its key was free on a server of a quorum.

@@ -30,6 +30,7 @@ impl Look<'_> {
             stored.lacks_a_vote.note(lacks_a_vote, self.now);
             if guard.is_valid() {
                 stored.last_valid = self.now;
+                stored.latest_end = stored.latest_end.max(self.now + guard.remaining());
                 stored.has_run_out = guard.remaining() <= LOOK_INTERVAL;
             } else if !guard.is_notified() {
                 stored.last_unnotified = self.now;
@@ -56,11 +57,16 @@ pub(super) fn is_notified_late(facts: &Facts<'_>, number: usize) -> Option<Time>
         .then_some(at)
 }
 
-/// The holder learns of a revocation by a message. If that is lost, it asks when it listens again.
+/// The holder learns of a revocation by a message. If that is lost, it asks when it listens again,
+/// or with its next renewal.
 pub(super) fn outlives_its_revocation(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let stored = &facts.seen.stored[number];
     let (revoked, at) = (stored.revoked?, stored.last_valid);
-    let is_due = (at > revoked + NOTICE_TIME && is_calm(facts, revoked, at))
+    let terms = facts.pages.tenures[number].terms;
+    let is_renewed =
+        terms.renews && stored.latest_end > revoked + terms.ttl && facts.steps.is_empty();
+    let is_due = is_renewed
+        || (at > revoked + NOTICE_TIME && is_calm(facts, revoked, at))
         || (at > revoked + TO_ACT && is_undisturbed(facts, number, at - TO_ACT, at));
     let listens = facts.pages.has_locker(facts.pages.tenures[number].process);
     // A request whose grant is revoked on its way may be granted again.

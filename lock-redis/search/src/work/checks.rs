@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold::{
     Downgrade, Extension, Guard, Lease, LeaseId, LeaseInfo, Limit, LockKey, Mode, Release, Result,
     Ttl,
-    backend::{AcquireRequest, TryAcquire},
+    backend::{AcquireRequest, ExtendRequest, TryAcquire},
     fenced::{Fence, FencedAccess, FencedStore as _},
 };
 use leasehold_redis::FencedRedis;
@@ -16,6 +16,7 @@ use crate::{
     book::{LIMIT, Tenure},
     dice::Dice,
     expectation::{Access, Excuse},
+    habits::SHORT_TTLS,
     share::Share,
 };
 
@@ -50,12 +51,28 @@ impl Program {
         entry.expect(!(is_free && lease.is_valid()), "a held key is called free", Excuse::Servers);
         let has_power = self.has_power(lease.key(), self.node.runtime().lease_id()).await;
         entry.expect(!has_power, "a foreign id has changed a lease", Excuse::Nothing);
+        self.check_batch(entry, lease).await;
         if let Share::Permits(permits) = terms.share {
             self.check_permits(entry, lease, permits).await;
         }
         let warning = lease.remaining().min(terms.ttl / 5);
         self.within(time.min(self.until.saturating_sub(self.now())), lease.expiring()).await;
         entry.expect(lease.remaining() >= warning, "`expiring` is late", Excuse::AnyFault);
+    }
+
+    /// Each lease of a batch has its own ttl and its own answer. The judge sees if one is too long.
+    async fn check_batch(&self, entry: &Entry<'_>, lease: &Lease) {
+        let (backend, runtime) = (self.node.backend(), self.node.runtime());
+        let Some((batch, long)) = backend.batch().zip(Ttl::new(SHORT_TTLS).ok()) else { return };
+        let both = [(runtime.lease_id(), long), (lease.id(), Ttl::MIN)]
+            .map(|(id, ttl)| ExtendRequest { key: lease.key().clone(), id, ttl });
+        if let [Ok(foreign), Ok(own)] =
+            batch.extend_many(&both, runtime.now() + CALL_TIME).await[..]
+        {
+            let is_right =
+                foreign == Extension::Lost && (own == Extension::Extended || !lease.is_valid());
+            entry.expect(is_right, "a batch has mixed its answers up", Excuse::Servers);
+        }
     }
 
     async fn check_permits(&self, entry: &Entry<'_>, lease: &Lease, permits: u32) {
