@@ -19,6 +19,8 @@ pub(crate) enum Excuse {
     Nothing,
     /// An outage, a migration, a step of the clock or a revocation.
     Servers,
+    /// The same, but not the restart of one server that keeps all its data.
+    LostData,
     /// Any fault, or a revocation.
     AnyFault,
 }

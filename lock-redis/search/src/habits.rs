@@ -152,7 +152,7 @@ impl Habits {
         let holds: &[&[_]] = match site.theme {
             Theme::Rewind => &[&[100, 600], &[30, 300, 2_000], &[300, 6_000]],
             Theme::Repeats => &[&[30, 300], &[100, 600]],
-            Theme::Restarts => &[&[300, 2_000], &[300, 6_000]],
+            Theme::Restarts => &[&[300, 2_000], &[300, 6_000], &[300, 25_000]],
             Theme::Revocations => &[&[2_000, 20_000]],
             Theme::Resets => &[&[5, 30], &[30, 300], &[600, 2_000]],
             Theme::OldPrimary => &[&[100, 600], &[30, 300, 2_000]],

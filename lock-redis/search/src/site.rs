@@ -46,7 +46,11 @@ impl Site {
                 &[2, 3, 3, 4, 4, 5]
             }),
             replicas,
-            plain_keys: dice.percent(if theme == Theme::Contract { 20 } else { 12 }) && !is_fleet,
+            plain_keys: dice.percent(match theme {
+                Theme::Contract => 20,
+                Theme::Restarts | Theme::Rewind => 25,
+                _ => 12,
+            }) && !is_fleet,
             full_quarantine: dice.percent(7) && !is_fleet && theme != Theme::Masses,
             // A node that restarts in a partition serves for so long, and must open in that time.
             failover_timeout: match (theme, setup) {

@@ -39,7 +39,8 @@ pub(crate) enum Theme {
     /// The servers keep their data, so nearly every answer can be judged. Leases are short, and the
     /// programs use all options of a request, foreign ids and a fenced store.
     Contract,
-    /// The servers stay well, and most keys are free. Very many calls lose their answers.
+    /// The servers stay well, and most keys are free. Very many calls lose their answers, or get
+    /// them late.
     Repeats,
     /// A server loses data again and again. The processes stay well, and use all kinds of request.
     Restarts,
@@ -53,7 +54,7 @@ pub(crate) enum Theme {
 
 impl Theme {
     pub(crate) fn draw(seed: u64) -> Self {
-        match Dice::new(seed, 0).number(0..332) {
+        match Dice::new(seed, 0).number(0..340) {
             _ if SLOW_SEEDS.contains(&seed) => Self::Slowness,
             0..3 => Self::Fleet,
             3..29 => Self::Absence,
@@ -67,9 +68,9 @@ impl Theme {
             153..165 => Self::Votes,
             165..215 => Self::Contract,
             215..219 => Self::Masses,
-            219..235 => Self::Repeats,
-            235..255 => Self::Restarts,
-            255..267 => Self::Revocations,
+            219..245 => Self::Repeats,
+            245..265 => Self::Restarts,
+            265..277 => Self::Revocations,
             _ => Self::Anything,
         }
     }

@@ -21,17 +21,25 @@ impl Facts<'_> {
         self.are_servers_calm(from.saturating_sub(MARGIN), to)
             && !self.seen.old_primaries.touch(from, to)
     }
+
+    /// The same, or there is one server, whose restarts have lost nothing so far.
+    fn loses_nothing(&self, from: Time, to: Time) -> bool {
+        let mut earlier = self.seen.outages.iter().filter(|it| it.down <= to);
+        self.keeps_data(from, to)
+            || (self.site.setup == Setup::One && !earlier.any(Outage::has_lost_data))
+    }
 }
 
 pub(super) fn is_excused(facts: &Facts<'_>, surprise: &Surprise) -> bool {
     let Surprise { tenure, at, excuse, .. } = *surprise;
     let asked = facts.pages.tenures[tenure].asked;
-    let by_servers = !facts.keeps_data(asked, at)
-        || facts.steps.iter().any(|(step, _)| *step <= at)
-        || facts.may_be_revoked(tenure, at);
+    let is_cut_short =
+        facts.steps.iter().any(|(step, _)| *step <= at) || facts.may_be_revoked(tenure, at);
+    let by_servers = is_cut_short || !facts.keeps_data(asked, at);
     match excuse {
         Excuse::Nothing => false,
         Excuse::Servers => by_servers,
+        Excuse::LostData => is_cut_short || !facts.loses_nothing(asked, at),
         Excuse::AnyFault => by_servers || !is_calm(facts, asked, at),
     }
 }
@@ -85,10 +93,8 @@ pub(super) fn denies_its_effect(facts: &Facts<'_>, number: usize) -> Option<Time
     let may_be_votes = facts.site.setup == Setup::Quorum
         && failed.is_none()
         && !facts.is_in_contact(process, asked, at);
-    let keeps_data = facts.keeps_data(asked, at)
-        || (facts.site.setup == Setup::One
-            && !facts.seen.outages.iter().any(Outage::has_lost_data));
-    (denies_effect && !may_have_run_out && !may_be_votes && keeps_data).then_some(at)
+    (denies_effect && !may_have_run_out && !may_be_votes && facts.loses_nothing(asked, at))
+        .then_some(at)
 }
 
 /// The server remembers a revocation, so not even a repeated release has to guess.

@@ -62,6 +62,7 @@ const RULES: &[Rule] = &[
     ("a revoked lease has come back", progress::is_back_after_revocation),
     ("a free key was refused", progress::is_refused_without_cause),
     ("a waiter has not noticed that its key is free", promptness::waits_for_a_free_key),
+    ("a waiter has stopped asking for a free key", promptness::stops_asking),
     ("a call has failed without a cause", promptness::fails_without_cause),
     ("a waiter was overtaken", terms::is_overtaken),
     ("an id does not lead to its place in the queue", terms::is_misplaced),

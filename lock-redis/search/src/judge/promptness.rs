@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{assumption::Facts, progress::TO_RECOVER};
+use super::{assumption::Facts, guards::is_undisturbed, progress::TO_RECOVER, safety::TO_ACT};
 use crate::{
     book::{Process, Tenure, Time},
     theme::Theme,
@@ -32,6 +32,19 @@ pub(super) fn waits_for_a_free_key(facts: &Facts<'_>, number: usize) -> Option<T
             && !may_get_no_message(facts, key, from, to)
     })?;
     Some(at)
+}
+
+/// Whatever has happened before, a waiter goes on asking.
+pub(super) fn stops_asking(facts: &Facts<'_>, number: usize) -> Option<Time> {
+    let Tenure { key, terms, asked, got, end, .. } = facts.pages.tenures[number];
+    let ended =
+        got.map(|(at, _)| at).or(end.map(|it| it.at)).filter(|_| terms.must_get_a_free_key)?;
+    let at = ended.min(asked + terms.wait).checked_sub(TO_NOTICE)?;
+    let from = at.checked_sub(TO_ACT).filter(|from| *from >= asked)?;
+    (!facts.seen.taken[key].touch(from, at)
+        && is_undisturbed(facts, number, from, at)
+        && facts.steps.is_empty())
+    .then_some(at)
 }
 
 /// Whether the waiters for a key may rightly be left to their polls in this time.

@@ -57,8 +57,13 @@ pub(super) fn ends_a_wait_early(facts: &Facts<'_>, number: usize) -> Option<Time
     let Tenure { terms, asked, met_grace, .. } = facts.pages.tenures[number];
     // The clock of a client may be fast.
     let at = refused(facts, number).filter(|at| *at < asked + terms.wait * 98 / 100)?;
+    let deadline = asked + terms.wait;
+    let may_outlast = facts.has_grace_period(asked + terms.wait * 9 / 10, deadline)
+        || !facts.keeps_data(asked, deadline)
+        || !facts.steps.is_empty();
+    let is_hopeless = met_grace && may_outlast;
     // A lease can be revoked before its caller has it.
-    (!met_grace && !facts.may_be_revoked(number, at)).then_some(at)
+    (!is_hopeless && !facts.may_be_revoked(number, at)).then_some(at)
 }
 
 /// When a request failed that must get a free key.

@@ -52,6 +52,30 @@ impl Storm<'_> {
         }
     }
 
+    /// Calls are under way in both busy clients when these are held up, or are refused.
+    pub(super) fn hold_all_up(&mut self) {
+        self.end = LENGTH;
+        match self.dice.number(0..5) {
+            0 if self.site.replicas == 0 => {
+                self.add_for(&format!("throttle {}", self.server()), 0, 1_500);
+            }
+            0 | 1 => self.add_for("slow all clients by 150ms", 0, LENGTH),
+            2 => self.strike_calls("pause", "acquire", self.habits.ttls[0].min(3_000) + 200),
+            _ => self.strike_calls("isolate", "renewal", 1_200),
+        }
+    }
+
+    /// Strikes both busy clients again and again, each time just after they have sent such a call.
+    fn strike_calls(&mut self, fault: &str, call: &str, lasts: u32) {
+        for from in (self.from..self.from + LENGTH - lasts).step_by(lasts as usize + 1_000) {
+            for client in ["client 1", "client 2"] {
+                self.lines.push(format!(
+                    "{fault} {client} for {lasts}ms at {call} of {client} from {from}ms plus 50us"
+                ));
+            }
+        }
+    }
+
     /// A busy client gets no messages for a while, and the other loses answers to its releases.
     pub(super) fn miss_messages(&mut self) {
         let lasts = self.dice.number(1_000..3_000);

@@ -109,6 +109,7 @@ impl Storm<'_> {
             Theme::Lag => self.lag(),
             Theme::Fleet => self.fleet(),
             Theme::Contract => self.contract(),
+            Theme::Repeats if self.dice.percent(45) => self.hold_all_up(),
             Theme::Repeats => self.repeats(),
             Theme::Revocations => self.miss_messages(),
             Theme::Restarts if self.dice.percent(15) => self.restart_in_the_past(),

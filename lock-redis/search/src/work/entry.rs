@@ -4,7 +4,7 @@ use leasehold::{ContentionReason, Effect, Error, ErrorKind, Guard, Loss, Release
 
 use super::Program;
 use crate::{
-    book::{Held, How},
+    book::{Held, How, Tenure},
     expectation::{Excuse, Surprise},
     share::Share,
 };
@@ -28,6 +28,13 @@ impl Entry<'_> {
     /// Records the answer to a request for one key.
     pub(super) fn take(&self, answer: Result<Guard>) -> Option<Guard> {
         let guard = answer.inspect_err(|error| self.refused(error)).ok()?;
+        let Tenure { asked, terms, .. } = self.program.book.open().tenures[self.request];
+        let is_in_time = self.program.now() < asked + terms.wait * 98 / 100 && !terms.resumes;
+        self.expect(
+            guard.is_valid() || !is_in_time,
+            "a wait has ended with a guard that is over",
+            Excuse::Servers,
+        );
         self.get(0, Held::Guarded(guard.lease().clone()));
         Some(guard)
     }
@@ -49,16 +56,11 @@ impl Entry<'_> {
             is_over |= loss.is_some() || tenure.got.is_none();
             is_lost |= matches!(loss, Some(Loss::Revoked | Loss::Refused));
         }
+        let has_rival = pages.siblings(self.request).any(|it| pages.tenures[it].rival.is_some());
         drop(pages);
         self.expect(is_ok || is_over, "`finish` has made up a loss", Excuse::Servers);
         self.expect(!(is_ok && is_lost), "`finish` has hidden a loss", Excuse::Nothing);
-        self.expect(!(is_ok && self.has_rival()), "`finish` has hidden a rival", Excuse::Servers);
-    }
-
-    /// Whether another program has got one of its keys while it worked.
-    pub(super) fn has_rival(&self) -> bool {
-        let pages = self.program.book.open();
-        pages.siblings(self.request).any(|it| pages.tenures[it].rival.is_some())
+        self.expect(!(is_ok && has_rival), "`finish` has hidden a rival", Excuse::Servers);
     }
 
     /// Records that the program changes the mode or the ttl of its lease.
@@ -88,11 +90,15 @@ impl Entry<'_> {
     }
 
     pub(super) fn answered(&self, released: &Result<Release>) {
-        let (tenure, now) =
-            (&mut self.program.book.open().tenures[self.request], self.program.now());
-        match (released, &mut tenure.end) {
-            (Ok(released), Some(end)) => end.answer = Some((*released == Release::Released, now)),
-            _ => tenure.failed = Some(now),
+        let (mut pages, now) = (self.program.book.open(), self.program.now());
+        let its = pages.siblings(self.request);
+        for tenure in &mut pages.tenures[its] {
+            match (released, &mut tenure.end) {
+                (Ok(released), Some(end)) => {
+                    end.answer = Some((*released == Release::Released, now));
+                }
+                _ => tenure.failed = Some(now),
+            }
         }
     }
 }

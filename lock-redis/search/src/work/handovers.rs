@@ -23,15 +23,17 @@ impl Program {
     }
 
     /// Checks the error of the first request that resumes a lease.
-    pub(super) fn check_refusal(&self, detached: &Detached, error: &Error) {
+    pub(super) fn check_refusal(&self, entry: &Entry<'_>, detached: &Detached, error: &Error) {
         let (tenure, at) = (detached.tenure, self.now());
-        if error.is_lease_lost() && at < detached.until {
+        // A try whose answer was lost may have resumed it, for its own ttl.
+        let Tenure { asked, terms, .. } = self.book.open().tenures[entry.request];
+        if error.is_lease_lost() && at < detached.until.min(asked + terms.ttl * 98 / 100) {
             let rule = "a handover was lost on its way";
             self.book.open().surprises.push(Surprise {
                 rule,
                 tenure,
                 at,
-                excuse: Excuse::AnyFault,
+                excuse: Excuse::LostData,
             });
         }
     }

@@ -43,7 +43,7 @@ impl Program {
     ) -> Duration {
         let Terms { share, renews, .. } = self.book.open().tenures[entry.request].terms;
         let is_writer = share == Share::All && guard.lease().key().as_str().starts_with('r');
-        if is_writer || share == Share::Permits(2) {
+        if is_writer || share.permits() > 1 {
             self.narrow(entry, guard).await;
             Duration::ZERO
         } else if dice.percent(self.habits.mix.rarities * 2) {
@@ -78,15 +78,16 @@ impl Program {
         }
     }
 
-    /// Downgrades an exclusive lease, or keeps one permit.
+    /// Downgrades an exclusive lease, or gives one permit back.
     pub(super) async fn narrow(&self, entry: &Entry<'_>, guard: &mut Guard) {
         let share = self.book.open().tenures[entry.request].terms.share;
         let narrowed = if share == Share::All {
             entry.change(Share::Read);
             guard.downgrade().await
         } else {
-            entry.change(Share::Permits(1));
-            guard.keep_permits(1).await
+            let kept = share.permits() - 1;
+            entry.change(Share::Permits(kept));
+            guard.keep_permits(kept).await
         };
         let is_ignored = matches!(narrowed, Ok(Downgrade::Lost)) && guard.is_valid();
         entry.expect(!is_ignored, "a guard has outlived a refused downgrade", Excuse::Nothing);

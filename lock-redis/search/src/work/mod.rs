@@ -29,6 +29,8 @@ use crate::{
 /// How long an idle process waits for its only lock.
 const ONCE: Duration = Duration::from_secs(2);
 
+/// As the manual gives it.
+const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 const RENEW_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How many leases a hoarder has.
@@ -254,8 +256,11 @@ fn locker_config(habits: &Habits) -> Config {
         .expect("the timeout is within its bounds")
 }
 
-const fn with_terms(request: LockRequest, terms: Terms) -> LockRequest {
-    let request = request.ttl(terms.ttl).wait(terms.wait);
+fn with_terms(request: LockRequest, terms: Terms) -> LockRequest {
+    let runs_once = terms.share == Share::All && !terms.min_hold.is_zero() && !terms.resumes;
+    let default = if runs_once { Duration::ZERO } else { DEFAULT_WAIT };
+    let request =
+        if terms.wait == default { request } else { request.wait(terms.wait) }.ttl(terms.ttl);
     if terms.renews { request.keep_alive() } else { request.without_keep_alive() }
 }
 

@@ -64,7 +64,7 @@ impl Program {
             "s" if self.habits.mixes_modes && dice.percent(25) => {
                 dice.pick(&[Share::Read, Share::Read, Share::All])
             }
-            "s" => Share::Permits(dice.pick(&[1, 1, 2])),
+            "s" => Share::Permits(dice.pick(&[1, 1, 1, 2, 2, 3])),
             _ => Share::All,
         };
         let is_try = dice.percent(self.habits.mix.tries);
@@ -141,7 +141,7 @@ impl Program {
         };
         let Some(answer) = self.within(patience, acquiring).await else { return };
         if let (Some(detached), Err(error)) = (&handed, &answer) {
-            self.check_refusal(detached, error);
+            self.check_refusal(&entry, detached, error);
         }
         let Some(mut guard) = entry.take(answer) else { return };
         let got = self.node.runtime().now();

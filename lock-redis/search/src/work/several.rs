@@ -27,10 +27,11 @@ impl Program {
         }
         check(&entry, &set, &leases);
         self.hold(leases[0], dice.span(self.habits.holds), dice.percent(60)).await;
-        if dice.percent(self.habits.mix.rarities * 2) {
+        if dice.percent(self.habits.mix.changes) {
             let least = self.node.runtime().now() + terms.ttl * 98 / 100;
             let is_extended = matches!(set.extend(terms.ttl).await, Ok(Extension::Extended));
-            let is_short = is_extended && leases.iter().any(|lease| lease.valid_until() < least);
+            let is_short =
+                is_extended && leases.iter().any(|it| it.is_valid() && it.valid_until() < least);
             entry.expect(!is_short, "an extension has left a key out", Excuse::Servers);
         }
         if dice.percent(50) {
@@ -40,14 +41,11 @@ impl Program {
         entry.end(How::Done);
         match dice.number(0..10) {
             0..2 => drop(set),
-            2..4 => {
-                let has_rival = entry.has_rival();
-                let is_hidden = matches!(set.release().await, Ok(Release::Released)) && has_rival;
-                entry.expect(
-                    !is_hidden,
-                    "the release of a set has hidden a rival",
-                    Excuse::Servers,
-                );
+            2..6 => {
+                // The other answer does not say which key was lost.
+                if let answer @ Ok(Release::Released) = set.release().await {
+                    entry.answered(&answer);
+                }
             }
             _ => entry.finish(set.finish()).await,
         }
