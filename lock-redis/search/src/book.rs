@@ -91,6 +91,8 @@ pub(crate) struct Tenure {
     pub(crate) key: usize,
     pub(crate) process: Process,
     pub(crate) terms: Terms,
+    /// The share before any downgrade.
+    pub(crate) first_share: Share,
     pub(crate) asked: Time,
     /// When the program got a valid guard, and its token.
     pub(crate) got: Option<(Time, u64)>,
@@ -240,6 +242,7 @@ impl Pages {
             key,
             process,
             terms,
+            first_share: terms.share,
             asked: now,
             got: None,
             changed: now,

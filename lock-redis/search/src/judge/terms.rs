@@ -97,11 +97,8 @@ fn is_before_all_faults(facts: &Facts<'_>, from: Time, to: Time) -> bool {
 /// or waited for it.
 fn has_room(facts: &Facts<'_>, number: usize, from: Time, to: Time) -> bool {
     let share = |number: usize| {
-        let Tenure { terms, changed, got, narrowed, .. } = facts.pages.tenures[number];
-        let may_be_wider =
-            got.is_some_and(|(at, _)| changed > at) && narrowed.is_none_or(|at| at > from);
-        let was_wider = narrowed.is_some_and(|at| at > from);
-        if may_be_wider || was_wider { Share::All } else { terms.share }
+        let Tenure { terms, first_share, narrowed, .. } = facts.pages.tenures[number];
+        if narrowed.is_some_and(|at| at <= from) { terms.share } else { first_share }
     };
     let is_there = |other: &usize| {
         let Tenure { key, asked, end, .. } = facts.pages.tenures[*other];
