@@ -38,7 +38,7 @@ impl Storm<'_> {
         }
     }
 
-    /// Each busy client loses an answer about once a second. At the end, one may be cut off for
+    /// Each busy client loses an answer about once a second. At the end, all may be cut off for
     /// longer than a short lease lasts.
     pub(super) fn repeats(&mut self) {
         for after in (0..12_000).step_by(500) {
@@ -48,7 +48,11 @@ impl Storm<'_> {
             self.add_awaiting(&format!("lose reply of {call} of client {client}"), after, 2_000);
         }
         if self.dice.percent(50) {
-            self.add_awaiting("cut from all clients to servers for 5s at release", 14_000, 13_000);
+            let from = self.from + 13_000;
+            self.lines.push(format!(
+                "cut from all clients to servers for 6s at renewal from {from}ms plus 25ms"
+            ));
+            self.end = 27_000;
         }
     }
 

@@ -28,6 +28,14 @@ impl Storm<'_> {
         }
     }
 
+    /// All clients reach both primaries, and each new connection may lead to either.
+    pub(super) fn flapping(&mut self) {
+        self.add_for("promote replica of server 1", 0, 10_000);
+        for after in (500..10_000).step_by(1_500) {
+            self.add("disconnect all clients", after, 0);
+        }
+    }
+
     /// The old primary stalls or restarts about when its confirmation ends.
     pub(super) fn old_primary(&mut self) {
         let (split, timeout) = (2_000, self.site.failover_timeout);

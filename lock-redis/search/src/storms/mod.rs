@@ -97,6 +97,7 @@ impl Storm<'_> {
             Theme::Anything => self.anything(),
             Theme::Absence => self.absence(),
             Theme::Rewind => self.rewind(),
+            Theme::SplitBrain if self.dice.percent(20) => self.flapping(),
             Theme::SplitBrain => self.split_brain(),
             Theme::OldPrimary if self.site.setup == Setup::Sentinels && self.dice.percent(20) => {
                 self.minority();
