@@ -197,6 +197,7 @@ impl Program {
             self.hold(guard.lease(), hold / 2, stops).await;
             let extension = self.change(entry, guard, dice).await;
             latest = latest.max(self.node.runtime().now() + extension);
+            self.hold(guard.lease(), extension / 8, stops).await;
         }
         self.hold(guard.lease(), hold, stops).await;
         if dice.percent(50) {
