@@ -144,8 +144,8 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// Whether an old primary behind one address has restarted, and goes on at any of this time. No
-    /// process can tell it from the next one.
+    /// Whether an old primary behind one address has a new epoch, and goes on at any of this time.
+    /// No process can tell it from the next one.
     pub(super) fn has_two_newest_primaries(&self, from: Time, to: Time) -> bool {
         let has_restarted = |it: &Outage| {
             let Kind::Failover { demoted, .. } = it.kind else { return false };

@@ -165,7 +165,7 @@ pub(super) struct Seen {
     pub(super) refusals: Spans,
     /// When a server has stopped without ending its connections.
     pub(super) power_cuts: Vec<Time>,
-    /// When a server has started that was no rightful primary.
+    /// When a server that was no rightful primary has started, or a process has gone back to it.
     pub(super) other_starts: Vec<Time>,
     /// When each client was cut off, or delayed, or had a connection reset.
     pub(super) troubles: Vec<Spans>,

@@ -12,7 +12,10 @@ use leasehold::{__internal::Mutex, Timestamp};
 use leasehold_redis::RedisConfig;
 use leasehold_testkit::__internal::{Bytes, Event, Observer, Reply, View};
 
-use super::events::{Grace, Heartbeat, Kind, Outage, Seen, Spans, Stored};
+use super::{
+    assumption::MARGIN,
+    events::{Grace, Heartbeat, Kind, Outage, Seen, Spans, Stored},
+};
 use crate::{
     book::{Book, Pages, Time},
     site::Site,
@@ -187,6 +190,17 @@ impl Look<'_> {
         }
     }
 
+    /// A process that finds only an old primary for the whole margin begins a new epoch there, as a
+    /// restart of that server would.
+    fn note_return(&mut self, server: usize) {
+        let Seen { outages, other_starts, .. } = &mut self.state.seen;
+        // The clock of a client may be fast.
+        let is_due = |it: &Outage| {
+            it.leaves_behind(server, self.now) && it.back + MARGIN * 98 / 100 <= self.now
+        };
+        other_starts.extend(outages.iter().any(is_due).then_some(self.now));
+    }
+
     fn after_command(
         &mut self,
         server: usize,
@@ -211,6 +225,9 @@ impl Look<'_> {
         }
         self.note_mentions(server, client, words);
         if written.iter().any(|name| name.starts_with(b"lh:life")) {
+            if words.iter().any(|word| **word == *b"back") {
+                self.note_return(server);
+            }
             self.note_heartbeat(server, client);
             self.note_open();
             self.check_held(|_| true);
