@@ -61,7 +61,8 @@ local function hold(r, want, token)
     if not want.used and r.tombs > at then redis.call('ZREM', r.key .. ':t', 'late ' .. want.id) end
     return came_late(r, want) and 2 or 1
   end
-  local over = is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
+  -- A release that comes first to a flushed server buries its id, and leaves its minimum hold to this call.
+  local over = want.hold ~= 'r' and is_gone(r, want.id) or is_buried(r, 'revoked ' .. want.id)
   if not over then end_earlier_limit(r, want, token) end
   local beside = stands_beside(r, want, token)
   if over or (not beside and (r.last > token or has_new_lease(r))) then return 0 end
