@@ -163,7 +163,7 @@ pub(crate) enum HeartbeatReply {
 }
 
 /// Times are µs of the server's clock.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Registered {
     pub(crate) now: u64,
     /// When the server's epoch was first recorded.

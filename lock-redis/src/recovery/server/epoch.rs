@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold::{Holder, Timestamp};
+use leasehold::{Holder, Timestamp, backend::ServerClock};
 
 use crate::{
     reply::Registered,
@@ -100,6 +100,9 @@ impl EpochStatus {
         let from_now = |time: u64| Duration::from_micros(time.saturating_sub(reply.now));
         let latest = reply.awaited.iter().map(|(_, ends)| *ends).max().unwrap_or_default();
         let some_awaited = reply.awaited.iter().rev().take(MAX_NAMES).map(|(name, _)| who(name));
+        // The clock of this process may be the faster one.
+        let wait = from_now(reply.extends_from);
+        let extends_from = now + wait + wait / (1_000_000 / ServerClock::DRIFT_PPM);
         Self {
             name,
             since: reply.since,
@@ -109,7 +112,7 @@ impl EpochStatus {
             earliest_end: sent + from_now(reply.closed),
             awaited: reply.awaited.len(),
             some_awaited: some_awaited.collect(),
-            extends_from: (reply.extends_from != 0).then(|| now + from_now(reply.extends_from)),
+            extends_from: (reply.extends_from != 0).then_some(extends_from),
         }
     }
 
@@ -214,5 +217,18 @@ impl KnownEpoch {
     /// How much longer its grace period lasts at most.
     pub(crate) fn remaining_grace(&self, now: Timestamp) -> Duration {
         self.answer.left().saturating_sub(now.since(self.answer.sent))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fast_clock_does_not_shorten_the_wait_for_an_old_primary() {
+        let reply = Registered { now: 5_000_000, extends_from: 6_000_000, ..Registered::default() };
+        let now = Timestamp::ORIGIN + GRACE;
+        let status = EpochStatus::of(&reply, String::new(), Timestamp::ORIGIN, now);
+        assert_eq!(status.extends_from, Some(now + Duration::from_millis(1_010)));
     }
 }
