@@ -11,6 +11,9 @@ end
 
 local since, open = tonumber(ARGV[#ARGV - 2]), ARGV[#ARGV - 1] == '1' or may_be_open()
 
+-- Whether the caller may have counted as absent. Another process may then be about to reclaim what the caller has released.
+local was_absent = at >= since + {{grace}} + {{doubt}}
+
 -- Whether a key whose tokens go up to `last` may have been granted while its lease with `token` was lost. The epoch of this server
 -- says nothing of what happened before a slot came here.
 local function is_late(last, token, used)

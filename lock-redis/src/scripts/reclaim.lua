@@ -94,7 +94,10 @@ local function release(r, want, token, answered)
   if not want.permits and r.used > 0 then
     drop_shared_if(r, function(d) return d.token < math.min(token, since) end)
   end
-  if answered and not ends_older and not find(r, want.id) then return 1 end
+  if answered and not ends_older and not find(r, want.id) then
+    if was_absent then bury(r, {want.id}) end
+    return 1
+  end
   local answer = hold(r, want, token)
   if answer > 0 then
     drop(r, want.id, find(r, want.id))

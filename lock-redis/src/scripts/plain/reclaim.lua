@@ -21,6 +21,7 @@ for i, key in ipairs(KEYS) do
     if live then redis.call('DEL', key) end
     done = live or older or (free and state == 'u' and not seen[3])
     if done then redis.call('SET', gone, late and 'l' or 'r', 'PX', millis({{tombstone}})) end
+    if state == 'x' and was_absent and not (done or seen[3]) then redis.call('SET', gone, '-', 'PX', millis({{tombstone}})) end
     left = 0
   elseif known == id and its_state == '-' and state == '-' then
     left = math.max(left, redis.call('PTTL', key))
