@@ -41,14 +41,14 @@ async fn of_3_s_cost_no_lease_no_wait_and_no_connection() {
     assert_eq!(server.calls("client|setname") + server.calls("client"), 4, "one was replaced");
 }
 
-/// Its connection takes four answers, and so longer than the pool waits.
+/// To make and check its connection takes three answers, and so longer than the pool waits.
 #[tokio::test(flavor = "multi_thread")]
-async fn of_a_second_cost_no_listing() {
+async fn of_2_s_cost_no_listing() {
     let server = RedisServer::start();
     let relay = Relay::to(&server);
     let backend = RedisBackend::connect(relay.url()).await.unwrap();
     let _guard = process(server.tcp_url()).await.lock("k").keep_alive().await.unwrap();
-    relay.delay(SECOND * 3 / 5);
+    relay.delay(SECOND);
     let page = backend.admin().unwrap().list(&ListRequest::new("").unwrap()).await.unwrap();
     assert_eq!(page.keys.len(), 1);
 }
