@@ -24,6 +24,9 @@ pub(crate) const LIMIT: u32 = 3;
 /// How many permits of the server one of a resizable semaphore takes.
 pub(crate) const RESIZABLE_PERMIT: u32 = 3_491_888_400 / LIMIT;
 
+/// As the manual gives it.
+pub(crate) const DEFAULT_WAIT: Duration = Duration::from_secs(10);
+
 /// The time since the run began.
 pub(crate) type Time = Duration;
 
@@ -207,6 +210,14 @@ impl Held {
             Self::Guarded(lease) => lease.loss(),
             Self::Direct { .. } => None,
         }
+    }
+}
+
+impl Tenure {
+    /// When its program got a guard, or was refused.
+    pub(crate) fn decided(&self) -> Option<Time> {
+        let refusal = self.end.filter(|it| it.how == How::Refused);
+        self.got.map(|(at, _)| at).or(refusal.map(|it| it.at))
     }
 }
 

@@ -7,14 +7,13 @@ use leasehold::Loss;
 
 use super::assumption::Facts;
 use crate::{
-    book::{How, Tenure, Time},
+    book::{DEFAULT_WAIT, How, Tenure, Time},
     setup::Setup,
     theme::Theme,
 };
 
-/// The defaults of `ttl` and `wait`.
+/// The default of `ttl`.
 const TTL: Duration = Duration::from_secs(30);
-const WAIT: Duration = Duration::from_secs(10);
 /// How long it takes until a process knows that the replicas have its manifest.
 const TO_REPLICATE: Duration = Duration::from_secs(2);
 
@@ -33,11 +32,12 @@ pub(super) fn costs_a_lease(facts: &Facts<'_>, number: usize) -> Option<Time> {
 pub(super) fn costs_a_wait(facts: &Facts<'_>, number: usize) -> Option<Time> {
     let Tenure { key, terms, asked, .. } = facts.pages.tenures[number];
     let at = refused(facts, number)?;
-    let is_promised = facts.site.theme == Theme::Slowness && terms.wait >= WAIT && terms.ttl >= TTL;
+    let is_promised =
+        facts.site.theme == Theme::Slowness && terms.wait >= DEFAULT_WAIT && terms.ttl >= TTL;
     // A lease that is granted to the request itself ends with it.
     let mut others = facts.pages.tenures.iter().enumerate().filter(|it| it.0 != number);
     let is_wanted = others.any(|(_, other)| {
-        let until = other.end.map_or(Time::MAX, |it| it.valid_until.max(it.at + WAIT));
+        let until = other.end.map_or(Time::MAX, |it| it.valid_until.max(it.at + DEFAULT_WAIT));
         other.key == key && other.asked <= at && until >= asked
     });
     let is_open = !facts.throttled.touch(asked, at) && !facts.site.full_quarantine;

@@ -59,8 +59,8 @@ pub(super) fn is_misplaced(facts: &Facts<'_>, number: usize) -> Option<Time> {
 
 /// This one holds whatever the servers and the network do.
 pub(super) fn outlasts_its_deadline(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, process, asked, got, end, .. } = facts.pages.tenures[number];
-    let at = got.map(|(at, _)| at).or(end.filter(|it| it.how == How::Refused).map(|it| it.at))?;
+    let Tenure { terms, process, asked, .. } = facts.pages.tenures[number];
+    let at = facts.pages.tenures[number].decided()?;
     let wait = terms.wait.max(terms.min_hold) * 102 / 100;
     let due = asked
         .max(facts.life(process).0.saturating_add(ALLOWANCE))
@@ -74,8 +74,8 @@ pub(super) fn outlasts_its_deadline(facts: &Facts<'_>, number: usize) -> Option<
 
 /// On well servers, a wait ends a few round trips after its deadline, also one for several keys.
 pub(super) fn ends_late(facts: &Facts<'_>, number: usize) -> Option<Time> {
-    let Tenure { terms, asked, got, end, .. } = facts.pages.tenures[number];
-    let at = got.map(|(at, _)| at).or(end.filter(|it| it.how == How::Refused).map(|it| it.at))?;
+    let Tenure { terms, asked, .. } = facts.pages.tenures[number];
+    let at = facts.pages.tenures[number].decided()?;
     let due = asked + terms.wait * 102 / 100 + facts.site.latency * 20 + QUEUEING_TIME / 2;
     (at > due && !terms.wait.is_zero() && is_before_all_faults(facts, asked, at)).then_some(at)
 }

@@ -20,7 +20,7 @@ use leasehold_testkit::harness::Node;
 
 use self::entry::Entry;
 use crate::{
-    book::{Book, How, LIMIT, Process, Revocation, Terms, Time},
+    book::{Book, DEFAULT_WAIT, How, LIMIT, Process, Revocation, Terms, Time},
     dice::Dice,
     habits::{Habits, PROBED, Role},
     share::Share,
@@ -29,8 +29,6 @@ use crate::{
 /// How long an idle process waits for its only lock.
 const ONCE: Duration = Duration::from_secs(2);
 
-/// As the manual gives it.
-const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 const RENEW_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How many leases a hoarder has.
