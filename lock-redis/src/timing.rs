@@ -1,4 +1,4 @@
-//! The times on which recovery rests. `docs/invariants.md` has the argument.
+//! The times on which recovery rests. `docs/internals/invariants.md` has the argument.
 //!
 //! Released processes count on these values when they share a server with this one.
 

@@ -13,6 +13,7 @@ macro_rules! pages {
 }
 
 pages! {
+    backends "backends",
     cli "cli",
     guarantees "guarantees",
     history_format "history-format",
@@ -20,6 +21,7 @@ pages! {
     monitoring "monitoring",
     postgres "postgres",
     redis "redis",
+    redis_failovers "redis-failovers",
     settings "settings",
     simulator "simulator",
     testing "testing",

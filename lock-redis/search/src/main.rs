@@ -1,5 +1,5 @@
 //! Searches the Redis backend for faults. Each seed is one run of the real `Locker`, backend and
-//! scripts in the simulator of the testkit. `docs/search.md` explains how to use and extend it.
+//! scripts in the simulator of the testkit. `docs/internals/search.md` is its manual.
 #![expect(clippy::print_stdout, reason = "this is a command")]
 
 mod book;

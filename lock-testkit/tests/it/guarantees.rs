@@ -24,7 +24,7 @@ fn every_test_that_the_guarantees_cite_exists() {
 #[test]
 fn every_test_that_the_protocol_cites_exists() {
     let known = known_tests();
-    let protocol = read("docs/protocol.md");
+    let protocol = read("docs/internals/protocol.md");
     let cited: Vec<_> = quoted(&protocol).filter(|word| is_sentence(word)).collect();
     assert!(cited.len() > 20, "{cited:?}");
     for name in cited {

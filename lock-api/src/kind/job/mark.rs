@@ -1,5 +1,5 @@
 //! The mark that a period has had its run: a lease on `NAME:ID` that was released under a minimum
-//! hold. This is a stored format, which `docs/protocol.md` describes.
+//! hold. This is a stored format, which `docs/internals/protocol.md` describes.
 
 use std::time::Duration;
 

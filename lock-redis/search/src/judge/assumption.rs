@@ -1,4 +1,4 @@
-//! The finer assumptions of `docs/search.md`, applied to what really happened to a lease.
+//! The finer assumptions of `docs/internals/search.md`, applied to what really happened to a lease.
 //!
 //! Plans are not restricted to these assumptions. So a run has leases that must survive its faults,
 //! and others that need not.

@@ -1,4 +1,4 @@
-//! Reads what Leasehold stores on a server, in the formats of `docs/protocol.md`.
+//! Reads what Leasehold stores on a server, in the formats of `docs/internals/protocol.md`.
 
 use super::process::{Data, Entry, Value, text};
 
