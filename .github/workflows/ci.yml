@@ -1,3 +1,4 @@
+# The steps of `.ci/run`, in jobs that run side by side. `./test workflow` checks that none is missing.
 name: CI
 
 on:
@@ -8,23 +9,51 @@ on:
 permissions:
   contents: read
 
+env:
+  CARGO_INCREMENTAL: 0
+  CARGO_PROFILE_DEV_DEBUG: false
+  LEASEHOLD_SEARCHES: 5
+  LEASEHOLD_SUDO: "yes"
+
 jobs:
-  all:
+  test:
+    name: ${{ matrix.name }}
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        # The steps of a job share their builds.
+        include:
+          - name: style
+            checks: formatting releases licences workflow
+          - name: tests
+            checks: lints tests doctests browser
+          - name: servers
+            checks: setups libraries newest versions
+          - name: examples
+            checks: first verdicts oversell recipes commands generated_code metrics alerts
+          - name: simulation
+            checks: simulation
+          - name: benches
+            checks: benches features
+          - name: packages
+            checks: macros docs packages semver
+          - name: compilers
+            checks: platforms oldest_rust minimum_versions
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the released versions are built from the history
       # The lints and the expected compiler messages are those of this version.
       - run: rustup toolchain install 1.95 --component clippy,rustfmt && rustup default 1.95
-      - uses: mamba-org/setup-micromamba@v2 # for the newest Redis and Valkey
-      - run: .ci/run
+      - uses: mamba-org/setup-micromamba@v2 # for the newest Redis and Valkey, and for some tools
+      - run: ./test --slow ${{ matrix.checks }}
 
-  dependencies:
+  advisories:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
-          command: check advisories licenses sources
+          command: check advisories
