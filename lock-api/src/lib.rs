@@ -13,6 +13,7 @@
 //! | to write a backend | [`backend`] |
 //! | to know what can go wrong | [`Error`], [`ErrorKind`], [`Effect`] |
 //! | tests without waiting | `leasehold_memory::MemoryBackend::manual`, on a [`VirtualClock`] |
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 // First, so that its methods come first in the API docs.
 mod locker;

@@ -12,6 +12,7 @@
 //! | to connect although the server may evict keys | [`RedisConfig::unsafe_settings`] |
 //! | to lock together with other libraries | [`PlainRedis`] |
 //! | a resource that refuses stale holders | [`FencedRedis`] |
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 // The modules form layers, with a group for each, lowest first (see ARCHITECTURE.md).
 mod args;

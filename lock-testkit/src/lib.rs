@@ -17,6 +17,7 @@
     allow(dead_code, unused_imports, rustdoc::broken_intra_doc_links, reason = "for the rest")
 )]
 #![allow(unexpected_cfgs, reason = "`semver` is set by the check of the released interfaces")]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "harness")]
 pub mod harness;

@@ -4,6 +4,7 @@
     clippy::missing_panics_doc,
     reason = "a test's helper fails by a panic"
 )]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod cluster;
 #[cfg(feature = "log")]
