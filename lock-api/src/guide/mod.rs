@@ -25,4 +25,5 @@ pages! {
     settings "settings",
     simulator "simulator",
     testing "testing",
+    troubleshooting "troubleshooting",
 }
