@@ -2,8 +2,10 @@
 
 mod backend;
 mod fenced;
+mod host;
 mod keys;
 mod list;
+mod paused;
 pub mod state;
 mod switches;
 mod wait;

@@ -59,6 +59,11 @@ impl Switches {
         self.used.load(Ordering::Acquire)
     }
 
+    pub(crate) fn has_outage(&self) -> bool {
+        let settings = self.settings.lock();
+        settings.down || settings.unreachable
+    }
+
     fn settings(&self) -> MutexGuard<'_, Settings> {
         self.used.store(true, Ordering::Release);
         self.settings.lock()
@@ -126,7 +131,8 @@ impl Switches {
     }
 }
 
-/// Switches for tests. They hold for all clones, and all are off at first.
+/// Switches for tests. All are off at first. They hold for all clones and hosts, but those of a
+/// [host](Self::new_host) hold only for that host.
 ///
 /// ```
 /// use leasehold::Locker;
@@ -134,15 +140,15 @@ impl Switches {
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> leasehold::Result<()> {
-/// let backend = MemoryBackend::new();
+/// let backend = MemoryBackend::paused();
 /// let locker = Locker::new(backend.clone());
 ///
 /// backend.set_unreachable(true);
-/// assert!(locker.acquire("job").await.is_err()); // after a wait of 10 s
+/// assert!(locker.lock("job").keep_alive().await.is_err()); // after a wait of 10 s
 /// backend.set_unreachable(false);
 ///
 /// backend.record_calls();
-/// locker.acquire("job").await?.release().await?;
+/// locker.lock("job").keep_alive().await?.finish().await?;
 /// let calls: Vec<_> = backend.calls().iter().map(ToString::to_string).collect();
 /// assert_eq!(calls, ["acquire job", "release job"]);
 /// # Ok(()) }
@@ -191,8 +197,11 @@ impl MemoryBackend {
         self.switches().settings().calls = Some(Vec::new());
     }
 
-    /// The calls since [`record_calls`](Self::record_calls), in order, also those that failed. The
-    /// release of a dropped guard comes from a background task, so yield before you look for it.
+    /// The calls since [`record_calls`](Self::record_calls), in order, also those that failed.
+    ///
+    /// The release of a dropped guard comes from a background task. On paused time, any sleep lets
+    /// that task run. On several threads a yield is not enough, so await
+    /// [`Locker::shutdown`](leasehold::Locker::shutdown) before you look for the release.
     ///
     /// # Panics
     /// If `record_calls` was never called.

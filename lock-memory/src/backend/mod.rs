@@ -4,22 +4,31 @@
 mod operations;
 mod optional;
 
-use std::{fmt, pin::Pin, sync::Arc};
+use std::{
+    fmt,
+    pin::Pin,
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use leasehold::{
     IntoLockKey, LeaseId, LockKey, Result, Runtime, Timestamp, VirtualClock,
     backend::RevocationListeners,
+    runtime::{SeededEntropy, TokioSpawn},
 };
 
 use crate::{
+    host::Host,
     keys::Keys,
+    paused::{DEFAULT_START, PausedClock},
     state::Retention,
     switches::{Call, Switches},
 };
 
 /// A backend that keeps its leases in this process: for programs of one process, and for tests.
 ///
-/// Cloning is cheap, and clones are the same backend.
+/// A program makes one with [`new`](Self::new), and a test with [`paused`](Self::paused). Cloning
+/// is cheap, and clones are the same backend.
 ///
 /// # Guarantees
 /// This backend does all that [`LockBackend`] specifies, except the order of requests for several
@@ -44,8 +53,18 @@ use crate::{
 #[derive(Clone)]
 pub struct MemoryBackend {
     shared: Arc<Shared>,
-    /// Whether this handle does the work of a call that has passed the switches.
-    behind_switches: bool,
+    route: Route,
+}
+
+/// Which switches the calls of a handle have to pass.
+#[derive(Clone)]
+enum Route {
+    /// Those of one host, and then those of the whole backend.
+    Host(Arc<Host>),
+    /// Those of the whole backend.
+    Server,
+    /// None: the handle does the work of a call that has passed them.
+    Direct,
 }
 
 /// What the clones of a backend share.
@@ -68,12 +87,93 @@ macro_rules! switched {
 use switched;
 
 impl MemoryBackend {
-    /// A backend on tokio's time, which tests can pause. Under paused time, call
-    /// `tokio::time::sleep`, not `tokio::time::advance`: `advance` skips the renewals of leases
-    /// with keep-alive, so that they are lost.
+    /// A backend on tokio's time, with the machine's time of day.
+    ///
+    /// It follows paused time too. But in a test, prefer [`paused`](Self::paused): there the
+    /// periods of a job don't depend on when the test runs, and days pass much faster.
     #[must_use]
     pub fn new() -> Self {
         Self::with_runtime(Runtime::tokio())
+    }
+
+    /// A backend for unit tests, on tokio's paused time. Its calendar begins at midnight UTC on
+    /// 1 January 2026, and its randomness has a fixed seed.
+    ///
+    /// Leases, jobs and your own `sleep` and `timeout` share this one clock. Let time pass with
+    /// `tokio::time::sleep`, because `tokio::time::advance` jumps over renewals, and leases are
+    /// lost. To read the calendar, call `locker.runtime().clock().system_time()`.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use leasehold::Locker;
+    /// use leasehold_memory::MemoryBackend;
+    ///
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> leasehold::Result<()> {
+    /// let locker = Locker::new(MemoryBackend::paused());
+    ///
+    /// let guard = locker.lock("report").keep_alive().await?;
+    /// tokio::time::sleep(Duration::from_secs(3_600)).await; // takes no real time
+    /// guard.finish().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Panics
+    /// Unless tokio's time is paused, as under `#[tokio::test(start_paused = true)]`. That takes
+    /// tokio's feature `test-util`.
+    #[must_use]
+    #[track_caller]
+    pub fn paused() -> Self {
+        Self::paused_at(UNIX_EPOCH + DEFAULT_START)
+    }
+
+    /// As [`paused`](Self::paused), with a calendar that begins at `start`.
+    ///
+    /// # Panics
+    /// Unless tokio's time is paused, or if `start` is before 1970.
+    #[must_use]
+    #[track_caller]
+    pub fn paused_at(start: SystemTime) -> Self {
+        assert!(start >= UNIX_EPOCH, "invalid start: must be in 1970 or later, value=`{start:?}`");
+        let Some(clock) = PausedClock::starting_at(start) else {
+            panic!(
+                "tokio's time is not paused: write `#[tokio::test(start_paused = true)]`, or use \
+                 `MemoryBackend::new()` for real time"
+            )
+        };
+
+        let entropy = SeededEntropy::new(0);
+        Self::with_runtime(Runtime::new(Arc::new(clock), Arc::new(entropy), Arc::new(TokioSpawn)))
+    }
+
+    /// For tests: a handle to the same locks with switches of its own, like one more host that is
+    /// connected to a server. Its clones are the same host. The switches of the original backend
+    /// hold for all hosts.
+    ///
+    /// ```
+    /// use leasehold::Locker;
+    /// use leasehold_memory::MemoryBackend;
+    ///
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> leasehold::Result<()> {
+    /// let server = MemoryBackend::paused();
+    /// let host = server.new_host();
+    /// let old = Locker::new(host.clone()).election("relay").campaign().await?;
+    ///
+    /// host.set_unreachable(true);
+    /// let new = Locker::new(server.new_host()).election("relay").campaign().await?;
+    /// assert!(new.is_leader() && !old.is_leader());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// A host that is cut off is not notified of revocations. It keeps its places in queues, so it
+    /// can be granted a key that then stays taken for a ttl.
+    #[must_use]
+    pub fn new_host(&self) -> Self {
+        let host = Arc::new(Host::default());
+        self.shared.revocation_listeners.add(Arc::<Host>::downgrade(&host));
+        Self { shared: Arc::clone(&self.shared), route: Route::Host(host) }
     }
 
     /// A backend that takes its time and randomness from this runtime. It spawns no tasks, so any
@@ -93,11 +193,14 @@ impl MemoryBackend {
     fn with_keys(runtime: Runtime, keys: Keys) -> Self {
         let (revocation_listeners, switches) = Default::default();
         let shared = Arc::new(Shared { runtime, keys, revocation_listeners, switches });
-        Self { shared, behind_switches: false }
+        Self { shared, route: Route::Server }
     }
 
     /// A backend and its clock, which moves only when you advance it. Two runs with the same seed
     /// behave the same.
+    ///
+    /// This clock does not move tokio's timers, and its calendar begins in 1970. If the code under
+    /// test calls tokio's `sleep` or `timeout`, use [`paused`](Self::paused).
     ///
     /// ```
     /// use std::time::Duration;
@@ -167,15 +270,27 @@ impl MemoryBackend {
     }
 
     pub(crate) fn switches(&self) -> &Switches {
-        &self.shared.switches
+        match &self.route {
+            Route::Host(host) => &host.switches,
+            Route::Server | Route::Direct => &self.shared.switches,
+        }
     }
 
     fn is_switched(&self) -> bool {
-        self.switches().are_used() && !self.behind_switches
+        match self.route {
+            Route::Host(_) => true,
+            Route::Server => self.shared.switches.are_used(),
+            Route::Direct => false,
+        }
     }
 
+    /// The handle that goes on with a call which has passed the switches of this one.
     fn behind_switches(&self) -> Self {
-        Self { behind_switches: true, ..self.clone() }
+        let route = match self.route {
+            Route::Host(_) => Route::Server,
+            Route::Server | Route::Direct => Route::Direct,
+        };
+        Self { shared: Arc::clone(&self.shared), route }
     }
 
     /// Boxed, so that the future of a call without switches stays small.

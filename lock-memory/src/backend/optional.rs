@@ -12,7 +12,7 @@ use leasehold::{
     },
 };
 
-use super::{MemoryBackend, Shared, switched};
+use super::{MemoryBackend, Route, Shared, switched};
 use crate::{
     list,
     state::{Refusal, State, WakeUp},
@@ -60,7 +60,10 @@ impl AdminBackend for MemoryBackend {
     }
 
     fn watch_revocations(&self, listener: Weak<dyn RevocationListener>) {
-        self.shared.revocation_listeners.add(listener);
+        match &self.route {
+            Route::Host(host) => host.listeners.add(listener),
+            Route::Server | Route::Direct => self.shared.revocation_listeners.add(listener),
+        }
     }
 }
 

@@ -1,0 +1,81 @@
+//! Unit tests as users write them: on tokio's paused time, with work that sleeps.
+#![expect(clippy::disallowed_methods, reason = "a user's code has tokio's timers")]
+
+use std::{
+    sync::mpsc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use leasehold::{LockBackend as _, Locker};
+use leasehold_memory::MemoryBackend;
+use tokio::time::{sleep, timeout};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3_600);
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn new_year_2026() -> SystemTime {
+    UNIX_EPOCH + DAY * (56 * 365 + 14)
+}
+
+/// The periods that three hosts complete within `time`. The work outlasts several ttls.
+async fn runs(server: MemoryBackend, period: Duration, time: Duration) -> Vec<SystemTime> {
+    let (reports, sent) = mpsc::channel();
+    for _host in 0..3 {
+        let job = Locker::new(server.clone()).job("report", period);
+        let reports = reports.clone();
+        tokio::spawn(async move {
+            job.run(async |_lease, start| {
+                sleep(MINUTE).await;
+                timeout(MINUTE, sleep(HOUR)).await.unwrap_err();
+                reports.send(start)
+            })
+            .await
+        });
+    }
+
+    sleep(time).await;
+    sent.try_iter().collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_hourly_job_whose_work_sleeps_runs_in_each_hour_from_midnight() {
+    let hours: Vec<_> = (0..24).map(|hour| new_year_2026() + HOUR * hour).collect();
+    assert_eq!(runs(MemoryBackend::paused(), HOUR, DAY).await, hours);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_daily_job_runs_seven_times_in_a_week() {
+    assert_eq!(runs(MemoryBackend::paused(), DAY, DAY * 7).await.len(), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_calendar_begins_at_the_chosen_instant() {
+    let nine = new_year_2026() + HOUR * 9;
+    let half_an_hour_from = |start| runs(MemoryBackend::paused_at(start), HOUR, MINUTE * 30);
+
+    assert_eq!(half_an_hour_from(nine + MINUTE * 10).await, [nine]);
+    assert_eq!(half_an_hour_from(nine + MINUTE * 40).await, [nine, nine + HOUR]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_sleep_does_not_wake_the_executor_on_its_way() {
+    MemoryBackend::paused().runtime().sleep(DAY).await;
+
+    let parks = tokio::runtime::Handle::current().metrics().worker_park_count(0);
+    assert!(parks < 10, "{parks}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_thread_sees_the_paused_time() {
+    let guard = Locker::new(MemoryBackend::paused()).acquire("report").await.unwrap();
+    sleep(HOUR).await;
+
+    assert!(!std::thread::spawn(move || guard.is_valid()).join().unwrap());
+}
+
+#[tokio::test]
+#[should_panic(expected = "#[tokio::test(start_paused = true)]")]
+async fn a_test_that_has_not_paused_time_fails_at_once() {
+    let _backend = MemoryBackend::paused();
+}
