@@ -1,5 +1,5 @@
 //! What the releases stored, and their clients, on today's schema; and today's client on the
-//! schemas of `f339d2c` (1), `c414c05` (2) and `264d818` (2, in another schema).
+//! schemas of `f339d2c` (1), `c414c05` (2), `264d818` (2, in another schema) and `a7b9c8e` (3).
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 
@@ -19,6 +19,7 @@ use crate::{
 
 pub(crate) const SCHEMA_1: &str = include_str!("released/schema_1.sql");
 pub(crate) const SCHEMA_2: &str = include_str!("released/schema_2.sql");
+const SCHEMA_3: &str = include_str!("released/schema_3.sql");
 const VERSION: &str = "SELECT version::bigint FROM leasehold.meta";
 
 /// The released schema with its data, which belongs to one user and is granted to another.
@@ -129,6 +130,17 @@ async fn the_released_schema_2_serves_as_it_is_and_after_the_script_of_today() {
             run(&it.owner, BACKEND_SQL).await;
         }
         all_is_there(&it).await;
+    }
+}
+
+#[tokio::test]
+async fn the_released_schema_3_serves_as_it_is_and_after_the_script_of_today() {
+    for runs_script in [false, true] {
+        let released = Released::with(SCHEMA_3, include_str!("released/data_3.sql")).await;
+        if runs_script {
+            run(&released.owner, BACKEND_SQL).await;
+        }
+        all_is_there(&released).await;
     }
 }
 

@@ -5,11 +5,12 @@ use std::{fmt, str::FromStr};
 use leasehold_testkit::{
     check::lock::{Options, check},
     generate::Program,
+    harness::Case,
     history::History,
     sim::{FaultPlan, Sim, SimReplay},
 };
 
-use super::{replayed, text};
+use super::{harnessed, replayed, text};
 
 /// Each line is read, and means the same as what is written today.
 fn every_line<T: FromStr<Err: fmt::Display> + fmt::Display + fmt::Debug + PartialEq>(file: &str) {
@@ -42,6 +43,7 @@ fn fault_plans() {
     every_line::<FaultPlan>("plans.txt");
     every_line::<FaultPlan>("plans-c414c05.txt");
     every_line::<FaultPlan>("plans-264d818.txt");
+    every_line::<FaultPlan>("plans-a7b9c8e.txt");
 }
 
 #[test]
@@ -51,10 +53,27 @@ fn replay_lines() {
 
 #[test]
 fn replay_lines_do_what_they_did() {
-    for line in text("runs-264d818.txt").lines() {
+    for line in text("runs-264d818.txt").lines().chain(text("runs-a7b9c8e.txt").lines()) {
         let (replay, seen) = line.split_once('\t').unwrap();
         let replay: SimReplay = replay.parse().unwrap();
         assert_eq!(replayed::run(Sim::new(0).again(replay.clone())), (replay, seen.to_owned()));
+    }
+}
+
+/// A line has a replay line, how many requests each client gets, and the answers.
+#[test]
+fn cases_of_the_harness_do_what_they_did() {
+    for line in text("cases-a7b9c8e.txt").lines() {
+        let fields: Vec<_> = line.split('\t').collect();
+        let [replay, requests, answers] = fields[..] else { panic!("{line}") };
+        let SimReplay { seed, plan, choices } = replay.parse().unwrap();
+        let programs = requests.split(' ').map(|count| vec![(); count.parse().unwrap()]).collect();
+
+        let case = Case { seed, plan, choices: Some(choices), programs };
+        let calls = harnessed::harness().run(&case).calls;
+
+        let seen: Vec<_> = calls.iter().map(|call| (call.client, call.out)).collect();
+        assert_eq!(format!("{seen:?}"), answers, "{replay}");
     }
 }
 

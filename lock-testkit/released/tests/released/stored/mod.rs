@@ -1,6 +1,7 @@
 //! What the released version has stored, opened by this one. The files are in `stored`; they are never written anew.
 
 mod files;
+mod harnessed;
 mod records;
 mod replayed;
 

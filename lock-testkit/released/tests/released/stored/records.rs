@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use leasehold::{
     Acquire, AcquireRequest, Downgrade, ErrorKind, Extension, FencingToken, HeldReason, Holder,
-    LeaseId, Limit, ListRequest, LockBackend, LockKey, Locker, Mode, Release, TryAcquire, Ttl,
+    JobOutcome, LeaseId, Limit, ListRequest, LockBackend, LockKey, Locker, Mode, Release,
+    TryAcquire, Ttl,
     fenced::{Fence, FencedAccess, FencedStore},
 };
 use leasehold_redis::{FencedRedis, PlainRedis, RedisBackend, RedisConfig};
@@ -16,9 +17,9 @@ use super::text;
 use crate::server::Server;
 
 const MINUTE: Duration = Duration::from_secs(60);
-const RELEASES: [&str; 4] = ["fc650c2", "f339d2c", "c414c05", "264d818"];
+const RELEASES: [&str; 5] = ["fc650c2", "f339d2c", "c414c05", "264d818", "a7b9c8e"];
 /// Those whose samples have plain keys and notes.
-const WITH_NOTES: [&str; 3] = ["f339d2c", "c414c05", "264d818"];
+const WITH_NOTES: [&str; 4] = ["f339d2c", "c414c05", "264d818", "a7b9c8e"];
 
 struct Opened {
     config: RedisConfig,
@@ -306,6 +307,34 @@ async fn an_epoch_that_awaits_unnamed_processes_stays_closed() {
     );
     for (name, byte) in [("held", 0x10), ("known", 0x11)] {
         opened.released(name, byte).await;
+    }
+}
+
+/// The server has lost its data, and one process has reclaimed `held` for another one, which the field `absent` names.
+#[tokio::test]
+async fn a_lease_that_was_reclaimed_for_an_absent_process_outlasts_the_next_restart_too() {
+    for restarted in [false, true] {
+        let opened = restored("a7b9c8e-absent", restarted).await;
+        let deadline = opened.backend.runtime().now() + MINUTE;
+        let free = opened.backend.acquire(&ask("free", 1), deadline).await;
+        assert!(matches!(free, Ok(Acquire::Granted(_))), "{free:?}");
+
+        assert_eq!(opened.held(&ask("held", 2)).await, HeldReason::Lease);
+        opened.released("held", 0x10).await;
+    }
+}
+
+#[tokio::test]
+async fn the_mark_of_a_job_keeps_its_run_from_being_repeated() {
+    let opened = opened("a7b9c8e").await;
+    let locker = Locker::new(opened.backend.clone());
+    let work = async |_lease| Ok::<(), String>(());
+
+    for job in [locker.job("report", MINUTE), locker.job("billing", MINUTE).until_done()] {
+        let marked = job.once("march", work).await;
+        assert!(matches!(marked, Ok(JobOutcome::DoneElsewhere)), "{marked:?}");
+        let next = job.once("april", work).await;
+        assert!(matches!(next, Ok(JobOutcome::Ran(Ok(())))), "{next:?}");
     }
 }
 

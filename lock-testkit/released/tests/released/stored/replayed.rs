@@ -1,4 +1,4 @@
-//! The program whose replay lines are in `runs-264d818.txt`. The released code ran this very file.
+//! The program whose replay lines are in `runs-COMMIT.txt`. The released code ran this very file.
 
 use std::{
     sync::{Arc, Mutex},
