@@ -1,11 +1,12 @@
 //! Lists the keys in use. `SCAN` finds the names, and `summary.lua` reads many keys at once.
 //! `inspect.lua` reads those that have shared leases or waiters.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
-use futures::StreamExt as _;
+use futures::{StreamExt as _, future::try_join_all};
 use leasehold::{
-    Cursor, ErrorKind, KeyPage, KeyState, ListRequest, ListedKey, LockKey, Result, observe,
+    Cursor, ErrorKind, KeyPage, KeyState, ListRequest, ListedKey, LockKey, Result, Timestamp,
+    observe,
 };
 
 use super::{
@@ -17,6 +18,9 @@ use crate::{error::has_moved, info::field, node::Link, reply, scripts::Op};
 /// How many steps of `SCAN` one page takes at most. If few keys have the prefix, pages are empty
 /// instead of slow.
 const STEPS: usize = 32;
+/// A page begins no further step after this time. So far from the server, it still has time to read
+/// its keys within the default `op_timeout`.
+const SCAN_TIME: Duration = Duration::from_millis(400);
 /// The smallest `COUNT` for a step of `SCAN`.
 const LEAST_STEP: usize = 100;
 /// How many keys one call of `summary.lua` reads.
@@ -28,25 +32,33 @@ const READS: usize = 64;
 /// process. A restarted server has its names in another order, so the listing begins again. In a
 /// Cluster, the servers are listed one after the other, ordered by these ids.
 pub(crate) async fn list(core: &Core, request: &ListRequest) -> Result<KeyPage> {
+    let scan_end = core.runtime.now() + SCAN_TIME;
     let (mut cursor, of) = match request.cursor() {
         Some(cursor) => place(cursor).ok_or_else(|| cursor.refused())?,
         None => (0, None),
     };
-    let mut processes = Vec::new();
+
+    let mut asking = Vec::new();
     for node in core.nodes.all() {
-        let process = process(&*node.pooled_link().await?).await?;
-        processes.push((process, node));
+        asking.push(async move {
+            // A clone, so that no listing keeps one pool's connection while it waits for another's.
+            let link = Link::clone(&*node.pooled_link().await?);
+            process(&link).await.map(|process| (process, link))
+        });
     }
+    let mut processes = try_join_all(asking).await?;
     processes.sort_by(|one, other| one.0.cmp(&other.0));
+
     let found = of.map_or(Some(0), |of| processes.iter().position(|(process, _)| process == of));
     if found.is_none() {
         cursor = 0;
     }
     let mut servers = processes.into_iter().skip(found.unwrap_or_default());
-    let Some((process, node)) = servers.next() else {
+    let Some((process, link)) = servers.next() else {
         return Ok(KeyPage { keys: Vec::new(), next: None });
     };
-    let (keys, cursor) = page(core, &*node.pooled_link().await?, request, cursor).await?;
+
+    let (keys, cursor) = page(core, &link, request, cursor, scan_end).await?;
     let next = if cursor == 0 {
         servers.next().map(|(process, _)| format!("0-{process}"))
     } else {
@@ -61,6 +73,7 @@ async fn page(
     link: &Link,
     request: &ListRequest,
     mut cursor: u64,
+    scan_end: Timestamp,
 ) -> Result<(Vec<ListedKey>, u64)> {
     let pattern = core.keyspace.records_under(request.prefix());
     let mut found = BTreeSet::new();
@@ -69,10 +82,11 @@ async fn page(
         let (next, names) = link.scan(cursor, &pattern, left.max(LEAST_STEP)).await?;
         cursor = next;
         found.extend(names.iter().filter_map(|name| core.keyspace.key(name)));
-        if cursor == 0 || found.len() >= request.page() {
+        if cursor == 0 || found.len() >= request.page() || core.runtime.now() >= scan_end {
             break;
         }
     }
+
     if found.is_empty() {
         // A replica answers `SCAN` too, perhaps from old data. But it refuses this script, so an
         // empty page is certainly from a primary.
@@ -103,7 +117,8 @@ async fn process(link: &Link) -> Result<String> {
 /// Reads these keys, and omits those that nobody holds or waits for. Most keys need no call of
 /// `inspect.lua`.
 async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<ListedKey>> {
-    let (mut keys, mut listed) = (keys.into_iter().peekable(), Vec::new());
+    let mut keys = keys.into_iter().peekable();
+    let mut listed = Vec::new();
     while keys.peek().is_some() {
         let some: Vec<_> = keys.by_ref().take(LOOKS).collect();
         let records: Vec<_> = some.iter().map(|key| core.keyspace.record(key)).collect();
@@ -113,6 +128,7 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
             Err(error) if has_moved(&error) => records.iter().map(|_| Err(error.clone())).collect(),
             looked => looked?,
         };
+
         let states = looked.into_iter().map(|looked| looked.map(Totals::state));
         let is_unused = |state: &_| matches!(state, Ok(Some(state)) if !KeyState::is_in_use(state));
         let each = some.into_iter().zip(records).zip(states);
@@ -131,6 +147,7 @@ async fn read(core: &Core, link: &Link, keys: BTreeSet<LockKey>) -> Result<Vec<L
                 (key, state)
             }
         });
+
         let mut reads = futures::stream::iter(each).buffered(READS);
         while let Some((key, state)) = reads.next().await {
             match state {

@@ -147,3 +147,20 @@ async fn redis_cli_alone_says_who_holds_a_key_now() {
     }
     assert_eq!(holders(), ["tester", "tester"]);
 }
+
+#[cfg(feature = "__slow_tests")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn far_from_a_server_with_many_other_keys_a_page_takes_few_round_trips() {
+    let (server, near) = fixture().await;
+    granted(&near, &exclusive("k")).await;
+    server.command(&["EVAL", "for n = 1, 1500 do redis.call('SET', n, '') end", "0"]);
+    let relay = leasehold_test_servers::Relay::to(&server);
+    let far = RedisBackend::builder(relay.url()).without_quarantine().connect().await.unwrap();
+
+    relay.delay(std::time::Duration::from_millis(50));
+    let pages = pages(&far, ListRequest::new("").unwrap()).await;
+
+    // A step of `SCAN` passes about 100 names, and a page has time for two steps.
+    assert!(pages.len() >= 7, "{}", pages.len());
+    assert_eq!(text(pages.concat()), ["k".to_owned()].into());
+}
