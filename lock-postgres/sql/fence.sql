@@ -4,6 +4,9 @@
 -- installs, upgrades or repairs it, and keeps its rows and grants. It needs no superuser.
 DO $install$ DECLARE
     caller text := pg_catalog.current_setting('role');
+    -- From PostgreSQL 16 on, a member of a role needs the option SET to act as that role.
+    needs_set boolean := pg_catalog.current_setting('server_version_num')::int >= 160000;
+    membership text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
     owner name; version int; missing text[]; routine text;
 BEGIN
 -- One installer of a schema at a time. Older scripts take the first lock alone, and exclusively.
@@ -22,8 +25,10 @@ owner := coalesce(owner, (SELECT tableowner FROM pg_catalog.pg_tables
     WHERE schemaname = 'leasehold' AND tablename = 'fences'), current_user);
 IF version > 2 THEN
     RETURN;
-ELSIF NOT pg_has_role(owner, 'MEMBER') THEN
-    RAISE WARNING '% is left as it is: only % can upgrade or repair it', 'leasehold.fence', owner;
+ELSIF NOT pg_has_role(owner, membership) THEN
+    RAISE WARNING '% is left as it is: only % can upgrade or repair it, or you after %',
+        'leasehold.fence', owner, format('GRANT %I TO %I%s', owner, current_user,
+            CASE WHEN needs_set THEN ' WITH SET TRUE' END);
     RETURN;
 END IF;
 -- The function has the rights of its owner, who must therefore own all that is created here.

@@ -4,6 +4,9 @@
 DO $install$ DECLARE
     caller text := pg_catalog.current_setting('role');
     callers_timeout text := pg_catalog.current_setting('lock_timeout');
+    -- From PostgreSQL 16 on, a member of a role needs the option SET to act as that role.
+    needs_set boolean := pg_catalog.current_setting('server_version_num')::int >= 160000;
+    membership text := CASE WHEN needs_set THEN 'SET' ELSE 'MEMBER' END;
     owner name; stored int; lost_claims boolean; missing text[]; routine text;
 BEGIN
 -- One installer of a schema at a time, as for the fence.
@@ -16,9 +19,10 @@ owner := coalesce(
     (SELECT tableowner FROM pg_catalog.pg_tables
         WHERE schemaname = 'leasehold' AND tablename = 'meta'),
     current_user);
-IF NOT pg_has_role(owner, 'MEMBER') THEN
-    RAISE WARNING 'the schema % is left as it is: only % can upgrade or repair it',
-        'leasehold'::regnamespace, owner;
+IF NOT pg_has_role(owner, membership) THEN
+    RAISE WARNING 'the schema % is left as it is: only % can upgrade or repair it, or you after %',
+        'leasehold'::regnamespace, owner, format('GRANT %I TO %I%s', owner, current_user,
+            CASE WHEN needs_set THEN ' WITH SET TRUE' END);
     RETURN;
 END IF;
 -- Calls have the rights of the owner, who must therefore own all that is created here.

@@ -24,20 +24,24 @@ SELECT pg_catalog.to_json(facts)::text FROM (SELECT
     coalesce((SELECT has_schema_privilege(oid, 'CREATE') FROM pg_namespace
         WHERE nspname = 'leasehold'), has_database_privilege(current_database(), 'CREATE'))
         AS may_create,
-    quote_ident(owner) AS owner, pg_has_role(owner, 'MEMBER') AS owns,
+    quote_ident(owner) AS owner, pg_has_role(owner, membership) AS owns,
+    EXISTS (SELECT FROM pg_roles WHERE rolname = current_user AND rolcreaterole)
+        AND EXISTS (SELECT FROM pg_roles WHERE rolname = owner AND NOT rolsuper) AS is_admin,
     ARRAY(SELECT relname FROM pg_class WHERE relnamespace = schema
         UNION ALL SELECT proname FROM pg_proc WHERE pronamespace = schema) AS parts,
     (SELECT max(substring(prosrc FROM '-- version ([0-9]+)')::int) FROM pg_proc
         WHERE pronamespace = schema AND proname = 'fence' AND prosrc LIKE '%LH001%')
         AS fence_version,
-    (SELECT bool_and(pg_has_role(relowner, 'MEMBER')) IS NOT FALSE FROM pg_class
+    (SELECT bool_and(pg_has_role(relowner, membership)) IS NOT FALSE FROM pg_class
         WHERE relnamespace = schema AND relname = 'fences') AS owns_fence,
     (SELECT bool_and(has_schema_privilege(n.oid, 'USAGE')
             AND has_function_privilege(p.oid, 'EXECUTE'))
         FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
         WHERE nspname = 'leasehold'
             AND (proname = 'run' OR proname = 'apply' OR proname = 'status')) AS may_lock
-    FROM (SELECT to_regnamespace(quote_ident('leasehold'))::oid AS schema) AS own, coalesce(
+    FROM (SELECT to_regnamespace(quote_ident('leasehold'))::oid AS schema,
+        CASE WHEN current_setting('server_version_num')::int >= 160000 THEN 'SET' ELSE 'MEMBER' END
+            AS membership) AS own, coalesce(
         (SELECT pg_get_userbyid(proowner) FROM pg_proc
             WHERE pronamespace = schema AND proname = 'apply'),
         (SELECT pg_get_userbyid(relowner) FROM pg_class
@@ -67,6 +71,8 @@ pub(super) struct Facts {
     pub(super) owner: Option<String>,
     owns: Option<bool>,
     pub(super) may_lock: Option<bool>,
+    /// Whether this user manages roles, and the owner is no superuser.
+    is_admin: bool,
     /// The relations and routines in the schema: once they are read, only those of Leasehold, by
     /// the names that they have in the default schema.
     parts: Vec<String>,
@@ -145,6 +151,14 @@ impl Facts {
         let has_work =
             self.schema() != Schema::Current || self.owns_fence && !self.has_current_fence();
         has_work && self.owns.unwrap_or(self.may_create)
+    }
+
+    /// The statement that an admin lacks to act as the owner. From PostgreSQL 16 on, it is not
+    /// enough to be a member of the owner's role.
+    pub(super) fn missing_grant(&self) -> Option<String> {
+        let owner = self.owner.as_ref().filter(|_| self.is_admin && self.owns == Some(false))?;
+        let option = if self.version >= 16 { " WITH SET TRUE" } else { "" };
+        Some(format!("GRANT {owner} TO {}{option}", self.user))
     }
 
     pub(super) fn schema(&self) -> Schema {

@@ -96,5 +96,6 @@ fn run_it(facts: &Facts, name: &LockSchema) -> String {
              LEASEHOLD_POSTGRES_LOCK_SCHEMA"
         }
     };
-    format!("{as_owner}run leasehold_postgres::{script}")
+    let as_admin = facts.missing_grant().map(|grant| format!("; or run it yourself after {grant}"));
+    format!("{as_owner}run leasehold_postgres::{script}{}", as_admin.unwrap_or_default())
 }

@@ -280,3 +280,43 @@ fn the_scripts_have_nothing_that_sqlalchemy_takes_for_a_parameter() {
         |it: &[u8]| it[1] == b':' && it[0] != b':' && !is_word(it[0]) && is_word(it[2]);
     assert!(!BACKEND_SQL.as_bytes().windows(3).any(is_parameter));
 }
+
+/// From PostgreSQL 16 on, who has created a role is its member, but may not act as that role.
+#[tokio::test]
+async fn the_admin_of_a_hosted_database_is_given_the_grant_that_lets_it_upgrade() {
+    let admin = new_user();
+    let owner = crate::support::unique("owner");
+    let database = Database::with(&format!("OWNER {admin}"));
+    let as_admin = database.url_as(&admin);
+    let superuser = session(&database.url()).await;
+    run(&database.url(), &format!("ALTER ROLE {admin} CREATEROLE")).await;
+    let name = &database.name;
+    run(
+        &as_admin,
+        &format!("CREATE ROLE {owner} LOGIN; GRANT CREATE ON DATABASE {name} TO {owner}"),
+    )
+    .await;
+    let installation = format!(
+        "{SCHEMA_2} GRANT USAGE ON SCHEMA leasehold TO {admin};
+        GRANT EXECUTE ON ALL ROUTINES IN SCHEMA leasehold TO {admin}"
+    );
+    run(&database.url_as(&owner), &installation).await;
+    let finding = async || {
+        let found = patient(&as_admin).preflight().await.unwrap();
+        found.into_iter().find(|finding| finding.check == "schema").unwrap()
+    };
+
+    run(&as_admin, BACKEND_SQL).await;
+    connect(&as_admin).await;
+    assert_eq!(number(&superuser, VERSION).await, 2);
+    let warning = finding().await;
+    assert_eq!(warning.severity, Severity::Warn);
+    let grant = &warning.remedy[warning.remedy.find("GRANT").unwrap()..];
+    let log = leasehold_test_servers::PostgresServer::shared().log();
+    assert!(log.contains(grant), "the script does not name `{grant}`");
+
+    run(&as_admin, grant).await;
+    assert_eq!(finding().await.remedy, "connecting upgrades it");
+    connect(&as_admin).await;
+    assert_eq!(number(&superuser, VERSION).await, 3);
+}
