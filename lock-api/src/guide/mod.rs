@@ -20,6 +20,7 @@ pages! {
     migration "migration",
     monitoring "monitoring",
     postgres "postgres",
+    postgres_failovers "postgres-failovers",
     redis "redis",
     redis_failovers "redis-failovers",
     settings "settings",

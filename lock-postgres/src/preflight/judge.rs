@@ -75,8 +75,8 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
             format!("a failover can lose the last grants, so new locks wait {wait} after one");
         let remedy = format!(
             "keep every ttl within that time, or {synchronous}; then, or for a planned switchover \
-             as in \"A failover without the pause\" in docs/postgres.md, UPDATE {meta} SET \
-             failover_wait = '0'"
+             as in \"A failover without the pause\" in docs/postgres-failovers.md, UPDATE {meta} \
+             SET failover_wait = '0'"
         );
         (Note, reason, remedy)
     } else {

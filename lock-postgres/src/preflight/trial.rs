@@ -81,7 +81,7 @@ fn clock(reply: &Reply, ttl: Ttl) -> Option<Finding> {
         ahead.as_secs()
     );
     let remedy = "wait for that; or stop every process that locks, and reset the tokens as \
-                  \"A step of the clock\" in docs/postgres.md shows";
+                  \"A step of the clock\" in docs/postgres-failovers.md shows";
     Some(Finding::new("clock", Warn, &reason, remedy))
 }
 

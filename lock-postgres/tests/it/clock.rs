@@ -45,8 +45,8 @@ async fn the_preflight_reports_tokens_that_the_fence_refuses_and_the_manual_has_
     .await;
     assert_eq!(findings(&patient(&url)).await[0], ("clock", Severity::Warn));
 
-    let manual = include_str!("../../../docs/postgres.md");
-    let section = manual.split_once("### A step of the clock").unwrap().1;
+    let manual = include_str!("../../../docs/postgres-failovers.md");
+    let section = manual.split_once("## A step of the clock").unwrap().1;
     run(&url, section.split("```").nth(1).unwrap().strip_prefix("sql").unwrap()).await;
     assert_eq!(findings(&patient(&url)).await, [("replicas", Severity::Note)]);
     let token = granted(&backend, &request("a", LONG)).await.token;
