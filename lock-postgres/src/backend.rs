@@ -24,6 +24,7 @@ use crate::{
     PostgresConfig,
     connect::Pipeline,
     error::unexpected,
+    holds::Delivery,
     protocol::{Answer, By, Op, Page, key_state},
     wait,
 };
@@ -127,7 +128,11 @@ impl fmt::Debug for PostgresBackend {
 #[async_trait]
 impl LockBackend for PostgresBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
-        match self.request(request, By::Trying).await? {
+        let call = self.pipeline.holds().begin_call(request);
+        let answer = self.request(request, By::Trying).await;
+        call.end(&answer, |answer| matches!(answer, Answer::Granted(_)));
+
+        match answer? {
             Answer::Granted(granted) => Ok(TryAcquire::Granted(granted.grant(request.ttl()))),
             Answer::Held(held) => Ok(TryAcquire::Held(held.into())),
             other => Err(unexpected(&other)),
@@ -147,7 +152,13 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
-        let op = Op { is_patient: is_unawaited(), ..Op::on_lease("release", key, id) };
+        // Unlike `release`, the operation `leave` also ends a minimum hold.
+        let name = match self.pipeline.holds().delivery(id) {
+            Some(Delivery::Missing) => "leave",
+            Some(Delivery::Received) | None => "release",
+        };
+
+        let op = Op { is_patient: is_unawaited(), ..Op::on_lease(name, key, id) };
         self.on_lease(op, Release::Released, Release::NotHeld).await
     }
 

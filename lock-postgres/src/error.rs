@@ -102,6 +102,13 @@ pub(crate) fn is_conflict(error: &Error) -> bool {
     matches!(error.code(), Some("55P03" | "40P01"))
 }
 
+/// Whether only a statement has failed: the session goes on, and its server still takes writes.
+pub(crate) fn leaves_connection_usable(error: &Error) -> bool {
+    // The classes of a failed connection, a read-only server, and a session that the server ends.
+    let unusable = ["08", "25", "57P"];
+    error.code().is_some_and(|code| !unusable.iter().any(|class| code.starts_with(class)))
+}
+
 /// With the code by which the server says the same of a whole batch.
 pub(crate) fn busy() -> Error {
     let message = "another transaction keeps the key locked";

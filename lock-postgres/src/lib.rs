@@ -9,6 +9,7 @@ mod config;
 )]
 mod connect;
 mod error;
+mod holds;
 mod inbox;
 mod preflight;
 mod protocol;

@@ -12,12 +12,16 @@ use tokio::task::unconstrained;
 use crate::{
     connect::{Pipeline, Priority},
     error::unexpected,
+    holds::Delivery,
     inbox::TICKET,
     protocol::{Answer, By, Op},
 };
 
 /// The first waiter of a key asks at least this often: a third of a [`TICKET`].
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// A queue that has not moved for so long stands still, as behind a leader.
+const STANDSTILL: Duration = Duration::from_secs(10);
 
 /// Takes a place in the queue, and asks until the key is offered or the deadline has come.
 pub(crate) async fn acquire(
@@ -26,7 +30,11 @@ pub(crate) async fn acquire(
     deadline: Timestamp,
 ) -> Result<Acquire> {
     let mut place = Place { pipeline, request, may_exist: true };
+    let call = pipeline.holds().begin_call(request);
+
     let outcome = wait(pipeline, request, deadline).await;
+
+    call.end(&outcome, |answer| matches!(answer, Acquire::Granted(_)));
     place.may_exist = outcome.as_ref().is_err_and(|error| error.effect() == Effect::Unknown);
     outcome
 }
@@ -77,7 +85,7 @@ async fn wait(
                 (position, failures, unsure) = (Some((ahead, moved)), 0, true);
                 let usual = match inbox.receives.load(Ordering::Relaxed) {
                     true => LONGEST_PAUSE,
-                    false => polling_pause(ahead, now.since(moved)),
+                    false => polling_pause(request, ahead, now.since(moved)),
                 };
                 let found = Contention::from(held);
                 let pause = found.retry_after.map_or(usual, |ends| ends.min(usual));
@@ -131,9 +139,17 @@ enum Cause {
 
 /// Without messages, a waiter asks the sooner, the nearer it is to the head of the queue, and the
 /// more recently the queue has moved. The first one asks at least every 100 ms.
-fn polling_pause(ahead: u16, unmoved: Duration) -> Duration {
+fn polling_pause(request: &AcquireRequest, ahead: u16, unmoved: Duration) -> Duration {
     let at_the_head = (unmoved / 8).clamp(Duration::from_millis(1), Duration::from_millis(100));
-    (at_the_head + Duration::from_millis(3) * ahead.into()).min(LONGEST_PAUSE)
+    let mut pause = at_the_head + Duration::from_millis(3) * ahead.into();
+
+    // Shared requests can be served together with those ahead of them.
+    let may_be_next = ahead == 0 || !request.mode().is_exclusive();
+    if unmoved >= STANDSTILL && !may_be_next {
+        // A lease begins with its offer, so the pause must leave most of a short ttl.
+        pause = pause.max(request.ttl().get() / 4);
+    }
+    pause.min(LONGEST_PAUSE)
 }
 
 /// Leaves the queue if the wait is dropped, or ends without an answer.
@@ -145,7 +161,10 @@ struct Place<'a> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        if self.may_exist {
+        // A repeated wait must not end the hold of the caller who has received the grant.
+        if self.may_exist
+            && self.pipeline.holds().delivery(self.request.id()) != Some(Delivery::Received)
+        {
             let leave = Op::on_lease("leave", self.request.key(), self.request.id());
             self.pipeline.send(Priority::Waiting, &leave);
         }

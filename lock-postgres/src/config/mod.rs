@@ -174,7 +174,7 @@ impl PostgresConfig {
 
     /// How long a single call, such as a try, waits for an answer before it fails with an unknown
     /// effect: 1 ms to 60 s. By default that is 2 s, and longer on a server that has lately been
-    /// slow.
+    /// slow, or that is seen to be working on the call.
     ///
     /// Renewals and requests that wait are not bound by it. After this time the backend asks on
     /// a second connection whether the server is working on the call, and moves there if it is not.

@@ -123,11 +123,17 @@ impl Backlog {
         batch
     }
 
-    /// Fails the jobs that came before this instant, unless their callers are patient.
-    pub(super) fn fail_overdue(&mut self, came_before: Timestamp, error: &Error) {
+    /// Fails the jobs that came before this instant, unless their callers [wait on](Job::overdue).
+    pub(super) fn fail_overdue(
+        &mut self,
+        came_before: Timestamp,
+        error: &Error,
+        server_is_at_work: bool,
+    ) {
         let jobs =
             self.queues.iter_mut().flatten().chain(&mut self.postponed).chain(self.parts.jobs());
-        jobs.filter(|job| job.came <= came_before).for_each(|job| job.overdue(error));
+        jobs.filter(|job| job.came <= came_before)
+            .for_each(|job| job.overdue(error, server_is_at_work));
     }
 
     /// Answers every job with this error.

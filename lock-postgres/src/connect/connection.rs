@@ -3,21 +3,26 @@
 use std::{
     future::pending,
     pin::pin,
-    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
 use futures::{FutureExt as _, future::select_all};
 use leasehold::{
     __internal::{DIAL_INTERVAL, Patience, Timeout},
-    Error, Result,
+    Error, Result, Timestamp,
     observe::backend::Link as Purpose,
     timeout_at,
 };
 
-use super::{Checked, Link, listener::send_test, probe, readiness::Readiness, redial::Redial};
+use super::{
+    Checked, Link, listener::send_test, probe, readiness::Readiness, redial::Redial, sweep,
+};
 use crate::{
-    error::is_conflict,
+    error::{is_conflict, leaves_connection_usable},
     inbox::Inbox,
     preflight,
     protocol::{Batch, Reply},
@@ -40,7 +45,7 @@ pub(super) struct Connection<'a> {
     shared: &'a Shared,
     /// `None` also while it is in use.
     link: Option<Link>,
-    patience: Patience,
+    patience: Arc<Patience>,
     redial: Redial<'a>,
     /// How long the last successful attempt to connect has taken.
     connecting_time: Option<Duration>,
@@ -51,7 +56,7 @@ impl<'a> Connection<'a> {
         Self {
             shared,
             link: None,
-            patience: Patience::new(shared.settings.response_timeout),
+            patience: Arc::new(Patience::new(shared.settings.response_timeout)),
             redial: Redial::new(&shared.settings.dialer, Purpose::Commands),
             connecting_time: None,
         }
@@ -72,7 +77,7 @@ impl<'a> Connection<'a> {
         self.redial.attempted(link.as_ref().err());
         readiness.attempted(link.is_ok());
         let link = link?;
-        self.patience = Patience::new(settings.response_timeout);
+        self.patience = Arc::new(Patience::new(settings.response_timeout));
         self.connecting_time = Some(settings.dialer.runtime.now().since(began));
         if was_connected {
             inbox.revocations.notify_may_have_missed();
@@ -84,9 +89,18 @@ impl<'a> Connection<'a> {
         self.link = Some(link);
     }
 
-    /// One round trip, which should take about `link.latency`. `when_overdue` runs from the time at
-    /// which the answer is overdue. The connection is not kept after a failure that a better server
-    /// would not have, since the address may lead to one.
+    /// A function that says whether a probe has seen the server at work on the present call. If the
+    /// user has set a `response_timeout`, it always says no, since that holds for any server.
+    pub(super) fn work_detector(&self) -> impl Fn() -> bool + use<'a> {
+        let settings = &self.shared.settings;
+        let patience = Arc::clone(&self.patience);
+        let is_default = matches!(settings.response_timeout, Timeout::Default(_));
+        move || is_default && patience.is_stalled(settings.dialer.runtime.now())
+    }
+
+    /// Sends batches in one round trip. `when_overdue` runs from the time at which the answer is
+    /// overdue. The connection is not kept after a failure that a better server would not have,
+    /// since the address may lead to one.
     pub(super) async fn call(
         &mut self,
         mut link: Link,
@@ -94,10 +108,44 @@ impl<'a> Connection<'a> {
         when_overdue: impl Future<Output = ()> + Send,
     ) -> Result<Vec<Reply>> {
         let Shared { settings, inbox, .. } = self.shared;
+        let sent = self.begin_round_trip(&link);
+
+        let asking = link.run(&settings.run, &inbox.client, batches);
+        let replies = self.await_answer(&settings.run, asking, sent, when_overdue).await;
+        self.end_round_trip(link, sent, replies, is_conflict)
+    }
+
+    /// As [`call`](Self::call), for a short sweep. Its failure costs no connection that works.
+    pub(super) async fn sweep(
+        &mut self,
+        mut link: Link,
+        when_overdue: impl Future<Output = ()> + Send,
+    ) -> Result<Reply> {
+        let sql = sweep::statements(&self.shared.settings, sweep::SHORT_LIMIT);
+        let sent = self.begin_round_trip(&link);
+
+        let reply = self.await_answer(&sql, link.ask_script(&sql), sent, when_overdue).await;
+        self.end_round_trip(link, sent, reply, leaves_connection_usable)
+    }
+
+    fn begin_round_trip(&self, link: &Link) -> Timestamp {
+        self.patience.note_latency(link.latency.expected());
+        self.shared.settings.dialer.runtime.now()
+    }
+
+    /// Waits for the answer to `statement`, and probes if it is late. `None` if the connection is
+    /// dead or silent.
+    async fn await_answer<T: Send>(
+        &mut self,
+        statement: &str,
+        asking: impl Future<Output = T> + Send,
+        sent: Timestamp,
+        when_overdue: impl Future<Output = ()> + Send,
+    ) -> Option<T> {
+        let settings = &self.shared.settings;
         let runtime = &settings.dialer.runtime;
-        let patience = &self.patience;
-        let sent = runtime.now();
-        patience.note_latency(link.latency.expected());
+        let patience = &*self.patience;
+
         let note_stall = || {
             // A timeout that the user has set also limits the wait for a server that is at work.
             let latest = match settings.response_timeout {
@@ -106,33 +154,47 @@ impl<'a> Connection<'a> {
             };
             patience.note_stall(runtime.now().min(latest));
         };
-        let probe =
-            || probe::answer_is_due(settings, note_stall).map(|it| it.unwrap_or(false)).boxed();
-        let replies = {
-            let asking = pin!(link.run(&settings.run, &inbox.client, batches));
-            tokio::select! {
-                biased;
-                replies = patience.wait(runtime.clock(), asking, || false) => replies,
-                () = patience.until_dead(runtime.clock(), probe) => None,
-                never = patience.overdue().then(|()| when_overdue).then(|()| pending()) => never,
-            }
+        let probe = || {
+            probe::answer_is_due(&settings.dialer, statement, sent, note_stall)
+                .map(|it| it.unwrap_or(false))
+                .boxed()
         };
-        let took = runtime.now().since(sent);
-        let replies = match replies {
-            Some(Err(error)) if !is_conflict(&error) => Err(error),
-            Some(replies) => {
+
+        let asking = pin!(asking);
+        tokio::select! {
+            biased;
+            answer = patience.wait(runtime.clock(), asking, || false) => answer,
+            () = patience.until_dead(runtime.clock(), probe) => None,
+            never = patience.overdue().then(|()| when_overdue).then(|()| pending()) => never,
+        }
+    }
+
+    /// Keeps the connection after an answer, or after an error that `is_harmless` to it.
+    fn end_round_trip<T>(
+        &mut self,
+        mut link: Link,
+        sent: Timestamp,
+        answer: Option<Result<T>>,
+        is_harmless: fn(&Error) -> bool,
+    ) -> Result<T> {
+        let took = self.shared.settings.dialer.runtime.now().since(sent);
+        let error = match answer {
+            Some(Err(error)) if !is_harmless(&error) => error,
+            Some(answer) => {
                 link.latency.last = took;
                 self.put_back(link);
                 self.redial.works();
-                return replies;
+                return answer;
             }
             None => {
                 self.abandon(link);
                 let whole_millis = Duration::new(took.as_secs(), took.subsec_millis() * 1_000_000);
-                Err(Error::no_answer("batch", whole_millis))
+                Error::no_answer("batch", whole_millis)
             }
         };
-        replies.inspect_err(|error| self.redial.failed(error))
+
+        self.redial.failed(&error);
+        Err(error)
     }
 
     /// Takes note that the last call has waited for a commit.

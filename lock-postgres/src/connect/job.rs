@@ -78,12 +78,14 @@ impl Job {
 
     /// Whether it tidies up after a request or a guard of this process that was dropped.
     pub(super) fn is_cleanup(&self) -> bool {
-        self.op == "leave" || self.op == "release" && self.is_patient
+        matches!(self.op, "leave" | "release") && (self.is_patient || self.caller.is_none())
     }
 
-    /// Lets its caller go on without the answer, unless that is patient.
-    pub(super) fn overdue(&mut self, error: &Error) {
-        if let Some(caller) = self.caller.take_if(|_| !self.is_patient) {
+    /// Lets its caller go on without the answer, unless that is patient or the server is at work.
+    /// A health check fails even then, since a server whose commits stall is not ready.
+    pub(super) fn overdue(&mut self, error: &Error, server_is_at_work: bool) {
+        let waits_on = self.is_patient || server_is_at_work && self.op != "health";
+        if let Some(caller) = self.caller.take_if(|_| !waits_on) {
             self.is_given_up = true;
             let _caller_may_be_gone = caller.send(Err(error.clone()));
         }

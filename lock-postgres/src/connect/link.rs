@@ -102,7 +102,12 @@ impl Link {
         patience: Duration,
     ) -> Result<T> {
         let sql = format!("SET LOCAL lock_timeout = {}; {sql}", patience.as_millis().max(1));
-        let messages = driven(&mut self.socket, self.client.simple_query(&sql)).await?;
+        self.ask_script(&sql).await
+    }
+
+    /// Runs statements without parameters as one transaction, and reads the first row as JSON.
+    pub(super) async fn ask_script<T: DeserializeOwned>(&mut self, sql: &str) -> Result<T> {
+        let messages = driven(&mut self.socket, self.client.simple_query(sql)).await?;
         let text = messages.iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
             _ => None,

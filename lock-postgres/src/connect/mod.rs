@@ -17,6 +17,7 @@ mod probe;
 mod readiness;
 mod redial;
 mod settings;
+mod sweep;
 mod tls;
 mod unsent;
 mod worker;

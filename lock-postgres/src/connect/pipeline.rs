@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     error::{id_reused, stopped},
+    holds::Holds,
     inbox::Inbox,
     protocol::{Answer, Op},
     schema::LockSchema,
@@ -28,6 +29,7 @@ use crate::{
 /// any more. The task ends when this is dropped and all operations are sent.
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
+    holds: Holds,
     jobs: Mutex<Option<mpsc::UnboundedSender<Job>>>,
 }
 
@@ -36,7 +38,12 @@ impl Pipeline {
     pub(crate) fn new(settings: Checked) -> Self {
         let inbox = Inbox::new(&settings.dialer.runtime, settings.listener.is_some());
         let readiness = Readiness::new(settings.dialer.timeout.get());
-        Self { shared: Arc::new(Shared { settings, inbox, readiness }), jobs: Mutex::new(None) }
+        let holds = Holds::new(settings.dialer.runtime.clone());
+        Self {
+            shared: Arc::new(Shared { settings, inbox, readiness }),
+            holds,
+            jobs: Mutex::new(None),
+        }
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {
@@ -55,9 +62,17 @@ impl Pipeline {
         &self.shared.inbox
     }
 
+    pub(crate) const fn holds(&self) -> &Holds {
+        &self.holds
+    }
+
     /// Connects now, and fails also if the listener is refused for a reason that lasts.
     pub(crate) async fn connect(&self) -> Result<()> {
-        self.ask(Priority::Usual, &Op { is_patient: true, ..Op::named("sweep") }).await?;
+        self.runtime().ready()?;
+        let (caller, connected) = oneshot::channel();
+        *self.jobs.lock() = self.spawn_worker(Some(caller));
+        unconstrained(connected).await.map_err(|_| stopped())??;
+
         let Some(listener) = &self.shared.settings.listener else { return Ok(()) };
         let mut listening = self.inbox().listening.subscribe();
         let attempt = async { listening.wait_for(Option::is_some).await.ok()?.clone() };
@@ -106,7 +121,11 @@ impl Pipeline {
             Ok(answer) => return Ok(answer),
             Err(error) => error,
         };
-        let error = error.with_operation(if op.op == "poll" { "acquire" } else { op.op });
+        let error = error.with_operation(match op.op {
+            "poll" => "acquire",
+            "leave" => "release",
+            name => name,
+        });
         match op.keys[..] {
             [key] => Err(error.with_key(&LockKey::new(key)?)),
             _ => Err(error),
@@ -135,12 +154,22 @@ impl Pipeline {
         let job = Job::new(priority, op, caller, self.runtime().now())?;
         let mut jobs = self.jobs.lock();
         // The task may have ended with its executor.
-        if jobs.as_ref().is_none_or(mpsc::UnboundedSender::is_closed) && self.runtime().can_spawn()
-        {
-            let (sender, receiver) = mpsc::unbounded_channel();
-            self.runtime().spawn(Box::pin(worker::run(Arc::clone(&self.shared), receiver)));
-            *jobs = Some(sender);
+        if jobs.as_ref().is_none_or(mpsc::UnboundedSender::is_closed) {
+            *jobs = self.spawn_worker(None);
         }
         jobs.as_ref().and_then(|jobs| jobs.send(job).ok()).ok_or_else(stopped)
+    }
+
+    /// Starts [the task](worker::run) that has the connection. `None` if there is no executor.
+    fn spawn_worker(
+        &self,
+        connected: Option<oneshot::Sender<Result<()>>>,
+    ) -> Option<mpsc::UnboundedSender<Job>> {
+        self.runtime().can_spawn().then(|| {
+            let (sender, arrivals) = mpsc::unbounded_channel();
+            let working = worker::run(Arc::clone(&self.shared), arrivals, connected);
+            self.runtime().spawn(Box::pin(working));
+            sender
+        })
     }
 }

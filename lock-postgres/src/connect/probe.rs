@@ -6,56 +6,92 @@
 
 use std::time::Duration;
 
-use leasehold::{
-    __internal::{PROBE_DELAY, SILENCE},
-    Result,
-};
+use leasehold::{__internal::SILENCE, Result, Timestamp};
+use serde::Deserialize;
 
-use super::{Checked, Link};
+use super::{Dialer, Link};
 
 /// By how much a call may begin after a probe that a pooler has passed on just behind it.
 const MARGIN: Duration = Duration::from_millis(50);
 
+/// How often a probe asks again, or reports a stall that it has seen.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
 const NOW: &str = "SELECT date_part('epoch', statement_timestamp())::numeric::text";
 
-/// Whether a statement `$1` that began by the time `$2` is still running. `null` if that can't be
-/// seen: on a standby, without `track_activities`, or if the call may have had another user.
-const IS_RUNNING: &str = "
-SELECT CASE
-    WHEN bool_or(state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'
-        AND strpos(query, $1) > 0 AND query_start <= to_timestamp($2::float8)) THEN 'true'
+/// The [`Progress`] of the statements `$1` that began by the time `$2`. One that has run for `$3`
+/// seconds is stalled.
+const PROGRESS: &str = "
+SELECT pg_catalog.to_json(CASE
+    WHEN bool_or(may_be_ours AND date_part('epoch', now() - query_start) >= $3::float8)
+        THEN 'stalled'
+    WHEN bool_or(may_be_ours) THEN 'running'
     WHEN pg_is_in_recovery() OR bool_or(CASE pid
         WHEN pg_backend_pid() THEN state IS DISTINCT FROM 'active'
         ELSE state IS NULL AND application_name = current_setting('application_name')
-            AND coalesce(backend_xid, backend_xmin) IS NOT NULL END) THEN 'null'
-    ELSE 'false' END
-FROM pg_catalog.pg_stat_activity WHERE datname = current_database()";
+            AND coalesce(backend_xid, backend_xmin) IS NOT NULL END) THEN 'hidden'
+    ELSE 'ended' END)::text
+FROM (SELECT *, state = 'active' AND wait_event_type IS DISTINCT FROM 'Client'
+        AND strpos(query, $1) > 0 AND query_start <= to_timestamp($2::float8) AS may_be_ours
+    FROM pg_catalog.pg_stat_activity WHERE datname = current_database()) AS sessions";
 
-/// Whether the call should have had its answer by now; `false` if the server does not show that.
-/// While the call may be running, this goes on and calls `note_stall`.
+/// What the server shows of the calls that may be this process's.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Progress {
+    /// One has run for about as long as this process has waited.
+    Stalled,
+    /// Only younger ones run. They are probably those of other processes, and end soon.
+    Running,
+    Ended,
+    /// Nothing can be seen: on a standby, without `track_activities`, or if the call may have had
+    /// another user.
+    Hidden,
+}
+
+/// Whether `statement` should have had its answer by now; `false` if the server does not show that.
+/// While the statement may be running, this goes on and calls `note_stall`.
+///
+/// In a stall all processes probe, just when the application needs more connections itself. So the
+/// probe closes its connection as soon as it has seen a stall, and dials again after [`SILENCE`].
 pub(super) async fn answer_is_due(
-    settings: &Checked,
+    dialer: &Dialer,
+    statement: &str,
+    sent: Timestamp,
     note_stall: impl Fn() + Send,
 ) -> Result<bool> {
-    let Checked { dialer, run, .. } = settings;
     let runtime = &dialer.runtime;
-    let dial = || dialer.dial(|link: Link| async { Ok((link, runtime.now())) });
-    let (mut link, mut connected) = dial().await?;
+    let dial = || dialer.dial(|link: Link| async { Ok((link, runtime.now() + SILENCE)) });
+    let stall_age = (runtime.now().since(sent) / 2).as_secs_f64().to_string();
+
+    let (mut link, mut next_dial) = dial().await?;
     let latest_start = (link.ask::<f64>(NOW, &[]).await? + MARGIN.as_secs_f64()).to_string();
-    runtime.sleep(MARGIN).await;
+    let margin_end = runtime.now() + MARGIN;
+
     loop {
-        let is_running: Option<bool> = link.ask(IS_RUNNING, &[run, &latest_start]).await?;
-        if is_running != Some(true) {
-            link.close();
-            return Ok(is_running.is_some());
-        }
-        note_stall();
-        if runtime.now().since(connected) < SILENCE {
-            runtime.sleep(PROBE_DELAY / 2).await;
-        } else {
-            // A commit waits for good if its standby was promoted. The address then leads there.
-            link.close();
-            (link, connected) = dial().await?;
+        let is_within_margin = runtime.now() < margin_end;
+        match link.ask(PROGRESS, &[statement, &latest_start, &stall_age]).await? {
+            Progress::Stalled => {
+                link.close();
+                note_stall();
+                while runtime.now() < next_dial {
+                    runtime.sleep_until(next_dial.min(runtime.now() + LOOK_INTERVAL)).await;
+                    note_stall();
+                }
+
+                // A commit waits for good if its standby was promoted. The address then leads
+                // there.
+                (link, next_dial) = dial().await?;
+            }
+            _ if is_within_margin => runtime.sleep_until(margin_end).await,
+            Progress::Running => {
+                note_stall();
+                runtime.sleep(LOOK_INTERVAL).await;
+            }
+            last @ (Progress::Ended | Progress::Hidden) => {
+                link.close();
+                return Ok(last == Progress::Ended);
+            }
         }
     }
 }

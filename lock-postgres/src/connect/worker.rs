@@ -4,7 +4,7 @@ use std::{future::pending, ops::ControlFlow, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use leasehold::{Effect, Error, Result, Timestamp, backend::ServerClock, observe, timeout_at};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::{
     Link,
@@ -12,25 +12,32 @@ use super::{
     backlog::Backlog,
     connection::{Connection, Shared},
     gathering::Gathering,
-    job::{Job, Priority},
+    job::Job,
     listener::listen,
     settings::Checked,
+    sweep,
     unsent::Unsent,
 };
 use crate::{
-    error::{busy, is_conflict},
+    error::{busy, is_conflict, leaves_connection_usable},
     inbox::Inbox,
-    protocol::{Answer, Batch, Op, Reply},
+    protocol::{Answer, Batch, Reply},
 };
 
 /// How often claims that are over are deleted, unless this process is idle. This also finds a
 /// connection that has gone silent.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// Runs until all jobs are done and no more can come.
-pub(super) async fn run(shared: Arc<Shared>, arrivals: mpsc::UnboundedReceiver<Job>) {
+/// Runs until all jobs are done and no more can come. If somebody waits to be `connected`, it
+/// connects at once, and otherwise for the first job.
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    arrivals: mpsc::UnboundedReceiver<Job>,
+    connected: Option<oneshot::Sender<Result<()>>>,
+) {
     let Shared { settings, inbox, .. } = &*shared;
     let test_wanted = &Notify::new();
+    let long_sweep_wanted = &Notify::new();
     let (is_active, while_active) = watch::channel(true);
     let jobs = Jobs {
         arrivals,
@@ -45,6 +52,8 @@ pub(super) async fn run(shared: Arc<Shared>, arrivals: mpsc::UnboundedReceiver<J
         jobs,
         is_active,
         test_wanted,
+        long_sweep_wanted,
+        failed_sweeps: sweep::Failures::default(),
         connection: Connection::new(&shared),
         clock: ServerClock::default(),
         in_quarantine: false,
@@ -57,7 +66,8 @@ pub(super) async fn run(shared: Arc<Shared>, arrivals: mpsc::UnboundedReceiver<J
         }
     };
     tokio::select! {
-        () = worker.serve() => {}
+        () = worker.serve(connected) => {}
+        () = sweep::serve_long_sweeps(settings, long_sweep_wanted) => {}
         () = listening => {}
     }
 }
@@ -87,6 +97,31 @@ impl Jobs {
             self.add(job);
         }
     }
+
+    /// Runs for as long as the answer for the `sent` jobs is overdue. It fails their callers, and
+    /// those who wait behind them, unless they [wait on](Job::overdue).
+    async fn fail_overdue(
+        &mut self,
+        sent: &mut [Vec<Job>],
+        settings: &Checked,
+        server_is_at_work: impl Fn() -> bool + Send,
+    ) {
+        let runtime = &settings.dialer.runtime;
+        let timeout = settings.response_timeout.get();
+        let unanswered = Error::no_answer("batch", timeout);
+        let unsent = unanswered.clone().with_effect(Effect::None);
+
+        loop {
+            let began = runtime.now();
+            for job in sent.iter_mut().flatten() {
+                job.overdue(&unanswered, server_is_at_work());
+            }
+
+            runtime.sleep(timeout).await;
+            self.add_arrivals();
+            self.backlog.fail_overdue(began, &unsent, server_is_at_work());
+        }
+    }
 }
 
 struct Worker<'a> {
@@ -96,6 +131,8 @@ struct Worker<'a> {
     is_active: watch::Sender<bool>,
     /// The listener's request for a test message.
     test_wanted: &'a Notify,
+    long_sweep_wanted: &'a Notify,
+    failed_sweeps: sweep::Failures,
     connection: Connection<'a>,
     clock: ServerClock,
     in_quarantine: bool,
@@ -103,7 +140,13 @@ struct Worker<'a> {
 }
 
 impl Worker<'_> {
-    async fn serve(mut self) {
+    async fn serve(mut self, connected: Option<oneshot::Sender<Result<()>>>) {
+        if let Some(caller) = connected {
+            // The first call is a sweep, since a process such as the command may end before the
+            // next.
+            let _caller_may_be_gone = caller.send(self.sweep().await.map(drop));
+        }
+
         while self.serve_until_idle().await.is_continue() {
             self.is_active.send_replace(false);
             self.connection.close();
@@ -134,7 +177,7 @@ impl Worker<'_> {
             }
             // A sweep that leaves something takes turns with the jobs.
             let now = runtime.now();
-            if now >= sweep_at && self.sweep().await {
+            if now >= sweep_at && self.sweep().await.unwrap_or(true) {
                 sweep_at = runtime.now() + SWEEP_EVERY;
                 self.jobs.add_arrivals();
                 if self.jobs.activity.is_over(now) && self.jobs.backlog.next_due() == Timestamp::MAX
@@ -211,7 +254,8 @@ impl Worker<'_> {
                     // The jobs that have sat out earlier conflicts don't wait without a limit.
                     let limit = sent.before(self.settings.response_timeout.get());
                     failed = self.jobs.backlog.parts.split(failed, count);
-                    self.jobs.backlog.fail_overdue(limit, &error);
+                    let server_is_at_work = false;
+                    self.jobs.backlog.fail_overdue(limit, &error, server_is_at_work);
                 }
                 for job in failed {
                     self.jobs.activity.sent(&job, None, now);
@@ -237,32 +281,36 @@ impl Worker<'_> {
         }
     }
 
-    /// Says whether there is nothing more to do for now.
-    async fn sweep(&mut self) -> bool {
-        let job = Job::new(Priority::Usual, &Op::named("sweep"), None, Timestamp::ORIGIN);
-        let (Ok(job), Ok(link)) = (job, self.link().await) else { return true };
-        !matches!(self.call(link, &mut [vec![job]]).await.as_deref(), Ok([Answer::Done(false)]))
+    /// Sweeps once, and says whether that is all for now. It fails only if the connection does.
+    async fn sweep(&mut self) -> Result<bool> {
+        let link = self.link().await?;
+        let sent = self.settings.dialer.runtime.now();
+        let when_overdue =
+            self.jobs.fail_overdue(&mut [], self.settings, self.connection.work_detector());
+
+        match self.connection.sweep(link, when_overdue).await {
+            Ok(reply) => {
+                self.failed_sweeps = sweep::Failures::default();
+                self.take_note(&reply, sent, None);
+                Ok(!sweep::has_left_some(&reply))
+            }
+            Err(error) if leaves_connection_usable(&error) => {
+                self.failed_sweeps.add(&error, self.settings, self.long_sweep_wanted);
+                Ok(true)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// One round trip. Returns the answers to the first jobs, as far as the server had time.
     async fn call(&mut self, link: Link, jobs: &mut [Vec<Job>]) -> Result<Vec<Answer>> {
         let runtime = &self.settings.dialer.runtime;
-        let timeout = self.settings.response_timeout.get();
         let batch = |jobs: &Vec<Job>| Batch::new(jobs.iter().map(|job| &job.json));
         let batches: Vec<_> = jobs.iter().map(batch).collect();
         jobs.iter().flatten().for_each(|job| self.jobs.unsent.sending(job));
-        let when_overdue = async {
-            let error = Error::no_answer("batch", timeout);
-            jobs.iter_mut().flatten().for_each(|job| job.overdue(&error));
-            // Those behind this call don't wait for the end of a long stall either.
-            let error = error.with_effect(Effect::None);
-            loop {
-                let began = runtime.now();
-                runtime.sleep(timeout).await;
-                self.jobs.add_arrivals();
-                self.jobs.backlog.fail_overdue(began, &error);
-            }
-        };
+
+        let when_overdue =
+            self.jobs.fail_overdue(jobs, self.settings, self.connection.work_detector());
         let sent = runtime.now();
         let replies = self.connection.call(link, &batches, when_overdue).await?;
         if let Some(last) = replies.last() {

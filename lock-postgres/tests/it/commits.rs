@@ -101,10 +101,9 @@ async fn a_commit_that_waits_for_a_promoted_standby_moves_there_and_needs_no_pau
     set(&standby, "primary_conninfo", "").await;
     let standbys = "SELECT count(*) FROM pg_stat_replication";
     until("it is cut off", || async { primary.sql(standbys) == "0" }).await;
+    set(&primary, "log_statement", "all").await;
     let waiting = tokio::spawn(locker.lock("free").wait(SECOND * 15));
-    let probes = "SELECT count(*) FROM pg_stat_activity
-        WHERE application_name = 'leasehold' AND query LIKE '%pg_stat_activity%'";
-    until("a probe watches the commit", || async { primary.sql(probes) != "0" }).await;
+    until("a probe has asked", || async { primary.log().contains("strpos(query") }).await;
     standby.promote();
     assert!(waiting.await.unwrap().unwrap().token() > held.token());
     assert!(locker.is_locked("held").await.unwrap());

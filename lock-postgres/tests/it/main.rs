@@ -7,6 +7,8 @@ mod batches;
 #[cfg(feature = "__slow_tests")]
 mod busy;
 #[cfg(feature = "__slow_tests")]
+mod cleanup;
+#[cfg(feature = "__slow_tests")]
 mod clock;
 #[cfg(feature = "__slow_tests")]
 mod commits;
@@ -18,11 +20,14 @@ mod copies;
 mod cost;
 #[cfg(feature = "__slow_tests")]
 mod crowd;
+mod dropped;
 #[cfg(feature = "__slow_tests")]
 mod failover;
 #[cfg(feature = "__slow_tests")]
 mod faults;
 mod fence;
+#[cfg(feature = "__slow_tests")]
+mod followers;
 mod holding;
 #[cfg(feature = "__slow_tests")]
 mod hosts;

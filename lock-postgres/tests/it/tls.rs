@@ -52,6 +52,61 @@ mod with_the_feature {
     const UNVERIFIED: &str = "TLS is used, but the server is not verified";
     const CLEAR: &str = "the connection is in clear text";
 
+    #[cfg(feature = "__slow_tests")]
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_stall_of_commits_holds_no_second_connection_of_a_fleet_and_costs_no_lock() {
+        use crate::support::{BUSY, RUNTIME, SECOND, process};
+
+        const FLEET: usize = 10;
+        let _alone = BUSY.lock().await;
+        let authority = Authority::default();
+        let rules = "local all all trust\nhost all all 127.0.0.1/32 trust";
+        let (server, root) =
+            secured(&authority.issue(&["127.0.0.1"]), &authority.certificate, rules);
+        let relay = leasehold_test_servers::Relay::to_port(server.port());
+        let port = relay.port();
+        let url =
+            format!("postgres://postgres@127.0.0.1:{port}?sslmode=require&sslrootcert={root}");
+        let set_standby = |name: &str| {
+            server.sql(&format!("ALTER SYSTEM SET synchronous_standby_names = '{name}'"));
+            server.sql("SELECT pg_reload_conf()");
+        };
+        let count_sessions = |condition: &str| {
+            let sql = format!("SELECT count(*) FROM pg_stat_activity WHERE {condition}");
+            server.sql(&sql).parse::<usize>().unwrap()
+        };
+
+        let mut fleet = Vec::new();
+        for number in 0..FLEET {
+            let locker = process(&url).await;
+            let kept = locker.lock(format!("kept:{number}")).keep_alive().await.unwrap();
+            fleet.push((locker, kept));
+        }
+
+        set_standby("absent");
+        RUNTIME.sleep(SECOND).await;
+        let began = RUNTIME.now();
+        let dials_before = relay.connections();
+        let read = |(locker, _): &(leasehold::Locker, _)| tokio::spawn(locker.read("k").wait(LONG));
+        let readers: Vec<_> = fleet.iter().map(read).collect();
+        let mut sessions = Vec::new();
+        for _ in 0..7 {
+            RUNTIME.sleep(SECOND).await;
+            sessions.push(count_sessions("application_name = 'leasehold'"));
+        }
+        assert_eq!(count_sessions("wait_event = 'SyncRep'"), FLEET);
+        sessions.sort_unstable();
+        assert_eq!(sessions[sessions.len() / 2], FLEET, "{sessions:?}");
+        let probes = usize::try_from(RUNTIME.now().since(began).as_secs() / 4 + 1).unwrap();
+        assert!(relay.connections() - dials_before <= FLEET * probes);
+
+        set_standby("");
+        for reader in readers {
+            assert!(reader.await.unwrap().unwrap().is_valid());
+        }
+        assert!(fleet.iter().all(|(_, kept)| kept.is_valid()));
+    }
+
     #[tokio::test]
     async fn the_certificate_its_name_and_the_password_are_all_checked() {
         let authority = Authority::default();

@@ -96,7 +96,9 @@ impl Patience {
         self.stall_end.store((now + DIAL_INTERVAL).as_nanos(), SeqCst);
     }
 
-    pub(super) fn is_stalled(&self, now: Timestamp) -> bool {
+    /// Whether a probe has just shown that the connection waits for its server.
+    #[must_use]
+    pub fn is_stalled(&self, now: Timestamp) -> bool {
         now.as_nanos() < self.stall_end.load(SeqCst)
     }
 

@@ -1,0 +1,101 @@
+//! The sweep, which deletes the claims that are over.
+//!
+//! It shares the connection for calls, so the server cancels it after a short time. Beside a long
+//! transaction it can need much longer, and then gets a connection of its own. No lock depends on a
+//! sweep, so its failure is only logged.
+
+use std::time::Duration;
+
+use leasehold::{Error, Result, observe, timeout_at};
+use tokio::sync::Notify;
+
+use super::{Checked, Link};
+use crate::protocol::{Answer, Reply};
+
+/// How long the server works on a sweep on the connection for calls.
+pub(super) const SHORT_LIMIT: Duration = Duration::from_millis(250);
+
+/// The same on a connection of its own.
+const LONG_LIMIT: Duration = Duration::from_secs(60);
+
+/// After so many short sweeps in a row were cancelled, a long one follows. One is not enough, since
+/// a stall of the server cancels a sweep of many processes, which must not all connect.
+const CANCELLATIONS: u32 = 2;
+
+/// The SQLSTATE of a statement that has run into its `statement_timeout`.
+const QUERY_CANCELED: &str = "57014";
+
+/// The statements of one sweep, which return a [`Reply`]. They bypass the procedure `run`: it
+/// commits, and so can't share a round trip with the setting of a timeout.
+pub(super) fn statements(settings: &Checked, limit: Duration) -> String {
+    let millis = limit.as_millis();
+    settings.schema.rewrite(&format!(
+        r#"SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+        SET LOCAL statement_timeout = {millis};
+        SELECT pg_catalog.to_json(leasehold.apply('[{{"op":"sweep","keys":[]}}]'))::text;
+        SET LOCAL synchronous_commit = off"#
+    ))
+}
+
+/// Whether a sweep has left claims for another one.
+pub(super) fn has_left_some(reply: &Reply) -> bool {
+    matches!(reply.answers[..], [Answer::Done(false)])
+}
+
+/// The sweeps that have failed since the last success.
+#[derive(Default)]
+pub(super) struct Failures {
+    cancellations: u32,
+    has_warned: bool,
+}
+
+impl Failures {
+    /// Records the failure of a short sweep, and asks for a long one if that may help.
+    pub(super) fn add(&mut self, error: &Error, settings: &Checked, long_sweep_wanted: &Notify) {
+        if error.code() == Some(QUERY_CANCELED) {
+            self.cancellations += 1;
+            if self.cancellations == CANCELLATIONS {
+                self.cancellations = 0;
+                long_sweep_wanted.notify_waiters();
+            }
+        } else if !self.has_warned {
+            self.has_warned = true;
+            warn(settings, error);
+        }
+    }
+}
+
+/// Does a long sweep whenever one is `wanted`. This never ends.
+pub(super) async fn serve_long_sweeps(settings: &Checked, wanted: &Notify) {
+    loop {
+        wanted.notified().await;
+        if let Err(error) = Box::pin(long_sweep(settings)).await {
+            warn(settings, &error);
+        }
+    }
+}
+
+/// Connects, and sweeps until nothing is left. The server lets one process sweep at a time, so the
+/// short sweeps of all processes return at once meanwhile.
+async fn long_sweep(settings: &Checked) -> Result<()> {
+    let runtime = &settings.dialer.runtime;
+    let sql = statements(settings, LONG_LIMIT);
+    let timeout = LONG_LIMIT + settings.response_timeout.silence();
+    let mut link = settings.dialer.dial(|link: Link| async { Ok(link) }).await?;
+
+    loop {
+        let reply =
+            timeout_at(runtime.clock(), runtime.now() + timeout, link.ask_script(&sql)).await;
+        let reply = reply.ok_or_else(|| Error::no_answer("sweep", timeout))??;
+        if !has_left_some(&reply) {
+            link.close();
+            return Ok(());
+        }
+    }
+}
+
+fn warn(settings: &Checked, error: &Error) {
+    let server = &settings.dialer.server;
+    let error = error as &dyn std::error::Error;
+    observe::warn!(server, error, "can't delete old rows: locks work, but their table grows");
+}

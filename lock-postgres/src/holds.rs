@@ -1,0 +1,119 @@
+//! Knows whether the grant of a request with a minimum hold has reached its caller.
+//!
+//! The server keeps such a hold after a release. But if no caller has received the grant, no work
+//! has run, and the key must be free again. Only this process can know that.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use leasehold::{
+    __internal::Mutex, Effect, LeaseId, Result, Runtime, Timestamp, backend::AcquireRequest,
+};
+
+/// Longer than a request without an answer can still be on its way.
+const MAX_TRANSIT: Duration = Duration::from_secs(90);
+
+/// How often outdated ids are forgotten.
+const PRUNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What has become of the grant for an id.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    /// The server may have granted the lease, but no caller has received that answer.
+    Missing,
+    /// A caller has the grant. No later call with the same id changes this.
+    Received,
+}
+
+pub(crate) struct Holds {
+    runtime: Runtime,
+    ids: Mutex<Ids>,
+}
+
+#[derive(Default)]
+struct Ids {
+    /// Each with the instant until which it is remembered.
+    deliveries: BTreeMap<LeaseId, (Delivery, Timestamp)>,
+    next_pruning: Timestamp,
+}
+
+impl Holds {
+    pub(crate) fn new(runtime: Runtime) -> Self {
+        Self { runtime, ids: Mutex::default() }
+    }
+
+    /// `None` for an id without a minimum hold, and for one that needs no special release.
+    pub(crate) fn delivery(&self, id: LeaseId) -> Option<Delivery> {
+        self.ids.lock().deliveries.get(&id).map(|(delivery, _until)| *delivery)
+    }
+
+    /// Call this before `request` is sent. Its grant counts as missing if the returned value is
+    /// dropped without an answer.
+    pub(crate) fn begin_call<'a>(&'a self, request: &'a AcquireRequest) -> OpenCall<'a> {
+        let has_hold = request.min_hold().is_some();
+        let earlier = if has_hold { self.delivery(request.id()) } else { None };
+
+        // A locker may give an id up before it drops the call, and then accepts no grant for it.
+        if has_hold && request.has_single_use_id() {
+            self.remember(request.id(), Delivery::Missing, Duration::MAX);
+        }
+        OpenCall { holds: self, request, earlier, delivery: Some(Delivery::Missing) }
+    }
+
+    fn remember(&self, id: LeaseId, delivery: Delivery, time: Duration) {
+        let now = self.runtime.now();
+        let mut ids = self.ids.lock();
+
+        if now >= ids.next_pruning {
+            ids.next_pruning = now + PRUNING_INTERVAL;
+            ids.deliveries.retain(|_, (_, until)| *until > now);
+        }
+
+        let has_received = matches!(ids.deliveries.get(&id), Some((Delivery::Received, _)));
+        if !has_received || delivery == Delivery::Received {
+            ids.deliveries.insert(id, (delivery, now + time));
+        }
+    }
+}
+
+/// A try or a wait that is under way.
+pub(crate) struct OpenCall<'a> {
+    holds: &'a Holds,
+    request: &'a AcquireRequest,
+    /// What earlier calls with this id have left.
+    earlier: Option<Delivery>,
+    /// What is recorded when the call ends. `None` if nothing can have been granted.
+    delivery: Option<Delivery>,
+}
+
+impl OpenCall<'_> {
+    /// Records the outcome that the caller is about to receive.
+    pub(crate) fn end<T>(mut self, outcome: &Result<T>, is_grant: fn(&T) -> bool) {
+        self.delivery = match outcome {
+            Ok(answer) if is_grant(answer) => Some(Delivery::Received),
+            Err(error) if error.effect() == Effect::Unknown => Some(Delivery::Missing),
+            Ok(_) | Err(_) => self.earlier,
+        };
+    }
+}
+
+impl Drop for OpenCall<'_> {
+    fn drop(&mut self) {
+        let Self { holds, request, delivery, .. } = *self;
+        let Some(hold) = request.min_hold() else { return };
+        let id = request.id();
+
+        match delivery {
+            Some(Delivery::Missing) => {
+                holds.remember(id, Delivery::Missing, request.ttl().get() + MAX_TRANSIT);
+            }
+            // Nobody asks under such an id after its grant, so it takes no memory for its hold.
+            _ if request.has_single_use_id() => {
+                holds.ids.lock().deliveries.remove(&id);
+            }
+            Some(Delivery::Received) => {
+                holds.remember(id, Delivery::Received, hold.max(request.ttl().get()));
+            }
+            None => {}
+        }
+    }
+}

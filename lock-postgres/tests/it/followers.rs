@@ -1,0 +1,39 @@
+//! What waiters cost behind a holder who stays. Settings are the defaults.
+
+use futures::future::join_all;
+
+use crate::support::{Database, LONG, RUNTIME, SECOND, process, soon, until};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn in_a_queue_that_stands_still_only_those_who_may_be_next_keep_their_pace() {
+    let database = Database::new();
+    let leader = process(database.url()).await;
+    let guard = leader.lock("k").keep_alive().await.unwrap();
+
+    let relays = [database.relay(), database.relay(), database.relay()];
+    let requests = [
+        process(relays[0].url()).await.lock("k"),
+        process(relays[1].url()).await.lock("k"),
+        process(relays[2].url()).await.read("k"),
+    ];
+    let mut waiters = Vec::new();
+    for request in requests {
+        waiters.push(tokio::spawn(async { request.wait(LONG * 2).await.unwrap().token() }));
+        let waits = || async { leader.inspect("k").await.unwrap().waiters.len() == waiters.len() };
+        until("it waits", waits).await;
+    }
+
+    let calls_within = async |time| {
+        let before = relays.each_ref().map(|relay| relay.round_trips());
+        RUNTIME.sleep(time).await;
+        [0, 1, 2].map(|index| relays[index].round_trips() - before[index])
+    };
+    let [first, second, _] = calls_within(SECOND * 11).await;
+    assert!(second * 2 > first, "{first}, {second}");
+    let [first, second, reader] = calls_within(SECOND * 5).await;
+    assert!(second <= 8 && first.min(reader) > second * 2, "{first}, {second}, {reader}");
+
+    drop(guard);
+    let tokens = soon("all are served", join_all(waiters)).await;
+    assert!(tokens.into_iter().map(Result::unwrap).is_sorted(), "a waiter has lost its place");
+}
