@@ -2,14 +2,29 @@
 
 use std::{collections::HashSet, mem, time::Duration};
 
-use leasehold::{Config, Error, KeyPage, KeyState, Leader, ListRequest, Locker, Runtime};
+use leasehold::{
+    Config, ConfigBuilder, Error, KeyPage, KeyState, Leader, ListRequest, Locker, Runtime, Ttl,
+};
 
 use crate::{
     args::{Elect, Inspect, List, Revoke},
-    server::{LAST_WORDS, OutageTimeout, PAUSE, Server},
+    log,
+    server::{LAST_WORDS, LOCKER, OutageTimeout, PAUSE, Server, given},
     show,
     status::{Failure, UNAVAILABLE, say},
 };
+
+/// How long a page of `list` may take by default. Unlike other calls, it needs many round trips.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The settings of a locker that takes no lease, for which only the `op_timeout` matters. Its
+/// variable wins over `defaults`.
+fn config(defaults: ConfigBuilder) -> Result<Config, Failure> {
+    let lookup = |name: &str| given(LOCKER, name).filter(|_| name == "OP_TIMEOUT");
+    // A shorter ttl would limit the `op_timeout`.
+    let read = || defaults.ttl(Ttl::MAX.get()).variables(lookup)?.build();
+    log::with_warnings(read).map_err(|error| Failure::setting(&error.with_variable_under(LOCKER)))
+}
 
 /// Connects, asks the server a question, and signs this process off, whatever the answer is.
 ///
@@ -17,13 +32,15 @@ use crate::{
 /// be known yet. It gets no locker if nothing was ever locked on the server.
 async fn ask(
     server: &Server,
+    defaults: ConfigBuilder,
     question: impl AsyncFnOnce(Option<&Locker>) -> Result<u8, Failure>,
 ) -> Result<u8, Failure> {
+    let config = config(defaults)?;
     let Some(backend) = server.config(false)?.connect_to_look().await? else {
         return question(None).await;
     };
     let is_in_doubt = backend.warn_of_quarantine().await;
-    let locker = backend.locker(Config::default());
+    let locker = backend.locker(config);
     let status = question(Some(&locker)).await;
     let _holds_nothing = locker.shutdown(LAST_WORDS).await;
     status.map(|status| if status == 1 && is_in_doubt { UNAVAILABLE } else { status })
@@ -48,7 +65,7 @@ pub(crate) async fn inspect(args: &Inspect, server: &Server) -> Result<u8, Failu
         }
         Ok(0)
     };
-    ask(server, holders).await
+    ask(server, Config::builder(), holders).await
 }
 
 /// Prints who leads, and each change, until somebody ends this program.
@@ -61,9 +78,11 @@ pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure
         Some(leader) => show::line(&format!("{} term {}", leader.holder, leader.term)),
         None => show::line("nobody"),
     };
-    let (config, mut said_nobody) = (server.config(args.lease.verbose)?, false);
+    let config = config(Config::builder())?;
+    let settings = server.config(args.lease.verbose)?;
+    let mut said_nobody = false;
     let backend = loop {
-        match config.connect_to_look().await {
+        match settings.connect_to_look().await {
             Ok(Some(backend)) => break backend,
             Ok(None) => {
                 if !mem::replace(&mut said_nobody, true) {
@@ -74,7 +93,7 @@ pub(crate) async fn leaders(args: &Elect, server: &Server) -> Result<u8, Failure
             Err(error) => outage_timeout.after(error).await?,
         }
     };
-    let mut changes = backend.locker(Config::default()).election(&args.name).observe();
+    let mut changes = backend.locker(config).election(&args.name).observe();
     loop {
         match changes.next().await {
             Ok(leader) => {
@@ -115,7 +134,7 @@ pub(crate) async fn list(args: &List, server: &Server) -> Result<u8, Failure> {
             }
         }
     };
-    ask(server, pages).await
+    ask(server, Config::builder().op_timeout(PAGE_TIMEOUT), pages).await
 }
 
 /// Takes a key away from whoever holds it.
@@ -129,5 +148,5 @@ pub(crate) async fn revoke(args: &Revoke, server: &Server) -> Result<u8, Failure
         show::line(&leases.to_string())?;
         Ok(u8::from(leases == 0))
     };
-    ask(server, revoking).await
+    ask(server, Config::builder(), revoking).await
 }

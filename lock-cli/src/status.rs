@@ -172,6 +172,7 @@ fn in_own_words(error: &Error) -> String {
         ("root_certificate", "--cacert"),
         ("client_certificate", "--cert"),
         ("client_key", "--key"),
+        ("unsafe_settings", "LEASEHOLD_REDIS_UNSAFE_SETTINGS"),
         ("sentinel_user", "LEASEHOLD_REDIS_SENTINEL_USER"),
         ("sentinel_password", "LEASEHOLD_REDIS_SENTINEL_PASSWORD"),
     ] {

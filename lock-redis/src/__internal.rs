@@ -3,8 +3,18 @@
 
 use std::sync::Arc;
 
+use leasehold::__internal::Timeout;
+
 use crate::config::RedisConfig;
 pub use crate::config::{Machine, Socket};
+
+/// The same settings for the command: a single call waits for its answer while the server is seen
+/// to hold it back, as in a pause of writes. A `response_timeout` that the user has set still
+/// holds.
+pub const fn outwaiting_stalls(mut config: RedisConfig) -> RedisConfig {
+    config.outwaits_stalls = matches!(config.response_timeout, Timeout::Default(_));
+    config
+}
 
 /// The same settings for a process on a simulated machine.
 pub fn on_machine(mut config: RedisConfig, machine: Arc<dyn Machine>) -> RedisConfig {

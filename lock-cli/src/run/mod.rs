@@ -11,7 +11,10 @@ mod terms;
 mod waiting;
 mod watching;
 
-use std::time::Duration;
+use std::{
+    io::{self, IsTerminal as _},
+    time::Duration,
+};
 
 use leasehold::{Error, Guard, LockKey, Locker, Loss, Release, Runtime, Timestamp, timeout_at};
 
@@ -58,7 +61,8 @@ async fn hold(terms: &Terms, program: &Program, settings: &Settings) -> Result<u
     let mut signals = Signals::listen(program.signal_first)?;
     let runtime = Runtime::tokio();
     let away = |error: &Error| {
-        if terms.verbose || terms.again {
+        // Cron would mail this line, also about an outage that the job outlasts.
+        if terms.verbose || terms.again || io::stderr().is_terminal() {
             say(format_args!("no lock yet, trying again: {error}"));
         }
     };

@@ -88,6 +88,11 @@ impl Terms {
         self.key_wait.is_zero() || !self.min_hold.is_zero()
     }
 
+    /// How long a request that does not wait for its key waits for a slow answer. Zero for others.
+    pub(crate) fn answer_wait(&self) -> Duration {
+        if self.key_wait.is_zero() { answer_wait(&self.config) } else { Duration::ZERO }
+    }
+
     /// The terms of a candidate. It waits for ever, since it may be needed later.
     pub(crate) fn of_elect(args: &Elect, server: Option<Kind>) -> Result<Self, Failure> {
         let (config, kill_after) = config(&args.lease, &args.program, Some(Duration::MAX), server)?;
@@ -135,11 +140,15 @@ fn config(
 fn for_one_try(config: Config, server_wait: Duration) -> Result<Config, Error> {
     // To a try with a minimum hold, this `wait` is the time for the server.
     let config = ConfigBuilder::from(config).wait(server_wait).build()?;
-    if given(LOCKER, "OP_TIMEOUT").is_some() {
-        return Ok(config);
-    }
-    let timeout = ANSWER_WAIT.min(config.ttl().get() / 3);
+    let timeout = answer_wait(&config);
     Ok(with_min_try_timeout(config, timeout))
+}
+
+fn answer_wait(config: &Config) -> Duration {
+    match given(LOCKER, "OP_TIMEOUT") {
+        Some(_) => config.op_timeout(),
+        None => ANSWER_WAIT.min(config.ttl().get() / 3),
+    }
 }
 
 /// Checks flags and variables together. A variable that a flag replaces is not even read.

@@ -94,6 +94,7 @@ impl Asked<'_> {
     /// Returns when the server has granted nothing for too long.
     async fn server_is_away(&self, outage_timeout: &mut OutageTimeout<'_>) -> Error {
         let runtime = self.locker.runtime();
+        let answer_due = runtime.now() + self.terms.answer_wait();
         runtime.sleep(PAUSE).await;
         loop {
             let away = match self.backend.quarantine().await {
@@ -108,6 +109,9 @@ impl Asked<'_> {
                 }
                 Some(error) => {
                     if let Err(error) = outage_timeout.after(error).await {
+                        // The check also fails behind a try on which the server is at work. If the
+                        // server is really away, that try fails by itself.
+                        runtime.sleep_until(answer_due).await;
                         return error;
                     }
                 }

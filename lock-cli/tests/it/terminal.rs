@@ -115,3 +115,20 @@ fn the_end_of_a_command_that_ignores_ctrl_z_stops_nobody() {
     place.line("done");
     assert_eq!((&*place.line("ended"), &*place.read("stopped")), ("3 0", ""));
 }
+
+#[test]
+fn only_a_terminal_gets_an_early_line_about_a_missing_server() {
+    let place = Place::new();
+    let missing = place.file("missing").display().to_string();
+
+    for url in [format!("redis+unix://{missing}"), format!("host={missing} dbname=shop")] {
+        let script =
+            format!("LEASEHOLD_REDIS_QUARANTINE= $L --url '{url}' run --server-wait 1 k true");
+        let at_terminal = place.script(true, &script);
+        let under_cron = place.script(false, &script).ended();
+
+        assert_eq!((under_cron.status, under_cron.err.lines().count()), (69, 1));
+        let shown = at_terminal.ended().out;
+        assert_eq!(shown.matches("no lock yet, trying again").count(), 1, "{shown}");
+    }
+}

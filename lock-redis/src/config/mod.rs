@@ -65,6 +65,8 @@ pub struct RedisConfig {
     pub(crate) prefix: String,
     pub(crate) lanes: usize,
     pub(crate) response_timeout: Timeout,
+    /// See [`outwaiting_stalls`](crate::__internal::outwaiting_stalls).
+    pub(crate) outwaits_stalls: bool,
     pub(crate) connection_timeout: Timeout,
     pub(crate) user_timeout: Timeout,
     tombstone_ttl: Option<Duration>,
@@ -114,6 +116,7 @@ impl RedisConfig {
             prefix: "lh".to_owned(),
             lanes: 1,
             response_timeout: Timeout::Default(Duration::from_millis(500)),
+            outwaits_stalls: false,
             connection_timeout: Timeout::Default(SILENCE),
             user_timeout: Timeout::Default(Duration::from_secs(5)),
             tombstone_ttl: None,

@@ -57,6 +57,7 @@ pub(crate) struct Dialer {
     sentinels_share_login: AtomicBool,
     name: String,
     pub(crate) response_timeout: Timeout,
+    pub(crate) outwaits_stalls: bool,
     pub(crate) connection_timeout: Timeout,
     pub(crate) runtime: Runtime,
     /// The same, for the wait for an answer: a server does not follow a virtual clock.
@@ -83,6 +84,7 @@ impl Dialer {
             sentinels_share_login: AtomicBool::new(false),
             name: config.name(),
             response_timeout: config.response_timeout,
+            outwaits_stalls: config.outwaits_stalls,
             connection_timeout: config.connection_timeout,
             runtime: config.runtime.clone(),
             real_time: match config.runtime.clone() {

@@ -109,6 +109,9 @@ impl Tries {
         {
             return pending().await;
         }
+        if node.connector.outwaits_stalls() && self.resend.deadline().is_none() {
+            link.commands().outwait_stall().await;
+        }
         link.overdue(self.until.max(self.written + node.connector.response_timeout())).await
     }
 
