@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{Clock, Config, Runtime};
+use crate::{Clock, Config, Error, Runtime};
 pub use crate::{
     backend::patience::{DIAL_INTERVAL, PROBE_DELAY, Patience, SILENCE, Timeout},
     mutex::Mutex,
@@ -21,6 +21,13 @@ pub mod event {
         observe::event::{copy, is_wanted, post},
         this_thread::is_on_background_thread,
     };
+}
+
+/// Says whether the error is a refused login to a server that has accepted this process before.
+/// Jobs and elections outlast that, unlike any other `Denied`.
+#[must_use]
+pub fn with_refused_relogin(error: Error, is_refused: bool) -> Error {
+    error.with_refused_relogin(is_refused)
 }
 
 /// The same runtime with another clock.

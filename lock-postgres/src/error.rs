@@ -2,7 +2,7 @@
 
 use std::{error::Error as _, fmt::Debug, io};
 
-use leasehold::{Effect, Error, ErrorKind};
+use leasehold::{__internal::with_refused_relogin, Effect, Error, ErrorKind};
 use tokio_postgres::error::{DbError, Severity};
 
 /// What PgBouncer says of a refusal that lasts until somebody changes a setting.
@@ -55,10 +55,20 @@ fn with_remedy(message: &str) -> String {
 
 /// The error of a statement that was sent, or of an attempt to connect.
 pub(crate) fn failed(error: tokio_postgres::Error) -> Error {
-    match error.as_db_error() {
+    let error = match error.as_db_error() {
         Some(refusal) => refused(refusal),
         None => broken(&error).with_source(error),
-    }
+    };
+
+    // A pooler can report a refused login in answer to any statement. The dialer clears this flag
+    // until the server has accepted it once.
+    let is_refused = refuses_login(&error);
+    with_refused_relogin(error, is_refused)
+}
+
+/// Whether a login or a certificate was refused, as opposed to a missing privilege or database.
+fn refuses_login(error: &Error) -> bool {
+    error.kind() == ErrorKind::Denied && !matches!(error.code(), Some("42501" | "3D000"))
 }
 
 /// The server said why.

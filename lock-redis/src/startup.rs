@@ -17,7 +17,7 @@ use leasehold::{
 use crate::{
     config::RedisConfig,
     connection::Dialer,
-    error::{connecting_to, unavailable},
+    error::{connecting_to, never_accepted, unavailable},
     ops::{self, Core, RefusalLog, SentIds},
     queue::Queue,
     recovery::{Process, SHORT_QUARANTINE},
@@ -106,8 +106,9 @@ impl Startup {
             let config = &self.config;
             // A request may still reach the server this long after it was sent.
             let max_transit = config.max_transit();
+            let nodes = Nodes::connect(config, dialer, &self.process).await;
             let core = Arc::new(Core {
-                nodes: Opaque::new(Nodes::connect(config, dialer, &self.process).await?),
+                nodes: Opaque::new(nodes.map_err(never_accepted)?),
                 refusal_log: RefusalLog::new(config.server.addresses()?, config.runtime.clone()),
                 process: Arc::clone(&self.process),
                 keyspace: config.keyspace()?,

@@ -45,6 +45,8 @@ struct Inner {
     held: Option<Held>,
     /// How long the request has waited in vain.
     wait: Option<Duration>,
+    /// Whether a server that has accepted this process before now refuses its login.
+    is_refused_relogin: bool,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
@@ -63,6 +65,7 @@ impl Error {
             code: None,
             held: None,
             wait: None,
+            is_refused_relogin: false,
             source: None,
         }))
     }
@@ -176,6 +179,11 @@ impl Error {
         self
     }
 
+    pub(crate) fn with_refused_relogin(mut self, is_refused: bool) -> Self {
+        self.0.is_refused_relogin = is_refused;
+        self
+    }
+
     /// The same error, with its cause.
     #[must_use]
     pub fn with_source(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
@@ -244,10 +252,13 @@ impl Error {
     }
 
     /// Whether a later request under a new id may succeed. A server that has lost its data grants
-    /// greater tokens again as soon as its clock has caught up.
+    /// greater tokens again as soon as its clock has caught up, and a login that has worked
+    /// before may be refused only while its password is being changed.
     pub(crate) fn may_pass(&self) -> bool {
         use ErrorKind::{FenceRegressed, IdReused, LeaseLost};
-        self.is_retryable() || matches!(self.kind(), LeaseLost | IdReused | FenceRegressed)
+        self.is_retryable()
+            || self.0.is_refused_relogin
+            || matches!(self.kind(), LeaseLost | IdReused | FenceRegressed)
     }
 
     /// Whether someone else had the key for all of the wait. A server that does not answer in time

@@ -10,6 +10,8 @@ mod environment;
 #[cfg(feature = "__slow_tests")]
 mod jobs;
 #[cfg(feature = "__slow_tests")]
+mod logins;
+#[cfg(feature = "__slow_tests")]
 mod losing;
 mod operating;
 mod postgres;

@@ -55,6 +55,7 @@ impl PostgresConfig {
             login: Login { provider: self.credentials.clone(), passfile },
             inherited,
             timeout: timeout("connection_timeout", self.connection_timeout)?,
+            was_accepted: Default::default(),
             runtime: self.runtime.clone(),
         })
     }

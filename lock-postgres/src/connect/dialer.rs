@@ -1,10 +1,18 @@
 //! Finds the primary among the hosts of a url, and logs in.
 
-use std::{net::IpAddr, time::Duration};
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use leasehold::{
-    __internal::Timeout, Effect, Error, ErrorKind, Result, Runtime, observe, timeout_at,
+    __internal::{Timeout, with_refused_relogin},
+    Effect, Error, ErrorKind, Result, Runtime, observe, timeout_at,
 };
 use tokio_postgres::{
     Config,
@@ -55,6 +63,8 @@ pub(crate) struct Dialer {
     pub(crate) server: String,
     pub(crate) timeout: Timeout,
     pub(crate) runtime: Runtime,
+    /// Whether this dialer or a clone has ever made a connection.
+    pub(crate) was_accepted: Arc<AtomicBool>,
 }
 
 impl Dialer {
@@ -65,8 +75,12 @@ impl Dialer {
     {
         let dialing = Box::pin(async { then(self.connect().await?).await });
         let dialed = self.timeout.connect(self.runtime.clock(), dialing).await;
+        let is_accepted = matches!(dialed, Some(Ok(_)));
+        let was_accepted = self.was_accepted.fetch_or(is_accepted, Ordering::Relaxed);
+
         dialed.unwrap_or_else(|| Err(Error::no_answer("connect", self.timeout.get()))).map_err(
             |error| {
+                let error = if was_accepted { error } else { with_refused_relogin(error, false) };
                 let error = self.inherited.explain(error.with_effect(Effect::None));
                 error.with_context(format_args!("can't use {}", self.server))
             },

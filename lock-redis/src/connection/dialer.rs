@@ -167,7 +167,7 @@ impl Dialer {
                 None => "they ask for a login, and not that of the server: give `sentinel_password`, and `sentinel_user` unless it is `default`",
             };
             let denied = Error::new(ErrorKind::Denied, Effect::None, message);
-            error.code().into_iter().fold(denied, Error::with_code)
+            error::flag_refused_login(error.code().into_iter().fold(denied, Error::with_code))
         })
     }
 

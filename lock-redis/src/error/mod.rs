@@ -5,7 +5,7 @@ mod tls;
 
 use std::{borrow::Cow, error::Error as _, fmt};
 
-use leasehold::{Effect, Error, ErrorKind};
+use leasehold::{__internal::with_refused_relogin, Effect, Error, ErrorKind};
 use redis::RedisError;
 
 pub(crate) use refusal::Lack;
@@ -79,6 +79,21 @@ pub(crate) fn overdue() -> Error {
 
 /// The error for a failure to connect: nothing of the operation was sent.
 pub(crate) fn connecting(error: RedisError) -> Error {
+    flag_refused_login(read_failure_to_connect(error))
+}
+
+/// Lets jobs and elections outlast a refused login or certificate, but no missing permission.
+pub(crate) fn flag_refused_login(error: Error) -> Error {
+    let is_refused = error.kind() == ErrorKind::Denied && error.code() != Some("NOPERM");
+    with_refused_relogin(error, is_refused)
+}
+
+/// The error of a backend that has never been connected. Nothing outlasts its refused login.
+pub(crate) fn never_accepted(error: Error) -> Error {
+    with_refused_relogin(error, false)
+}
+
+fn read_failure_to_connect(error: RedisError) -> Error {
     if let Some(lasting) = tls::read(&text_of(&error)) {
         return lasting.with_source(error);
     }
