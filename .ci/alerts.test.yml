@@ -64,3 +64,186 @@ tests:
       - expr: count by (outcome) (ALERTS{alertname="LeaseholdJobNotDone", alertstate="firing"})
         eval_time: 8m
         exp_samples: [{ labels: '{outcome="missed"}', value: 1 }]
+
+  # The alert for a missing success. Unless a name says otherwise, the job is daily, with starts at 600 s and 87000 s.
+  # The instances a and b are the first processes, and c replaces them.
+  - name: work that returns an error fires
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_done_until_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x30
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x30
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="b"}'
+        values: 600+0x10 87000+0x19
+    promql_expr_test:
+      - expr: &ever_overdue max_over_time(ALERTS{alertname="LeaseholdJobOverdue", alertstate="firing"}[2d])
+        eval_time: 12m
+        exp_samples: []
+      - expr: &overdue count by (family) (ALERTS{alertname="LeaseholdJobOverdue", alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{ labels: '{family="report"}', value: 1 }]
+
+  - name: a job that has never succeeded fires, also if it failed before the first scrape
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: _x20 600+0x10
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="b"}'
+        values: _x20 87000+0x10
+    promql_expr_test:
+      - expr: *overdue
+        eval_time: 23m
+        exp_samples: [{ labels: '{family="report"}', value: 1 }]
+
+  - name: a run that a deployment cuts off fires, although the new process finds its mark
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_done_until_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x12 stale
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x12 stale
+      - series: 'leasehold_job_working_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 0+0x9 600+0x2 stale
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="c"}'
+        values: _x13 87000+0x120
+    promql_expr_test:
+      - expr: *overdue
+        eval_time: 16m
+        exp_samples: [{ labels: '{family="report"}', value: 1 }]
+      - expr: *overdue
+        eval_time: 2h
+        exp_samples: [{ labels: '{family="report"}', value: 1 }]
+
+  - name: a host that is killed in its first run and restarts at once fires
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x11 87000+0x20
+      - series: 'leasehold_job_working_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: _x10 600 600 stale
+    promql_expr_test:
+      - expr: *overdue
+        eval_time: 15m
+        exp_samples: [{ labels: '{family="report"}', value: 1 }]
+
+  - name: with until_done, work that keeps failing fires until it succeeds
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x29 87000+0x5
+      - series: 'leasehold_job_working_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: _x10 600 0+0x24
+      - series: 'leasehold_job_done_until_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x29 87000+0x5
+    promql_expr_test:
+      - expr: *overdue
+        eval_time: 15m
+        exp_samples: [{ labels: '{family="report"}', value: 1 }]
+      - expr: *overdue
+        eval_time: 31m
+        exp_samples: []
+
+  - name: with until_done, a panic that ends the job on both hosts fires
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x20
+      - series: 'leasehold_job_working_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: _x10 0+0x10
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="b"}'
+        values: 600+0x20
+      - series: 'leasehold_job_working_timestamp_seconds{job="shop", family="report", instance="b"}'
+        values: _x10 0+0x10
+    promql_expr_test:
+      - expr: *overdue
+        eval_time: 15m
+        exp_samples: [{ labels: '{family="report"}', value: 1 }]
+
+  - name: a deployment after which no process takes part fires, and a retired job is forgotten after a day
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x8 stale
+      - series: 'leasehold_job_done_until_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x8 stale
+    promql_expr_test:
+      - expr: *overdue
+        eval_time: 15m
+        exp_samples: [{ labels: '{family="report"}', value: 1 }]
+      - expr: *overdue
+        eval_time: 26h
+        exp_samples: []
+
+  - name: an hourly run that succeeds just after its period does not fire
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x70 4200 7800+0x20
+      - series: 'leasehold_job_working_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: _x10 600+0x59 0 4200 0+0x20
+      - series: 'leasehold_job_done_until_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x70 4200 7800+0x20
+    promql_expr_test:
+      - expr: *ever_overdue
+        eval_time: 90m
+        exp_samples: []
+
+  - name: an hourly run that hangs fires after the next start
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x80
+      - series: 'leasehold_job_working_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: _x10 600+0x59 0+0x10
+    promql_expr_test:
+      - expr: *ever_overdue
+        eval_time: 70m
+        exp_samples: []
+      - expr: *overdue
+        eval_time: 73m
+        exp_samples: [{ labels: '{family="report"}', value: 1 }]
+
+  - name: a deployment of all hosts after the success of a weekly job does not fire, even when that success is forgotten
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 600+0x10 605400 stale
+      - series: 'leasehold_job_done_until_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: _x11 605400 stale
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="b"}'
+        values: 600+0x11 605400 stale
+      - series: 'leasehold_job_done_until_timestamp_seconds{job="shop", family="report", instance="b"}'
+        values: 600+0x12 stale
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="c"}'
+        values: _x13 605400+0x1600
+    promql_expr_test:
+      - expr: *ever_overdue
+        eval_time: 26h
+        exp_samples: []
+
+  - name: a job of every minute that is working at each scrape does not fire
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 0+60x20
+      - series: 'leasehold_job_working_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 0+60x20
+      - series: 'leasehold_job_done_until_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 0+60x20
+    promql_expr_test:
+      - expr: *ever_overdue
+        eval_time: 20m
+        exp_samples: []
+
+  - name: the same job fires if none of its runs succeeds
+    interval: 1m
+    input_series:
+      - series: 'leasehold_job_pending_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 0+60x20
+      - series: 'leasehold_job_working_timestamp_seconds{job="shop", family="report", instance="a"}'
+        values: 0+60x20
+    promql_expr_test:
+      - expr: *overdue
+        eval_time: 6m
+        exp_samples: [{ labels: '{family="report"}', value: 1 }]

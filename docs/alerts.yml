@@ -38,6 +38,21 @@ groups:
           summary: "a periodic job of {{ $labels.job }} was not done ({{ $labels.outcome }})"
           description: The service's log has a line `job failed` or `job missed its period`, with the job's key and the cause.
 
+      # The start of the first period that lacks a success. The windows remember processes that have ended.
+      # That of the successes is longer, so that a period is forgotten before its success is.
+      - record: family:leasehold_job_due_timestamp_seconds:max
+        expr: max by (job, family) (max_over_time(leasehold_job_done_until_timestamp_seconds[25h]) or min by (job, family) (min_over_time(leasehold_job_pending_timestamp_seconds[24h])))
+
+      - alert: LeaseholdJobOverdue
+        # 120 s let a success be scraped. A run holds the alert back only if no earlier success is missing.
+        expr: time() - family:leasehold_job_due_timestamp_seconds:max > 120 unless min by (job, family) (leasehold_job_working_timestamp_seconds > 0) <= family:leasehold_job_due_timestamp_seconds:max
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the job {{ $labels.family }} of {{ $labels.job }} is due, and has not succeeded"
+          description: Look for `job failed`, `job missed its period` or `job ended` in the service's log. Without such a line, a crash has cut the run off, the run hangs, or no process has the job.
+
       - alert: LeaseholdServerRestarted
         expr: max by (job) (increase(leasehold_quarantines_total[5m])) > 0
         labels:

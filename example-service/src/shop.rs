@@ -46,7 +46,8 @@ impl Shop {
 
     /// One instance writes the report of each period.
     pub(crate) async fn report_every(self, period: Duration) -> Result<()> {
-        let job = self.locker.job("report", period).stop_on(&self.stop);
+        let job =
+            self.locker.job("report", period).catch_panics().family("report").stop_on(&self.stop);
         let reporting = job.run(async |lease, start| {
             let second = start.duration_since(UNIX_EPOCH)?.as_secs();
             self.books.write_report(&lease, second.try_into()?).await

@@ -34,7 +34,8 @@ pub enum ErrorKind {
     Unsupported,
     /// The locker was shut down.
     Closed,
-    /// An unexpected reply, or a bug of Leasehold: report it.
+    /// An unexpected reply, or a bug of Leasehold: report it. [`Job::once`](crate::Job::once)
+    /// also has this kind for a panic of your work that it [caught](crate::Job::catch_panics).
     Internal,
 }
 

@@ -76,6 +76,10 @@ mod enabled {
         Change::Set(series, value.as_secs_f64()).report();
     }
 
+    pub(crate) fn set_seconds_under(metric: &Metric, values: &[&'static str], value: Duration) {
+        Change::SetUnder(Box::new(under(metric, values)), value.as_secs_f64()).report();
+    }
+
     pub(crate) fn flush(timeout: Duration) -> bool {
         CHANGES.flush(timeout)
     }
@@ -88,6 +92,7 @@ mod enabled {
         CountUnder(Box<Key>),
         Record(Series, f64),
         Set(Series, f64),
+        SetUnder(Box<Key>, f64),
         Decrement(Gauge),
     }
 
@@ -113,6 +118,7 @@ mod enabled {
                 Self::CountUnder(series) => counter(&series).increment(1),
                 Self::Record(series, value) => histogram(series).record(value),
                 Self::Set(series, value) => gauge(series).set(value),
+                Self::SetUnder(series, value) => gauge(&series).set(value),
                 Self::Decrement(gauge) => gauge.decrement(1),
             }
         }
@@ -216,6 +222,7 @@ mod disabled {
     pub(crate) const fn seconds(_: Series, _: Duration) {}
     pub(crate) const fn number(_: Series, _: u32) {}
     pub(crate) const fn set_seconds(_: Series, _: Duration) {}
+    pub(crate) const fn set_seconds_under(_: &Metric, _: &[&'static str], _: Duration) {}
     pub(crate) const fn describe() {}
 
     pub(crate) const fn flush(_: Duration) -> bool {

@@ -1,8 +1,11 @@
-//! How the run of a job ended, as this process saw it.
+//! The runs of a job, as this process sees them.
 
-use std::fmt::Display;
+use std::{fmt::Display, time::Duration};
 
-use super::emit::{self, series};
+use super::{
+    emit::{self, series},
+    metric::{JOB_DONE_UNTIL, JOB_PENDING, JOB_WORKING, Metric},
+};
 use crate::{Error, LockKey};
 
 pub(crate) fn completed(key: &LockKey, run: &str) {
@@ -31,4 +34,65 @@ pub(crate) fn missed(key: &LockKey, run: &str, cause: &dyn Display) {
 
 pub(crate) fn unmarked(key: &LockKey, run: &str, error: &Error) {
     super::warn!(%key, run, %error, "job may be repeated: it is completed, but its mark is not set");
+}
+
+pub(crate) fn login_refused(key: &LockKey, run: &str, error: &Error) {
+    super::warn!(%key, run, %error, "job can't log in, trying again");
+}
+
+pub(crate) fn put_off(key: &LockKey, wait: Duration) {
+    super::warn!(%key, ?wait, "job is put off: the clock was set back, and no period is repeated");
+}
+
+/// Logs that the loop of a job has ended, although nobody stopped it.
+pub(crate) fn ended(key: Option<&LockKey>, cause: &dyn Display) {
+    let key = key.map(tracing::field::display);
+    let cause = cause.to_string();
+    tracing::error!(key, cause = cause.as_str(), "job ended: this process runs it no more");
+}
+
+/// Reports one period in the gauges from which `docs/alerts.yml` tells that a success is missing.
+/// Without a family it reports nothing. The instants are times since 1970.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Progress {
+    pub(crate) family: Option<&'static str>,
+    pub(crate) start: Duration,
+    pub(crate) next_start: Duration,
+}
+
+impl Progress {
+    /// This period needs a run. A failure leaves the gauge so, and a later scrape still sees it.
+    pub(crate) fn pending(self) {
+        self.set(&JOB_PENDING, self.start);
+    }
+
+    pub(crate) fn working(self) -> Option<Working> {
+        self.set(&JOB_WORKING, self.start);
+        self.family.map(|_| Working(self))
+    }
+
+    /// Only the host that has begun the run knows whether it has succeeded.
+    pub(crate) fn begun_elsewhere(self) {
+        self.set(&JOB_PENDING, self.next_start);
+    }
+
+    pub(crate) fn succeeded(self) {
+        self.set(&JOB_DONE_UNTIL, self.next_start);
+        self.set(&JOB_PENDING, self.next_start);
+    }
+
+    fn set(self, gauge: &Metric, instant: Duration) {
+        if let Some(family) = self.family {
+            emit::set_seconds_under(gauge, &[family], instant);
+        }
+    }
+}
+
+/// Shows a run as working until it is dropped.
+pub(crate) struct Working(Progress);
+
+impl Drop for Working {
+    fn drop(&mut self) {
+        self.0.set(&JOB_WORKING, Duration::ZERO);
+    }
 }

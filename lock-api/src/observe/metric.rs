@@ -78,7 +78,7 @@ metrics! {
     WAIT: Histogram Seconds "leasehold_wait_seconds" ["outcome" OUTCOMES]
         "Duration of acquisitions, whatever their outcome.",
     CONTENTION: Counter Count "leasehold_contention_total" ["reason" &["lease", "queue", "quarantine"]]
-        "Acquisitions that were held or timed out, by reason. `quarantine` stays at 0: that is a failure.",
+        "Acquisitions that were held or timed out, by reason. The reason `quarantine` is always 0, since a request that a quarantine refuses counts as failed.",
     ACQUIRING: Gauge Count "leasehold_acquiring" []
         "Acquisitions in progress in this process, including those that wait.",
     QUEUE_AHEAD: Histogram Count "leasehold_queue_ahead" []
@@ -117,6 +117,12 @@ metrics! {
         "Events and changes of metrics that were dropped, because the log or the recorder was blocked.",
     JOB_RUNS: Counter Count "leasehold_job_runs_total" ["outcome" &["completed", "elsewhere", "failed", "missed"]]
         "Periods of jobs as this process saw them end: completed here, done elsewhere, failed (here, and no host repeats it), or missed (not seen done in time).",
+    JOB_PENDING: Gauge Seconds "leasehold_job_pending_timestamp_seconds" ["family" &[]]
+        "Start of the job's latest period, or of the next one once this process has completed the run or found it done elsewhere.",
+    JOB_WORKING: Gauge Seconds "leasehold_job_working_timestamp_seconds" ["family" &[]]
+        "Start of the period that this process works on. It is 0 without a run, while it repeats work that failed here, and once the next period has begun.",
+    JOB_DONE_UNTIL: Gauge Seconds "leasehold_job_done_until_timestamp_seconds" ["family" &[]]
+        "Start of the period after the job's last success that this process knows of.",
 }
 
 /// Bounds for histograms in seconds: from a fast answer to the longest lease.

@@ -27,6 +27,9 @@
 //! | `WARN` | `job failed` | the work of a job returned an error, or was cut off |
 //! | `WARN` | `job missed its period` | this process gave a period up that it has not seen done |
 //! | `WARN` | `job may be repeated` | a run was completed, but the server did not take its mark |
+//! | `WARN` | `job can't log in`, `campaign failed` | a job or a candidate has failed to ask the server, and tries again |
+//! | `WARN` | `job is put off` | the clock was set back to before a period that this process took part in |
+//! | `ERROR` | `job ended`, `candidacy ended` | the loop of a job or an election ended by an error or a panic |
 //! | `WARN` | `asking again` | a waiter's grant had run out when its task took it |
 //! | `WARN` | `dropped as the owner` | an election that had claimed the ownership was dropped without resigning it |
 //! | `TRACE` | `renewed` | the keep-alive extended a lease |
@@ -174,6 +177,12 @@ pub(crate) fn dropped_as_owner(key: &LockKey) {
         "dropped as the owner: the election is gone, so another process can claim it now. Keep the election in a variable while \
          you work, and end with `resign_ownership`"
     );
+}
+
+/// Logs that the loop of an election has ended, although nobody stopped it.
+pub(crate) fn candidacy_ended(key: Option<&LockKey>, cause: &str) {
+    let key = key.map(tracing::field::display);
+    tracing::error!(key, cause, "candidacy ended: this process campaigns no more");
 }
 
 /// Logs that an administrator took the key away.

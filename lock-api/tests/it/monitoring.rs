@@ -15,7 +15,7 @@ fn page(name: &str) -> String {
 /// The metrics in a query, each with the labels that it uses.
 fn named(expression: &str) -> Vec<(String, Vec<String>)> {
     let words = |text: &str| -> Vec<String> {
-        let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        let word = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
         text.split(|c| !word(c)).filter(|it| !it.is_empty()).map(str::to_owned).collect()
     };
     let by = expression.split("by (").nth(1).and_then(|rest| rest.split(')').next());
@@ -74,7 +74,10 @@ fn the_alerts_are_on_metrics_and_labels_that_exist() {
     let rules = page("alerts.yml");
     let expressions: Vec<_> =
         rules.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).collect();
-    assert_eq!(expressions.len(), rules.matches("- alert: ").count());
+    assert_eq!(
+        expressions.len(),
+        rules.matches("- alert: ").count() + rules.matches("- record: ").count()
+    );
     for expression in expressions {
         let named = named(expression);
         assert!(!named.is_empty(), "{expression}");

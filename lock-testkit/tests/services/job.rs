@@ -85,6 +85,32 @@ fn on_redis_a_mark_outlasts_its_author_and_the_data() {
 
 #[cfg(feature = "redis")]
 #[test]
+fn on_redis_a_waiting_host_keeps_the_mark_of_one_that_dies_with_the_server() {
+    let begun = Arc::new(Mutex::new(0));
+    let client = |node: Node| {
+        let begun = Arc::clone(&begun);
+        async move {
+            let job = node.locker_with(Config::default()).job("report", PERIOD * 3);
+            let running = job.once("1", async |lease| {
+                node.watch(&lease);
+                *begun.lock().unwrap() += 1;
+                node.point("work").await;
+                sleep(Duration::from_secs(60)).await;
+                Ok::<_, String>(())
+            });
+            assert_eq!(running.await.unwrap(), leasehold::JobOutcome::DoneElsewhere);
+        }
+    };
+
+    let plan = "crash holder for 40s before work 1 plus 10s; restart server without data at 20s";
+    let sim = Sim::new(1).on_redis(SimRedis::one_server()).clients(2).ttl(TTL);
+    let run = sim.plan(plan.parse().unwrap()).run(client);
+    assert_eq!((run.findings, run.missed), (vec![], vec![]));
+    assert_eq!(*begun.lock().unwrap(), 1);
+}
+
+#[cfg(feature = "redis")]
+#[test]
 fn a_job_runs_on_each_setup_of_redis() {
     let restart = "restart server without data for 13s at 95s";
     for (redis, until_done, plan) in [

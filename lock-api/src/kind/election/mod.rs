@@ -32,21 +32,31 @@ use crate::{IntoLockKey, LockBackend, LockKey, LockRequest, Locker, Result};
 /// `max_lifetime` of the [`Config`](crate::Config) a leader's lease is not renewed any more, and
 /// ends after one ttl at the most.
 ///
-/// ```
-/// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
+/// ```no_run
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> anyhow::Result<()> {
 /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-/// let election = locker.election("scheduler").label("node-1");
+/// # struct Pool;
+/// # let pool = Pool;
+/// let election = locker.election("relay");
+/// let leading = tokio::spawn(async move {
+///     // The task owns the pool, and each term borrows it. A lost lease stops the work.
+///     let relay = async |lease| {
+///         while let Some(message) = next_message(&pool).await? {
+///             send(message, &lease).await?;
+///         }
+///         anyhow::Ok(())
+///     };
+///     election.run(relay).await?
+/// });
 ///
-/// let leadership = election.campaign().await?;
-/// let leader = election.leader().await?.expect("we lead");
-/// assert_eq!((leader.holder.label(), leader.term), (Some("node-1"), leadership.term()));
-///
+/// // Watch the task, so that the service does not go on without its candidate.
 /// tokio::select! {
-///     biased; // the loss is looked at first
-///     loss = leadership.lost() => println!("stop at once: {loss}"),
-///     () = schedule() => leadership.resign().await.map(drop)?,
+///     ended = leading => ended??,
+///     () = serve_requests() => {}
 /// }
-/// # async fn schedule() {}
+/// # async fn next_message(_: &Pool) -> std::io::Result<Option<u8>> { Ok(None) }
+/// # async fn send(_: u8, _: &leasehold::Lease) -> std::io::Result<()> { Ok(()) }
+/// # async fn serve_requests() {}
 /// # Ok(()) }
 /// ```
 pub struct Election<B: LockBackend + ?Sized = dyn LockBackend> {

@@ -36,7 +36,9 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// # Errors
     /// Those of [`campaign`](Self::campaign) for which another try can't help: a bad argument,
-    /// missing permissions, a shutdown.
+    /// a missing permission, a login that has never worked, a shutdown. All but the shutdown are
+    /// also logged as errors. Once the server has accepted this process, a refused login is only a
+    /// warning, and the candidate tries again.
     ///
     /// # Cancellation safety
     /// The body is dropped and the leadership resigned in the background.

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Election, leadership::Term};
 use crate::{
     Backoff, Effect, Error, ErrorKind, Guard, Lease, Result, Timestamp, locker::log_release,
+    observe,
 };
 
 /// The pauses after failed campaigns.
@@ -29,7 +30,12 @@ impl Terms {
     /// Campaigns until this candidate leads, and returns the lease for the body.
     pub(super) fn begin(&mut self) -> BoxFuture<'_, Result<Lease>> {
         Box::pin(async move {
-            let guard = campaign(&self.election).await?;
+            let guard = campaign(&self.election).await.inspect_err(|error| {
+                if !self.election.locker.is_closing() {
+                    self.report_end(&error.to_string());
+                }
+            })?;
+
             let lease = guard.lease().clone();
             *self.election.owner.running.lock() = Some(lease.clone());
             self.current = Some((Term::begin(&lease), guard));
@@ -82,6 +88,18 @@ impl Terms {
             }
             ControlFlow::Break(())
         })
+    }
+
+    fn report_end(&self, cause: &str) {
+        observe::candidacy_ended(self.election.key.as_ref().ok(), cause);
+    }
+}
+
+impl Drop for Terms {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.report_end("its task has panicked");
+        }
     }
 }
 

@@ -56,6 +56,14 @@ impl Mark {
         self.touch(CHECK_LABEL, Mode::Exclusive, Duration::ZERO).await
     }
 
+    /// The label of a lasting mark, if the server shows one. This takes no lease, so it is never in
+    /// the way of the host that is setting the mark. `None` does not prove that there is no mark.
+    pub(super) async fn peek(&self) -> Option<String> {
+        let leases = self.locker.inspect(&self.key).await.ok()?.leases;
+        let lasting = leases.iter().filter(|lease| lease.remaining > MIN_REMAINDER);
+        shared_label(lasting.filter_map(|lease| lease.holder.label()))
+    }
+
     /// Sets the mark of a period that has this time `left`. It is set if nothing was found.
     pub(super) async fn set(&self, label: &str, left: Duration) -> Result<Found> {
         let mode = if self.is_shared() { Mode::READ } else { Mode::Exclusive };
@@ -79,14 +87,22 @@ impl Mark {
     }
 }
 
+/// The label for a copy, if one of these labels is that of a mark.
+fn shared_label<'a>(mut labels: impl Iterator<Item = &'a str> + Clone) -> Option<String> {
+    let first = labels.clone().find(|label| label.starts_with(MARK_LABEL))?;
+    let shared = if labels.all(|label| label == first) { first } else { MARK_LABEL };
+    Some(shared.to_owned())
+}
+
 impl From<Contention> for Found {
     fn from(held: Contention) -> Self {
         let labels = || held.holders.iter().filter_map(Holder::label);
-        if let Some(first) = labels().find(|label| label.starts_with(MARK_LABEL)) {
-            let label = if labels().all(|label| label == first) { first } else { MARK_LABEL };
+        if let Some(label) = shared_label(labels()) {
             let is_lasting = held.retry_after.is_none_or(|left| left > MIN_REMAINDER);
-            Self::Mark { label: label.to_owned(), is_lasting }
-        } else if held.reason != ContentionReason::Lease || labels().any(|it| it == CHECK_LABEL) {
+            Self::Mark { label, is_lasting }
+        } else if held.reason != ContentionReason::Lease
+            || labels().any(|label| label == CHECK_LABEL)
+        {
             Self::Transient(held)
         } else {
             Self::Foreign(held)

@@ -1,34 +1,40 @@
 //! A job that one host runs in each period.
 //!
 //! Each host queues for the job's key. In its *turn* it looks for the [`mark`] of the period, and
-//! works if there is none. [`mod@run`] is one host's part in one period, and [`schedule`] says when
-//! periods begin. Only the calls of the work are here, since generic code is compiled in each
-//! user's crate.
+//! works if there is none. [`mod@run`] is one host's part in one period, [`calendar`] says when
+//! periods begin, and [`schedule`] waits for them. Only the calls of the [`work`] are generic,
+//! since generic code is compiled in each user's crate.
 
+mod calendar;
 mod mark;
 mod run;
 mod schedule;
 mod settings;
+mod work;
 
 use std::{
     fmt::{self, Display},
     marker::PhantomData,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use tokio_util::sync::CancellationToken;
 
-use self::{run::Run, schedule::Schedule, settings::Settings};
-use crate::{
-    Contention, IntoLockKey, Lease, LockBackend, Locker, Result,
-    locker::{Typed, unless},
+use self::{
+    run::Run,
+    schedule::Schedule,
+    settings::Settings,
+    work::{OnPanic, failure_of, supervise},
 };
+use crate::{Contention, IntoLockKey, Lease, LockBackend, Locker, Result, locker::Typed};
 
 /// A job that every host starts, and one host runs in each period. Made by [`Locker::job`].
 ///
-/// - **Runs never overlap.** The work runs under the lock with the job's name, which has the ttl of
-///   the [`Config`](crate::Config) and is renewed. If the lease is lost, the work is dropped at its
-///   next await.
+/// - **Runs exclude each other as holders of a lock do.** The work has the lock with the job's
+///   name, which has the ttl of the [`Config`](crate::Config) and is renewed. If the lease is lost,
+///   the work is dropped at its next await, but another run may have begun by then. Where that
+///   would do harm, [fence](crate::fenced) the writes.
 /// - **A run begins at most once**, so a crash or an error uses its period up. With
 ///   [`until_done`](Self::until_done) it is repeated instead.
 /// - **A run may begin late.** Hosts keep trying while the period lasts, through outages and behind
@@ -37,15 +43,36 @@ use crate::{
 /// A *mark* on the key `NAME:ID` tells later hosts that a period has had its run. If the server
 /// loses the mark, the run can come again. The hosts' clocks must differ by less than 10 minutes.
 ///
-/// ```
-/// # #[tokio::main(flavor = "current_thread")] async fn main() {
+/// ```no_run
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> anyhow::Result<()> {
 /// # use std::time::{Duration, SystemTime};
 /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-/// let job = locker.job("report", Duration::from_secs(3_600));
-/// let reporting = tokio::spawn(job.run(async |lease, hour| write_report(&lease, hour).await));
-/// # async fn write_report(_: &leasehold::Lease, _: SystemTime) -> std::io::Result<()> { Ok(()) }
-/// # }
+/// # struct Pool;
+/// # let pool = Pool;
+/// let job = locker.job("report", Duration::from_secs(3_600)).catch_panics();
+/// let reporting = tokio::spawn(async move {
+///     // The task owns the pool, and each run borrows it.
+///     job.run(async |_lease, hour| {
+///         write_report(&pool, hour).await?;
+///         anyhow::Ok(())
+///     })
+///     .await
+/// });
+///
+/// // Watch the task, so that the service does not go on without its job.
+/// tokio::select! {
+///     ended = reporting => ended??,
+///     () = serve_requests() => {}
+/// }
+/// # async fn write_report(_: &Pool, _: SystemTime) -> std::io::Result<()> { Ok(()) }
+/// # async fn serve_requests() {}
+/// # Ok(()) }
 /// ```
+///
+/// | If the compiler says | Do this |
+/// |---|---|
+/// | "type annotations needed" | Name the work's error, as `anyhow::Ok(())` does. |
+/// | "async closure does not implement `FnMut` because it captures state from its environment" | Put `move` on the task, and not on the closure. The work may only borrow, and not mutably. |
 #[must_use = "a job does nothing until `run` or `once` is awaited"]
 pub struct Job<B: ?Sized = dyn LockBackend> {
     settings: Result<Settings>,
@@ -77,6 +104,37 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 impl<B: ?Sized> Job<B> {
+    /// Lets each period of [`run`](Self::run) begin this much later. A daily job with an offset of
+    /// three hours runs at 03:00 UTC. Without one, a day begins at midnight and a week on Thursday.
+    ///
+    /// The offset is a whole number of seconds below the period, and the same on every host.
+    pub fn offset(mut self, offset: Duration) -> Self {
+        self.settings = self.settings.and_then(|settings| settings.with_offset(offset));
+        self
+    }
+
+    /// Lets a function name the starts of [`run`](Self::run), for a time zone, a month or a cron
+    /// expression. `next_start` returns the first start after the instant that it is given, which
+    /// may be in the past. The [guide](crate::guide#a-time-zone-a-month-or-a-cron-expression) has
+    /// an example.
+    ///
+    /// The job's period then says for how long after its start a run may begin, at most until the
+    /// next start. A host that starts within that time takes part.
+    ///
+    /// Starts are whole seconds, are the same on every host, and don't depend on when a host asks,
+    /// as those of `|after| Some(after + HOUR)` would. `run` fails with
+    /// [`Invalid`](crate::ErrorKind::Invalid) if it sees the function break these rules, if `None`
+    /// leaves it without a further start, or if the job also has an [`offset`](Self::offset).
+    #[doc(alias = "cron", alias = "schedule")]
+    pub fn calendar(
+        mut self,
+        next_start: impl Fn(SystemTime) -> Option<SystemTime> + Send + Sync + 'static,
+    ) -> Self {
+        self.settings =
+            self.settings.and_then(|settings| settings.with_calendar(Arc::new(next_start)));
+        self
+    }
+
     /// Repeats a run until its work has returned `Ok` on some host, or its period is over. The work
     /// must be idempotent: it comes again after a crash, even one just after its last step.
     ///
@@ -85,6 +143,28 @@ impl<B: ?Sized> Job<B> {
     pub fn until_done(mut self) -> Self {
         if let Ok(settings) = &mut self.settings {
             settings.until_done = true;
+        }
+        self
+    }
+
+    /// Treats a panic of the work as a failed run, so that the job goes on. By default the panic
+    /// reaches the caller, which ends the job on this host.
+    ///
+    /// The work is called again after its panic, so what it shares between runs must stay usable.
+    /// Nothing is caught in a program that is built with `panic = "abort"`.
+    pub fn catch_panics(mut self) -> Self {
+        if let Ok(settings) = &mut self.settings {
+            settings.on_panic = OnPanic::FailRun;
+        }
+        self
+    }
+
+    /// Names the job and its lock in the metrics. Under [`run`](Self::run), the alert
+    /// `LeaseholdJobOverdue` then fires if a success is missing. Give each job its own family,
+    /// since a success counts for all jobs that share one.
+    pub fn family(mut self, name: &'static str) -> Self {
+        if let Ok(settings) = &mut self.settings {
+            settings.family = Some(name);
         }
         self
     }
@@ -101,14 +181,20 @@ impl<B: ?Sized> Job<B> {
     /// Takes part in the current period and all later ones, so a new job runs at once. Returns when
     /// the job is [stopped](Self::stop_on) or the locker is shut down.
     ///
-    /// `work` gets the lease and the start of its period. Periods are counted from 1970 in UTC, on
-    /// the [clock](crate::Clock::system_time) of the locker's runtime. Work that fails and a period
-    /// that is missed are logged as warnings, and [counted](crate::observe::metric::JOB_RUNS).
+    /// `work` gets the lease and the start of its period. Without an [`offset`](Self::offset) or a
+    /// [`calendar`](Self::calendar), periods are counted from 1970 in UTC. They follow the
+    /// [clock](crate::Clock::system_time) of the locker's runtime.
+    ///
+    /// Work that fails and a period that is missed are logged as warnings, and
+    /// [counted](crate::observe::metric::JOB_RUNS). The job outlasts outages, and also a refused
+    /// login once the server has accepted this process. An error or a panic that ends the job is
+    /// logged as an error.
     ///
     /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad name or period;
+    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad name, period, offset or calendar;
     /// [`Unsupported`](crate::ErrorKind::Unsupported) on a backend without minimum holds, such as a
-    /// quorum; or the backend failed in a way that does not pass, such as a missing permission.
+    /// quorum; or the backend failed in a way that does not pass, such as a missing permission or
+    /// a login that has never worked.
     ///
     /// # Cancellation safety
     /// The work is dropped and the lease released in the background. The run counts as after a
@@ -122,15 +208,16 @@ impl<B: ?Sized> Job<B> {
         F: FnMut(Lease<B>, SystemTime) -> Fut,
         Fut: Future<Output = Result<(), E>>,
     {
-        let schedule = self.settings.clone().map(Schedule::new);
+        let settings = self.settings.clone();
         async move {
-            let mut schedule = schedule?;
+            let mut schedule = Schedule::new(settings)?;
             while let Some((mut run, start)) = schedule.next().await? {
                 while let Some(lease) = run.scheduled_turn().await? {
                     // The output is not kept, so it need not be `Send`.
                     let failure = {
-                        let loss = schedule.watch(&lease);
-                        failure_of(&unless(loss, Box::pin(work(lease.retype(), start))).await)
+                        let loss = schedule.watch(&run, &lease);
+                        let working = Box::pin(async { work(lease.retype(), start).await });
+                        failure_of(&supervise(loss, run.on_panic(), working).await)
                     };
                     if run.end_turn(failure).await.is_break() {
                         break;
@@ -141,11 +228,12 @@ impl<B: ?Sized> Job<B> {
         }
     }
 
-    /// Takes part in one run, for a scheduler of your own. `id` names the run, such as `2027-01`.
-    /// All hosts must call this with the same id, within 10 minutes of each other.
+    /// Takes part in one run, which `id` names, such as `2027-01`. Unlike [`run`](Self::run), it
+    /// does not outlive a restart: if all callers end, the run is lost until somebody calls again.
     ///
-    /// Here the period is for how long after this call the run may begin, so a monthly job can give
-    /// a day. The call waits while another host works.
+    /// Here the period is for how long after this call the run may begin, and an offset or a
+    /// calendar has no effect. The run is remembered for that time and 10 minutes more, so a later
+    /// call repeats it. The call waits while another host works.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> std::io::Result<()> {
@@ -165,7 +253,8 @@ impl<B: ?Sized> Job<B> {
     /// # Errors
     /// Those of [`run`](Self::run); [`Unavailable`](crate::ErrorKind::Unavailable) if the server
     /// was away until the period was over; [`LeaseLost`](crate::ErrorKind::LeaseLost) if the work
-    /// was dropped; [`Closed`](crate::ErrorKind::Closed) after a stop or a shutdown.
+    /// was dropped; [`Closed`](crate::ErrorKind::Closed) after a stop or a shutdown;
+    /// [`Internal`](crate::ErrorKind::Internal) for a panic that was [caught](Self::catch_panics).
     ///
     /// # Cancellation safety
     /// As [`run`](Self::run).
@@ -188,21 +277,15 @@ impl<B: ?Sized> Job<B> {
                     JobOutcome::DoneElsewhere => return Ok(JobOutcome::DoneElsewhere),
                     JobOutcome::Blocked(by) => return Ok(JobOutcome::Blocked(by)),
                 };
-                let output = unless(run::loss_of(&lease), Box::pin(work(lease.retype()))).await;
+
+                let loss = run::loss_of(&lease);
+                let working = Box::pin(async { work(lease.retype()).await });
+                let output = supervise(loss, run.on_panic(), working).await;
                 if run.end_turn(failure_of(&output)).await.is_break() {
                     return output.map(JobOutcome::Ran);
                 }
             }
         }
-    }
-}
-
-/// Why the work was not completed, for the log.
-fn failure_of<T, E: Display>(output: &Result<Result<T, E>>) -> Option<String> {
-    match output {
-        Ok(Ok(_)) => None,
-        Ok(Err(error)) => Some(format!("{error:#}")),
-        Err(loss) => Some(format!("{loss}")),
     }
 }
 

@@ -6,11 +6,18 @@ use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
     JobOutcome,
+    calendar::Period,
     mark::{Found, Mark},
     settings::{MAX_WAIT, Settings},
+    work::OnPanic,
 };
 use crate::{
-    Backoff, Effect, Error, ErrorKind, Guard, Lease, Result, Timestamp, locker::unless, observe,
+    Backoff, Effect, Error, ErrorKind, Guard, Lease, Result, Timestamp,
+    locker::unless,
+    observe::{
+        self,
+        job::{Progress, Working},
+    },
 };
 
 /// The pauses after failed requests.
@@ -18,6 +25,8 @@ const REQUEST_PAUSES: Backoff =
     Backoff::doubling(Duration::from_millis(50), Duration::from_secs(1));
 /// The pauses before work that has failed is repeated.
 const WORK_PAUSES: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(60));
+/// The pauses before a waiting host looks for a mark to copy.
+const PEEK_PAUSES: Backoff = Backoff::doubling(Duration::from_millis(200), Duration::from_secs(5));
 
 pub(super) struct Run {
     job: Settings,
@@ -33,14 +42,35 @@ pub(super) struct Run {
     guard: Option<Guard>,
     /// How often the work has failed here.
     failures: u32,
+    /// Whether this host has copied the mark while it waited.
+    has_copy: bool,
+    progress: Progress,
 }
 
 impl Run {
-    pub(super) fn new(job: Settings, id: &str, end: Duration) -> Result<Self> {
+    fn new(job: Settings, id: &str, end: Duration, progress: Progress) -> Result<Self> {
         let mark = Mark::new(&job.locker, &job.name, id)?;
         let deadline = job.locker.runtime().now() + end.saturating_sub(job.wall_time());
         let id = id.to_owned();
-        Ok(Self { job, id, mark, end, deadline, own_label: None, guard: None, failures: 0 })
+        Ok(Self {
+            job,
+            id,
+            mark,
+            end,
+            deadline,
+            own_label: None,
+            guard: None,
+            failures: 0,
+            has_copy: false,
+            progress,
+        })
+    }
+
+    /// The run of a period in the job's calendar.
+    pub(super) fn scheduled(job: Settings, period: Period) -> Result<Self> {
+        let progress = job.progress(period);
+        progress.pending();
+        Self::new(job, &period.id(), period.end, progress)
     }
 
     /// A run whose period begins now.
@@ -49,7 +79,17 @@ impl Run {
             return Err(Error::invalid("id", id, "at least 1 byte"));
         }
         let end = job.wall_time() + job.period;
-        Self::new(job, id, end)
+        Self::new(job, id, end, Progress::default())
+    }
+
+    pub(super) const fn on_panic(&self) -> OnPanic {
+        self.job.on_panic
+    }
+
+    /// Shows the run as working, which holds back the alert for a missing success. Work that has
+    /// failed here before is not shown, since it may go on failing for all of the period.
+    pub(super) fn report_working(&self) -> Option<Working> {
+        if self.failures == 0 { self.progress.working() } else { None }
     }
 
     /// Waits until this host is to work, or knows that it is not. `Ran` has the lease for the work,
@@ -60,7 +100,7 @@ impl Run {
             let name = &self.job.name;
             match &outcome {
                 Ok(JobOutcome::Ran(_)) => {}
-                Ok(JobOutcome::DoneElsewhere) => observe::job::done_elsewhere(name, &self.id),
+                Ok(JobOutcome::DoneElsewhere) => self.report_done_elsewhere(),
                 Ok(JobOutcome::Blocked(by)) => {
                     observe::job::missed(name, &self.id, &format_args!("it was blocked, {by}"));
                 }
@@ -77,7 +117,10 @@ impl Run {
         Box::pin(async move {
             match self.turn().await {
                 Ok(JobOutcome::Ran(lease)) => Ok(Some(lease)),
-                Err(error) if !error.may_pass() && !self.job.is_stopped() => Err(error),
+                Err(error) if !error.may_pass() && !self.job.is_stopped() => {
+                    observe::job::ended(Some(&self.job.name), &error);
+                    Err(error)
+                }
                 Ok(_) | Err(_) => Ok(None),
             }
         })
@@ -89,6 +132,7 @@ impl Run {
             let Some(guard) = self.guard.take() else { return ControlFlow::Break(()) };
             let Some(failure) = failure else {
                 observe::job::completed(&self.job.name, &self.id);
+                self.progress.succeeded();
                 if self.job.until_done
                     && let Err(error) = self.mark_as_done(&guard).await
                 {
@@ -108,7 +152,7 @@ impl Run {
                 return ControlFlow::Continue(());
             }
             if self.is_done_elsewhere().await {
-                observe::job::done_elsewhere(&self.job.name, &self.id);
+                self.report_done_elsewhere();
             } else {
                 observe::job::missed(&self.job.name, &self.id, &failure);
             }
@@ -119,11 +163,17 @@ impl Run {
     async fn try_until_the_end(&mut self) -> Result<JobOutcome<Lease>> {
         self.job.locker.runtime().ready()?;
         let mut tries = 0;
+        let mut has_warned = false;
         let error = loop {
             let error = match self.try_once().await {
                 Err(error) if error.may_pass() => error,
                 outcome => return outcome,
             };
+            if error.kind() == ErrorKind::Denied && !has_warned {
+                observe::job::login_refused(&self.job.name, &self.id, &error);
+                has_warned = true;
+            }
+
             self.pause(REQUEST_PAUSES, tries).await;
             if self.left().is_zero() {
                 break error;
@@ -139,9 +189,7 @@ impl Run {
     }
 
     async fn try_once(&mut self) -> Result<JobOutcome<Lease>> {
-        let request = self.job.locker.lock(&self.job.name).keep_alive();
-        let acquiring = request.wait(self.left().min(MAX_WAIT)).acquire();
-        let guard = unless(self.job.stopped(), pin!(acquiring)).await??;
+        let guard = unless(self.job.stopped(), pin!(self.wait_for_lock())).await??;
         let outcome = unless(loss_of(&guard), pin!(self.decide(&guard))).await??;
         match outcome {
             JobOutcome::Ran(_) => {
@@ -151,6 +199,42 @@ impl Run {
             JobOutcome::DoneElsewhere | JobOutcome::Blocked(_) => release(guard).await,
         }
         Ok(outcome)
+    }
+
+    /// Waits for the job's lock, and meanwhile copies the mark of the host that works.
+    async fn wait_for_lock(&mut self) -> Result<Guard> {
+        let mut request = self.job.locker.lock(&self.job.name).keep_alive();
+        if let Some(family) = self.job.family {
+            request = request.family(family);
+        }
+
+        let mut acquiring = pin!(request.wait(self.left().min(MAX_WAIT)).acquire());
+        tokio::select! {
+            biased;
+            guard = &mut acquiring => guard,
+            () = self.copy_mark_when_set() => acquiring.await,
+        }
+    }
+
+    /// Waits for a lasting mark and copies it, so that it survives if the working host and the
+    /// server's data are lost together. Only the holder of the job's lock may create a mark.
+    async fn copy_mark_when_set(&mut self) {
+        // With `until_done`, there is no mark while a host works.
+        if self.job.until_done || !self.mark.is_shared() {
+            return;
+        }
+
+        let runtime = self.job.locker.runtime();
+        let mut tries = 0;
+        while !self.has_copy {
+            runtime.sleep(PEEK_PAUSES.delay(tries, runtime.entropy())).await;
+            tries = tries.saturating_add(1);
+
+            if let Some(label) = self.mark.peek().await {
+                let in_the_way = self.mark.set(&label, self.left()).await;
+                self.has_copy = matches!(in_the_way, Ok(Found::Nothing));
+            }
+        }
     }
 
     /// Decides in this host's turn whether it is to work.
@@ -176,7 +260,7 @@ impl Run {
             Found::Mark { label, .. } if self.is_own(&label) => Ok(JobOutcome::Ran(turn.clone())),
             Found::Mark { label, .. } => {
                 // A Redis that loses its data gets the mark back from any host that has a copy.
-                if self.mark.is_shared() {
+                if self.mark.is_shared() && !self.has_copy {
                     let copying = pin!(self.mark.set(&label, self.left()));
                     let _the_original_stays = unless(self.job.stopped(), copying).await;
                 }
@@ -234,6 +318,15 @@ impl Run {
     async fn pause(&self, pauses: Backoff, earlier: u32) {
         let delay = pauses.delay(earlier, self.job.locker.runtime().entropy());
         self.job.pause(delay.min(self.left())).await;
+    }
+
+    fn report_done_elsewhere(&self) {
+        observe::job::done_elsewhere(&self.job.name, &self.id);
+        if self.job.until_done {
+            self.progress.succeeded();
+        } else {
+            self.progress.begun_elsewhere();
+        }
     }
 
     fn report_failure(&self, cause: &str) {

@@ -1,77 +1,140 @@
-//! The periods of a job that has its own loop. All instants here are times since 1970.
+//! The loop of a job from one period to the next. All instants here are times since 1970.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    convert::Infallible,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use futures::future::BoxFuture;
 
 use super::{
+    calendar::Period,
     run::{Run, loss_of},
     settings::{MAX_WAIT, Settings},
 };
-use crate::{Error, Lease, Result, observe};
+use crate::{
+    Error, Lease, Result,
+    observe::{self, job::Working},
+};
 
-#[derive(Clone)]
+/// A clock that is set back by less than this is not worth a warning.
+const SMALL_CLOCK_STEP: Duration = Duration::from_secs(1);
+
 pub(super) struct Schedule {
     job: Settings,
-    /// The end of the last period that this host took part in. It only grows, so a clock that is
-    /// set back repeats no period.
-    last_end: Duration,
+    /// The last period that this host took part in. The next one is always later, so a clock that
+    /// is set back repeats no period.
+    last: Option<Period>,
 }
 
 impl Schedule {
-    pub(super) const fn new(job: Settings) -> Self {
-        Self { job, last_end: Duration::ZERO }
+    pub(super) fn new(job: Result<Settings>) -> Result<Self> {
+        let job = job.inspect_err(|error| observe::job::ended(error.key(), error))?;
+        Ok(Self { job, last: None })
     }
 
     /// Waits for the next period, and returns its run and its start. `None` after a stop.
     pub(super) fn next(&mut self) -> BoxFuture<'_, Result<Option<(Run, SystemTime)>>> {
         Box::pin(async move {
-            self.job.locker.runtime().ready()?;
-            let start = tokio::select! {
-                biased;
-                _ = self.job.stopped() => return Ok(None),
-                start = self.period_from(self.last_end) => start,
-            };
-            self.last_end = start + self.job.period;
-            let run = Run::new(self.job.clone(), &id_of(start), self.last_end)?;
-            Ok(Some((run, UNIX_EPOCH + start)))
+            let next = self.next_run().await;
+            next.inspect_err(|error| observe::job::ended(Some(&self.job.name), error))
         })
     }
 
-    /// Ready when the work has lost its lease. Until then it reports each whole period that the
-    /// work blocks, since there may be no other host to do that.
-    pub(super) fn watch(&self, lease: &Lease) -> BoxFuture<'static, Error> {
-        let schedule = self.clone();
-        let mut loss = loss_of(lease);
+    /// Ready when the work has lost its lease. Until then it reports that the run is working, and
+    /// each whole period that it blocks, since there may be no other host to do that.
+    pub(super) fn watch(&self, run: &Run, lease: &Lease) -> BoxFuture<'static, Error> {
+        let loss = loss_of(lease);
+        let reporting = report_long_run(self.job.clone(), self.last_end(), run.report_working());
+
         Box::pin(async move {
-            let mut start = schedule.last_end;
-            loop {
-                let current = tokio::select! {
-                    biased;
-                    error = &mut loss => return error,
-                    current = schedule.period_from(start + schedule.job.period) => current,
-                };
-                let cause = "an earlier run on this host is still working";
-                observe::job::missed(&schedule.job.name, &id_of(start), &cause);
-                start = current;
+            tokio::select! {
+                biased;
+                error = loss => error,
+                // An error of the calendar does not stop the work. `next` returns it afterwards.
+                Ok(never) = reporting => match never {},
             }
         })
     }
 
-    /// Waits until `instant`, and returns the start of the period that is current then.
-    async fn period_from(&self, instant: Duration) -> Duration {
-        let length = self.job.period.as_secs();
+    async fn next_run(&mut self) -> Result<Option<(Run, SystemTime)>> {
+        self.job.locker.runtime().ready()?;
+        let period = tokio::select! {
+            biased;
+            _ = self.job.stopped() => return Ok(None),
+            period = self.wait_for_period() => period?,
+        };
+
+        self.last = Some(period);
+        let run = Run::scheduled(self.job.clone(), period)?;
+        Ok(Some((run, UNIX_EPOCH + period.start)))
+    }
+
+    /// Waits until a period after the last one has begun.
+    async fn wait_for_period(&self) -> Result<Period> {
+        let mut has_warned = false;
         loop {
+            // The clock may have stepped, so the period is chosen again after each sleep.
             let now = self.job.wall_time();
-            if now >= instant {
-                return Duration::from_secs(now.as_secs() / length * length);
+            let period = self.job.period_from(now.max(self.last_end()))?;
+            let wait = period.start.saturating_sub(now);
+            if wait.is_zero() {
+                return Ok(period);
             }
-            self.job.locker.runtime().sleep((instant - now).min(MAX_WAIT)).await;
+
+            match self.last {
+                None => self.job.progress(period).pending(),
+                Some(last) if now + SMALL_CLOCK_STEP < last.start && !has_warned => {
+                    observe::job::put_off(&self.job.name, wait);
+                    has_warned = true;
+                }
+                Some(_) => {}
+            }
+            self.job.locker.runtime().sleep(wait.min(MAX_WAIT)).await;
+        }
+    }
+
+    fn last_end(&self) -> Duration {
+        self.last.map_or(Duration::ZERO, |period| period.end)
+    }
+}
+
+impl Drop for Schedule {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            observe::job::ended(Some(&self.job.name), &"its task has panicked");
         }
     }
 }
 
-/// The id is a part of the mark's key, so all releases must agree on it.
-fn id_of(start: Duration) -> String {
-    start.as_secs().to_string()
+/// Reports the periods after `own_end` as missed, for as long as it is polled.
+async fn report_long_run(
+    job: Settings,
+    own_end: Duration,
+    working: Option<Working>,
+) -> Result<Infallible> {
+    let mut blocked = job.period_from(own_end)?;
+
+    // A run that reaches the next period may hang, so it no longer holds the alert back.
+    if let Some(_working) = working {
+        sleep_until(&job, blocked.start).await;
+    }
+
+    loop {
+        let now = sleep_until(&job, blocked.end).await;
+        let cause = "an earlier run on this host is still working";
+        observe::job::missed(&job.name, &blocked.id(), &cause);
+        blocked = job.period_from(now)?;
+    }
+}
+
+/// Waits until the wall clock has reached `instant`, and returns what it shows then.
+async fn sleep_until(job: &Settings, instant: Duration) -> Duration {
+    loop {
+        let now = job.wall_time();
+        if now >= instant {
+            return now;
+        }
+        job.locker.runtime().sleep((instant - now).min(MAX_WAIT)).await;
+    }
 }

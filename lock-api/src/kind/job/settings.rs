@@ -1,11 +1,20 @@
 //! The checked settings of a job, with its clock and its stop.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Capability, Effect, Error, ErrorKind, LockKey, Locker, Result};
+use super::{
+    calendar::{Calendar, NextStart, Period},
+    work::OnPanic,
+};
+use crate::{
+    Capability, Effect, Error, ErrorKind, LockKey, Locker, Result, observe::job::Progress,
+};
 
 /// A mark outlasts its period, and a minimum hold is 30 days at most.
 const MAX_PERIOD: Duration = Duration::from_secs(29 * 86_400);
@@ -18,16 +27,19 @@ pub(super) struct Settings {
     pub(super) locker: Locker,
     pub(super) name: LockKey,
     pub(super) period: Duration,
+    calendar: Calendar,
     pub(super) until_done: bool,
+    pub(super) on_panic: OnPanic,
+    pub(super) family: Option<&'static str>,
     pub(super) stop: CancellationToken,
 }
 
 impl Settings {
     pub(super) fn new(locker: Locker, name: Result<LockKey>, period: Duration) -> Result<Self> {
         let name = name?;
-        let invalid = |bound| Err(Error::invalid("period", format_args!("{period:?}"), bound));
+        let invalid = |bound| Err(invalid_time("period", period, bound).with_key(&name));
         if period > MAX_PERIOD {
-            return invalid("at most 29 days (a monthly job calls `once`, and may give a day)");
+            return invalid("at most 29 days (a monthly job has a `calendar`, and may give a day)");
         }
         if period.is_zero() || period.subsec_nanos() > 0 {
             return invalid("a whole number of seconds, and at least 1s");
@@ -36,7 +48,50 @@ impl Settings {
             let message = "a job needs minimum holds, which this backend does not have";
             return Err(Error::unsupported(message).with_key(&name));
         }
-        Ok(Self { locker, name, period, until_done: false, stop: CancellationToken::new() })
+
+        Ok(Self {
+            locker,
+            name,
+            period,
+            calendar: Calendar::Regular { offset: Duration::ZERO },
+            until_done: false,
+            on_panic: OnPanic::Unwind,
+            family: None,
+            stop: CancellationToken::new(),
+        })
+    }
+
+    pub(super) fn with_offset(self, offset: Duration) -> Result<Self> {
+        if matches!(self.calendar, Calendar::Custom(_)) {
+            return Err(self.offset_beside_calendar(offset));
+        }
+        if offset >= self.period || offset.subsec_nanos() > 0 {
+            let bound = format!("a whole number of seconds below the period of {:?}", self.period);
+            return Err(invalid_time("offset", offset, &bound).with_key(&self.name));
+        }
+        Ok(Self { calendar: Calendar::Regular { offset }, ..self })
+    }
+
+    pub(super) fn with_calendar(self, next_start: Arc<NextStart>) -> Result<Self> {
+        match self.calendar {
+            Calendar::Regular { offset } if !offset.is_zero() => {
+                Err(self.offset_beside_calendar(offset))
+            }
+            _ => Ok(Self { calendar: Calendar::Custom(next_start), ..self }),
+        }
+    }
+
+    fn offset_beside_calendar(&self, offset: Duration) -> Error {
+        invalid_time("offset", offset, "unset for a job with a calendar").with_key(&self.name)
+    }
+
+    /// The period that contains this time since 1970, or else the first one after it.
+    pub(super) fn period_from(&self, instant: Duration) -> Result<Period> {
+        self.calendar.period_from(instant, self.period).map_err(|error| error.with_key(&self.name))
+    }
+
+    pub(super) const fn progress(&self, period: Period) -> Progress {
+        Progress { family: self.family, start: period.start, next_start: period.next_start }
     }
 
     /// The time since 1970.
@@ -64,4 +119,8 @@ impl Settings {
     pub(super) async fn pause(&self, time: Duration) {
         futures::future::select(self.stopped(), self.locker.runtime().sleep(time)).await;
     }
+}
+
+fn invalid_time(field: &'static str, value: Duration, bound: &str) -> Error {
+    Error::invalid(field, format_args!("{value:?}"), bound)
 }

@@ -129,3 +129,28 @@ async fn the_loop_outlasts_a_period_without_a_server_and_ends_at_an_error_that_s
     assert!(host.task.is_finished());
     assert_eq!(host.task.await.unwrap().unwrap_err().kind(), ErrorKind::Denied);
 }
+
+#[tokio::test]
+async fn a_waiting_host_copies_a_lasting_mark_once_and_creates_none() {
+    let fleet = Fleet::with_work_of(secs(0));
+    let other = leasehold::Locker::new(fleet.server.clone());
+    let marks = async || other.inspect("report:0").await.unwrap().leases.len();
+    let working = other.lock("report").keep_alive().await.unwrap();
+    fleet.start(at_most_once).await;
+    fleet.clock.advance(secs(10)).await;
+    assert_eq!(marks().await, 0);
+
+    // A mark lasts only once its author has released it.
+    let mark = other.read("report:0").label("job-mark 5").min_hold(secs(900)).await.unwrap();
+    fleet.clock.advance(secs(10)).await;
+    assert_eq!(marks().await, 1);
+
+    mark.finish().await.unwrap();
+    fleet.clock.advance(secs(10)).await;
+    assert_eq!(marks().await, 2);
+
+    working.finish().await.unwrap();
+    fleet.clock.advance(secs(10)).await;
+    assert_eq!(marks().await, 2);
+    assert_eq!(fleet.begun(), []);
+}

@@ -1,5 +1,7 @@
 //! Periodic jobs. The clock begins with a period.
 
+mod calendar;
+mod ending;
 mod faults;
 mod once;
 
