@@ -65,8 +65,6 @@ pub use quorum::{QuorumHealth, RedisQuorum};
 mod pages {
     #[doc = include_str!("../../README.md")]
     struct Readme;
-    #[doc = include_str!("../../docs/guide.md")]
-    struct Guide;
     #[doc = include_str!("../../docs/testing.md")]
     struct Testing;
     #[doc = include_str!("../../docs/migration.md")]

@@ -1,4 +1,6 @@
 //! Writes each example of the manual that has an `async fn`, with a check of every such function.
+//! Each also gets a file that is named after its first one, for tests that run it. That file lacks
+//! the functions with `/* … */` as their work, which such a test supplies.
 
 use std::{env, fmt::Write as _, fs, path::Path};
 
@@ -6,6 +8,7 @@ const PAGES: [&str; 5] =
     ["README.md", "docs/guide.md", "docs/migration.md", "docs/redis.md", "docs/settings.md"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let folder = env::var("OUT_DIR")?;
     let mut code = String::new();
     for page in PAGES {
         let path = Path::new("../..").join(page);
@@ -16,6 +19,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             let lines: Vec<_> = lines.filter(|line| !line.starts_with("#[tokio::")).collect();
             let functions =
                 lines.iter().filter_map(|it| it.strip_prefix("async fn ")?.split('(').next());
+            if let Some(name) = functions.clone().next() {
+                let without_stubs: Vec<_> =
+                    lines.iter().copied().filter(|line| !line.contains("/* … */")).collect();
+                fs::write(Path::new(&folder).join(format!("{name}.rs")), without_stubs.join("\n"))?;
+            }
+
             let checks: String =
                 functions.map(|name| format!("checked.push(spawnable({name}));\n")).collect();
             if !checks.is_empty() {
@@ -23,6 +32,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             }
         }
     }
-    let file = Path::new(&env::var("OUT_DIR")?).join("examples.rs");
+    let file = Path::new(&folder).join("examples.rs");
     Ok(fs::write(file, format!("{{\n{code}}}"))?)
 }

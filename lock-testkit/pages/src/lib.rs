@@ -1,6 +1,14 @@
 //! Checks that the examples of the manual compile in a spawned task. A doctest does not show that,
 //! since the future of `main` need not be `Send`.
-#![cfg(test)]
+#![cfg(any(test, doctest))]
+
+#[cfg(test)]
+mod jobs;
+
+/// The guide's doctests are here, so that no library needs their dependencies for its tests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide.md")]
+struct Guide;
 
 /// An `async fn` whose future can be awaited in a spawned task.
 trait Spawnable<Arguments> {}
@@ -31,7 +39,7 @@ fn spawnable<A, F: Spawnable<A>>(_function: F) -> &'static str {
 fn every_async_function_of_the_examples_can_be_spawned() {
     let mut checked = Vec::new();
     include!(concat!(env!("OUT_DIR"), "/examples.rs"));
-    for name in ["::main", "::hourly", "::relay"] {
+    for name in ["::main", "::serve_and_report", "::relay"] {
         assert!(checked.iter().any(|it| it.ends_with(name)), "{name} is not among {checked:#?}");
     }
 }

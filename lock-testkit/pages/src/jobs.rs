@@ -1,0 +1,101 @@
+//! Runs the guide's jobs as they are printed, with work that takes three seconds.
+#![allow(clippy::disallowed_methods, clippy::print_stderr, reason = "examples are a user's code")]
+
+use std::{
+    cell::RefCell,
+    time::{Duration, SystemTime},
+};
+
+use futures::future::join_all;
+use jiff::Timestamp;
+use leasehold::Locker;
+use leasehold_memory::MemoryBackend;
+use tokio::time::{Instant, sleep, timeout};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+thread_local! {
+    /// The work that the hosts of this test have completed.
+    static COMPLETED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+async fn work(name: impl ToString + Send) -> anyhow::Result<()> {
+    sleep(Duration::from_secs(3)).await;
+    COMPLETED.with_borrow_mut(|completed| completed.push(name.to_string()));
+    Ok(())
+}
+
+async fn settle(start: SystemTime) -> anyhow::Result<()> {
+    work(Timestamp::try_from(start)?).await
+}
+
+fn time(text: &str) -> SystemTime {
+    text.parse::<Timestamp>().unwrap().try_into().unwrap()
+}
+
+fn three_hosts_at(start: &str) -> [Locker; 3] {
+    let server = MemoryBackend::paused_at(time(start));
+    [(); 3].map(|()| Locker::new(server.clone()))
+}
+
+mod cron {
+    use super::{COMPLETED, HOUR, join_all, settle, three_hosts_at, timeout};
+
+    include!(concat!(env!("OUT_DIR"), "/settle_nightly.rs"));
+
+    #[tokio::test(start_paused = true)]
+    async fn each_night_has_one_run_through_both_changes_of_daylight_saving_time() {
+        let spring = ["2027-03-27T01:30:00Z", "2027-03-28T01:00:00Z", "2027-03-29T00:30:00Z"];
+        let autumn = ["2027-10-30T00:30:00Z", "2027-10-31T00:30:00Z", "2027-11-01T01:30:00Z"];
+        for starts in [spring, autumn] {
+            let hosts = three_hosts_at(starts[0]);
+
+            // All hosts restart every 40 minutes, so also within the hour that comes twice.
+            for _ in 0..80 {
+                let running = join_all(hosts.clone().map(settle_nightly));
+                timeout(HOUR * 2 / 3, running).await.unwrap_err();
+            }
+            assert_eq!(COMPLETED.take(), starts);
+        }
+    }
+}
+
+mod switching {
+    use super::{COMPLETED, HOUR, settle, sleep, three_hosts_at, time};
+
+    include!(concat!(env!("OUT_DIR"), "/on_tick.rs"));
+
+    #[tokio::test(start_paused = true)]
+    async fn a_switch_from_once_to_run_neither_repeats_a_run_nor_loses_one() {
+        let starts = ["2027-01-01T03:00:00Z", "2027-01-02T03:00:00Z", "2027-01-03T03:00:00Z"];
+        let [old, new, _] = three_hosts_at(starts[0]).map(|host| host.job("settlement", HOUR * 24));
+        on_tick(&old, time(starts[0])).await.unwrap();
+
+        sleep(HOUR * 12).await;
+        tokio::spawn(new.offset(HOUR * 3).run(|_, start| settle(start)));
+        sleep(HOUR * 12).await;
+        on_tick(&old, time(starts[1])).await.unwrap();
+
+        sleep(HOUR * 25).await;
+        assert_eq!(COMPLETED.take(), starts);
+    }
+}
+
+mod tenants {
+    use super::{COMPLETED, Instant, join_all, three_hosts_at, work as bill};
+
+    include!(concat!(env!("OUT_DIR"), "/bill_tenants.rs"));
+
+    #[tokio::test(start_paused = true)]
+    async fn three_hosts_bill_nine_tenants_within_ten_seconds() {
+        let hosts = three_hosts_at("2027-01-01T00:00:00Z");
+        let began = Instant::now();
+        join_all(hosts.iter().map(|host| bill_tenants(host, (1..=9).collect(), "2027-01-01")))
+            .await;
+        assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+
+        let mut billed = COMPLETED.take();
+        billed.sort();
+        assert_eq!(billed.concat(), "123456789");
+    }
+}
