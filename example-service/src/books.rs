@@ -26,8 +26,9 @@ pub(crate) struct Database(Pool<PostgresConnectionManager<NoTls>>);
 impl Database {
     /// Connects, and creates the tables and the fence, one instance at a time.
     pub(crate) async fn open(url: &str, locker: &Locker) -> Result<Self> {
-        let pool =
-            Pool::builder().build(PostgresConnectionManager::new(url.parse()?, NoTls)).await?;
+        let manager = PostgresConnectionManager::new(url.parse()?, NoTls);
+        let pool = Pool::builder().build(manager).await?;
+
         let migrate = async |_| {
             let connection = pool.get().await?;
             connection.batch_execute(leasehold_postgres::FENCE_SQL).await?;
@@ -44,11 +45,14 @@ impl Database {
         sql: &str,
         values: &[&(dyn ToSql + Sync)],
     ) -> Result<u64> {
-        let (name, token) = (lease.fence_name(), i64::try_from(lease.token())?);
+        let name = lease.fence_name();
+        let token = i64::try_from(lease.token())?;
+
         let mut connection = self.0.get().await?;
         let transaction = connection.transaction().await?;
         transaction.execute("SELECT leasehold.fence($1, $2)", &[&name, &token]).await?;
         let rows = transaction.execute(sql, values).await?;
+
         // Also after a read: a rollback would make the database forget the token.
         transaction.commit().await?;
         Ok(rows)

@@ -24,6 +24,7 @@ use crate::{books::Database, shop::Shop};
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().init();
+
     let variable = |name| std::env::var(name).context(name);
     let locker = locker(&variable("LOCKS_URL")?).await?;
     let books = Database::open(&variable("DATABASE_URL")?, &locker).await?;
@@ -39,17 +40,21 @@ async fn main() -> anyhow::Result<()> {
     let stop = stop_signal()?;
     let listener = TcpListener::bind(variable("SHOP_LISTEN")?).await?;
     tracing::info!("listening on {}", listener.local_addr()?);
+
     tokio::select! {
         // First the requests end, which may still need locks.
         served = axum::serve(listener, routes.with_state(shop.clone())).with_graceful_shutdown(stop) => served?,
+        // The shop does not go on without its job or its candidate.
         Some(failed) = background.join_next() => failed??,
     }
+
     // Then the job and the leader have 10 s to finish what they have begun.
     shop.stop.cancel();
     tokio::select! {
         ended = background.join_all() => ended.into_iter().collect::<anyhow::Result<()>>()?,
         () = locker.runtime().sleep(Duration::from_secs(10)) => tracing::warn!("work was cut off"),
     }
+
     let report = locker.shutdown(Duration::from_secs(5)).await;
     if !report.is_clean() {
         tracing::warn!(?report, "not all locks were released");
@@ -73,6 +78,7 @@ async fn pay(State(shop): State<Shop>, Path(order): Path<i64>) -> (StatusCode, &
         Ok(false) => return (StatusCode::OK, "paid before"),
         Err(error) => error,
     };
+
     tracing::warn!(order, "payment failed: {error:#}");
     match error.downcast_ref().map(leasehold::Error::kind) {
         Some(ErrorKind::Contended) => (StatusCode::CONFLICT, "another payment is under way"),

@@ -36,11 +36,13 @@ impl Shop {
             if self.books.is_paid(&lease, order).await? {
                 return Ok(false);
             }
+
             // The card is charged here. No fence guards a payment provider, so it gets the order
             // as its idempotency key.
             self.books.record_payment(&lease, order).await?;
             Ok(true)
         };
+
         self.locker.lock(format!("order:{order}")).keep_alive().with(paying).await?
     }
 
@@ -66,6 +68,7 @@ impl Shop {
                 self.stop.run_until_cancelled(pause).await;
             }
         };
+
         self.shipping.run_until(&self.stop, shipping).await?;
         Ok(())
     }

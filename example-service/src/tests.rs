@@ -58,7 +58,8 @@ impl Books for Entries {
 fn two_instances(report_time: Duration) -> ([Shop; 2], Arc<Entries>) {
     let (server, clock) = MemoryBackend::manual(1);
     let books = Arc::new(Entries { written: Mutex::default(), clock, report_time });
-    ([server.clone(), server].map(|it| Shop::new(Locker::new(it), Arc::clone(&books) as _)), books)
+    let instance = || Shop::new(Locker::new(server.clone()), Arc::clone(&books) as _);
+    ([instance(), instance()], books)
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@
 //! | to know what can go wrong | [`Error`], [`ErrorKind`], [`Effect`] |
 //! | tests without waiting | `leasehold_memory::MemoryBackend::manual`, on a [`VirtualClock`] |
 #![cfg_attr(docsrs, feature(doc_cfg))]
+#![allow(unexpected_cfgs, reason = "`semver` is set by the check of the released interfaces")]
 
 // First, so that its methods come first in the API docs.
 mod locker;

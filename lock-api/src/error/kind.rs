@@ -3,10 +3,13 @@
 use std::fmt;
 
 /// The kind of a failure, which says what the caller must do about it.
+///
+/// The most common one is the constant [`Contended`](Self::Contended): somebody else has the key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
     /// The former name of [`Contended`](Self::Contended), which is the same value.
+    #[cfg_attr(not(semver), doc(hidden))]
     #[deprecated(note = "it says that somebody else has the key: use `ErrorKind::Contended`")]
     Timeout,
     /// The lease ended before the work did. Stop now: only the fencing token protects the resource
@@ -44,6 +47,7 @@ impl ErrorKind {
     /// give up, or try later. [`held`](crate::Error::held) says who. It can be matched like a
     /// variant; its [`name`](Self::name) is `timeout`.
     #[expect(non_upper_case_globals, deprecated, reason = "the new name of a released variant")]
+    #[doc(alias = "Timeout")]
     pub const Contended: Self = Self::Timeout;
 
     /// A short name, fit for a metric's label.

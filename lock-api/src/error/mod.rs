@@ -6,7 +6,7 @@ use std::{borrow::Cow, error::Error as StdError, fmt, io, sync::Arc, time::Durat
 
 pub use kind::ErrorKind;
 
-use crate::{Held, LockKey};
+use crate::{Contention, LockKey};
 
 /// The result of an operation on locks.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -42,7 +42,7 @@ struct Inner {
     operation: Option<&'static str>,
     key: Option<LockKey>,
     code: Option<String>,
-    held: Option<Held>,
+    held: Option<Contention>,
     /// How long the request has waited in vain.
     wait: Option<Duration>,
     /// Whether a server that has accepted this process before now refuses its login.
@@ -50,6 +50,101 @@ struct Inner {
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
+impl Error {
+    /// What kind of failure it is.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        self.0.kind
+    }
+
+    /// Whether someone else had the key for all of the wait. A server that does not answer in time
+    /// is [`Unavailable`](ErrorKind::Unavailable).
+    #[must_use]
+    #[doc(alias = "is_timeout")]
+    pub fn is_contended(&self) -> bool {
+        self.kind().is_contended()
+    }
+
+    /// The former name of [`is_contended`](Self::is_contended).
+    #[must_use]
+    #[cfg_attr(not(semver), doc(hidden))]
+    #[deprecated(note = "it says that somebody else has the key: use `is_contended`")]
+    pub fn is_timeout(&self) -> bool {
+        self.is_contended()
+    }
+
+    /// Whether the lease ended before the work did.
+    #[must_use]
+    pub fn is_lease_lost(&self) -> bool {
+        self.kind() == ErrorKind::LeaseLost
+    }
+
+    /// Whether the same call may succeed later.
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        self.kind().is_retryable()
+    }
+
+    /// Whether the operation may have taken effect.
+    #[must_use]
+    pub fn effect(&self) -> Effect {
+        self.0.effect
+    }
+
+    /// What happened, without the values that [`Display`](fmt::Display) adds.
+    pub(crate) fn message(&self) -> &str {
+        &self.0.message
+    }
+
+    /// The key that the error is about, if any.
+    #[must_use]
+    pub fn key(&self) -> Option<&LockKey> {
+        self.0.key.as_ref()
+    }
+
+    /// The argument or setting that was refused, if the kind is [`Invalid`](ErrorKind::Invalid).
+    #[must_use]
+    pub fn argument(&self) -> Option<&'static str> {
+        self.0.argument
+    }
+
+    /// The operation that failed.
+    #[must_use]
+    pub fn operation(&self) -> Option<&'static str> {
+        self.0.operation
+    }
+
+    /// The code the server gave, such as `READONLY`.
+    #[must_use]
+    pub fn code(&self) -> Option<&str> {
+        self.0.code.as_deref()
+    }
+
+    /// Why the key was not granted, and who had it: for an [`ErrorKind::Contended`], and for a
+    /// server that grants nothing yet after a restart or a failover.
+    #[must_use]
+    pub fn held(&self) -> Option<&Contention> {
+        self.0.held.as_ref()
+    }
+
+    /// After how long another try makes sense at the soonest, as far as the backend knows.
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        self.held().and_then(|held| held.retry_after)
+    }
+
+    /// Whether a later request under a new id may succeed. A server that has lost its data grants
+    /// greater tokens again as soon as its clock has caught up, and a login that has worked
+    /// before may be refused only while its password is being changed.
+    pub(crate) fn may_pass(&self) -> bool {
+        use ErrorKind::{FenceRegressed, IdReused, LeaseLost};
+        self.is_retryable()
+            || self.0.is_refused_relogin
+            || matches!(self.kind(), LeaseLost | IdReused | FenceRegressed)
+    }
+}
+
+/// Constructors, for backends, wrappers and tests.
 impl Error {
     /// An error of this kind. `message` is lower case and says what happened.
     #[must_use]
@@ -167,7 +262,7 @@ impl Error {
 
     /// The same error, with who or what kept the key from the caller.
     #[must_use]
-    pub fn with_held(mut self, held: Held) -> Self {
+    pub fn with_held(mut self, held: Contention) -> Self {
         self.0.held = Some(held);
         self
     }
@@ -189,96 +284,6 @@ impl Error {
     pub fn with_source(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         self.0.source = Some(Arc::from(source.into()));
         self
-    }
-
-    /// What kind of failure it is.
-    #[must_use]
-    pub fn kind(&self) -> ErrorKind {
-        self.0.kind
-    }
-
-    /// Whether the operation may have taken effect.
-    #[must_use]
-    pub fn effect(&self) -> Effect {
-        self.0.effect
-    }
-
-    /// What happened, without the values that [`Display`](fmt::Display) adds.
-    pub(crate) fn message(&self) -> &str {
-        &self.0.message
-    }
-
-    /// The key that the error is about, if any.
-    #[must_use]
-    pub fn key(&self) -> Option<&LockKey> {
-        self.0.key.as_ref()
-    }
-
-    /// The argument or setting that was refused, if the kind is [`Invalid`](ErrorKind::Invalid).
-    #[must_use]
-    pub fn argument(&self) -> Option<&'static str> {
-        self.0.argument
-    }
-
-    /// The operation that failed.
-    #[must_use]
-    pub fn operation(&self) -> Option<&'static str> {
-        self.0.operation
-    }
-
-    /// The code the server gave, such as `READONLY`.
-    #[must_use]
-    pub fn code(&self) -> Option<&str> {
-        self.0.code.as_deref()
-    }
-
-    /// Why the key was not granted, and who had it: for an [`ErrorKind::Contended`], and for a
-    /// server that grants nothing yet after a restart or a failover.
-    #[must_use]
-    pub fn held(&self) -> Option<&Held> {
-        self.0.held.as_ref()
-    }
-
-    /// After how long another try makes sense at the soonest, as far as the backend knows.
-    #[must_use]
-    pub fn retry_after(&self) -> Option<Duration> {
-        self.held().and_then(|held| held.retry_after)
-    }
-
-    /// Whether the same call may succeed later.
-    #[must_use]
-    pub fn is_retryable(&self) -> bool {
-        self.kind().is_retryable()
-    }
-
-    /// Whether a later request under a new id may succeed. A server that has lost its data grants
-    /// greater tokens again as soon as its clock has caught up, and a login that has worked
-    /// before may be refused only while its password is being changed.
-    pub(crate) fn may_pass(&self) -> bool {
-        use ErrorKind::{FenceRegressed, IdReused, LeaseLost};
-        self.is_retryable()
-            || self.0.is_refused_relogin
-            || matches!(self.kind(), LeaseLost | IdReused | FenceRegressed)
-    }
-
-    /// Whether someone else had the key for all of the wait. A server that does not answer in time
-    /// is [`Unavailable`](ErrorKind::Unavailable).
-    #[must_use]
-    pub fn is_contended(&self) -> bool {
-        self.kind().is_contended()
-    }
-
-    /// The former name of [`is_contended`](Self::is_contended).
-    #[must_use]
-    #[deprecated(note = "it says that somebody else has the key: use `is_contended`")]
-    pub fn is_timeout(&self) -> bool {
-        self.is_contended()
-    }
-
-    /// Whether the lease ended before the work did.
-    #[must_use]
-    pub fn is_lease_lost(&self) -> bool {
-        self.kind() == ErrorKind::LeaseLost
     }
 }
 
@@ -318,6 +323,7 @@ impl fmt::Debug for Error {
         } = &*self.0;
         let mut error = f.debug_struct("Error");
         error.field("kind", kind).field("effect", effect).field("message", message);
+
         macro_rules! if_set {
             ($($field:ident),*) => {$(
                 if let Some(value) = $field {

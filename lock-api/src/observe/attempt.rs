@@ -8,13 +8,13 @@ use super::{
     emit::{self, OneMore, series},
     failed, metric,
 };
-use crate::{Clock, ContentionReason, Error, FencingToken, Held, LockKey, Timestamp};
+use crate::{Clock, Contention, ContentionReason, Error, FencingToken, LockKey, Timestamp};
 
 /// How an acquisition ended.
 pub(crate) enum Outcome<'a> {
     Granted(FencingToken),
     /// Not granted, at once or after a wait, because of this key if it is known.
-    Held(Option<&'a LockKey>, &'a Held),
+    Held(Option<&'a LockKey>, &'a Contention),
     Failed(&'a Error),
 }
 
@@ -81,7 +81,9 @@ impl<'a> AcquisitionReport<'a> {
             Outcome::Failed(_) => "failed",
         };
         self.note(name, elapsed);
-        let (keys, _entered) = (self.keys, self.span.enter());
+
+        let keys = self.keys;
+        let _entered = self.span.enter();
         match outcome {
             Outcome::Granted(token) => {
                 self.span.record("token", token.get());
@@ -97,21 +99,24 @@ impl<'a> AcquisitionReport<'a> {
         }
     }
 
+    /// Records the outcome in the span and in the metrics.
     fn note(&self, outcome: &'static str, elapsed: Duration) {
         self.span.record("outcome", outcome);
         self.span.record("elapsed", tracing::field::debug(elapsed));
-        macro_rules! both {
+
+        macro_rules! count_and_wait {
             ($outcome:literal) => {
                 (series!(ACQUISITIONS, "outcome" => $outcome), series!(WAIT, "outcome" => $outcome))
             };
         }
         let (count, wait) = match outcome {
-            "granted" => both!("granted"),
-            "held" => both!("held"),
-            "timeout" => both!("timeout"),
-            "failed" => both!("failed"),
-            _ => both!("cancelled"),
+            "granted" => count_and_wait!("granted"),
+            "held" => count_and_wait!("held"),
+            "timeout" => count_and_wait!("timeout"),
+            "failed" => count_and_wait!("failed"),
+            _ => count_and_wait!("cancelled"),
         };
+
         emit::count(count);
         emit::seconds(wait, elapsed);
         if let Some(family) = self.family {
@@ -135,6 +140,7 @@ impl Drop for AcquisitionReport<'_> {
         if self.ended {
             return;
         }
+
         let elapsed = self.clock.now().since(self.started);
         self.note("cancelled", elapsed);
         let _entered = self.span.enter();

@@ -187,6 +187,7 @@ mod enabled {
                     MetricKind::Histogram => recorder.describe_histogram(name, unit, help),
                 }
             }
+
             for series in &*COUNTERS {
                 recorder.register_counter(series, &METADATA).increment(0);
             }

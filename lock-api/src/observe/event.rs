@@ -46,6 +46,7 @@ impl Parent {
         if self.0.is_none() {
             return poll();
         }
+
         let outer = CALLERS_SPAN.replace(self.clone());
         let polled = poll();
         CALLERS_SPAN.set(outer);
@@ -94,6 +95,7 @@ pub fn copy(value: &dyn Value) -> Option<Box<dyn Value + Send>> {
         let fields = FieldSet::new(&["value"], Identifier(&SITE));
         Metadata::new("", "", Level::TRACE, None, None, None, fields, Kind::HINT)
     };
+
     let mut copy = Copier(None);
     value.record(&ONE_FIELD.fields().iter().next()?, &mut copy);
     copy.0

@@ -44,7 +44,9 @@ impl Holding {
         let Some(Held { since, token, .. }) = self.0.lock().take() else {
             return;
         };
-        let (token, held) = (token.get(), now.since(since));
+        let token = token.get();
+        let held = now.since(since);
+
         match loss {
             None => {
                 super::debug!(%key, token, ?held, "released");

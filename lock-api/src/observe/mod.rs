@@ -85,11 +85,13 @@ pub fn flush(timeout: Duration) -> bool {
 /// and an outage has many of them.
 pub(crate) fn failed(operation: &'static str, key: Option<&LockKey>, error: &Error) {
     emit::count_under(&metric::FAILURES, &[operation, error.kind().name()]);
+
     // If the error names a key, that is the right one of several.
     let key = error.key().or(key).map(LockKey::as_str);
     let kind = error.kind().name();
     // Passed as an error, so that its sources are logged, too.
     let cause: &(dyn std::error::Error + 'static) = error;
+
     match error.effect() {
         // After a shutdown, what the operation may have acquired is released.
         Effect::Unknown if error.kind() != ErrorKind::Closed => {

@@ -103,6 +103,7 @@ impl<R: Report> Outbox<R> {
     fn push(&'static self, mut state: MutexGuard<'_, State<R>>, report: R) {
         state.queue.push(report);
         state.posted += 1;
+
         match mem::replace(&mut state.courier, Courier::Busy) {
             Courier::Busy if state.queue.len() == HIGH_WATER => self.has_work.notify_one(),
             Courier::Busy => {}
@@ -125,10 +126,13 @@ impl<R: Report> Outbox<R> {
         if state.delivered == posted {
             return true;
         }
+
         state.flush_target = posted;
         self.has_work.notify_one();
+
         let left = timeout.saturating_sub(state.waited_in_vain);
-        let waited = self.has_delivered.wait_timeout_while(state, left, |it| it.delivered < posted);
+        let waited =
+            self.has_delivered.wait_timeout_while(state, left, |state| state.delivered < posted);
         let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
         if wait.timed_out() {
             state.waited_in_vain = state.waited_in_vain.max(timeout);
@@ -136,12 +140,16 @@ impl<R: Report> Outbox<R> {
         !wait.timed_out()
     }
 
+    /// The loop of the thread that delivers. It never holds the mutex while it calls a subscriber.
     fn deliver(&self) {
-        let (mut state, mut batch) = (self.state(), Vec::new());
+        let mut state = self.state();
+        let mut batch = Vec::new();
         while !state.queue.is_empty() {
             mem::swap(&mut state.queue, &mut batch);
-            let (posted, dropped) = (state.posted, mem::take(&mut state.dropped));
+            let posted = state.posted;
+            let dropped = mem::take(&mut state.dropped);
             drop(state);
+
             // A subscriber that panics costs one report, not all later ones.
             for report in batch.drain(..) {
                 drop(catch_unwind(AssertUnwindSafe(|| report.deliver())));
@@ -149,23 +157,27 @@ impl<R: Report> Outbox<R> {
             if dropped > 0 {
                 drop(catch_unwind(|| R::were_dropped(dropped)));
             }
+
             state = self.state();
-            (state.delivered, state.waited_in_vain) = (posted, Duration::ZERO);
+            state.delivered = posted;
+            state.waited_in_vain = Duration::ZERO;
             self.has_delivered.notify_all();
             state = self.wait_for_work(state);
         }
         state.courier = Courier::Absent;
     }
 
+    /// Pauses so that reports gather, and then waits for one until the thread is to end.
     fn wait_for_work<'a>(&self, state: MutexGuard<'a, State<R>>) -> MutexGuard<'a, State<R>> {
-        let paused = self.has_work.wait_timeout_while(state, R::PAUSE, |it| {
-            it.queue.len() < HIGH_WATER && it.flush_target <= it.delivered
+        let paused = self.has_work.wait_timeout_while(state, R::PAUSE, |state| {
+            state.queue.len() < HIGH_WATER && state.flush_target <= state.delivered
         });
         let (mut state, _) = paused.unwrap_or_else(PoisonError::into_inner);
+
         if state.queue.is_empty() {
             state.courier = Courier::Idle;
         }
-        let waited = self.has_work.wait_timeout_while(state, IDLE, |it| it.queue.is_empty());
+        let waited = self.has_work.wait_timeout_while(state, IDLE, |state| state.queue.is_empty());
         waited.unwrap_or_else(PoisonError::into_inner).0
     }
 

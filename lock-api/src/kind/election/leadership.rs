@@ -5,6 +5,7 @@ use std::{fmt, ops::Deref, time::Duration};
 use crate::{FencingToken, Guard, Holder, Lease, LeaseInfo, LockBackend, LockKey, Release, Result};
 
 /// Leads until it is dropped, resigned or lost. Dropping it resigns in the background.
+/// Unlike [`Election::run`](super::Election::run), it does not stop your work at a loss.
 ///
 /// It derefs to the [`Lease`]: stop when its [`lost`](Lease::lost) is ready. No other candidate can
 /// lead before that, except after a revocation: then two leaders can overlap, and the resource must
@@ -59,18 +60,20 @@ impl<B: LockBackend + ?Sized> Leadership<B> {
     ///
     /// # Cancellation safety
     /// The release goes on in the background.
+    #[cfg_attr(not(semver), doc(hidden))]
     pub async fn release(self) -> Result<Release> {
         self.resign().await
     }
 
-    /// Makes room for the next and waits for the answer: [`Release::NotHeld`] if the leadership had
-    /// been lost before.
+    /// Makes room for the next leader. Unlike [`finish`](Self::finish), it does not fail if the
+    /// leadership was lost before, but returns the server's answer, such as [`Release::NotHeld`].
     ///
     /// # Errors
     /// As [`Guard::release`].
     ///
     /// # Cancellation safety
     /// The release goes on in the background.
+    #[doc(alias = "release")]
     pub async fn resign(self) -> Result<Release> {
         self.0.release().await
     }
@@ -98,7 +101,8 @@ pub(super) struct Term {
 
 impl Term {
     pub(super) fn begin(lease: &Lease) -> Self {
-        let (key, term) = (lease.key().clone(), lease.token().get());
+        let key = lease.key().clone();
+        let term = lease.token().get();
         tracing::info!(%key, term, "leading");
         Self { key, term }
     }

@@ -3,10 +3,12 @@
 //! [`leadership`] is what the leader holds, [`observe`] what the others see, [`mod@run`] a loop
 //! that campaigns again after a loss, and [`owner`] an election as an owner lock.
 
+// First, so that its methods come first in the API docs.
+mod run;
+
 mod leadership;
 mod observe;
 mod owner;
-mod run;
 mod terms;
 
 use std::{fmt, sync::Arc, time::Duration};
@@ -22,11 +24,13 @@ use crate::{IntoLockKey, LockBackend, LockKey, LockRequest, Locker, Result};
 /// An election: at most one of the candidates leads, and when it stops, the next one does. Made by
 /// [`Locker::election`].
 ///
-/// The leader holds an exclusive lease, which is renewed until it [resigns](Leadership::resign).
-/// Its term is the fencing token: each later leader has a greater one. A leader that can't renew
-/// its lease learns of the loss from its own clock, before anybody else can lead. But its last work
-/// can still reach a resource later. So send the term along, and let the resource refuse older ones
-/// (see [`fenced`](crate::fenced)).
+/// Most programs need only [`run`](Self::run) or [`run_until`](Self::run_until).
+///
+/// The leader holds an exclusive lease, which is renewed for as long as it leads. Its term is the
+/// fencing token: each later leader has a greater one. A leader that can't renew its lease learns
+/// of the loss from its own clock, before anybody else can lead. But its last work can still reach
+/// a resource later. So send the term along, and let the resource refuse older ones (see
+/// [`fenced`](crate::fenced)).
 ///
 /// The other candidates wait in the backend's queue, or poll if it has none. After the
 /// `max_lifetime` of the [`Config`](crate::Config) a leader's lease is not renewed any more, and
@@ -73,8 +77,14 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// election is used.
     #[must_use]
     pub fn election(&self, key: impl IntoLockKey) -> Election<B> {
-        let (locker, key) = (self.clone(), key.into_lock_key());
-        Election { locker, key, ttl: None, label: None, family: None, owner: Arc::default() }
+        Election {
+            locker: self.clone(),
+            key: key.into_lock_key(),
+            ttl: None,
+            label: None,
+            family: None,
+            owner: Arc::default(),
+        }
     }
 }
 
@@ -105,7 +115,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
         self
     }
 
-    /// Waits until this candidate leads, however long that takes.
+    /// Waits until this candidate leads, however long that takes. Unlike [`run`](Self::run), it
+    /// neither stops your work when the lease is lost, nor campaigns again.
     ///
     /// # Errors
     /// [`Invalid`](crate::ErrorKind::Invalid) for a bad key, ttl or label;

@@ -17,7 +17,7 @@ use super::{Election, Leader};
 use crate::{Error, LockBackend, Result, runtime::Exclusive};
 
 /// How often the leader is read by default.
-const EVERY: Duration = Duration::from_secs(1);
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<B: LockBackend + ?Sized> Election<B> {
     /// The current leader, then each new one: `None` when nobody leads. The leader is read once a
@@ -38,7 +38,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// # Ok(()) }
     /// ```
     pub fn observe(&self) -> LeaderChanges {
-        self.erased().changes(EVERY)
+        self.erased().changes(DEFAULT_INTERVAL)
     }
 
     /// As [`observe`](Self::observe), but the leader is read at this interval: at least 1 ms.
@@ -58,7 +58,7 @@ impl Election {
     fn changes(self, interval: Duration) -> LeaderChanges {
         // An observer must not keep an ownership alive.
         let election = Self { owner: Arc::default(), ..self };
-        let watch = Watch { election, interval, looked: false, seen: None };
+        let watch = Watch { election, interval, has_read: false, seen: None };
         let changes =
             stream::unfold(watch, |mut watch| async move { Some((watch.next().await, watch)) });
         LeaderChanges(Exclusive::new(changes.boxed()))
@@ -68,7 +68,8 @@ impl Election {
 struct Watch {
     election: Election,
     interval: Duration,
-    looked: bool,
+    /// Each reading of the leader but the first waits for the interval.
+    has_read: bool,
     /// The term that was reported last; `Some(None)` if nobody led.
     seen: Option<Option<crate::FencingToken>>,
 }
@@ -76,9 +77,10 @@ struct Watch {
 impl Watch {
     async fn next(&mut self) -> Result<Option<Leader>> {
         loop {
-            if std::mem::replace(&mut self.looked, true) {
+            if std::mem::replace(&mut self.has_read, true) {
                 self.election.locker.runtime().sleep(self.interval).await;
             }
+
             let leader = self.election.leader().await?;
             let term = leader.as_ref().map(|leader| leader.term);
             if self.seen.replace(term) != Some(term) {

@@ -22,6 +22,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// Claims the ownership without waiting, and keeps it until
     /// [`resign_ownership`](Self::resign_ownership), or until this election and all its clones are
     /// dropped. Returns whether this election is the owner now, also if it was before.
+    /// Unlike [`run`](Self::run), it does not stop your work when the lease is lost.
     ///
     /// Keep the election in a variable. `locker.election(key).claim().await?` drops it, and with it
     /// the ownership, before the work begins: every process would do the work. A warning is logged
@@ -58,6 +59,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// # Cancellation safety
     /// Either the election is the owner, or nothing stays behind.
+    #[doc(alias = "set_owner")]
     pub async fn claim(&self) -> Result<bool> {
         self.erased().claim_boxed().await
     }
@@ -101,6 +103,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// # Cancellation safety
     /// As there.
+    #[cfg_attr(not(semver), doc(hidden))]
     #[deprecated(note = "it takes no owner: use `claim`")]
     pub async fn set_owner(&self) -> Result<bool> {
         self.claim().await
@@ -118,6 +121,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// # Cancellation safety
     /// If this is dropped while it waits for a clone, nothing changes. If it is dropped after that,
     /// the release goes on in the background.
+    #[doc(alias = "remove_owner")]
     pub async fn resign_ownership(&self) -> Result<bool> {
         self.erased().resign_ownership_boxed().await
     }
@@ -129,6 +133,7 @@ impl<B: LockBackend + ?Sized> Election<B> {
     ///
     /// # Cancellation safety
     /// As there.
+    #[cfg_attr(not(semver), doc(hidden))]
     #[deprecated(note = "it removes no other owner: use `resign_ownership`")]
     pub async fn remove_owner(&self) -> Result<bool> {
         self.resign_ownership().await
@@ -142,11 +147,13 @@ impl Election {
             if self.is_owner() {
                 return Ok(true);
             }
+
             // A lease that is over by this process's clock may still hold the key at the backend.
             let lost = self.owner.leadership.lock().take();
             if let Some(lost) = lost {
                 lost.resign().await?;
             }
+
             let leadership = self.try_campaign().await?;
             let owns = leadership.is_some();
             *self.owner.leadership.lock() = leadership;
@@ -175,7 +182,9 @@ impl Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        if let Some(leadership) = self.leadership.lock().as_ref().filter(|it| it.is_leader()) {
+        if let Some(leadership) = self.leadership.lock().as_ref()
+            && leadership.is_leader()
+        {
             observe::dropped_as_owner(leadership.key());
         }
     }

@@ -19,7 +19,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-    /// let (election, queue) = (locker.election("scheduler").label("node-1"), vec![7, 8, 9]);
+    /// let election = locker.election("scheduler").label("node-1");
+    /// let queue = vec![7, 8, 9];
     /// let leading = tokio::spawn(async move {
     ///     // Begins again, under a greater term, whenever this candidate leads again.
     ///     election.run(async |lease| run_jobs(&queue, lease.token().get()).await).await
@@ -115,7 +116,8 @@ impl<B: LockBackend + ?Sized> Election<B> {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-    /// let (election, mut done) = (locker.election("scheduler"), Vec::new());
+    /// let election = locker.election("scheduler");
+    /// let mut done = Vec::new();
     /// let leading = tokio::spawn(election.lead(async move |lease| {
     ///     while done.len() < 3 {
     ///         done.push(run_job(lease.token().get()).await);

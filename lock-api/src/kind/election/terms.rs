@@ -82,6 +82,7 @@ impl Terms {
             tracing::debug!(%error, "campaigning again");
             return Box::pin(async { ControlFlow::Continue(()) });
         }
+
         Box::pin(async move {
             if let Some(guard) = guard {
                 log_release(&guard.release().await);
@@ -109,13 +110,15 @@ async fn campaign(election: &Election) -> Result<Guard> {
     let runtime = election.locker.runtime();
     let mut last_failure: Option<(Error, Timestamp)> = None;
     let mut failures = 0;
+
     loop {
         let error = match election.candidacy().wait_forever().acquire().await {
-            // It was revoked on its way.
+            // The lease was revoked before its grant arrived.
             Ok(guard) if guard.loss().is_some() => continue,
             Err(error) if error.may_pass() => error,
             answer => return answer,
         };
+
         let now = runtime.now();
         let is_repeated = last_failure.is_some_and(|(last, at)| {
             (last.kind(), last.code()) == (error.kind(), error.code()) && now.since(at) <= CALM_TIME
@@ -126,6 +129,7 @@ async fn campaign(election: &Election) -> Result<Guard> {
             tracing::warn!(%error, "campaign failed, trying again");
         }
         last_failure = Some((error, now));
+
         runtime.sleep(PAUSES.delay(failures, runtime.entropy())).await;
         failures = failures.saturating_add(1);
     }

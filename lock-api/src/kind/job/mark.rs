@@ -45,9 +45,9 @@ impl Mark {
         Ok(Self { locker: locker.clone(), key: LockKey::new(format!("{name}:{id}"))? })
     }
 
-    /// The label by which the host that had this turn knows its own mark.
-    pub(super) fn label(turn: FencingToken) -> String {
-        format!("{MARK_LABEL} {turn}")
+    /// The label by which a host knows its own mark. `token` is that of its lock on the job's key.
+    pub(super) fn label(token: FencingToken) -> String {
+        format!("{MARK_LABEL} {token}")
     }
 
     /// Looks for the mark with a try. Unlike `inspect`, a try fails while a restarted server may
@@ -64,7 +64,7 @@ impl Mark {
         shared_label(lasting.filter_map(|lease| lease.holder.label()))
     }
 
-    /// Sets the mark of a period that has this time `left`. It is set if nothing was found.
+    /// Sets the mark of a period that has this time `left`. `Nothing` means that it is set.
     pub(super) async fn set(&self, label: &str, left: Duration) -> Result<Found> {
         let mode = if self.is_shared() { Mode::READ } else { Mode::Exclusive };
         self.touch(label, mode, left + MAX_CLOCK_SKEW + MIN_REMAINDER).await
@@ -75,6 +75,7 @@ impl Mark {
         self.locker.capabilities().has(Capability::Shared)
     }
 
+    /// Takes a lease on the mark's key and releases it, which leaves only its minimum `hold`.
     async fn touch(&self, label: &str, mode: Mode, hold: Duration) -> Result<Found> {
         let config = self.locker.config();
         let ttl = config.ttl().min(Ttl::saturating(MAX_TTL));
@@ -83,6 +84,7 @@ impl Mark {
             .with_min_hold(hold)?
             .with_holder(config.holder().clone().with_label(label)?)
             .with_single_use_id();
+
         Ok(self.locker.touch(request).await?.map_or(Found::Nothing, Found::from))
     }
 }

@@ -1,9 +1,11 @@
 //! A job that one host runs in each period.
 //!
-//! Each host queues for the job's key. In its *turn* it looks for the [`mark`] of the period, and
-//! works if there is none. [`mod@run`] is one host's part in one period, [`calendar`] says when
-//! periods begin, and [`schedule`] waits for them. Only the calls of the [`work`] are generic,
-//! since generic code is compiled in each user's crate.
+//! Each host queues for the job's lock. Once it has the lock, it looks for the [`mark`] of the
+//! period, and works if there is none. That is one *attempt*.
+//!
+//! [`mod@run`] is one host's part in one period, [`calendar`] says when periods begin, and
+//! [`schedule`] waits for them. Only the calls of the [`work`] are generic, since generic code is
+//! compiled in each user's crate.
 
 mod calendar;
 mod mark;
@@ -104,6 +106,56 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 impl<B: ?Sized> Job<B> {
+    /// Takes part in the current period and all later ones, so a new job runs at once. Returns when
+    /// the job is [stopped](Self::stop_on) or the locker is shut down.
+    ///
+    /// `work` gets the lease and the start of its period. Without an [`offset`](Self::offset) or a
+    /// [`calendar`](Self::calendar), periods are counted from 1970 in UTC. They follow the
+    /// [clock](crate::Clock::system_time) of the locker's runtime.
+    ///
+    /// Work that fails and a period that is missed are logged as warnings, and
+    /// [counted](crate::observe::metric::JOB_RUNS). The job outlasts outages, and also a refused
+    /// login once the server has accepted this process. An error or a panic that ends the job is
+    /// logged as an error.
+    ///
+    /// # Errors
+    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad name, period, offset or calendar;
+    /// [`Unsupported`](crate::ErrorKind::Unsupported) on a backend without minimum holds, such as a
+    /// quorum; or the backend failed in a way that does not pass, such as a missing permission or
+    /// a login that has never worked.
+    ///
+    /// # Cancellation safety
+    /// The work is dropped and the lease released in the background. The run counts as after a
+    /// crash.
+    pub fn run<E, F, Fut>(
+        &self,
+        mut work: F,
+    ) -> impl Future<Output = Result<()>> + use<B, E, F, Fut>
+    where
+        E: Display,
+        F: FnMut(Lease<B>, SystemTime) -> Fut,
+        Fut: Future<Output = Result<(), E>>,
+    {
+        let settings = self.settings.clone();
+        async move {
+            let mut schedule = Schedule::new(settings)?;
+            while let Some((mut run, start)) = schedule.next().await? {
+                while let Some(lease) = run.next_attempt().await? {
+                    // The output is not kept, so it need not be `Send`.
+                    let failure = {
+                        let loss = schedule.watch(&run, &lease);
+                        let working = Box::pin(async { work(lease.retype(), start).await });
+                        failure_of(&supervise(loss, run.on_panic(), working).await)
+                    };
+                    if run.end_attempt(failure).await.is_break() {
+                        break;
+                    }
+                }
+            }
+            Ok(())
+        }
+    }
+
     /// Lets each period of [`run`](Self::run) begin this much later. A daily job with an offset of
     /// three hours runs at 03:00 UTC. Without one, a day begins at midnight and a week on Thursday.
     ///
@@ -178,56 +230,6 @@ impl<B: ?Sized> Job<B> {
         self
     }
 
-    /// Takes part in the current period and all later ones, so a new job runs at once. Returns when
-    /// the job is [stopped](Self::stop_on) or the locker is shut down.
-    ///
-    /// `work` gets the lease and the start of its period. Without an [`offset`](Self::offset) or a
-    /// [`calendar`](Self::calendar), periods are counted from 1970 in UTC. They follow the
-    /// [clock](crate::Clock::system_time) of the locker's runtime.
-    ///
-    /// Work that fails and a period that is missed are logged as warnings, and
-    /// [counted](crate::observe::metric::JOB_RUNS). The job outlasts outages, and also a refused
-    /// login once the server has accepted this process. An error or a panic that ends the job is
-    /// logged as an error.
-    ///
-    /// # Errors
-    /// [`Invalid`](crate::ErrorKind::Invalid) for a bad name, period, offset or calendar;
-    /// [`Unsupported`](crate::ErrorKind::Unsupported) on a backend without minimum holds, such as a
-    /// quorum; or the backend failed in a way that does not pass, such as a missing permission or
-    /// a login that has never worked.
-    ///
-    /// # Cancellation safety
-    /// The work is dropped and the lease released in the background. The run counts as after a
-    /// crash.
-    pub fn run<E, F, Fut>(
-        &self,
-        mut work: F,
-    ) -> impl Future<Output = Result<()>> + use<B, E, F, Fut>
-    where
-        E: Display,
-        F: FnMut(Lease<B>, SystemTime) -> Fut,
-        Fut: Future<Output = Result<(), E>>,
-    {
-        let settings = self.settings.clone();
-        async move {
-            let mut schedule = Schedule::new(settings)?;
-            while let Some((mut run, start)) = schedule.next().await? {
-                while let Some(lease) = run.scheduled_turn().await? {
-                    // The output is not kept, so it need not be `Send`.
-                    let failure = {
-                        let loss = schedule.watch(&run, &lease);
-                        let working = Box::pin(async { work(lease.retype(), start).await });
-                        failure_of(&supervise(loss, run.on_panic(), working).await)
-                    };
-                    if run.end_turn(failure).await.is_break() {
-                        break;
-                    }
-                }
-            }
-            Ok(())
-        }
-    }
-
     /// Takes part in one run, which `id` names, such as `2027-01`. Unlike [`run`](Self::run), it
     /// does not outlive a restart: if all callers end, the run is lost until somebody calls again.
     ///
@@ -272,7 +274,7 @@ impl<B: ?Sized> Job<B> {
         async move {
             let mut run = run?;
             loop {
-                let lease = match run.turn().await? {
+                let lease = match run.begin_attempt().await? {
                     JobOutcome::Ran(lease) => lease,
                     JobOutcome::DoneElsewhere => return Ok(JobOutcome::DoneElsewhere),
                     JobOutcome::Blocked(by) => return Ok(JobOutcome::Blocked(by)),
@@ -281,7 +283,7 @@ impl<B: ?Sized> Job<B> {
                 let loss = run::loss_of(&lease);
                 let working = Box::pin(async { work(lease.retype()).await });
                 let output = supervise(loss, run.on_panic(), working).await;
-                if run.end_turn(failure_of(&output)).await.is_break() {
+                if run.end_attempt(failure_of(&output)).await.is_break() {
                     return output.map(JobOutcome::Ran);
                 }
             }

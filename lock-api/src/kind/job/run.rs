@@ -93,10 +93,11 @@ impl Run {
     }
 
     /// Waits until this host is to work, or knows that it is not. `Ran` has the lease for the work,
-    /// after which [`end_turn`](Self::end_turn) must be called.
-    pub(super) fn turn(&mut self) -> BoxFuture<'_, Result<JobOutcome<Lease>>> {
+    /// after which [`end_attempt`](Self::end_attempt) must be called.
+    pub(super) fn begin_attempt(&mut self) -> BoxFuture<'_, Result<JobOutcome<Lease>>> {
         Box::pin(async move {
             let outcome = self.try_until_the_end().await;
+
             let name = &self.job.name;
             match &outcome {
                 Ok(JobOutcome::Ran(_)) => {}
@@ -112,10 +113,11 @@ impl Run {
         })
     }
 
-    /// As [`turn`](Self::turn), for a loop over periods. It fails only if the next one would too.
-    pub(super) fn scheduled_turn(&mut self) -> BoxFuture<'_, Result<Option<Lease>>> {
+    /// As [`begin_attempt`](Self::begin_attempt), for a loop over periods. `None` ends this host's
+    /// part in the period, and an error ends the loop, since later periods would fail too.
+    pub(super) fn next_attempt(&mut self) -> BoxFuture<'_, Result<Option<Lease>>> {
         Box::pin(async move {
-            match self.turn().await {
+            match self.begin_attempt().await {
                 Ok(JobOutcome::Ran(lease)) => Ok(Some(lease)),
                 Err(error) if !error.may_pass() && !self.job.is_stopped() => {
                     observe::job::ended(Some(&self.job.name), &error);
@@ -126,42 +128,62 @@ impl Run {
         })
     }
 
-    /// Passes the turn on after the work, and returns whether to try again.
-    pub(super) fn end_turn(&mut self, failure: Option<String>) -> BoxFuture<'_, ControlFlow<()>> {
+    /// Releases the job's lock after the work, and returns whether to try again.
+    pub(super) fn end_attempt(
+        &mut self,
+        failure: Option<String>,
+    ) -> BoxFuture<'_, ControlFlow<()>> {
         Box::pin(async move {
             let Some(guard) = self.guard.take() else { return ControlFlow::Break(()) };
-            let Some(failure) = failure else {
-                observe::job::completed(&self.job.name, &self.id);
-                self.progress.succeeded();
-                if self.job.until_done
-                    && let Err(error) = self.mark_as_done(&guard).await
-                {
-                    observe::job::unmarked(&self.job.name, &self.id, &error);
+            match failure {
+                None => {
+                    self.end_with_success(guard).await;
+                    ControlFlow::Break(())
                 }
-                release(guard).await;
-                return ControlFlow::Break(());
-            };
-            self.report_failure(&failure);
-            release(guard).await;
-            if !self.job.until_done {
-                return ControlFlow::Break(());
+                Some(cause) => self.end_with_failure(guard, &cause).await,
             }
-            self.pause(WORK_PAUSES, self.failures).await;
-            self.failures = self.failures.saturating_add(1);
-            if !self.left().is_zero() {
-                return ControlFlow::Continue(());
-            }
-            if self.is_done_elsewhere().await {
-                self.report_done_elsewhere();
-            } else {
-                observe::job::missed(&self.job.name, &self.id, &failure);
-            }
-            ControlFlow::Break(())
         })
     }
 
+    async fn end_with_success(&self, guard: Guard) {
+        observe::job::completed(&self.job.name, &self.id);
+        self.progress.succeeded();
+
+        // The mark is set before the release, so that the next holder of the lock finds it.
+        if self.job.until_done
+            && let Err(error) = self.mark_as_done(&guard).await
+        {
+            observe::job::unmarked(&self.job.name, &self.id, &error);
+        }
+        release(guard).await;
+    }
+
+    async fn end_with_failure(&mut self, guard: Guard, cause: &str) -> ControlFlow<()> {
+        self.report_failure(cause);
+        release(guard).await;
+        if !self.job.until_done {
+            return ControlFlow::Break(());
+        }
+
+        // The lock is free during the pause, so another host can take the run over.
+        self.pause(WORK_PAUSES, self.failures).await;
+        self.failures = self.failures.saturating_add(1);
+        if !self.left().is_zero() {
+            return ControlFlow::Continue(());
+        }
+
+        if self.is_done_elsewhere().await {
+            self.report_done_elsewhere();
+        } else {
+            observe::job::missed(&self.job.name, &self.id, &cause);
+        }
+        ControlFlow::Break(())
+    }
+
+    /// Repeats [`try_once`](Self::try_once) after failures that may pass, until the period is over.
     async fn try_until_the_end(&mut self) -> Result<JobOutcome<Lease>> {
         self.job.locker.runtime().ready()?;
+
         let mut tries = 0;
         let mut has_warned = false;
         let error = loop {
@@ -180,6 +202,7 @@ impl Run {
             }
             tries = tries.saturating_add(1);
         };
+
         match error.held().filter(|_| error.is_contended()) {
             // The holder may be working on this very period.
             Some(_) if self.is_done_elsewhere().await => Ok(JobOutcome::DoneElsewhere),
@@ -188,9 +211,11 @@ impl Run {
         }
     }
 
+    /// Takes the job's lock, and keeps it if this host is to work.
     async fn try_once(&mut self) -> Result<JobOutcome<Lease>> {
         let guard = unless(self.job.stopped(), pin!(self.wait_for_lock())).await??;
         let outcome = unless(loss_of(&guard), pin!(self.decide(&guard))).await??;
+
         match outcome {
             JobOutcome::Ran(_) => {
                 self.own_label = None;
@@ -237,8 +262,9 @@ impl Run {
         }
     }
 
-    /// Decides in this host's turn whether it is to work.
-    async fn decide(&mut self, turn: &Lease) -> Result<JobOutcome<Lease>> {
+    /// Decides under the job's lock whether this host is to work. Without `until_done`, the mark is
+    /// set here, before the work begins.
+    async fn decide(&mut self, lock: &Lease) -> Result<JobOutcome<Lease>> {
         let mut found = unless(self.job.stopped(), pin!(self.mark.check())).await??;
         if matches!(found, Found::Nothing) {
             if self.left().is_zero() {
@@ -246,18 +272,20 @@ impl Run {
             }
             if !self.job.until_done {
                 let left = self.left();
-                let label = self.own_label.get_or_insert_with(|| Mark::label(turn.token()));
+                let label = self.own_label.get_or_insert_with(|| Mark::label(lock.token()));
                 found = self.mark.set(label, left).await?;
             }
         }
+
         match found {
-            Found::Nothing => Ok(JobOutcome::Ran(turn.clone())),
-            // Its author does not begin before the mark lasts, so nobody may ever do this run.
+            Found::Nothing => Ok(JobOutcome::Ran(lock.clone())),
+            // A mark's author begins only once the mark lasts. If it has crashed before that, the
+            // mark expires, and a later try of this host gets the run.
             Found::Mark { is_lasting: false, .. } if !self.job.until_done => {
                 Err(unavailable("the mark of the period is not confirmed yet"))
             }
-            // An earlier try has set it, and the answer was lost.
-            Found::Mark { label, .. } if self.is_own(&label) => Ok(JobOutcome::Ran(turn.clone())),
+            // An earlier try of this host has set the mark, and the answer was lost.
+            Found::Mark { label, .. } if self.is_own(&label) => Ok(JobOutcome::Ran(lock.clone())),
             Found::Mark { label, .. } => {
                 // A Redis that loses its data gets the mark back from any host that has a copy.
                 if self.mark.is_shared() && !self.has_copy {
@@ -273,32 +301,36 @@ impl Run {
 
     /// Sets the mark after the work. It tries for a ttl, also during a shutdown, and then goes on
     /// while the server is away and the period lasts.
-    async fn mark_as_done(&self, turn: &Lease) -> Result<()> {
+    async fn mark_as_done(&self, lock: &Lease) -> Result<()> {
         let runtime = self.job.locker.runtime();
-        let grace_end = runtime.now() + self.job.locker.config().ttl().get();
-        let label = Mark::label(turn.token());
+        let first_ttl_end = runtime.now() + self.job.locker.config().ttl().get();
+        let label = Mark::label(lock.token());
+
         let mut tries = 0;
         loop {
             let error = match self.mark.set(&label, self.left()).await {
                 Ok(Found::Nothing | Found::Mark { is_lasting: true, .. }) => return Ok(()),
                 Ok(Found::Mark { .. }) => mark_is_held(),
-                // The turn is kept meanwhile, so a foreign holder that wants it skips the period.
+                // The lock is kept meanwhile, so a foreign holder that wants it skips the period.
                 Ok(Found::Transient(held) | Found::Foreign(held)) => mark_is_held().with_held(held),
                 Err(error) if error.may_pass() => error,
                 Err(error) => return Err(error),
             };
+
             runtime.sleep(REQUEST_PAUSES.delay(tries, runtime.entropy())).await;
             tries = tries.saturating_add(1);
-            let has_grace = turn.is_valid() && runtime.now() < grace_end;
-            if !has_grace
-                && (error.is_contended() || self.job.is_stopped() || self.left().is_zero())
-            {
+
+            let is_within_first_ttl = lock.is_valid() && runtime.now() < first_ttl_end;
+            if is_within_first_ttl {
+                continue;
+            }
+            if error.is_contended() || self.job.is_stopped() || self.left().is_zero() {
                 return Err(error);
             }
         }
     }
 
-    /// Looks for the mark out of turn. Only a mark that is found means anything then.
+    /// Looks for the mark without the job's lock, so `false` may be outdated at once.
     async fn is_done_elsewhere(&self) -> bool {
         let found = unless(self.job.stopped(), pin!(self.mark.check())).await;
         matches!(found, Ok(Ok(Found::Mark { label, is_lasting: true })) if !self.is_own(&label))
@@ -314,7 +346,7 @@ impl Run {
         by_wall_clock.min(self.deadline.since(self.job.locker.runtime().now()))
     }
 
-    /// The pause after so many earlier ones. It ends with the period at the latest.
+    /// Sleeps for the delay that follows `earlier` pauses, but not beyond the period or a stop.
     async fn pause(&self, pauses: Backoff, earlier: u32) {
         let delay = pauses.delay(earlier, self.job.locker.runtime().entropy());
         self.job.pause(delay.min(self.left())).await;

@@ -37,6 +37,7 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) fn new(locker: Locker, name: Result<LockKey>, period: Duration) -> Result<Self> {
         let name = name?;
+
         let invalid = |bound| Err(invalid_time("period", period, bound).with_key(&name));
         if period > MAX_PERIOD {
             return invalid("at most 29 days (a monthly job has a `calendar`, and may give a day)");
@@ -44,6 +45,7 @@ impl Settings {
         if period.is_zero() || period.subsec_nanos() > 0 {
             return invalid("a whole number of seconds, and at least 1s");
         }
+
         if !locker.capabilities().has(Capability::MinHold) {
             let message = "a job needs minimum holds, which this backend does not have";
             return Err(Error::unsupported(message).with_key(&name));
