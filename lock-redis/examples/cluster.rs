@@ -37,11 +37,13 @@ struct Books {
 async fn sell(locker: Locker, books: Arc<Books>, clerk: usize) -> leasehold::Result<()> {
     let product = clerk % PRODUCTS.len();
     let clock = locker.runtime().clone();
+
     while !books.closed.load(SeqCst) {
         let asked = clock.now();
         let guard = locker.lock(PRODUCTS[product]).wait(Duration::from_secs(10)).await?;
         let waited = u64::try_from(clock.now().since(asked).as_millis()).unwrap_or(u64::MAX);
         books.longest_wait.fetch_max(waited, SeqCst);
+
         // Reads the list, and writes it a moment later. Without the lock, another clerk's sale
         // between the two is lost.
         let listed = books.listed[product].load(SeqCst);
@@ -61,21 +63,27 @@ async fn main() -> leasehold::Result<ExitCode> {
     let clerks: Vec<_> = (0..CLERKS)
         .map(|clerk| tokio::spawn(sell(locker.clone(), Arc::clone(&books), clerk)))
         .collect();
+
     for turn in 0..MOVES {
         let product = PRODUCTS[turn % PRODUCTS.len()];
         let slot = cluster.slot(product);
-        let (from, to) = (cluster.owner(slot), (cluster.owner(slot) + 1) % 3);
+        let from = cluster.owner(slot);
+        let to = (cluster.owner(slot) + 1) % 3;
+
         let before = books.sold.load(SeqCst);
         tokio::task::block_in_place(|| cluster.move_slot(slot, to));
         let meanwhile = books.sold.load(SeqCst) - before;
         println!("{product:<7} from server {from} to {to}: {meanwhile} sales meanwhile");
     }
+
     books.closed.store(true, SeqCst);
     for clerk in clerks {
         clerk.await.unwrap()?;
     }
+
     let listed: u64 = books.listed.iter().map(|listed| listed.load(SeqCst)).sum();
-    let (sold, waited) = (books.sold.load(SeqCst), books.longest_wait.load(SeqCst));
+    let sold = books.sold.load(SeqCst);
+    let waited = books.longest_wait.load(SeqCst);
     println!("{sold} sold, {listed} in the books; the longest wait took {waited} ms");
     Ok(if sold == listed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -48,14 +48,18 @@ async fn start(urls: &[String]) -> Result<Locker> {
 
 async fn deposit(locker: &Locker, account: &Account) -> Result<()> {
     let asked = locker.runtime().now();
-    let turn = locker.lock("account:7").ttl(Duration::from_secs(5)).wait(Duration::from_secs(30));
-    turn.with(async |_lease| {
-        account.waits.lock().unwrap().push(locker.runtime().now().since(asked));
-        let balance = account.balance.load(Ordering::SeqCst);
-        locker.runtime().sleep(Duration::from_millis(2)).await;
-        account.balance.store(balance + 1, Ordering::SeqCst);
-    })
-    .await?;
+    let request =
+        locker.lock("account:7").ttl(Duration::from_secs(5)).wait(Duration::from_secs(30));
+    request
+        .with(async |_lease| {
+            account.waits.lock().unwrap().push(locker.runtime().now().since(asked));
+
+            let balance = account.balance.load(Ordering::SeqCst);
+            locker.runtime().sleep(Duration::from_millis(2)).await;
+            account.balance.store(balance + 1, Ordering::SeqCst);
+        })
+        .await?;
+
     account.deposits.fetch_add(1, Ordering::SeqCst);
     Ok(())
 }
@@ -63,8 +67,9 @@ async fn deposit(locker: &Locker, account: &Account) -> Result<()> {
 fn report(what: &str, account: &Account) {
     let mut waits = std::mem::take(&mut *account.waits.lock().unwrap());
     waits.sort_unstable();
-    let at = |share: usize| waits.get(waits.len() * share / 100).copied().unwrap_or_default();
-    println!("| {what} | {} | {:.1?} | {:.1?} |", waits.len(), at(50), at(99));
+    let percentile =
+        |percent: usize| waits.get(waits.len() * percent / 100).copied().unwrap_or_default();
+    println!("| {what} | {} | {:.1?} | {:.1?} |", waits.len(), percentile(50), percentile(99));
 }
 
 #[tokio::main]
@@ -72,9 +77,11 @@ async fn main() -> ExitCode {
     let mut servers: Vec<_> = (0..5).map(|_| RedisServer::start()).collect();
     let urls: Vec<_> = servers.iter().map(RedisServer::url).collect();
     let account = Arc::new(Account::default());
+
     let mut processes = Vec::new();
     for _ in 0..PROCESSES {
-        let (locker, account) = (start(&urls).await.unwrap(), Arc::clone(&account));
+        let locker = start(&urls).await.unwrap();
+        let account = Arc::clone(&account);
         processes.push(tokio::spawn(async move {
             loop {
                 if let Err(error) = deposit(&locker, &account).await {
@@ -83,16 +90,19 @@ async fn main() -> ExitCode {
             }
         }));
     }
+
     let clock = Runtime::tokio();
     println!(
         "| {PROCESSES} processes, one account | deposits | waited: median | 99 % |\n|---|---|---|---|"
     );
     clock.sleep(PHASE).await;
     report("five servers", &account);
+
     servers[0].kill();
     servers[3].pause();
     clock.sleep(PHASE).await;
     report("one killed, one standing still", &account);
+
     servers[0].start_again();
     servers[3].resume();
     clock.sleep(PHASE).await;
@@ -100,8 +110,9 @@ async fn main() -> ExitCode {
 
     processes.iter().for_each(tokio::task::JoinHandle::abort);
     futures::future::join_all(processes).await;
-    let (balance, deposits) =
-        (account.balance.load(Ordering::SeqCst), account.deposits.load(Ordering::SeqCst));
+
+    let balance = account.balance.load(Ordering::SeqCst);
+    let deposits = account.deposits.load(Ordering::SeqCst);
     // A deposit that was cut off at the end may be in the balance, but not counted.
     let lost = deposits.saturating_sub(balance);
     println!("\n{deposits} deposits, {lost} lost");

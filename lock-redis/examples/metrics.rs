@@ -54,10 +54,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for _ in 0..8 {
         tokio::spawn(work(locker.clone(), runtime.clone()));
     }
+
     match args.seconds {
         Some(seconds) => runtime.sleep(Duration::from_secs(seconds)).await,
         None => std::future::pending().await,
     }
+
     let left = locker.shutdown(Duration::from_secs(1)).await;
     println!("{}", page.render());
     println!("shut down {}", if left.is_clean() { "cleanly" } else { "with leases left" });
@@ -66,17 +68,19 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 /// Takes one of four keys, again and again, so that some of the tasks always have to wait.
 async fn work(locker: Locker, runtime: Runtime) {
-    let some =
+    let millis_up_to =
         |most: u32| Duration::from_millis(1).mul_f64(runtime.entropy().unit() * f64::from(most));
+
     loop {
-        let key = format!("demo:{}", some(4).as_micros() / 1_000);
-        let timeout = some(200);
-        let body = async |_lease| runtime.sleep(some(50)).await;
+        let key = format!("demo:{}", millis_up_to(4).as_micros() / 1_000);
+        let timeout = millis_up_to(200);
+        let body = async |_lease| runtime.sleep(millis_up_to(50)).await;
         let done = locker.lock(key).wait(timeout).keep_alive().with(body).await;
+
         match done {
             Err(error) if error.kind() == leasehold::ErrorKind::Closed => return,
             // The library has counted the timeout.
-            Ok(()) | Err(_) => runtime.sleep(some(20)).await,
+            Ok(()) | Err(_) => runtime.sleep(millis_up_to(20)).await,
         }
     }
 }

@@ -37,7 +37,7 @@ async fn write_report(pod: &Locker) -> Result<(), Problem> {
 /// Returns whether this pod wrote the report.
 async fn report(pod: &Locker, period: &str) -> Result<bool, Problem> {
     let job = pod.job("cron:report", Duration::from_secs(3_600));
-    match job.once(period, |_| write_report(pod)).await? {
+    match job.once(period, |_lease| write_report(pod)).await? {
         JobOutcome::Ran(written) => written.map(|()| true),
         JobOutcome::DoneElsewhere => Ok(false),
         JobOutcome::Blocked(by) => Err(format!("{period} has no report: {by}").into()),
@@ -62,6 +62,7 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         let written = try_join_all(pods.iter().map(|pod| report(pod, period))).await?;
         let runs = written.into_iter().filter(|written| *written).count();
         ensure(runs == 1, format_args!("{period} had {runs} runs"))?;
+
         // A pod whose clock is behind comes when the others are done.
         let late = report(&pods[0], period).await?;
         ensure(!late, format_args!("the late pod did {period} again"))?;
@@ -72,6 +73,7 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         usual += usize::from(report_and_release(pod).await?);
     }
     ensure(usual == PODS, format_args!("released at the end, it ran {usual} times"))?;
+
     Ok(format!(
         "{} periods, one run each; without a mark {usual} runs in one period",
         PERIODS.len()

@@ -86,6 +86,7 @@ struct Prices {
     away: Arc<AtomicBool>,
     cents: AtomicU32,
     last_known: Mutex<Option<u32>>,
+    /// How often the body of `change` has run, and how often without a valid lease.
     bodies: AtomicU32,
     without_lock: AtomicU32,
 }
@@ -105,7 +106,7 @@ impl Prices {
     /// that it is stale.
     async fn read(&self) -> Result<Price, Error> {
         let request = self.locker.lock("price:umbrella").wait(Duration::from_secs(1));
-        match request.with(async |_| self.cents.load(Ordering::SeqCst)).await {
+        match request.with(async |_lease| self.cents.load(Ordering::SeqCst)).await {
             Ok(cents) => {
                 *locked(&self.last_known) = Some(cents);
                 Ok(Price { cents, stale: false })
@@ -129,6 +130,7 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         bodies: AtomicU32::new(0),
         without_lock: AtomicU32::new(0),
     };
+
     prices.change(900).await?;
     let fresh = prices.read().await?;
     ensure(fresh == Price { cents: 900, stale: false }, format_args!("{fresh:?}"))?;
@@ -137,8 +139,8 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     let mut refused = 0;
     for cents in 901..911 {
         let outcome = prices.change(cents).await;
-        let told = matches!(outcome, Err(ChangeError::Later(Effect::None)));
-        ensure(told, format_args!("a change during the outage: {outcome:?}"))?;
+        let is_refused = matches!(outcome, Err(ChangeError::Later(Effect::None)));
+        ensure(is_refused, format_args!("a change during the outage: {outcome:?}"))?;
         refused += 1;
     }
     let old = prices.read().await?;
@@ -155,6 +157,7 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         (bodies, without_lock) == (2, 0),
         format_args!("{bodies} bodies, {without_lock} without a lock"),
     )?;
+
     Ok(format!(
         "{refused} changes refused and a stale price served during the outage, none made without the lock"
     ))

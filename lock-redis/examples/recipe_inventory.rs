@@ -49,6 +49,7 @@ async fn buy(locker: Locker, store: Arc<dyn FencedStore>) -> Result<bool, Proble
         if stock == 0 {
             return Ok(false);
         }
+
         work(&locker, 1).await;
         write(&*store, lease.fence(), stock - 1).await?;
         Ok(true)
@@ -59,6 +60,7 @@ async fn buy(locker: Locker, store: Arc<dyn FencedStore>) -> Result<bool, Proble
 async fn recipe(place: &Place) -> Result<String, Problem> {
     let store = place.store().await?;
     let owner = place.locker("warehouse").await?;
+
     let stocking = owner.acquire(format!("stock:{ITEM}")).await?;
     write(&*store, stocking.fence(), STOCK).await?;
     stocking.release().await?;
@@ -89,5 +91,6 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         (sold, left) == (STOCK, 0),
         format_args!("sold {sold} of {STOCK}, and {left} are left"),
     )?;
+
     Ok(format!("{BUYERS} buyers, {sold} of {STOCK} sold, the late write was refused"))
 }

@@ -56,7 +56,7 @@ async fn go_through(locker: &Locker, jobs: &Jobs, seen: &[usize]) -> Result<Pass
     let mut pass = Pass::default();
     for &id in seen {
         let claim = locker.lock(format!("job:{id}")).keep_alive().fail_fast();
-        match claim.with(async |_| do_if_open(locker, jobs, id).await).await {
+        match claim.with(async |_lease| do_if_open(locker, jobs, id).await).await {
             Ok(Ok(true)) => pass.ran += 1,
             Ok(Ok(false)) => pass.too_late += 1,
             Ok(Err(of_the_database)) => return Err(of_the_database),
@@ -74,6 +74,7 @@ async fn do_if_open(locker: &Locker, jobs: &Jobs, id: usize) -> Result<bool, Pro
     if !jobs.open().await?.contains(&id) {
         return Ok(false);
     }
+
     locked(&jobs.runs)[id] += 1;
     work(locker, 2).await;
     jobs.database.write("done", id, 1).await?;
@@ -86,7 +87,8 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
 
     let mut workers = JoinSet::new();
     for number in 0..WORKERS {
-        let (locker, jobs) = (place.locker(&format!("worker-{number}")).await?, Arc::clone(&jobs));
+        let locker = place.locker(&format!("worker-{number}")).await?;
+        let jobs = Arc::clone(&jobs);
         workers.spawn(async move {
             while let open @ [_, ..] = jobs.open().await?.as_slice() {
                 if go_through(&locker, &jobs, open).await?.ran == 0 {
@@ -105,11 +107,13 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     // free.
     let late = place.locker("late-worker").await?;
     let too_late = go_through(&late, &jobs, &peeked_early).await?.too_late;
+
     let runs = *locked(&jobs.runs);
     ensure(runs.iter().all(|&runs| runs == 1), format_args!("the jobs ran {runs:?} times"))?;
     ensure(
         too_late == JOBS,
         format_args!("{too_late} of {JOBS} locks were free for the late worker"),
     )?;
+
     Ok(format!("{JOBS} jobs ran once each; {too_late} would have run again without a second look"))
 }

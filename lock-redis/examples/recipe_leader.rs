@@ -88,6 +88,7 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
             admin.revoke("leader:scheduler").await?;
         }
     }
+
     // The loops stop first, and then the lockers.
     stop.cancel();
     while let Some(ended) = candidates.join_next().await {
@@ -102,6 +103,7 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     let terms = terms(&steps);
     ensure(terms.is_sorted(), format_args!("an old term came back: {terms:?}"))?;
     ensure(terms.len() >= TERMS, format_args!("{} terms", terms.len()))?;
+
     Ok(format!(
         "{} terms of {CANDIDATES} candidates, {} steps in their order",
         terms.len(),

@@ -96,11 +96,13 @@ impl Payments {
         self.settle(order, idempotency_key).await
     }
 
-    /// Correct even if two run at once, since the database ensures that. The lock only saves work.
+    /// Charges the order unless it is paid. The database keeps this correct even if two run at
+    /// once, so the lock only saves work.
     async fn settle(&self, order: u32, idempotency_key: &str) -> Result<String, PayError> {
         let begin = "INSERT INTO payments (order_id, idempotency_key) VALUES (?1, ?2)
             ON CONFLICT (order_id) DO NOTHING";
         locked(&self.database).execute(begin, params![order, idempotency_key])?;
+
         let (begun_under, receipt) = self.find(order).await?;
         let receipt = match receipt {
             Some(receipt) => receipt,
@@ -108,18 +110,21 @@ impl Payments {
             // finished under the key with which it was begun.
             None => self.finish(order, &begun_under).await?,
         };
+
         if begun_under == idempotency_key { Ok(receipt) } else { Err(PayError::AlreadyPaid) }
     }
 
     async fn finish(&self, order: u32, begun_under: &str) -> rusqlite::Result<String> {
         work(&self.locker, 3).await;
         let receipt = self.provider.charge(order, begun_under);
+
         let finish = "UPDATE payments SET receipt = ?2 WHERE order_id = ?1";
         locked(&self.database).execute(finish, params![order, receipt])?;
         Ok(receipt)
     }
 
-    /// The answer takes a while, and may be old when it arrives.
+    /// Returns the payment's idempotency key, and its receipt if it is finished. The answer takes a
+    /// while, and may be old when it arrives.
     async fn find(&self, order: u32) -> rusqlite::Result<(String, Option<String>)> {
         let query = "SELECT idempotency_key, receipt FROM payments WHERE order_id = ?1";
         let found = locked(&self.database)
@@ -135,9 +140,11 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
         "CREATE TABLE payments (order_id INTEGER PRIMARY KEY, idempotency_key TEXT NOT NULL UNIQUE, receipt TEXT)",
     )?;
     let database = Arc::new(Mutex::new(database));
+
     let provider = Arc::<Provider>::default();
     let shop = async |name: &str| {
-        let (database, provider) = (Arc::clone(&database), Arc::clone(&provider));
+        let database = Arc::clone(&database);
+        let provider = Arc::clone(&provider);
         Ok::<_, Problem>(Payments { locker: place.locker(name).await?, database, provider })
     };
 
@@ -147,11 +154,14 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     for process in 0..4 {
         let shop = shop(&format!("shop-{process}")).await?;
         for order in 1..=ORDERS {
-            let (shop, key) = (shop.clone(), format!("order-{order}-click-{}", process % 2));
+            let shop = shop.clone();
+            let key = format!("order-{order}-click-{}", process % 2);
             attempts.spawn(async move { (order, shop.pay(order, &key).await) });
         }
     }
-    let (mut receipts, mut refused) = (BTreeMap::<u32, Vec<String>>::new(), 0);
+
+    let mut receipts = BTreeMap::<u32, Vec<String>>::new();
+    let mut refused = 0;
     while let Some(attempt) = attempts.join_next().await {
         match attempt? {
             (order, Ok(receipt)) => receipts.entry(order).or_default().push(receipt),
@@ -170,8 +180,9 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     ensure(refused == 2 * ORDERS, format_args!("{refused} second clicks were refused"))?;
 
     // Two processes both believe that they have the lease. A lock can't rule that out.
-    let (a, b) = (shop("paused").await?, shop("newer").await?);
-    let both = tokio::join!(a.settle(ORDERS + 1, "paused"), b.settle(ORDERS + 1, "newer"));
+    let paused = shop("paused").await?;
+    let newer = shop("newer").await?;
+    let both = tokio::join!(paused.settle(ORDERS + 1, "paused"), newer.settle(ORDERS + 1, "newer"));
     ensure(
         matches!(both, (Ok(_), Err(PayError::AlreadyPaid)) | (Err(PayError::AlreadyPaid), Ok(_))),
         format_args!("two at once: {both:?}"),
@@ -180,13 +191,14 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     // A process has died before the charge, and the customer clicks again.
     let begun = "INSERT INTO payments (order_id, idempotency_key) VALUES (?1, 'died')";
     locked(&database).execute(begun, [ORDERS + 2])?;
-    let anew = b.pay(ORDERS + 2, "anew").await;
-    ensure(matches!(anew, Err(PayError::AlreadyPaid)), format_args!("after a crash: {anew:?}"))?;
+    let again = newer.pay(ORDERS + 2, "again").await;
+    ensure(matches!(again, Err(PayError::AlreadyPaid)), format_args!("after a crash: {again:?}"))?;
 
     let charges = locked(&provider.charges);
     ensure(
         charges.len() == ORDERS as usize + 2 && charges.values().all(|&times| times == 1),
         format_args!("charged: {charges:?}"),
     )?;
+
     Ok(format!("{} orders, {} attempts, each charged once", charges.len(), 4 * ORDERS + 4))
 }

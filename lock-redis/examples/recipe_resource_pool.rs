@@ -44,23 +44,27 @@ async fn place_in_pool(locker: &Locker, ttl: Duration) -> Result<Guard> {
 }
 
 async fn recipe(place: &Place) -> std::result::Result<String, Problem> {
-    let (inside, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let inside = Arc::new(AtomicUsize::new(0));
+    let most = Arc::new(AtomicUsize::new(0));
     let mut tasks = JoinSet::new();
     for number in 0..TASKS {
         let locker = place.locker(&format!("task-{number}")).await?;
-        let (inside, most) = (Arc::clone(&inside), Arc::clone(&most));
+        let inside = Arc::clone(&inside);
+        let most = Arc::clone(&most);
         tasks.spawn(async move {
             // The lease is renewed while the task works, and the task is stopped if the lease is
             // lost. Otherwise a long task could be one too many.
             let working = pool(&locker).permits(1).wait(Duration::from_secs(30)).keep_alive();
-            let body = async |_| {
-                most.fetch_max(inside.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+            let body = async |_lease| {
+                let now_inside = inside.fetch_add(1, Ordering::SeqCst) + 1;
+                most.fetch_max(now_inside, Ordering::SeqCst);
                 work(&locker, 10).await;
                 inside.fetch_sub(1, Ordering::SeqCst);
             };
             working.with(body).await
         });
     }
+
     while let Some(task) = tasks.join_next().await {
         task??;
     }
@@ -72,6 +76,7 @@ async fn recipe(place: &Place) -> std::result::Result<String, Problem> {
     for _ in 0..PLACES {
         std::mem::forget(place_in_pool(&dying, Duration::from_millis(300)).await?);
     }
+
     let next = place.locker("next").await?;
     let mut held = Vec::new();
     for _ in 0..PLACES {
@@ -79,6 +84,7 @@ async fn recipe(place: &Place) -> std::result::Result<String, Problem> {
     }
     let one_more = pool(&next).try_acquire().await?;
     ensure(one_more.is_none(), format_args!("a place more than {PLACES}"))?;
+
     Ok(format!(
         "{TASKS} tasks, at most {most} at once; {} places came back from the dead",
         held.len()

@@ -27,7 +27,7 @@ use leasehold::Locker;
 use tokio::task::JoinSet;
 
 const ACCOUNTS: usize = 4;
-const BEGIN: i64 = 100;
+const OPENING_BALANCE: i64 = 100;
 
 fn main() -> ExitCode {
     common::run(recipe)
@@ -54,19 +54,20 @@ struct Transfer {
 struct Bank(Arc<Database>);
 
 impl Bank {
-    /// To enter the same again changes nothing.
+    /// Writes an entry. Writing the same one again changes nothing.
     async fn enter(&self, account: usize, number: usize, change: i64) -> Result<(), Problem> {
         self.0.write(&format!("account:{account}"), number, change).await
     }
 
-    /// Correct only while nobody else changes the two accounts. It can be stopped anywhere, and
-    /// repeated.
+    /// Moves the money, which is correct only while nobody else changes the two accounts. It can be
+    /// stopped anywhere, and repeated.
     async fn shift(&self, locker: &Locker, transfer: Transfer) -> Result<Outcome, Problem> {
         let Transfer { number, from, to, amount } = transfer;
         let giver = self.0.read(&format!("account:{from}")).await?;
         if !giver.contains_key(&number) && giver.values().sum::<i64>() < amount {
             return Ok(Outcome::TooLittle);
         }
+
         for (account, change) in [(from, -amount), (to, amount)] {
             work(locker, 1).await;
             self.enter(account, number, change).await?;
@@ -90,29 +91,35 @@ async fn transfer(locker: &Locker, bank: &Bank, transfer: Transfer) -> Result<Ou
     if from == to {
         return Ok(Outcome::SameAccount);
     }
+
     // Takes both locks or neither: at once if the server can do that, otherwise in the same order
     // for everybody. So nobody waits for a lower account while holding a higher one. `with` stops
     // its body when either lease is lost.
     let accounts = [from, to].map(|account| format!("account:{account}"));
     let both = locker.lock_all(accounts).wait(Duration::from_secs(30)).keep_alive();
-    both.with(async |_| bank.shift(locker, transfer).await).await?
+    both.with(async |_lease| bank.shift(locker, transfer).await).await?
 }
 
 async fn recipe(place: &Place) -> Result<String, Problem> {
     let bank = Bank(Arc::clone(&place.database));
     for account in 0..ACCOUNTS {
-        bank.enter(account, 0, BEGIN).await?;
+        bank.enter(account, 0, OPENING_BALANCE).await?;
     }
+
     let mut transfers = JoinSet::new();
     for from in 0..ACCOUNTS {
         for to in 0..ACCOUNTS {
-            let (locker, bank) = (place.locker(&format!("{from}-to-{to}")).await?, bank.clone());
+            let locker = place.locker(&format!("{from}-to-{to}")).await?;
+            let bank = bank.clone();
             let number = 1 + from * ACCOUNTS + to;
             let asked = Transfer { number, from, to, amount: 40 };
             transfers.spawn(async move { transfer(&locker, &bank, asked).await });
         }
     }
-    let (mut done, mut same, mut too_little) = (0, 0, 0);
+
+    let mut done = 0;
+    let mut same = 0;
+    let mut too_little = 0;
     while let Some(transfer) = transfers.join_next().await {
         match transfer?? {
             Outcome::Done => done += 1,
@@ -125,7 +132,7 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     let locker = place.locker("repeats").await?;
     let cut = Transfer { number: 100, from: 0, to: 1, amount: 1 };
     bank.enter(cut.from, cut.number, -cut.amount).await?;
-    let missing = BEGIN * 4 - bank.balances().await?.iter().sum::<i64>();
+    let missing = OPENING_BALANCE * 4 - bank.balances().await?.iter().sum::<i64>();
     ensure(missing == cut.amount, format_args!("{missing} are missing halfway"))?;
     let repeated = transfer(&locker, &bank, cut).await?;
     ensure(repeated == Outcome::Done, format_args!("repeated: {repeated:?}"))?;
@@ -133,11 +140,15 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     let balances = bank.balances().await?;
     let total: i64 = balances.iter().sum();
     ensure(balances.iter().all(|&balance| balance >= 0), format_args!("overdrawn: {balances:?}"))?;
-    ensure(total == BEGIN * 4, format_args!("{total} are left of {}: {balances:?}", BEGIN * 4))?;
+    ensure(
+        total == OPENING_BALANCE * 4,
+        format_args!("{total} are left of {}: {balances:?}", OPENING_BALANCE * 4),
+    )?;
     ensure(
         same == ACCOUNTS,
         format_args!("{same} of {ACCOUNTS} to the same account were refused"),
     )?;
+
     Ok(format!(
         "{done} transfers, {too_little} refused for lack of money, the total is still {total}"
     ))

@@ -10,7 +10,7 @@ use crate::{
     shop::{Sale, Shop},
 };
 
-/// Nobody in the queue of this shop goes home early.
+/// How long a buyer waits for the lock: so long that nobody gives up.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What became of a crowd.
@@ -53,6 +53,7 @@ pub(crate) async fn serve(shop: &Shop, locker: Option<&Locker>, buyers: u32) -> 
     for _ in 0..buyers {
         crowd.spawn(buy(shop.clone(), locker.cloned()));
     }
+
     let mut tally = Tally::default();
     while let Some(sale) = crowd.join_next().await {
         tally.count(sale.unwrap_or_else(|panic| Err(panic.into())));

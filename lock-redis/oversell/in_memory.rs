@@ -16,7 +16,7 @@ use crate::{
     shop::{Shop, Stock},
 };
 
-/// How the report calls it.
+/// Where the shop runs, in the words of the report.
 const PLACE: &str = "4 worker tasks of one process, stock and lock in memory";
 
 /// A stock in memory that behaves as one behind a network: every request lets others run.
@@ -37,7 +37,7 @@ impl Stock for MemoryStock {
     }
 }
 
-/// Plays both rounds and prints them; whether the lock made the difference.
+/// Plays both rounds and prints them. Returns whether the lock made the difference.
 pub(crate) fn present(demand: Demand) -> Result<bool, Problem> {
     play(demand, PLACE.to_owned(), round)
 }
@@ -61,9 +61,11 @@ async fn serve(demand: Demand, locked: bool) -> Result<Round, Problem> {
     let opened = runtime.now();
     let mut workers = JoinSet::new();
     for buyers in shares(demand.buyers) {
-        let (shop, locker) = (shop.clone(), locker.clone());
+        let shop = shop.clone();
+        let locker = locker.clone();
         workers.spawn(async move { crowd::serve(&shop, locker.as_ref(), buyers).await });
     }
+
     let mut tally = Tally::default();
     while let Some(worker) = workers.join_next().await {
         tally.add(worker?);

@@ -27,13 +27,15 @@ impl Demand {
     pub(crate) const USUAL: Self = Self { buyers: 50, items: 10 };
 }
 
-/// Plays both rounds and prints what they did; whether the lock made the difference.
+/// Plays both rounds and prints what they did. Returns whether the lock made the difference.
 pub(crate) fn play(
     demand: Demand,
     place: String,
     round: impl Fn(Demand, bool) -> Result<Round, Problem>,
 ) -> Result<bool, Problem> {
-    let (without, with) = (round(demand, false)?, round(demand, true)?);
+    let without = round(demand, false)?;
+    let with = round(demand, true)?;
+
     let report = Report { items: demand.items, buyers: demand.buyers, place, without, with };
     write!(io::stdout(), "{report}")?;
     Ok(report.is_right())

@@ -56,6 +56,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} items, {} buyers; {}\n", self.items, self.buyers, self.place)?;
         writeln!(f, "{:<16}{:>14}{:>12}", "", "without lock", "with lock")?;
+
         self.row(f, "orders accepted", |round| round.tally.accepted.to_string())?;
         self.row(f, "told sold out", |round| round.tally.sold_out.to_string())?;
         if self.without.tally.failed + self.with.tally.failed > 0 {
@@ -64,11 +65,13 @@ impl fmt::Display for Report {
         self.row(f, "left in stock", |round| round.left.to_string())?;
         self.row(f, "oversold", |round| round.oversold(self.items).to_string())?;
         self.row(f, "time", |round| format!("{} ms", round.took.as_millis()))?;
+
         for (name, round) in [("without", &self.without), ("with", &self.with)] {
             if let Some(reason) = &round.tally.reason {
                 writeln!(f, "\nnot served {name} lock: {reason}")?;
             }
         }
+
         let [without, with] = [&self.without, &self.with].map(|round| round.oversold(self.items));
         writeln!(f, "\noversold without lock: {without}, with lock: {with}")
     }

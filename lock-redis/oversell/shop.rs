@@ -6,7 +6,7 @@ use leasehold::{Runtime, async_trait};
 
 use crate::play::Problem;
 
-/// Where the stock is kept. A reading and a writing are requests of their own, as with any
+/// Where the stock is kept. A read and a write are requests of their own, as with any
 /// database.
 #[async_trait]
 pub(crate) trait Stock: Send + Sync {
@@ -35,13 +35,14 @@ pub(crate) struct Shop {
 impl Shop {
     /// Sells one item: reads the stock, works on the order, writes what is left.
     ///
-    /// Alone, this is right. What another buyer does between the reading and the writing is
+    /// Alone, this is right. What another buyer does between the read and the write is
     /// overwritten.
     pub(crate) async fn sell(&self) -> Result<Sale, Problem> {
         let left = self.stock.read().await?;
         let Some(left_after) = left.checked_sub(1) else {
             return Ok(Sale::SoldOut);
         };
+
         self.pass_up_to(Duration::from_millis(8)).await; // the payment, the invoice, …
         self.stock.write(left_after).await?;
         Ok(Sale::Accepted)

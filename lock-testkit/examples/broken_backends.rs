@@ -30,6 +30,7 @@ fn main() -> ExitCode {
         eprintln!("usage: broken_backends [--programs N]");
         return ExitCode::from(2);
     };
+
     println!("{:32} {:9} {:46} {:>6}", "name", "guarantee", "caught_by", "median");
     let mut caught = 0;
     for bug in Bug::ALL {
@@ -37,6 +38,7 @@ fn main() -> ExitCode {
         println!("{trial}");
         caught += usize::from(trial.caught_by.is_some());
     }
+
     let alarms = alarms("memory", programs, MemoryBackend::with_runtime)
         + alarms("correct", programs, BrokenBackend::correct);
     println!("caught {caught}/{}, false alarms {alarms}", Bug::ALL.len());
@@ -53,10 +55,12 @@ fn alarms<B: LockBackend>(name: &str, programs: u64, start: fn(Runtime) -> B) ->
         }
         finding.is_some()
     };
+
     let failed = Suite::run_all(&Started(start)).failed;
     for (case, message) in &failed {
         eprintln!("{name} fails {case}: {message}");
     }
+
     (0..programs).filter(rejected).count() + failed.len()
 }
 

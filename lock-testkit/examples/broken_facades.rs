@@ -27,6 +27,7 @@ fn main() -> ExitCode {
         eprintln!("usage: broken_facades [--plans N]");
         return ExitCode::from(2);
     };
+
     println!("{:32} {:9} {:46} {:>6}", "name", "guarantee", "caught_by", "median");
     let mut caught = 0;
     for bug in FacadeBug::ALL {
@@ -34,11 +35,13 @@ fn main() -> ExitCode {
         println!("{trial}");
         caught += usize::from(trial.caught.is_some());
     }
+
     let hunt = PlanHunt { plans, ..FACADE_PLANS };
     let alarm = hunt_plans(&hunt, |attempt| simulate_facade(None, attempt)).failure;
     if let Some(failure) = &alarm {
         eprintln!("the correct holder is rejected: {failure}");
     }
+
     let alarms = usize::from(alarm.is_some());
     println!("caught {caught}/{}, false alarms {alarms}", FacadeBug::ALL.len());
     if caught == FacadeBug::ALL.len() && alarms == 0 {

@@ -32,9 +32,11 @@ struct Arguments {
 
 fn arguments() -> Result<Arguments, String> {
     let mut files = Vec::new();
-    let (mut slack, mut policy) = (Slack::EXACT, Policy::STRICT);
+    let mut slack = Slack::EXACT;
+    let mut policy = Policy::STRICT;
     let mut limits = Limits::default();
     let mut html = None;
+
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut value = |what| arguments.next().ok_or_else(|| format!("{argument} needs a {what}"));
@@ -42,6 +44,7 @@ fn arguments() -> Result<Arguments, String> {
             let text = value("number")?;
             text.parse::<u64>().map_err(|error| format!("{argument} {text}: {error}"))
         };
+
         match argument.as_str() {
             "--slack-us" => slack.resolution_ns = number()?.saturating_mul(1_000),
             "--jitter-us" => slack.jitter_ns = number()?.saturating_mul(1_000),
@@ -53,6 +56,7 @@ fn arguments() -> Result<Arguments, String> {
             _ => files.push(argument),
         }
     }
+
     if files.is_empty() {
         return Err("no file given".to_owned());
     }
@@ -67,13 +71,14 @@ fn rate(ppm: u64) -> Result<u32, String> {
 fn read(files: &[String]) -> Result<History, String> {
     let mut parts = Vec::new();
     for file in files {
-        let told = |error: HistoryError| match error {
+        let describe = |error: HistoryError| match error {
             HistoryError::Io(cause) => format!("{file}: {cause}"),
             error => format!("{file}: {error}"),
         };
         let input = File::open(file).map_err(|error| format!("{file}: {error}"))?;
-        parts.push(History::read_from(BufReader::new(input)).map_err(told)?);
+        parts.push(History::read_from(BufReader::new(input)).map_err(describe)?);
     }
+
     let history = match parts.len() {
         1 => parts.remove(0),
         _ => History::merge(&parts).map_err(|error| error.to_string())?,
@@ -90,6 +95,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     let history = match read(&arguments.files) {
         Ok(history) => history,
         Err(message) => {
@@ -97,6 +103,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     let checked = check(&history, &arguments.options);
     let report = Report::new(&history, &arguments.options, &checked, Replay::default());
     if let Some(path) = &arguments.html
@@ -105,6 +112,7 @@ fn main() -> ExitCode {
         eprintln!("{path}: {error}");
         return ExitCode::from(2);
     }
+
     // The reader of a pipe may stop after the first line.
     write!(std::io::stdout(), "{report}").ok();
     match checked.verdict {

@@ -41,6 +41,7 @@ fn arguments() -> Result<Arguments, String> {
             _ => read.files.push(argument),
         }
     }
+
     if read.files.is_empty() { Err("no file given".to_owned()) } else { Ok(read) }
 }
 
@@ -51,6 +52,7 @@ fn run(arguments: &Arguments) -> Result<u8, String> {
         let text = fs::read_to_string(file).map_err(|error| format!("{file}: {error}"))?;
         let history = read_kv(&text).map_err(|error| format!("{file}: {error}"))?;
         let keys: BTreeSet<_> = history.iter().map(|recorded| Kv.part(&recorded.op)).collect();
+
         let started = Instant::now();
         let checked = if arguments.whole {
             check(&WholeKv, &history, arguments.limits)
@@ -58,7 +60,8 @@ fn run(arguments: &Arguments) -> Result<u8, String> {
             check(&Kv, &history, arguments.limits)
         };
         let time = started.elapsed();
-        let (word, its) = match checked.verdict {
+
+        let (word, of_file) = match checked.verdict {
             Verdict::Ok => ("ok", 0),
             Verdict::Violation(_) => ("violation", 1),
             Verdict::Unknown(_) => ("unknown", 3),
@@ -69,8 +72,9 @@ fn run(arguments: &Arguments) -> Result<u8, String> {
             keys.len(),
             checked.explored
         );
-        status = if status == 1 { 1 } else { its.max(status) };
-        status = if its == 1 { 1 } else { status };
+
+        // A violation is worse than an unknown verdict, although its number is lower.
+        status = if status == 1 || of_file == 1 { 1 } else { status.max(of_file) };
     }
     Ok(status)
 }
@@ -84,6 +88,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     match run(&arguments) {
         Ok(status) => ExitCode::from(status),
         Err(message) => {

@@ -30,8 +30,12 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let most = usize::try_from(most).unwrap_or(7);
-    let (mut mismatches, mut allowed, mut refused) = (0_u64, 0_u64, 0_u64);
-    let (mut given_up, mut general) = (0_u64, 0_u64);
+
+    let mut mismatches = 0_u64;
+    let mut allowed = 0_u64;
+    let mut refused = 0_u64;
+    let mut given_up = 0_u64;
+    let mut general = 0_u64;
     for number in seed..seed.saturating_add(histories) {
         let case = random_history(number, most);
         let compared = compare(&case, number.is_multiple_of(every));
@@ -41,6 +45,7 @@ fn main() -> ExitCode {
             Some(false) => refused += 1,
             None => given_up += 1,
         }
+
         if compared.disagree() || histories == 1 {
             mismatches += u64::from(compared.disagree());
             println!("seed {number}: {compared:?} under {:?}", case.options);
@@ -49,6 +54,7 @@ fn main() -> ExitCode {
             }
         }
     }
+
     println!("allowed {allowed}, refused {refused}, brute force gave up on {given_up}");
     println!("the general checker decided {general}");
     println!("differential: histories={histories} mismatches={mismatches}");

@@ -77,6 +77,7 @@ pub(crate) fn run(arguments: impl Iterator<Item = String>) -> u8 {
             return if error.use_stderr() { 2 } else { 0 };
         }
     };
+
     let right = arguments.variant == Variant::Right;
     let done = match arguments.service {
         Service::Inventory => simulate(inventory::Inventory { fenced: right }, &arguments),
@@ -103,11 +104,13 @@ fn simulate(subject: impl Subject, arguments: &Arguments) -> Result<u8, String> 
         name(arguments.service.to_possible_value()),
         name(arguments.variant.to_possible_value()),
     );
+
     let harness = harness(subject).command(command);
     let hunted = harness.hunt(arguments.seed, arguments.plans);
     let write = |path: &PathBuf, text: String| {
         fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
     };
+
     let Some(failure) = hunted.failure else {
         println!("passed {} plans, {} of them undecided", hunted.plans, hunted.undecided);
         if let Some(path) = &arguments.trace {
@@ -116,6 +119,7 @@ fn simulate(subject: impl Subject, arguments: &Arguments) -> Result<u8, String> 
         }
         return Ok(0);
     };
+
     println!("broken by plan {} of {}\n\n{failure}", hunted.plans, arguments.plans);
     if let Some(path) = &arguments.trace {
         write(path, failure.ran.run.trace.to_string())?;

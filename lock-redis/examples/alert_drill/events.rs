@@ -35,23 +35,23 @@ pub(crate) const EVENTS: [Event; 7] = [
     Event {
         name: "full",
         what: "the server has no memory left",
-        begins: |it| drop(it.server.command(&["CONFIG", "SET", "maxmemory", "1"])),
-        ends: |it| drop(it.server.command(&["CONFIG", "SET", "maxmemory", "0"])),
+        begins: |service| drop(service.server.command(&["CONFIG", "SET", "maxmemory", "1"])),
+        ends: |service| drop(service.server.command(&["CONFIG", "SET", "maxmemory", "0"])),
         must: &["LeaseholdLocksUnavailable"],
         may: &[],
     },
     Event {
         name: "frozen",
         what: "the server stands still",
-        begins: |it| it.server.pause(),
-        ends: |it| it.server.resume(),
+        begins: |service| service.server.pause(),
+        ends: |service| service.server.resume(),
         must: &["LeaseholdLocksUnavailable", "LeaseholdLeaseLost"],
         may: &[],
     },
     Event {
         name: "restarted",
         what: "the server is started again, without its data",
-        begins: |it| it.server.restart_empty(),
+        begins: |service| service.server.restart_empty(),
         ends: |_| {},
         must: &["LeaseholdServerRestarted"],
         may: &["LeaseholdLocksUnavailable", "LeaseholdLeaseLost"],
@@ -67,16 +67,16 @@ pub(crate) const EVENTS: [Event; 7] = [
     Event {
         name: "denied",
         what: "somebody takes a permission away",
-        begins: |it| drop(it.server.command(&["ACL", "SETUSER", "default", "-evalsha"])),
-        ends: |it| drop(it.server.command(&["ACL", "SETUSER", "default", "+evalsha"])),
+        begins: |service| drop(service.server.command(&["ACL", "SETUSER", "default", "-evalsha"])),
+        ends: |service| drop(service.server.command(&["ACL", "SETUSER", "default", "+evalsha"])),
         must: &["LeaseholdLocksRefused"],
         may: &["LeaseholdLeaseLost"],
     },
     Event {
         name: "foreign",
         what: "another program writes to a lock's place",
-        begins: |it| drop(it.server.command(&["SET", RECORD, "mine"])),
-        ends: |it| drop(it.server.command(&["DEL", RECORD])),
+        begins: |service| drop(service.server.command(&["SET", RECORD, "mine"])),
+        ends: |service| drop(service.server.command(&["DEL", RECORD])),
         must: &["LeaseholdLocksRefused"],
         may: &["LeaseholdLeaseLost"],
     },
@@ -89,22 +89,26 @@ impl Event {
     pub(crate) fn happen(&'static self, service: Service, prometheus: &Prometheus) -> Report {
         let mut service = service.start();
         prometheus.wait_for(self.name);
+
         let began = service.lines.now();
         (self.begins)(&mut service);
         // No alert rule waits longer.
         pause(MINUTE * 2);
+
         let all_fired = || {
             let fired = prometheus.fired(self.name);
-            self.must.iter().all(|alert| fired.iter().any(|it| it == alert))
+            self.must.iter().all(|alert| fired.iter().any(|name| name == alert))
         };
         let mut timeout = MINUTE * 2;
         while !all_fired() && !timeout.is_zero() {
             pause(SECOND);
             timeout -= SECOND;
         }
+
         (self.ends)(&mut service);
         pause(MINUTE * 2);
         service.stop();
+
         Report {
             name: self.name,
             what: self.what,

@@ -1,11 +1,12 @@
 //! One instance of the service: two routes under locks, a job that one instance does at a time, and
-//! an elected leader. It prints a line for each turn of its clients, and each line of its log from
-//! `INFO` on.
+//! an elected leader. It prints a line whenever requests begin or cease to fail, and each line of
+//! its log from `INFO` on.
 
 use std::{
     fmt::{Debug, Write as _},
     io::{self, Read as _},
     net::SocketAddr,
+    ops::ControlFlow,
     process::ExitCode,
     time::Duration,
 };
@@ -52,8 +53,10 @@ async fn serve(args: &Args) -> Result<()> {
         .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), observe::SECONDS_BUCKETS)
         .and_then(PrometheusBuilder::install)
         .unwrap();
+
     let config = Config::builder().ttl(MINUTE / 2).max_ttl(MINUTE).wait(MINUTE / 6).build()?;
     let locker = Locker::with_config(settings(&args.url).connect().await?, config);
+
     for route in ["orders", "payments"] {
         tokio::spawn(take_requests(locker.clone(), route));
     }
@@ -62,7 +65,8 @@ async fn serve(args: &Args) -> Result<()> {
         println!("client: leads, term {}", lease.token());
         std::future::pending::<()>().await;
     }));
-    told_to_stop().await;
+
+    end_of_input().await;
     let left = locker.shutdown(Duration::from_secs(10)).await;
     if !left.is_clean() {
         println!("client: stopped with locks left: {left:?}");
@@ -72,23 +76,25 @@ async fn serve(args: &Args) -> Result<()> {
 
 /// Returns when the standard input has ended. That works on every platform, also when the process
 /// that has started this one is gone.
-async fn told_to_stop() {
-    let (tell, told) = oneshot::channel::<()>();
+async fn end_of_input() {
+    let (open, closed) = oneshot::channel::<()>();
     std::thread::spawn(move || {
         let _end = io::stdin().read_to_end(&mut Vec::new());
-        drop(tell);
+        drop(open);
     });
-    let _told = told.await;
+    let _closed = closed.await;
 }
 
 /// Requests for one of a few orders each.
 async fn take_requests(locker: Locker, route: &'static str) {
-    let (runtime, mut client) = (locker.runtime().clone(), Client::new(route));
+    let runtime = locker.runtime().clone();
+    let mut client = Client::new(route);
+
     loop {
         let order = runtime.entropy().unit() * 20.0;
         let work = async |_lease| pause(&runtime, 5).await;
         let done = locker.lock(format!("{route}:{order:.0}")).keep_alive().with(work).await;
-        if client.is_over(done) {
+        if client.report(done).is_break() {
             return;
         }
         pause(&runtime, 60).await;
@@ -97,7 +103,9 @@ async fn take_requests(locker: Locker, route: &'static str) {
 
 /// A job that only one instance does at a time.
 async fn do_jobs(locker: Locker) {
-    let (runtime, mut client) = (locker.runtime().clone(), Client::new("job"));
+    let runtime = locker.runtime().clone();
+    let mut client = Client::new("job");
+
     loop {
         let done = async {
             if let Some(guard) = locker.try_acquire("job:cleanup").await? {
@@ -106,7 +114,7 @@ async fn do_jobs(locker: Locker) {
             }
             Ok(())
         };
-        if client.is_over(done.await) {
+        if client.report(done.await).is_break() {
             return;
         }
         pause(&runtime, 300).await;
@@ -129,21 +137,22 @@ impl Client {
         Self { route, failing: None }
     }
 
-    /// Prints whether requests fail or succeed, if that has changed. Returns whether the locker is
+    /// Prints whether requests fail or succeed, if that has changed. Breaks if the locker is
     /// closed.
-    fn is_over(&mut self, done: Result<()>) -> bool {
+    fn report(&mut self, done: Result<()>) -> ControlFlow<()> {
         // Somebody else was faster: that is what locks are for.
         let error = done.err().filter(|error| !error.is_contended());
         let kind = error.as_ref().map(|error| (error.kind(), error.code().map(str::to_owned)));
         if matches!(kind, Some((ErrorKind::Closed, _))) {
-            return true;
+            return ControlFlow::Break(());
         }
+
         if kind != self.failing {
             let said = error.map_or_else(|| "served again".to_owned(), |error| error.to_string());
             println!("client: {}: {said}", self.route);
             self.failing = kind;
         }
-        false
+        ControlFlow::Continue(())
     }
 }
 

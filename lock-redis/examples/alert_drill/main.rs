@@ -44,16 +44,24 @@ fn main() -> ExitCode {
     if let Some(Part::Instance(args)) = Args::parse().part {
         return instance::run(&args);
     }
+
     let services = EVENTS.map(|event| Service::new(event.name));
     let prometheus = Prometheus::start(&services);
+
     let as_expected = thread::scope(|scope| {
-        let each = EVENTS.iter().zip(services).map(|(event, service)| {
+        let threads = EVENTS.iter().zip(services).map(|(event, service)| {
             let prometheus = &prometheus;
             scope.spawn(move || event.happen(service, prometheus))
         });
-        // All of them begin before the first is waited for.
-        let each: Vec<_> = each.collect();
-        each.into_iter().map(|event| event.join().unwrap().print()).fold(true, |all, it| all & it)
+        // All events begin before the first is waited for.
+        let threads: Vec<_> = threads.collect();
+
+        let mut as_expected = true;
+        for thread in threads {
+            as_expected &= thread.join().unwrap().print();
+        }
+        as_expected
     });
+
     if as_expected { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -29,7 +29,9 @@ pub(crate) struct Prometheus {
 impl Prometheus {
     /// Starts a Prometheus that looks at these services, ten times as often as usual.
     pub(crate) fn start(services: &[Service]) -> Self {
-        let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
+        let folder = tempfile::tempdir().unwrap();
+        let port = free_port();
+
         let jobs = services.iter().map(|service| {
             let targets = service.ports.map(|port| format!("127.0.0.1:{port}"));
             json!({ "job_name": service.name, "static_configs": [{ "targets": targets }] })
@@ -40,10 +42,12 @@ impl Prometheus {
             "rule_files": ["alerts.yml"],
             "scrape_configs": jobs.collect::<Vec<_>>(),
         });
+
         let file = folder.path().join("prometheus.yml");
         fs::write(&file, settings.to_string()).unwrap();
         fs::write(folder.path().join("alerts.yml"), hurried(&fs::read_to_string(RULES).unwrap()))
             .unwrap();
+
         let program = env::var(BINARY).unwrap_or_else(|_| "prometheus".to_owned());
         let child = Command::new(&program)
             .arg(format!("--config.file={}", file.display()))
@@ -55,6 +59,7 @@ impl Prometheus {
             .unwrap_or_else(|error| {
                 panic!("can't start {program}: {error}. Install it (Debian: `apt-get install prometheus`), or name one in {BINARY}")
             });
+
         let started = Self { child, port, _folder: folder };
         until("Prometheus is ready", || {
             started.get("/-/ready").is_ok_and(|answer| answer.contains("200 OK"))
@@ -95,9 +100,11 @@ impl Prometheus {
         let query =
             percent_encoding::utf8_percent_encode(query, percent_encoding::NON_ALPHANUMERIC);
         let answer = self.get(&format!("/api/v1/query?query={query}")).unwrap();
+
         let (_head, body) = answer.split_once("\r\n\r\n").unwrap();
         let answer: Value = serde_json::from_str(body).unwrap();
         assert_eq!(answer["status"], "success", "{answer}");
+
         let series = answer["data"]["result"].as_array().unwrap().iter();
         let read = |one: &Value| {
             let value = one["value"][1].as_str().unwrap().to_owned();

@@ -106,13 +106,16 @@ impl Instance {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let (input, output) = (child.stdin.take(), child.stdout.take().unwrap());
+        let input = child.stdin.take();
+        let output = child.stdout.take().unwrap();
+
         let lines = lines.clone();
         let reading = thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 lines.push(port, line);
             }
         });
+
         Self { child, input, reading: Some(reading) }
     }
 

@@ -13,7 +13,7 @@ const KEPT: i64 = 600;
 /// Numbers, by the number of their row.
 pub(crate) type Table = BTreeMap<usize, i64>;
 
-/// Tables by their names. Each reading and each writing is a request of its own.
+/// Tables by their names. Each read and each write is a request of its own.
 pub(crate) enum Database {
     Memory(Mutex<BTreeMap<String, Table>>),
     Redis { pool: Pool<RedisConnectionManager>, prefix: String },
@@ -40,7 +40,8 @@ impl Database {
                 locked(tables).entry(table.to_owned()).or_default().insert(row, value);
             }
             Self::Redis { pool, prefix } => {
-                let (name, mut write) = (format!("{prefix}{table}"), redis::pipe());
+                let name = format!("{prefix}{table}");
+                let mut write = redis::pipe();
                 write.atomic().hset(&name, row, value).expire(&name, KEPT);
                 write.exec_async(&mut *pool.get().await?).await?;
             }

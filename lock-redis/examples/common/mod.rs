@@ -58,13 +58,14 @@ impl Place {
                 (Server::Memory(backend), Database::Memory(Mutex::default()))
             }
             Some(url) => {
-                // Random, so that two runs do not meet.
+                // The prefix is random, so that two runs share no key.
                 let prefix = format!("recipe:{}", runtime.lease_id().expose_hex());
                 let config = RedisBackend::builder(&url).prefix(&prefix);
                 config.clone().connect().await?;
                 (Server::Redis(Box::new(config)), Database::connect(&url, &prefix).await?)
             }
         };
+
         Ok(Self { server, database: Arc::new(database), runtime, lockers: Mutex::default() })
     }
 
@@ -81,7 +82,7 @@ impl Place {
         self.locker_on(self.backend().await?, name)
     }
 
-    /// The same, over this backend.
+    /// A locker for a process of this name, on this backend.
     pub(crate) fn locker_on(
         &self,
         backend: Arc<dyn LockBackend>,
@@ -117,15 +118,18 @@ pub(crate) fn run(recipe: impl AsyncFnOnce(&Place) -> Result<String, Problem>) -
         Ok(threads) => threads,
         Err(error) => return say(2, format_args!("could not be run: {error}")),
     };
+
     threads.block_on(async {
         let place = match Place::open(args).await {
             Ok(place) => place,
             Err(error) => return say(2, format_args!("could not be run: {error}")),
         };
+
         let deadline = place.runtime.now() + TIMEOUT;
         let outcome = timeout_at(place.runtime.clock(), deadline, recipe(&place)).await;
         let outcome = outcome.unwrap_or_else(|| Err(format!("no end within {TIMEOUT:?}").into()));
         place.close().await;
+
         match outcome {
             Ok(held) => say(0, format_args!("ok: {held}")),
             Err(problem) => say(1, format_args!("failed: {problem}")),
@@ -143,7 +147,7 @@ pub(crate) async fn work(locker: &Locker, millis: u64) {
     locker.runtime().sleep(Duration::from_millis(millis)).await;
 }
 
-/// An invariant of the recipe.
+/// Fails with the message `otherwise` unless an invariant of the recipe holds.
 pub(crate) fn ensure(holds: bool, otherwise: impl Display) -> Result<(), Problem> {
     if holds { Ok(()) } else { Err(otherwise.to_string().into()) }
 }

@@ -25,8 +25,8 @@ pub(crate) struct Outage {
 impl Outage {
     fn reachable(&self) -> Result<&dyn LockBackend> {
         if self.away.load(Ordering::SeqCst) {
-            let (kind, effect) = (ErrorKind::Unavailable, Effect::None);
-            return Err(Error::new(kind, effect, "the server could not be reached"));
+            let message = "the server could not be reached";
+            return Err(Error::new(ErrorKind::Unavailable, Effect::None, message));
         }
         Ok(&*self.inner)
     }

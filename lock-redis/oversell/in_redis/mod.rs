@@ -15,12 +15,11 @@ use crate::{
     play::{Demand, Problem, WORKERS, shares},
     report::Round,
 };
-use worker::{Job, Worker};
+use worker::{Share, Worker};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A server that was found in order, and a corner of it for this run alone, which is cleared
-/// afterwards.
+/// A server that works, and a prefix for this run alone. Dropping it deletes the keys of the run.
 pub(crate) struct Market {
     url: String,
     address: String,
@@ -30,7 +29,7 @@ pub(crate) struct Market {
 }
 
 impl Market {
-    /// Looks whether everything needed is there.
+    /// Checks the url, and that locks can be taken on the server.
     pub(crate) fn open(url: &str) -> Result<Self, Problem> {
         let runtime = Runtime::tokio();
         let prefix = format!("oversell:{}", runtime.lease_id().expose_hex());
@@ -38,14 +37,16 @@ impl Market {
             .validate()
             .map_err(|error| format!("{error}\n{}", remedy(error.kind())))?;
         let address = url.into_connection_info()?.addr().to_string();
+
         let threads = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         threads
             .block_on(lock_settings(url, &prefix).connect())
             .map_err(|error| format!("{}\n{}", causes(&error), remedy(error.kind())))?;
+
         Ok(Self { url: url.to_owned(), address, prefix, runtime })
     }
 
-    /// How the report calls it.
+    /// Where the shop runs, in the words of the report.
     pub(crate) fn place(&self) -> String {
         format!("{WORKERS} processes, stock and lock in Redis at {}", self.address)
     }
@@ -54,19 +55,21 @@ impl Market {
     pub(crate) fn round(&self, demand: Demand, locked: bool) -> Result<Round, Problem> {
         let stock = stock_name(&self.prefix);
         let mut server = self.connect()?;
-        // It expires, should this process be killed before it clears up.
+        // The stock expires, in case this process is killed before it clears up.
         server
             .set_ex::<_, _, ()>(&stock, demand.items, 600)
             .map_err(|error| self.broke_down(&error))?;
 
         let mut workers = Vec::new();
         for buyers in shares(demand.buyers) {
-            let (prefix, url) = (self.prefix.clone(), self.url.clone());
-            workers.push(Worker::start(&Job { buyers, locked, prefix, url })?);
+            let prefix = self.prefix.clone();
+            let url = self.url.clone();
+            workers.push(Worker::start(&Share { buyers, locked, prefix, url })?);
         }
         for worker in &mut workers {
             worker.wait_until_ready()?;
         }
+
         let opened = self.runtime.now();
         for worker in &mut workers {
             worker.go()?;
@@ -76,6 +79,7 @@ impl Market {
             tally.add(worker.finish()?);
         }
         let took = self.runtime.now().since(opened);
+
         let left = server.get(&stock).map_err(|error| self.broke_down(&error))?;
         Ok(Round { tally, left, took })
     }

@@ -1,4 +1,4 @@
-//! One of the processes: this program again, told on its standard input what to do.
+//! One of the processes: this program again, which reads its share from its standard input.
 
 use std::{
     env, fmt,
@@ -17,22 +17,22 @@ use crate::{
     shop::{Shop, Stock},
 };
 
-/// What a process has to do. It is told on a pipe: a command line can be read by everybody on the
-/// machine.
-pub(super) struct Job {
+/// What a process has to do. It comes through a pipe, since the url may have a password and
+/// everybody on the machine can read a command line.
+pub(super) struct Share {
     pub(super) buyers: u32,
     pub(super) locked: bool,
     pub(super) prefix: String,
     pub(super) url: String,
 }
 
-impl fmt::Display for Job {
+impl fmt::Display for Share {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {} {}", self.buyers, self.locked, self.prefix, self.url)
     }
 }
 
-impl Job {
+impl Share {
     fn read(line: &str) -> Option<Self> {
         let mut words = line.trim_end().splitn(4, ' ');
         Some(Self {
@@ -52,7 +52,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn start(job: &Job) -> Result<Self, Problem> {
+    pub(super) fn start(share: &Share) -> Result<Self, Problem> {
         let mut process = Command::new(env::current_exe()?)
             .arg("--worker")
             .stdin(Stdio::piped())
@@ -61,11 +61,12 @@ impl Worker {
         let (Some(mut input), Some(output)) = (process.stdin.take(), process.stdout.take()) else {
             return Err("a worker process has no pipes".into());
         };
-        writeln!(input, "{job}")?;
+
+        writeln!(input, "{share}")?;
         Ok(Self { process, input, output: BufReader::new(output) })
     }
 
-    /// It has connected, and waits for the shop to open.
+    /// Returns when the process has connected, and waits for the shop to open.
     pub(super) fn wait_until_ready(&mut self) -> Result<(), Problem> {
         self.line().map(drop)
     }
@@ -93,24 +94,28 @@ impl Worker {
 /// What a worker process does from its start to its end.
 pub(crate) fn work() -> Result<(), Problem> {
     let mut lines = io::stdin().lines();
-    let job = lines.next().transpose()?.as_deref().and_then(Job::read);
-    let job = job.ok_or("a worker is started by the example, not by hand")?;
+    let share = lines.next().transpose()?.as_deref().and_then(Share::read);
+    let share = share.ok_or("a worker is started by the example, not by hand")?;
+
     let threads = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (shop, locker) = threads.block_on(open(&job))?;
+    let (shop, locker) = threads.block_on(open(&share))?;
+
     writeln!(io::stdout(), "ready")?;
     if lines.next().is_none() {
         return Ok(()); // the shop never opened
     }
-    let tally = threads.block_on(crowd::serve(&shop, locker.as_ref(), job.buyers));
+
+    let tally = threads.block_on(crowd::serve(&shop, locker.as_ref(), share.buyers));
     write_tally(&tally)
 }
 
-async fn open(job: &Job) -> Result<(Shop, Option<Locker>), Problem> {
-    let manager = RedisConnectionManager::new(job.url.as_str())?;
+async fn open(share: &Share) -> Result<(Shop, Option<Locker>), Problem> {
+    let manager = RedisConnectionManager::new(share.url.as_str())?;
     let pool = Pool::builder().min_idle(1).build(manager).await?;
-    let stock = Arc::new(RedisStock { pool, name: super::stock_name(&job.prefix) });
-    let locker = match job.locked {
-        true => Some(Locker::new(super::lock_settings(&job.url, &job.prefix).connect().await?)),
+    let stock = Arc::new(RedisStock { pool, name: super::stock_name(&share.prefix) });
+
+    let locker = match share.locked {
+        true => Some(Locker::new(super::lock_settings(&share.url, &share.prefix).connect().await?)),
         false => None,
     };
     Ok((Shop { stock, runtime: Runtime::tokio() }, locker))
@@ -143,7 +148,9 @@ fn write_tally(tally: &Tally) -> Result<(), Problem> {
 fn read_tally(line: &str) -> Option<Tally> {
     let mut words = line.trim_end_matches('\n').splitn(4, ' ');
     let mut number = || words.next()?.parse().ok();
-    let (accepted, sold_out, failed) = (number()?, number()?, number()?);
+    let accepted = number()?;
+    let sold_out = number()?;
+    let failed = number()?;
     let reason = words.next().filter(|reason| !reason.is_empty()).map(str::to_owned);
     Some(Tally { accepted, sold_out, failed, reason })
 }

@@ -11,7 +11,8 @@ use leasehold_testkit::{
     proptest::strategy::{Just, Strategy},
 };
 
-// The service, as it would run in production.
+// The service. Its plain guard is not renewed and does not stop the work, so faults show quickly.
+// In production, prefer `lock(key).keep_alive().with(…)`.
 
 /// Sells what is in stock, one sale at a time.
 pub struct Shop {
@@ -39,7 +40,8 @@ impl Shop {
         let Ok(lease) = self.locker.acquire("stock").await else { return Sale::TryLater };
         let Some(count) = self.stock.count(lease.fence()).await else { return Sale::TryLater };
         let Some(less) = count.checked_sub(1) else { return Sale::SoldOut };
-        // A good habit, and no proof: the process may be stopped right after it.
+
+        // This check is no proof: the process may be paused right after it.
         if !lease.is_valid() {
             return Sale::TryLater;
         }
@@ -69,6 +71,7 @@ impl Stock for FakeStock {
     async fn count(&self, fence: Fence) -> Option<u32> {
         self.0.access("read", move |shelf| shelf.admits(fence).then_some(shelf.count)).await
     }
+
     async fn set_count(&self, fence: Fence, count: u32) -> Option<()> {
         self.0.access("write", move |shelf| shelf.admits(fence).then(|| shelf.count = count)).await
     }
@@ -97,18 +100,23 @@ impl Subject for Inventory {
     fn store(&self) -> Shelf {
         Shelf { count: PIECES, gate: self.fenced.then(FenceGate::default) }
     }
+
     fn shows(shelf: &Shelf) -> Option<String> {
         Some(format!("{} left", shelf.count))
     }
+
     fn service(&self, node: &Node, store: SimStore<Shelf>) -> Shop {
         Shop { locker: node.locker_with(Config::default()), stock: Arc::new(FakeStock(store)) }
     }
+
     fn operations(&self) -> impl Strategy<Value = Sell> {
         Just(Sell)
     }
+
     async fn call(shop: &Shop, _: Sell) -> Option<Sale> {
         Some(shop.sell().await)
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         let sold = end.outputs().filter(|sale| **sale == Sale::Sold).count();
         if sold <= PIECES as usize { Ok(()) } else { Err(format!("oversold: {sold} of {PIECES}")) }

@@ -8,7 +8,8 @@ use leasehold_testkit::{
     proptest::strategy::Strategy,
 };
 
-// The service, as it would run in production.
+// The service. Its plain guard is not renewed and does not stop the work, so faults show quickly.
+// In production, prefer `lock(key).keep_alive().with(…)`.
 
 /// Charges orders at a bank.
 pub struct Till {
@@ -41,9 +42,11 @@ impl Till {
         if self.bank.is_paid(order).await {
             return Payment::AlreadyPaid;
         }
+
         if !lease.is_valid() {
             return Payment::TryLater;
         }
+
         let key = self.idempotent.then(|| format!("order:{order}"));
         self.bank.charge(order, key).await;
         self.bank.note_paid(order).await;
@@ -66,6 +69,7 @@ impl Bank for SimStore<Books> {
     async fn is_paid(&self, order: u32) -> bool {
         self.access("read", move |books| books.paid.contains(&order)).await
     }
+
     async fn charge(&self, order: u32, key: Option<String>) {
         let charge = move |books: &mut Books| {
             if key.is_none_or(|key| books.keys.insert(key)) {
@@ -74,6 +78,7 @@ impl Bank for SimStore<Books> {
         };
         self.access("charge", charge).await;
     }
+
     async fn note_paid(&self, order: u32) {
         self.access("write", move |books| books.paid.insert(order)).await;
     }
@@ -100,9 +105,11 @@ impl Subject for Paying {
     fn store(&self) -> Books {
         Books::default()
     }
+
     fn shows(books: &Books) -> Option<String> {
         Some(format!("charged {:?}, noted {:?}", books.charged, books.paid))
     }
+
     fn service(&self, node: &Node, store: SimStore<Books>) -> Till {
         Till {
             locker: node.locker_with(Config::default()),
@@ -110,12 +117,15 @@ impl Subject for Paying {
             idempotent: self.idempotent,
         }
     }
+
     fn operations(&self) -> impl Strategy<Value = Pay> {
         (1_u32..3).prop_map(Pay)
     }
+
     async fn call(till: &Till, Pay(order): Pay) -> Option<Payment> {
         Some(till.pay(order).await)
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         let mut seen = BTreeSet::new();
         let twice = end.store.charged.iter().find(|order| !seen.insert(**order));

@@ -11,7 +11,8 @@ use leasehold_testkit::{
     proptest::strategy::Strategy,
 };
 
-// The service, as it would run in production.
+// The service. Its plain guard is not renewed and does not stop the work, so faults show quickly.
+// In production, prefer `lock(key).keep_alive().with(…)`.
 
 /// Keeps a balance.
 pub struct Account {
@@ -31,6 +32,7 @@ impl Account {
     pub async fn deposit(&self, amount: i64) -> Option<i64> {
         let lease = self.locker.acquire("account").await.ok()?;
         let balance = self.cell.read(lease.fence()).await? + amount;
+
         if !lease.is_valid() {
             return None;
         }
@@ -57,6 +59,7 @@ impl Balance for SimStore<Cell> {
         };
         self.access("read", read).await
     }
+
     async fn write(&self, fence: Fence, balance: i64) -> Option<()> {
         let write = move |cell: &mut Cell| {
             let open = cell.gate.admit(fence) == Admission::Admitted;
@@ -86,18 +89,23 @@ impl Subject for Deposits {
     fn store(&self) -> Cell {
         Cell { balance: 0, gate: FenceGate::default(), fence_reads: self.fence_reads }
     }
+
     fn shows(cell: &Cell) -> Option<String> {
         Some(format!("balance {}", cell.balance))
     }
+
     fn service(&self, node: &Node, store: SimStore<Cell>) -> Account {
         Account { locker: node.locker_with(Config::default()), cell: Arc::new(store) }
     }
+
     fn operations(&self) -> impl Strategy<Value = Deposit> {
         (1_i64..10).prop_map(Deposit)
     }
+
     async fn call(account: &Account, Deposit(amount): Deposit) -> Option<Option<i64>> {
         Some(account.deposit(amount).await)
     }
+
     fn holds(&self, end: &End<'_, Self>) -> Result<(), String> {
         // A deposit answers the balance that it leaves, or did nothing.
         end.linearizable_by(0, |sum, Deposit(amount), answer| match answer {

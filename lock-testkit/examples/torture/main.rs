@@ -7,7 +7,7 @@
 //! cargo run -p leasehold-testkit --example torture -- --replay 'try a x 20ms; +20ms extend 1 20ms'
 //! ```
 //!
-//! What fails is made as small as it can be and told with the command that replays it. On a server
+//! What fails is shrunk as far as possible, and shown with the command that replays it. On a server
 //! a program may fail once and pass the next time: there it is shrunk for at most 20 s, and counts
 //! as failing if one of 12 runs fails; `--replay` runs it as often.
 //!
@@ -48,7 +48,7 @@ struct Arguments {
     replay: Option<String>,
 }
 
-/// How long, from where, and how much.
+/// The time limit, the first seed, and the greatest number of programs.
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     seconds: u64,
@@ -62,6 +62,7 @@ fn main() -> ExitCode {
         Ok(replay) => replay,
         Err(message) => return unusable(&message),
     };
+
     let Arguments { seconds, seed, programs, .. } = arguments;
     let plan = Plan { seconds, seed, programs };
     let ran = match (&arguments.redis, &replay) {
@@ -69,6 +70,7 @@ fn main() -> ExitCode {
         (None, Some(program)) => Ok(memory::replay(program)),
         (Some(url), replay) => redis::run(url, plan, replay.as_ref()),
     };
+
     match ran {
         Ok(tally) => tally.conclude(replay.is_some()),
         Err(error) => unusable(&error.to_string()),
@@ -87,12 +89,13 @@ fn program(text: &str) -> Result<Program, String> {
             .parse()
             .map_err(|error: leasehold_testkit::generate::ParseProgramError| error.to_string());
     };
+
     let profile: Profile = profile.parse().map_err(|error: leasehold::Error| error.to_string())?;
     let seed = seed.parse().map_err(|_| format!("`{seed}` is no seed"))?;
     Ok(generate(profile, seed))
 }
 
-/// A bar of seconds; nothing where nobody looks.
+/// A progress bar of seconds. It is hidden without a terminal.
 fn bar(plan: Plan) -> ProgressBar {
     let bar = ProgressBar::new(plan.seconds);
     let style = ProgressStyle::with_template("{wide_bar} {pos}/{len} s  {msg}");

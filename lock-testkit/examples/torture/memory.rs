@@ -16,7 +16,7 @@ use leasehold_testkit::{
 
 use crate::{
     Plan, Watch, bar,
-    tally::{Tally, tell},
+    tally::{Tally, report},
 };
 
 /// Given-up ids are remembered for longer than any program runs.
@@ -33,6 +33,7 @@ pub(crate) fn run(plan: Plan) -> Tally {
     let watch = Watch::new(plan.seconds);
     let bar = bar(plan);
     let next = AtomicU64::new(0);
+
     let work = || {
         let mut tally = Tally::default();
         while !watch.is_over() {
@@ -44,10 +45,11 @@ pub(crate) fn run(plan: Plan) -> Tally {
                 bar.set_message(format!("{number} programs"));
                 bar.set_position(watch.spent().as_secs());
             }
-            one(plan.seed, number, &mut tally);
+            check_program(plan.seed, number, &mut tally);
         }
         tally
     };
+
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let mut total = Tally::default();
     thread::scope(|scope| {
@@ -57,20 +59,22 @@ pub(crate) fn run(plan: Plan) -> Tally {
             total.add(&worker.join().unwrap_or_else(|panic| panic::resume_unwind(panic)));
         }
     });
+
     bar.finish_and_clear();
     total.took = watch.spent();
     total
 }
 
-fn one(seed: u64, number: u64, tally: &mut Tally) {
+fn check_program(seed: u64, number: u64, tally: &mut Tally) {
     let (profile, program) = nth_program(seed, number);
     if !tally.count(&on_memory(&program)) {
         return;
     }
+
     if let Some(failure) = shrink(profile, seed.wrapping_add(number), on_memory) {
         let ran = CheckedRun { history: failure.history, finding: Some(failure.finding) };
         let seed = format!("{profile}:{}", failure.seed);
-        tell(&ran, &virtual_criteria(&failure.program), &failure.program, &seed, "");
+        report(&ran, &virtual_criteria(&failure.program), &failure.program, &seed, "");
     }
 }
 
@@ -78,6 +82,6 @@ pub(crate) fn replay(program: &Program) -> Tally {
     let mut tally = Tally::default();
     let ran = on_memory(program);
     tally.count(&ran);
-    tell(&ran, &virtual_criteria(program), program, "none", "");
+    report(&ran, &virtual_criteria(program), program, "none", "");
     tally
 }

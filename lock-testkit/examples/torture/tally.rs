@@ -1,4 +1,4 @@
-//! What has come of it so far.
+//! The results so far.
 
 use std::{
     env,
@@ -25,16 +25,16 @@ pub(crate) struct Tally {
     pub(crate) took: Duration,
 }
 
-/// So many failures are told in full.
-const TOLD: u64 = 5;
+/// So many failures are reported in full.
+const REPORTED: u64 = 5;
 
 impl Tally {
-    /// Counts a run; whether it is one that should be told.
+    /// Counts a run, and returns whether it is a failure that should be reported.
     pub(crate) fn count(&mut self, ran: &CheckedRun) -> bool {
         self.programs += 1;
         self.evidence += Evidence::of(&ran.history);
         self.violations += u64::from(ran.finding.is_some());
-        ran.finding.is_some() && self.violations <= TOLD
+        ran.finding.is_some() && self.violations <= REPORTED
     }
 
     /// Counts programs that passed.
@@ -54,11 +54,12 @@ impl Tally {
     }
 
     pub(crate) fn line(&self) -> String {
-        let (programs, operations) = (self.programs, self.evidence.operations);
+        let programs = self.programs;
+        let operations = self.evidence.operations;
         format!("{programs} programs, {operations} operations, {} violations", self.violations)
     }
 
-    /// Says what came of it, the last line as documented.
+    /// Prints the summary, and returns the exit status.
     pub(crate) fn conclude(&self, replayed: bool) -> ExitCode {
         let vacuous = self.evidence.is_vacuous() && !replayed;
         println!("evidence: {}", self.evidence);
@@ -69,7 +70,9 @@ impl Tally {
         if vacuous && self.violations == 0 {
             println!("vacuous: {}", self.evidence.gaps().join("; "));
         }
-        let (programs, operations) = (self.programs, self.evidence.operations);
+
+        let programs = self.programs;
+        let operations = self.evidence.operations;
         println!("torture: programs={programs} ops={operations} violations={}", self.violations);
         match (self.violations, vacuous) {
             (0, false) => ExitCode::SUCCESS,
@@ -80,7 +83,7 @@ impl Tally {
 }
 
 /// Prints the report on a failed run.
-pub(crate) fn tell(
+pub(crate) fn report(
     ran: &CheckedRun,
     criteria: &Criteria,
     program: &Program,
@@ -91,6 +94,7 @@ pub(crate) fn tell(
         format!("cargo run -p leasehold-testkit --example torture -- {more}--replay '{program}'");
     let replay = Replay { seed: Some(seed.to_owned()), command: Some(command) };
     println!("{}", criteria.report(ran, replay));
+
     match keep(ran, program) {
         Ok(path) => println!("history: {}\n", path.display()),
         Err(error) => println!("history: not kept, {error}\n"),
