@@ -40,7 +40,8 @@ async fn sell(locker: Locker, books: Arc<Books>, clerk: usize) -> leasehold::Res
 
     while !books.closed.load(SeqCst) {
         let asked = clock.now();
-        let guard = locker.lock(PRODUCTS[product]).wait(Duration::from_secs(10)).await?;
+        let guard =
+            locker.lock(PRODUCTS[product]).wait(Duration::from_secs(10)).keep_alive().await?;
         let waited = u64::try_from(clock.now().since(asked).as_millis()).unwrap_or(u64::MAX);
         books.longest_wait.fetch_max(waited, SeqCst);
 
@@ -50,7 +51,7 @@ async fn sell(locker: Locker, books: Arc<Books>, clerk: usize) -> leasehold::Res
         tokio::task::yield_now().await;
         books.listed[product].store(listed + 1, SeqCst);
         books.sold.fetch_add(1, SeqCst);
-        guard.release().await?;
+        guard.finish().await?;
     }
     Ok(())
 }

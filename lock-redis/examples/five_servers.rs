@@ -50,15 +50,14 @@ async fn deposit(locker: &Locker, account: &Account) -> Result<()> {
     let asked = locker.runtime().now();
     let request =
         locker.lock("account:7").ttl(Duration::from_secs(5)).wait(Duration::from_secs(30));
-    request
-        .with(async |_lease| {
-            account.waits.lock().unwrap().push(locker.runtime().now().since(asked));
+    let work = async |_lease| {
+        account.waits.lock().unwrap().push(locker.runtime().now().since(asked));
 
-            let balance = account.balance.load(Ordering::SeqCst);
-            locker.runtime().sleep(Duration::from_millis(2)).await;
-            account.balance.store(balance + 1, Ordering::SeqCst);
-        })
-        .await?;
+        let balance = account.balance.load(Ordering::SeqCst);
+        locker.runtime().sleep(Duration::from_millis(2)).await;
+        account.balance.store(balance + 1, Ordering::SeqCst);
+    };
+    request.keep_alive().with(work).await?;
 
     account.deposits.fetch_add(1, Ordering::SeqCst);
     Ok(())

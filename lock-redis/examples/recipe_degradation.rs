@@ -92,7 +92,7 @@ struct Prices {
 }
 
 impl Prices {
-    #[with_lock(locker = self.locker, key = "price:umbrella", ttl = "10s", wait = "1s", lease = lease)]
+    #[with_lock(locker = self.locker, key = "price:umbrella", ttl = "10s", wait = "1s", keep_alive, lease = lease)]
     async fn change(&self, cents: u32) -> Result<(), ChangeError> {
         self.bodies.fetch_add(1, Ordering::SeqCst);
         if self.away.load(Ordering::SeqCst) || !lease.is_valid() {
@@ -105,7 +105,7 @@ impl Prices {
     /// Reads under the lock if possible. During an outage it returns the last known price, and says
     /// that it is stale.
     async fn read(&self) -> Result<Price, Error> {
-        let request = self.locker.lock("price:umbrella").wait(Duration::from_secs(1));
+        let request = self.locker.lock("price:umbrella").wait(Duration::from_secs(1)).keep_alive();
         match request.with(async |_lease| self.cents.load(Ordering::SeqCst)).await {
             Ok(cents) => {
                 *locked(&self.last_known) = Some(cents);

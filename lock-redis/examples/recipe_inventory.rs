@@ -54,16 +54,16 @@ async fn buy(locker: Locker, store: Arc<dyn FencedStore>) -> Result<bool, Proble
         write(&*store, lease.fence(), stock - 1).await?;
         Ok(true)
     };
-    request.with(bought).await?
+    request.keep_alive().with(bought).await?
 }
 
 async fn recipe(place: &Place) -> Result<String, Problem> {
     let store = place.store().await?;
     let owner = place.locker("warehouse").await?;
 
-    let stocking = owner.acquire(format!("stock:{ITEM}")).await?;
+    let stocking = owner.lock(format!("stock:{ITEM}")).keep_alive().await?;
     write(&*store, stocking.fence(), STOCK).await?;
-    stocking.release().await?;
+    stocking.finish().await?;
 
     // A seller reads the stock and is paused. Then its lease is revoked, as if its ttl had run out.
     let paused = owner.acquire(format!("stock:{ITEM}")).await?;
@@ -84,9 +84,9 @@ async fn recipe(place: &Place) -> Result<String, Problem> {
     let late = store.write(ITEM, paused.fence(), (seen - 1).to_string().as_bytes()).await?;
     ensure(matches!(late, FencedAccess::Stale(_)), "the late write was let through")?;
 
-    let counting = owner.acquire(format!("stock:{ITEM}")).await?;
+    let counting = owner.lock(format!("stock:{ITEM}")).keep_alive().await?;
     let left = read(&*store, counting.fence()).await?;
-    counting.release().await?;
+    counting.finish().await?;
     ensure(
         (sold, left) == (STOCK, 0),
         format_args!("sold {sold} of {STOCK}, and {left} are left"),

@@ -65,6 +65,8 @@ async fn buy(shop: Shop, locker: Option<Locker>) -> Result<Sale, Problem> {
     shop.pass_up_to(Duration::from_millis(60)).await; // not all come in the same millisecond
     match locker {
         None => shop.sell().await,
-        Some(locker) => locker.lock(ITEM).wait(TIMEOUT).with(|_lease| shop.sell()).await?,
+        Some(locker) => {
+            locker.lock(ITEM).wait(TIMEOUT).keep_alive().with(|_lease| shop.sell()).await?
+        }
     }
 }
