@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum};
 
-use crate::effort::Effort;
+use crate::{effort::Effort, waits::Scenario};
 
 /// Measures Leasehold as ratios in one run: against the bare commands, and against others.
 #[derive(Parser)]
@@ -19,7 +19,7 @@ pub(crate) struct Arguments {
     /// Writes the rows to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Draws the rates of free keys.
+    /// Draws the waits on a busy key.
     #[arg(long, value_name = "FILE")]
     pub(crate) svg: Option<PathBuf>,
     /// Puts the rows into this page, between its two marks.
@@ -32,6 +32,21 @@ pub(crate) struct Arguments {
     /// Measures nothing, and takes the rows that `--json` once wrote to this file.
     #[arg(long, value_name = "FILE", conflicts_with = "what")]
     pub(crate) from: Option<PathBuf>,
+    /// With `--docs`: at the end, measures `acquire` on this `redis-server` too.
+    #[arg(long, value_name = "PROGRAM", requires = "docs", conflicts_with = "from")]
+    pub(crate) also_on: Option<PathBuf>,
+    /// With `waits`: only these tables.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) scenario: Vec<Scenario>,
+    /// With `waits`: how many requests each design gets [default: at least 1,000].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) requests: Option<u32>,
+    /// With `waits`: draws other requests.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) seed: u64,
+    /// With `waits`: never runs designs side by side.
+    #[arg(long)]
+    pub(crate) one_by_one: bool,
     /// With `keepalive`: how many leases [default: 100,000].
     #[arg(long, value_name = "N")]
     pub(crate) leases: Option<usize>,
@@ -50,13 +65,15 @@ pub(crate) struct Arguments {
 pub(crate) enum What {
     /// Everything but `instructions`.
     All,
+    /// Waits for busy keys, with a network and with work under the lock.
+    Waits,
     /// Processor time and latency of requests that come at random moments.
     Service,
     /// Commands and processor time of ten processes that work under renewed locks.
     Work,
     /// Pairs of an acquire and a release on free keys.
     Acquire,
-    /// One key, many waiters in two processes.
+    /// The highest rate of one key.
     #[value(alias = "grants")]
     Handoff,
     /// A hundred thousand leases kept alive.

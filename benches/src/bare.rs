@@ -5,48 +5,73 @@ use std::time::Duration;
 use leasehold::Runtime;
 use redis::{Script, aio::MultiplexedConnection};
 
-use crate::{Outcome, measure};
+use crate::{Outcome, design::Kind, measure};
 
 /// The default of Leasehold, which the others get too.
 pub(crate) const TTL: Duration = Duration::from_secs(30);
 
-const DELETE: &str =
-    "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0";
+/// A semaphore is a sorted set of ids by their expiry. The arguments are id, limit and ttl.
+const TAKE_PERMIT: &str = "local now = redis.call('TIME')[1] \
+redis.call('ZREMRANGEBYSCORE', KEYS[1], 0, now) \
+if redis.call('ZCARD', KEYS[1]) >= tonumber(ARGV[2]) then return 0 end \
+return redis.call('ZADD', KEYS[1], now + ARGV[3], ARGV[1])";
 
 /// One connection of the `redis` crate.
 pub(crate) struct Bare {
     connection: MultiplexedConnection,
+    kind: Kind,
+    /// The hashes of the scripts.
+    take_permit: String,
     release: String,
     runtime: Runtime,
 }
 
 impl Bare {
     pub(crate) async fn connect(url: &str) -> Outcome<Self> {
-        Self::releasing_by(DELETE, url).await
+        Self::of_kind(url, Kind::Exclusive, None).await
     }
 
-    /// The same, with the socket on a thread of its own, which lasts as long as the process.
-    pub(crate) async fn on_another_thread(url: &str) -> Outcome<Self> {
+    /// With a channel, each release publishes its key there.
+    pub(crate) async fn of_kind(url: &str, kind: Kind, channel: Option<&str>) -> Outcome<Self> {
+        let publish = channel.map(|channel| format!("redis.call('PUBLISH', '{channel}', KEYS[1])"));
+        let publish = publish.unwrap_or_default();
+        let release = match kind {
+            Kind::Exclusive => format!(
+                "if redis.call('GET', KEYS[1]) == ARGV[1] then \
+                 {publish} return redis.call('DEL', KEYS[1]) end return 0"
+            ),
+            Kind::PermitOf(_) => format!("{publish} return redis.call('ZREM', KEYS[1], ARGV[1])"),
+        };
+
+        let mut connection = measure::connect(url).await?;
+        let take_permit = Script::new(TAKE_PERMIT).load_async(&mut connection).await?;
+        let release = Script::new(&release).load_async(&mut connection).await?;
+        Ok(Self { connection, kind, take_permit, release, runtime: Runtime::tokio() })
+    }
+
+    /// Connects with the socket on a thread of its own, which lasts as long as the process.
+    pub(crate) async fn on_another_thread(url: &str, kind: Kind) -> Outcome<Self> {
         let url = url.to_owned();
         let executor = measure::one_thread()?;
-        let connecting = executor.spawn(async move { Self::connect(&url).await });
+        let connecting = executor.spawn(async move { Self::of_kind(&url, kind, None).await });
         std::thread::spawn(move || executor.block_on(std::future::pending::<()>()));
         connecting.await?
-    }
-
-    /// The script gets the key and the id, and answers 1 if it has deleted the key.
-    pub(crate) async fn releasing_by(script: &str, url: &str) -> Outcome<Self> {
-        let mut connection = measure::connect(url).await?;
-        let release = Script::new(script).load_async(&mut connection).await?;
-        Ok(Self { connection, release, runtime: Runtime::tokio() })
     }
 
     /// The id of the lease, if the key was free.
     pub(crate) async fn take(&self, key: &str) -> Outcome<Option<String>> {
         let id = self.runtime.lease_id().expose_hex();
-        let mut set = redis::cmd("SET");
-        set.arg(key).arg(&id).arg("NX").arg("PX").arg(TTL.as_secs() * 1_000);
-        Ok(set.query_async::<bool>(&mut self.connection.clone()).await?.then_some(id))
+        let mut take = redis::Cmd::new();
+        match self.kind {
+            Kind::Exclusive => {
+                take.arg("SET").arg(key).arg(&id).arg("NX").arg("PX").arg(TTL.as_secs() * 1_000);
+            }
+            Kind::PermitOf(limit) => {
+                take.arg("EVALSHA").arg(&self.take_permit).arg(1).arg(key);
+                take.arg(&id).arg(limit).arg(TTL.as_secs());
+            }
+        }
+        Ok(take.query_async::<bool>(&mut self.connection.clone()).await?.then_some(id))
     }
 
     pub(crate) async fn release(&self, key: &str, id: &str) -> Outcome<()> {

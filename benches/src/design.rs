@@ -2,101 +2,176 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use leasehold::{Config, Locker, async_trait};
+use futures::future::{BoxFuture, try_join_all};
+use leasehold::{Config, LockBackend, Locker, async_trait};
 use leasehold_redis::RedisBackend;
 use serde::{Deserialize, Serialize};
 
-use crate::{Outcome, bare::Bare, measure, pubsub::PubSub};
+use crate::{
+    Outcome,
+    bare::{Bare, TTL},
+    measure,
+    pubsub::PubSub,
+};
 
-/// Waits for a key, and gives it back at once.
+const SHORT_TTL: Duration = Duration::from_secs(3);
+const LONG_TTL: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// What is done under a lock.
+pub(crate) type Work<'a> = BoxFuture<'a, ()>;
+
+/// A client of one design.
 #[async_trait]
-pub(crate) trait Turns: Send + Sync {
-    /// Returns when it was granted, by [`measure::now_ns`].
-    async fn turn(&self, key: &str) -> Outcome<u64>;
+pub(crate) trait Lock: Send + Sync {
+    /// Waits for a key, does the work, and releases the key.
+    async fn hold(&self, key: &str, work: Work<'_>) -> Outcome<()>;
 
-    /// Takes a free key, and gives it back after this time.
-    async fn hold(&self, _key: &str, _time: Duration) -> Outcome<()> {
-        Err("this design is not measured with work".into())
+    /// Waits for a key, and releases it at once.
+    async fn turn(&self, key: &str) -> Outcome<()> {
+        self.hold(key, Box::pin(async {})).await
+    }
+}
+
+/// How a key is held.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    Exclusive,
+    /// By one permit of a semaphore that has so many.
+    PermitOf(u32),
+}
+
+impl Kind {
+    /// How many can hold a key at once.
+    pub(crate) const fn holders(self) -> u32 {
+        match self {
+            Self::Exclusive => 1,
+            Self::PermitOf(limit) => limit,
+        }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Design {
     Leasehold,
-    /// It can't wait, and so takes only free keys.
-    Bare,
-    /// The same with its socket on another thread, as that of Leasehold is.
-    Hop,
+    /// Leasehold with a ttl that is no longer than an offer.
+    ShortTtl,
     /// Leasehold with a ttl that no manifest covers in advance.
     LongTtl,
+    /// The bare commands, for free keys.
+    Bare,
+    /// The same with their socket on another thread, as that of Leasehold is.
+    Hop,
+    /// The bare commands, repeated until the key is free.
+    Poller,
     PubSub,
-    #[cfg(feature = "peers")]
     Rslock,
+    /// Leasehold on PostgreSQL.
+    Postgres,
+    /// The same with `listen`.
+    Listening,
+    /// PostgreSQL's own advisory locks.
+    Advisory,
 }
 
 impl Design {
-    /// The other crates that were built in.
-    pub(crate) const PEERS: &[Self] = &[
-        #[cfg(feature = "peers")]
-        Self::Rslock,
-    ];
+    /// Those of `designs` that this build has.
+    pub(crate) fn built_in(designs: &[Self]) -> Vec<Self> {
+        let needs_peers = |design: Self| design == Self::Rslock || design.is_on_postgres();
+        let designs = designs.iter().copied();
+        designs.filter(|&design| cfg!(feature = "peers") || !needs_peers(design)).collect()
+    }
 
-    /// With its default settings.
-    pub(crate) async fn connect(self, url: &str) -> Outcome<Arc<dyn Turns>> {
-        Ok(match self {
-            Self::Leasehold => Arc::new(Locker::new(RedisBackend::connect(url).await?)),
-            Self::Bare => Arc::new(Bare::connect(url).await?),
-            Self::Hop => Arc::new(Bare::on_another_thread(url).await?),
-            Self::LongTtl => {
-                let config = Config::builder().ttl(Duration::from_secs(120)).build()?;
-                Arc::new(Locker::with_config(RedisBackend::connect(url).await?, config))
-            }
-            Self::PubSub => Arc::new(PubSub::connect(url).await?),
+    pub(crate) const fn is_on_postgres(self) -> bool {
+        matches!(self, Self::Postgres | Self::Listening | Self::Advisory)
+    }
+
+    /// Returns a client that has taken some locks, and so has its connections and scripts.
+    pub(crate) async fn connect(self, url: &str, kind: Kind) -> Outcome<Arc<dyn Lock>> {
+        let lock: Arc<dyn Lock> = match self {
+            Self::Leasehold => ours(RedisBackend::connect(url).await?, TTL, kind)?,
+            Self::ShortTtl => ours(RedisBackend::connect(url).await?, SHORT_TTL, kind)?,
+            Self::LongTtl => ours(RedisBackend::connect(url).await?, LONG_TTL, kind)?,
+            Self::Bare | Self::Poller => Arc::new(Bare::of_kind(url, kind, None).await?),
+            Self::Hop => Arc::new(Bare::on_another_thread(url, kind).await?),
+            Self::PubSub => Arc::new(PubSub::connect(url, kind).await?),
             #[cfg(feature = "peers")]
             Self::Rslock => Arc::new(crate::peers::rslock(url)),
-        })
+            #[cfg(feature = "peers")]
+            Self::Postgres | Self::Listening => {
+                let config = leasehold_postgres::PostgresConfig::new(url);
+                let config = if self == Self::Listening { config.listen(url) } else { config };
+                ours(config.connect().await?, TTL, kind)?
+            }
+            #[cfg(feature = "peers")]
+            Self::Advisory => Arc::new(crate::advisory::Advisory::connect(url).await?),
+            #[cfg(not(feature = "peers"))]
+            _ => return Err(format!("{self} needs the feature `peers`").into()),
+        };
+
+        // Requests that come together can need other scripts than one that comes alone.
+        let keys = [1, 2, 3, 4].map(|number| format!("first:{}:{number}", std::process::id()));
+        lock.turn(&keys[0]).await?;
+        try_join_all(keys.iter().map(|key| lock.hold(key, Box::pin(async {})))).await?;
+        Ok(lock)
     }
 }
 
 impl fmt::Display for Design {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Leasehold => "Leasehold",
+            Self::Leasehold | Self::Postgres => "Leasehold",
+            Self::ShortTtl => "Leasehold, ttl 3 s",
+            Self::LongTtl => "Leasehold, ttl 2 min",
             Self::Bare => "bare",
             Self::Hop => "bare on another thread",
-            Self::LongTtl => "Leasehold, ttl 2 min",
-            Self::PubSub => "bare with pub/sub",
-            #[cfg(feature = "peers")]
+            Self::Poller => "polling",
+            Self::PubSub => "pub/sub",
             Self::Rslock => "rslock",
+            Self::Listening => "Leasehold with `listen`",
+            Self::Advisory => "advisory locks",
         })
     }
 }
 
+struct Ours {
+    locker: Locker,
+    kind: Kind,
+}
+
+/// Leasehold with a long `wait`: the other designs never give up either.
+fn ours(backend: impl LockBackend, ttl: Duration, kind: Kind) -> Outcome<Arc<dyn Lock>> {
+    let config = Config::builder().ttl(ttl).wait(measure::TIMEOUT).build()?;
+    Ok(Arc::new(Ours { locker: Locker::with_config(backend, config), kind }))
+}
+
 #[async_trait]
-impl Turns for Locker {
-    async fn turn(&self, key: &str) -> Outcome<u64> {
-        let guard = self.acquire(key).await?;
-        let granted = measure::now_ns();
-        guard.finish().await?;
-        Ok(granted)
+impl Lock for Ours {
+    async fn hold(&self, key: &str, work: Work<'_>) -> Outcome<()> {
+        match self.kind {
+            Kind::Exclusive => self.locker.lock(key).keep_alive().with(|_lease| work).await?,
+            Kind::PermitOf(limit) => {
+                let semaphore = self.locker.semaphore(key, limit);
+                semaphore.permits(1).keep_alive().with(|_lease| work).await?;
+            }
+        }
+        Ok(())
     }
 
-    async fn hold(&self, key: &str, time: Duration) -> Outcome<()> {
-        Ok(self.lock(key).keep_alive().with(|_lease| tokio::time::sleep(time)).await?)
+    async fn turn(&self, key: &str) -> Outcome<()> {
+        Ok(self.locker.acquire(key).await?.finish().await?)
     }
 }
 
 #[async_trait]
-impl Turns for Bare {
-    async fn turn(&self, key: &str) -> Outcome<u64> {
-        let id = self.take(key).await?.ok_or("a key was not free")?;
-        let granted = measure::now_ns();
-        self.release(key, &id).await.map(|()| granted)
-    }
-
-    async fn hold(&self, key: &str, time: Duration) -> Outcome<()> {
-        let id = self.take(key).await?.ok_or("a key was not free")?;
-        tokio::time::sleep(time).await;
-        self.release(key, &id).await
+impl Lock for Bare {
+    async fn hold(&self, key: &str, work: Work<'_>) -> Outcome<()> {
+        loop {
+            if let Some(id) = self.take(key).await? {
+                work.await;
+                return self.release(key, &id).await;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 }

@@ -20,7 +20,7 @@ impl Effort {
 
     /// How often whatever is compared runs in turns.
     pub(crate) fn rounds(self) -> usize {
-        self.pick(21, 1)
+        self.pick(13, 1)
     }
 
     /// How long each of them runs in a round.

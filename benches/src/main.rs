@@ -2,39 +2,52 @@
 //! machine.
 //!
 //! `cargo run --release -p leasehold-benches -- --help` says what there is. It starts its own
-//! Redis, and prints a table for each part.
+//! servers, and prints a table for each part.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program for people")]
 #![allow(clippy::disallowed_methods, reason = "measuring is reading the real clock")]
 #![allow(clippy::future_not_send, reason = "the main thread awaits them")]
 
 mod acquire;
+#[cfg(feature = "peers")]
+mod advisory;
 mod arguments;
 mod bare;
+mod delay;
 mod design;
 mod effort;
 mod handoff;
 mod instructions;
 mod keepalive;
 mod measure;
+mod part;
 #[cfg(feature = "peers")]
 mod peers;
+mod processor;
 mod pubsub;
 mod report;
 mod service;
+mod waits;
+mod workers;
 
-use std::process::ExitCode;
+use std::{
+    path::Path,
+    process::{Command, ExitCode},
+    time::Instant,
+};
 
 use arguments::{Arguments, What};
 use clap::Parser as _;
+use part::Part;
 use report::{Machine, Report};
 
-/// What a measurement of this program may fail with: it is printed and ends the run.
+/// What a measurement of this program may fail with.
 type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let worked = |()| ExitCode::SUCCESS;
     let outcome = match arguments.first().map(String::as_str) {
+        Some(waits::WORKER) => waits::work(&arguments[1..]).map(worked),
         Some(handoff::WORKER) => handoff::work(&arguments[1..]).map(worked),
         Some(service::WORKER) => service::work(&arguments[1..]).map(worked),
         Some(keepalive::WORKER) => keepalive::work(&arguments[1..]).map(worked),
@@ -51,15 +64,67 @@ fn run(arguments: &Arguments) -> Outcome<ExitCode> {
     if arguments.what == What::Instructions {
         return instructions::check(arguments.update);
     }
-    let report = match &arguments.from {
-        Some(file) => Report::read(file)?,
+
+    let (report, mut failures) = match &arguments.from {
+        Some(file) => (Report::read(file)?, Vec::new()),
         None => bench(arguments)?,
     };
-    if let Some(file) = &arguments.json {
-        report.write_json(file)?;
-    }
+    save(&report, arguments)?;
     if let Some(file) = &arguments.svg {
         report.write_svg(file)?;
+    }
+    if let Some(server) = &arguments.also_on
+        && let Err(error) = publish_free_keys_on(server)
+    {
+        failures.push(format!("acquire on {}: {error}", server.display()));
+    }
+
+    let missed = report.missed();
+    if !missed.is_empty() {
+        eprintln!("targets that were missed:\n  {}", missed.join("\n  "));
+    }
+    if !failures.is_empty() {
+        return Err(format!("parts that failed:\n  {}", failures.join("\n  ")).into());
+    }
+    Ok(ExitCode::from(u8::from(arguments.strict && !missed.is_empty())))
+}
+
+/// Runs the chosen parts, and returns their tables and a line for each part that failed. Each table
+/// is saved at once, so a run that is interrupted keeps what it has.
+fn bench(arguments: &Arguments) -> Outcome<(Report, Vec<String>)> {
+    let machine = Machine::look();
+    let mut report = Report::default();
+    let mut failures = Vec::new();
+
+    let mut others_before = processor::used_by_others();
+    for part in Part::chosen(arguments) {
+        let began = Instant::now();
+        let outcome = part.run(&machine, arguments);
+        let others_after = processor::used_by_others();
+        eprintln!(
+            "{part}: {} after {:.0?}",
+            if outcome.is_ok() { "done" } else { "failed" },
+            began.elapsed()
+        );
+
+        match outcome {
+            Ok(mut table) => {
+                if let Some((before, after)) = others_before.zip(others_after) {
+                    table.note_other_work(before.max(after));
+                }
+                report.add(table);
+                save(&report, arguments)?;
+            }
+            Err(error) => failures.push(format!("{part}: {error}")),
+        }
+        others_before = others_after;
+    }
+    Ok((report, failures))
+}
+
+fn save(report: &Report, arguments: &Arguments) -> Outcome<()> {
+    if let Some(file) = &arguments.json {
+        report.write_json(file)?;
     }
     if let Some(file) = &arguments.markdown {
         report.write_markdown(file)?;
@@ -67,32 +132,14 @@ fn run(arguments: &Arguments) -> Outcome<ExitCode> {
     if arguments.docs {
         report.publish()?;
     }
-    let missed = report.missed();
-    if !missed.is_empty() {
-        eprintln!("targets that were missed:\n  {}", missed.join("\n  "));
-    }
-    Ok(ExitCode::from(u8::from(arguments.strict && !missed.is_empty())))
+    Ok(())
 }
 
-fn bench(arguments: &Arguments) -> Outcome<Report> {
-    let (what, effort) = (arguments.what, arguments.effort());
-    let (mut report, machine) = (Report::default(), Machine::look());
-    let runtime = measure::runtime()?;
-    if what.has(What::Service) {
-        let tables = runtime.block_on(service::bench(&machine, effort))?;
-        tables.into_iter().for_each(|table| report.add(table));
-    }
-    if what.has(What::Work) {
-        report.add(runtime.block_on(service::ordinary::bench(&machine, effort))?);
-    }
-    if what.has(What::Acquire) {
-        report.add(runtime.block_on(acquire::bench(&machine, effort))?);
-    }
-    if what.has(What::Handoff) {
-        report.add(runtime.block_on(handoff::bench(&machine))?);
-    }
-    if what.has(What::Keepalive) {
-        report.add(keepalive::bench(&machine, effort, arguments.leases)?);
-    }
-    Ok(report)
+/// Runs this program again, since the environment decides which server is started.
+fn publish_free_keys_on(server: &Path) -> Outcome<()> {
+    let status = Command::new(std::env::current_exe()?)
+        .args(["acquire", "--docs"])
+        .env(leasehold_test_servers::server::BINARY, server)
+        .status()?;
+    if status.success() { Ok(()) } else { Err(status.to_string().into()) }
 }

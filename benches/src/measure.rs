@@ -1,13 +1,11 @@
 //! What the measurements share: executors, a clock that all processes agree on, statistics.
 
-use std::{
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::{process::Command, time::Duration};
 
+use leasehold_redis::RedisBackend;
+use leasehold_test_servers::RedisServer;
 use redis::{IntoConnectionInfo as _, aio::MultiplexedConnection, io::tcp::TcpSettings};
 use rustix::time::{ClockId, clock_gettime};
-use serde::{Serialize, de::DeserializeOwned};
 
 use crate::Outcome;
 
@@ -31,24 +29,12 @@ pub(crate) fn alone(arguments: &[&str]) -> Outcome<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// Runs this program again as a worker on the server at `url`, and reads the JSON that it prints.
-pub(crate) async fn worker<T: DeserializeOwned>(
-    name: &str,
-    url: &str,
-    work: &impl Serialize,
-) -> Outcome<T> {
-    let child = tokio::process::Command::new(std::env::current_exe()?)
-        .args([name, url, &serde_json::to_string(work)?])
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    Ok(serde_json::from_slice(&child.wait_with_output().await?.stdout)?)
-}
-
-/// The url and the work that such a worker was given.
-pub(crate) fn work_of<T: DeserializeOwned>(arguments: &[String]) -> Outcome<(&str, T)> {
-    let [url, work] = arguments else { return Err("a worker takes a url and its work".into()) };
-    Ok((url, serde_json::from_str(work)?))
+/// Starts a Redis, waits until its quarantine is over, and returns it with its url.
+pub(crate) async fn open_redis() -> Outcome<(RedisServer, String)> {
+    let server = RedisServer::start();
+    let url = server.tcp_url();
+    drop(RedisBackend::connect(url.as_str()).await?);
+    Ok((server, url))
 }
 
 /// Nanoseconds of the machine's monotonic clock: the same in every process.
@@ -57,8 +43,11 @@ pub(crate) fn now_ns() -> u64 {
 }
 
 pub(crate) fn ns_of(clock: ClockId) -> u64 {
-    let now = Duration::try_from(clock_gettime(clock)).unwrap_or_default();
-    u64::try_from(now.as_nanos()).unwrap_or(u64::MAX)
+    ns(Duration::try_from(clock_gettime(clock)).unwrap_or_default())
+}
+
+pub(crate) fn ns(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// The median; NaN of nothing.
@@ -67,11 +56,10 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// Jain's index: 1 if everybody got the same, 1/n if one got everything.
-pub(crate) fn jain(shares: &[u64]) -> f64 {
-    let sum: f64 = shares.iter().map(|&share| share as f64).sum();
-    let squares: f64 = shares.iter().map(|&share| (share as f64).powi(2)).sum();
-    if squares == 0.0 { 0.0 } else { sum.powi(2) / (shares.len() as f64 * squares) }
+/// The least value that so many percent of the values don't exceed; NaN of nothing.
+pub(crate) fn percentile(sorted: &[u64], percent: usize) -> f64 {
+    let rank = (sorted.len() * percent).div_ceil(100);
+    sorted[..rank].last().map_or(f64::NAN, |&value| value as f64)
 }
 
 /// How long to wait for a server. Under valgrind, or on a busy machine, it takes its time.
@@ -88,7 +76,8 @@ pub(crate) async fn connect(url: &str) -> Outcome<MultiplexedConnection> {
     Ok(client.get_multiplexed_async_connection_with_config(&config).await?)
 }
 
-/// Waits until [`now_ns`] has reached this instant.
-pub(crate) async fn sleep_until(instant: u64) {
-    tokio::time::sleep(Duration::from_nanos(instant.saturating_sub(now_ns()))).await;
+/// Blocks until [`now_ns`] has reached this instant. Tokio's timers would round it up to a whole
+/// millisecond.
+pub(crate) fn block_until(instant: u64) {
+    std::thread::sleep(Duration::from_nanos(instant.saturating_sub(now_ns())));
 }

@@ -7,7 +7,12 @@ use distributed_lock_redis::RedisLockProvider;
 use leasehold::async_trait;
 use rslock::LockManager;
 
-use crate::{Outcome, acquire::Pairs, bare::TTL, design::Turns, measure};
+use crate::{
+    Outcome,
+    acquire::Pairs,
+    bare::TTL,
+    design::{Lock, Work},
+};
 
 pub(crate) fn rslock(url: &str) -> LockManager {
     LockManager::new(vec![url.to_owned()])
@@ -22,12 +27,12 @@ impl Pairs for LockManager {
 }
 
 #[async_trait]
-impl Turns for LockManager {
-    async fn turn(&self, key: &str) -> Outcome<u64> {
+impl Lock for LockManager {
+    async fn hold(&self, key: &str, work: Work<'_>) -> Outcome<()> {
         let guard = self.acquire(key, TTL).await?;
-        let granted = measure::now_ns();
+        work.await;
         guard.release().await;
-        Ok(granted)
+        Ok(())
     }
 }
 

@@ -1,48 +1,80 @@
-//! The usual design with notifications: `SET NX PX`, and a message to everybody on release. One
-//! waiter of each process then tries again.
+//! The usual design with notifications: the bare commands, and a message to everybody on release.
+//! In each process, one waiter for that key then tries again.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError, Weak},
+    time::Duration,
+};
 
 use futures::StreamExt as _;
 use leasehold::async_trait;
 use tokio::sync::Notify;
 
-use crate::{Outcome, bare::Bare, design::Turns, measure};
+use crate::{
+    Outcome,
+    bare::Bare,
+    design::{Kind, Lock, Work},
+};
 
-const DELETE_AND_PUBLISH: &str = "if redis.call('GET', KEYS[1]) == ARGV[1] then \
-redis.call('PUBLISH', 'freed', '') return redis.call('DEL', KEYS[1]) end return 0";
+const CHANNEL: &str = "freed";
+
+/// What wakes the waiters of each key. Only they keep it alive, so a release that nobody has waited
+/// for causes no needless try later.
+#[derive(Default)]
+struct Waiters(Mutex<HashMap<String, Weak<Notify>>>);
+
+impl Waiters {
+    fn of(&self, key: &str) -> Arc<Notify> {
+        let mut by_key = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        by_key.get(key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let freed = Arc::default();
+            by_key.insert(key.to_owned(), Arc::downgrade(&freed));
+            freed
+        })
+    }
+}
 
 pub(crate) struct PubSub {
     bare: Bare,
-    freed: Arc<Notify>,
+    waiters: Arc<Waiters>,
 }
 
 impl PubSub {
-    pub(crate) async fn connect(url: &str) -> Outcome<Self> {
+    pub(crate) async fn connect(url: &str, kind: Kind) -> Outcome<Self> {
         let mut subscription = redis::Client::open(url)?.get_async_pubsub().await?;
-        subscription.subscribe("freed").await?;
-        let freed = Arc::new(Notify::new());
-        let notify = Arc::clone(&freed);
+        subscription.subscribe(CHANNEL).await?;
+
+        let waiters = Arc::new(Waiters::default());
+        let to_wake = Arc::clone(&waiters);
         tokio::spawn(async move {
             let mut messages = subscription.on_message();
-            while messages.next().await.is_some() {
-                notify.notify_one();
+            while let Some(message) = messages.next().await {
+                to_wake.of(&String::from_utf8_lossy(message.get_payload_bytes())).notify_one();
             }
         });
-        Ok(Self { bare: Bare::releasing_by(DELETE_AND_PUBLISH, url).await?, freed })
+
+        Ok(Self { bare: Bare::of_kind(url, kind, Some(CHANNEL)).await?, waiters })
+    }
+
+    /// Waits for the key, and returns the id of the lease.
+    async fn take(&self, key: &str) -> Outcome<String> {
+        let freed = self.waiters.of(key);
+        loop {
+            if let Some(id) = self.bare.take(key).await? {
+                return Ok(id);
+            }
+            // A lost message costs a second, as it does in the libraries of this design.
+            let _lost = tokio::time::timeout(Duration::from_secs(1), freed.notified()).await;
+        }
     }
 }
 
 #[async_trait]
-impl Turns for PubSub {
-    async fn turn(&self, key: &str) -> Outcome<u64> {
-        loop {
-            if let Some(id) = self.bare.take(key).await? {
-                let granted = measure::now_ns();
-                return self.bare.release(key, &id).await.map(|()| granted);
-            }
-            // A lost message costs a second, as it does in the libraries of this design.
-            let _lost = tokio::time::timeout(Duration::from_secs(1), self.freed.notified()).await;
-        }
+impl Lock for PubSub {
+    async fn hold(&self, key: &str, work: Work<'_>) -> Outcome<()> {
+        let id = self.take(key).await?;
+        work.await;
+        self.bare.release(key, &id).await
     }
 }

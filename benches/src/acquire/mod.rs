@@ -1,6 +1,5 @@
 //! Uncontended: one acquire and one release, on keys that nobody else wants.
 
-mod delay;
 mod rate;
 
 use std::{sync::Arc, time::Duration};
@@ -13,15 +12,12 @@ use self::rate::{Keys, interleaved};
 use crate::{
     Outcome,
     bare::Bare,
+    delay,
     effort::Effort,
     measure,
     report::{Machine, Row, Table, Target},
 };
 
-/// How the title of the table begins; the server follows.
-pub(crate) const TITLE: &str = "Free keys";
-/// The rows that the plot shows.
-pub(crate) const HEADLINE: [&str; 3] = ["`finish`", "`finish`, 0.5 ms added", "guard dropped"];
 /// How many tasks take locks at once: a column each.
 pub(crate) const TASKS: [usize; 4] = [1, 16, 64, 256];
 
@@ -87,18 +83,19 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
         all.push(Arc::new(crate::peers::distributed_lock(&url).await?));
     }
     let near = rates(&all, Keys::Reused, effort).await?;
-    let far = subjects(&delay::before(server.listen(), Duration::from_micros(500))?).await?;
+    let proxy = delay::before(server.listen(), Duration::from_micros(500))?;
+    let far = subjects(&format!("redis://{proxy}")).await?;
     let far = rates(&far, Keys::Reused, effort).await?;
     // Last, since the records of fresh keys expire during whatever follows.
     let fresh = rates(&all[..3], Keys::Fresh, effort).await?;
 
     let less = |by: f64, least: [f64; 4]| least.map(|least| Target::AtLeast(least - by));
     let mut rows = vec![
-        over(HEADLINE[0], &near[1], &near[0]).targets(less(0.0, FINISH)),
+        over("`finish`", &near[1], &near[0]).targets(less(0.0, FINISH)),
         over("`finish`, fresh keys", &fresh[1], &fresh[0]).targets(less(0.1, FINISH)),
-        over(HEADLINE[1], &far[1], &far[0]),
+        over("`finish`, 0.5 ms added", &far[1], &far[0]),
         over("`finish`, `Runtime::tokio()`", &near[3], &near[0]),
-        over(HEADLINE[2], &near[2], &near[0]).targets(less(0.0, DROPPED)),
+        over("guard dropped", &near[2], &near[0]).targets(less(0.0, DROPPED)),
         over("guard dropped, fresh keys", &fresh[2], &fresh[0]).targets(less(0.1, DROPPED)),
         over("guard dropped, 0.5 ms added", &far[2], &far[0]),
     ];
@@ -109,7 +106,7 @@ pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
     }
     rows.push(Row::new("bare pairs a second", near[0].iter().cloned().map(measure::median)));
     let columns = TASKS.map(|tasks| format!("{tasks} task{}", if tasks == 1 { "" } else { "s" }));
-    Ok(Table::new(format!("{TITLE}, {}", machine.major_server()), machine, columns, rows))
+    Ok(Table::new(format!("Free keys, {}", machine.major_server()), machine, columns, rows))
 }
 
 /// The bare commands, `finish` and a dropped guard, on the default settings.

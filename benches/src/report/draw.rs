@@ -1,39 +1,56 @@
-//! Rates over those of the bare commands, as lines.
+//! The waits on a busy key, as bars.
 
 use std::path::Path;
 
-use plotters::prelude::*;
+use plotters::{
+    prelude::*,
+    style::text_anchor::{HPos, Pos, VPos},
+};
 
-use super::Table;
+use super::{Table, table::number};
 use crate::Outcome;
 
-const COLOURS: [RGBColor; 3] =
-    [RGBColor(0, 114, 178), RGBColor(86, 180, 233), RGBColor(213, 94, 0)];
+/// For the first two columns: the median and the 99th percentile.
+const COLOURS: [RGBColor; 2] = [RGBColor(230, 159, 0), RGBColor(0, 114, 178)];
+/// The thickness of a bar, as a share of its row.
+const BAR: f64 = 0.36;
+const FONT: &str = "sans-serif";
 
-/// A line for each row, and one for the bare commands.
+/// Draws two bars for each row, with their figures.
 pub(super) fn draw(table: &Table, file: &Path) -> Outcome<()> {
-    let area = SVGBackend::new(file, (640, 340)).into_drawing_area();
-    area.fill(&WHITE)?;
-    let highest = table.rows.iter().flat_map(|row| &row.figures).copied().fold(1.0, f64::max);
-    let title = format!("{}: pairs a second over the bare commands", table.title);
-    let mut chart = ChartBuilder::on(&area)
-        .caption(title, ("sans-serif", 18))
-        .margin(12)
-        .margin_right(40)
-        .set_left_and_bottom_label_area_size(32)
-        .build_cartesian_2d(0..table.columns.len() - 1, 0.0..highest * 1.1)?;
-    let column = |at: &usize| table.columns[*at].clone();
-    chart.configure_mesh().light_line_style(WHITE).y_labels(8).x_label_formatter(&column).draw()?;
-    let bare = ("bare commands".to_owned(), vec![1.0; table.columns.len()], BLACK);
-    let ours = table.rows.iter().zip(COLOURS);
-    let ours = ours.map(|(row, colour)| (row.name.replace('`', ""), row.figures.clone(), colour));
-    for (name, figures, colour) in ours.chain([bare]) {
-        let style = colour.stroke_width(2);
-        let line = PathElement::new(figures.into_iter().enumerate().collect::<Vec<_>>(), style);
-        let legend = move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style);
-        chart.draw_series([line])?.label(name).legend(legend);
+    let page = SVGBackend::new(file, (680, 400)).into_drawing_area();
+    page.fill(&WHITE)?;
+    let mut area = page.titled("Waits for a busy key on Redis (shorter is better)", (FONT, 22))?;
+    for line in table.load.iter().flat_map(|load| load.lines()) {
+        area = area.titled(line, (FONT, 15))?;
     }
+
+    let figures = table.rows.iter().flat_map(|row| &row.figures[..COLOURS.len()]);
+    let longest = figures.copied().fold(1.0, f64::max);
+    let gap = longest / 80.0;
+    // The names stand left of zero, and the rows go downwards, below a row for the legend.
+    let mut chart = ChartBuilder::on(&area)
+        .margin(12)
+        .build_cartesian_2d(-0.32 * longest..1.1 * longest, table.rows.len() as f64..-1.0)?;
+    let rows = || table.rows.iter().enumerate().map(|(place, row)| (place as f64 + 0.5, row));
+    let text = |words: String, point, anchor| {
+        Text::new(words, point, TextStyle::from((FONT, 16)).pos(Pos::new(anchor, VPos::Center)))
+    };
+
+    for (column, colour) in COLOURS.into_iter().enumerate() {
+        let offset = BAR * (column as f64 - 1.0);
+        let corners = || rows().map(|(middle, row)| (row.figures[column], middle + offset));
+        let bar = |(end, top)| Rectangle::new([(0.0, top + BAR), (end, top)], colour.filled());
+        let figure = |(end, top)| text(number(end), (end + gap, top + BAR / 2.0), HPos::Left);
+        let legend = move |(x, y)| Rectangle::new([(x, y - 6), (x + 18, y + 6)], colour.filled());
+
+        chart.draw_series(corners().map(bar))?.label(&table.columns[column]).legend(legend);
+        chart.draw_series(corners().map(figure))?;
+    }
+
+    let names = rows().map(|(middle, row)| text(row.name.clone(), (-gap, middle), HPos::Right));
+    chart.draw_series(names)?;
     let mut legend = chart.configure_series_labels();
-    legend.position(SeriesLabelPosition::LowerRight).background_style(WHITE).draw()?;
-    Ok(area.present()?)
+    legend.position(SeriesLabelPosition::UpperRight).label_font((FONT, 16)).draw()?;
+    Ok(page.present()?)
 }

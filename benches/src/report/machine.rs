@@ -5,6 +5,7 @@ use std::{fmt, process::Command};
 use leasehold_test_servers::server::binary;
 
 /// What a figure may depend on.
+#[derive(Clone)]
 pub(crate) struct Machine {
     date: String,
     cores: usize,
@@ -13,16 +14,12 @@ pub(crate) struct Machine {
     pub(crate) server: String,
     /// Such as `rustc 1.95, x86_64 linux`.
     pub(crate) compiler: String,
-    /// Of the last minute, as the run began.
-    load: f64,
 }
 
 impl Machine {
     pub(crate) fn look() -> Self {
-        let read = |file| std::fs::read_to_string(file).unwrap_or_default();
-        let processors = read("/proc/cpuinfo");
+        let processors = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let processor = processors.lines().find_map(|line| line.strip_prefix("model name"));
-        let load = read("/proc/loadavg");
         let rust = said(Command::new("rustc").arg("--version"));
         let minor = rust.splitn(3, '.').take(2).collect::<Vec<_>>().join(".");
         Self {
@@ -31,7 +28,6 @@ impl Machine {
             processor: processor.unwrap_or("unknown").trim_matches(['\t', ' ', ':']).to_owned(),
             server: server(&said(Command::new(binary()).arg("--version"))),
             compiler: format!("{minor}, {} {}", std::env::consts::ARCH, std::env::consts::OS),
-            load: load.split(' ').next().and_then(|load| load.parse().ok()).unwrap_or(0.0),
         }
     }
 
@@ -43,9 +39,8 @@ impl Machine {
 
 impl fmt::Display for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { date, cores, processor, server, compiler, load } = self;
-        let busy = if *load > *cores as f64 / 2.0 { " (busy: rates may be off)" } else { "" };
-        write!(f, "{date}, {server}, {compiler}, {cores} cores ({processor}), load {load}{busy}")
+        let Self { date, cores, processor, server, compiler } = self;
+        write!(f, "{date}, {server}, {compiler}, {cores} cores ({processor})")
     }
 }
 

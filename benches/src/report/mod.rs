@@ -13,7 +13,7 @@ pub(crate) use self::{
     machine::Machine,
     table::{Row, Table, Target},
 };
-use crate::{Outcome, acquire};
+use crate::{Outcome, waits::Scenario};
 
 const FIGURES: &str = "docs/performance.json";
 const PAGE: &str = "docs/performance.md";
@@ -57,7 +57,7 @@ impl Report {
         self.tables.iter().for_each(|table| all.put(table.clone()));
         all.write_json(&in_repository(FIGURES))?;
         all.write_markdown(&in_repository(PAGE))?;
-        all.write_svg(&in_repository(PLOT))
+        self.headline().map_or(Ok(()), |table| draw::draw(table, &in_repository(PLOT)))
     }
 
     pub(crate) fn write_json(&self, file: &Path) -> Outcome<()> {
@@ -65,7 +65,7 @@ impl Report {
     }
 
     pub(crate) fn write_svg(&self, file: &Path) -> Outcome<()> {
-        draw::draw(&self.rates()?, file)
+        draw::draw(self.headline().ok_or("a busy key was not measured: run `waits`")?, file)
     }
 
     pub(crate) fn write_markdown(&self, file: &Path) -> Outcome<()> {
@@ -76,12 +76,9 @@ impl Report {
         self.tables.iter().map(Table::to_string).collect::<Vec<_>>().join("\n")
     }
 
-    /// The main rows for free keys, on the oldest Redis.
-    fn rates(&self) -> Outcome<Table> {
-        let table = self.tables.iter().find(|table| table.title.starts_with(acquire::TITLE));
-        let mut table = table.ok_or("free keys were not measured: run `acquire`")?.clone();
-        table.rows.retain(|row| acquire::HEADLINE.contains(&row.name.as_str()));
-        Ok(table)
+    /// The table that the plot shows.
+    fn headline(&self) -> Option<&Table> {
+        self.tables.iter().find(|table| table.title == Scenario::Busy.load().title)
     }
 }
 
@@ -104,12 +101,15 @@ mod tests {
     }
 
     #[test]
-    fn the_plot_names_its_lines_and_columns() -> Outcome<()> {
+    fn the_plot_names_its_bars_and_shows_their_figures() -> Outcome<()> {
         let file = tempfile::NamedTempFile::new()?;
-        Report::read(&in_repository(FIGURES))?.write_svg(file.path())?;
+        let rows = vec![Row::new("ours", [21.0, 123.0]), Row::new("theirs", [1.75, 456.0])];
+        let table = Table::new("A busy key", &Machine::look(), ["median", "tail"], rows);
+        Report { tables: vec![table.under("Five processes".into())] }.write_svg(file.path())?;
+
         let plot = std::fs::read_to_string(file)?;
-        for words in ["finish, 0.5 ms added", "bare commands", "256 tasks"] {
-            assert!(plot.contains(words), "{words} in {plot}");
+        for words in ["Five processes", "ours", "theirs", "median", "tail", "1.75", "456"] {
+            assert!(plot.lines().any(|line| line == words), "{words} in {plot}");
         }
         Ok(())
     }

@@ -6,10 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use super::Machine;
 
+/// The percentage of the machine that other processes may use without a warning.
+const QUIET: f64 = 10.0;
+
 /// Rows that were measured together.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Table {
     pub(super) title: String,
+    /// The requests, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) load: Option<String>,
     /// When and where.
     pub(super) measured: String,
     pub(super) columns: Vec<String>,
@@ -64,7 +70,18 @@ impl Table {
         rows: Vec<Row>,
     ) -> Self {
         let columns = columns.into_iter().map(Into::into).collect();
-        Self { title: title.into(), measured: machine.to_string(), columns, rows }
+        Self { title: title.into(), load: None, measured: machine.to_string(), columns, rows }
+    }
+
+    /// Says under which load the rows were measured.
+    pub(crate) fn under(self, load: String) -> Self {
+        Self { load: Some(load), ..self }
+    }
+
+    /// Records which percentage of the machine other processes used.
+    pub(crate) fn note_other_work(&mut self, percent: f64) {
+        let warning = if percent > QUIET { " (busy: times may be off)" } else { "" };
+        self.measured += &format!(", other work {percent:.0} %{warning}");
     }
 
     /// A line for each figure that misses its target.
@@ -92,11 +109,15 @@ impl Table {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "### {}\n\n{}\n{}\n", self.title, self.grid(), self.measured)
+        writeln!(f, "### {}\n", self.title)?;
+        if let Some(load) = &self.load {
+            writeln!(f, "{load}\n")?;
+        }
+        writeln!(f, "{}\n{}", self.grid(), self.measured)
     }
 }
 
-fn number(figure: f64) -> String {
+pub(super) fn number(figure: f64) -> String {
     if figure == 0.0 || figure >= 10.0 { format!("{figure:.0}") } else { format!("{figure:.2}") }
 }
 

@@ -1,6 +1,8 @@
 //! Ordinary work: several processes hold renewed locks for a while, and so write manifests.
 
-use futures::future::{join, try_join_all};
+use std::time::Duration;
+
+use futures::future::try_join_all;
 use leasehold_test_servers::RedisServer;
 
 use super::{
@@ -9,55 +11,83 @@ use super::{
 };
 use crate::{
     Outcome,
-    design::Design,
+    design::{Design, Kind},
     effort::Effort,
     measure,
-    report::{Machine, Row, Table},
+    report::{Machine, Row, Table, Target},
+    workers::Workers,
 };
 
 const PROCESSES: u32 = 10;
-/// Locks a second, in all processes together.
-const RATES: [u32; 3] = [10, 100, 1_000];
-/// The first is the one that the others are compared with.
-const DESIGNS: [Design; 4] = [Design::Bare, Design::Hop, Design::Leasehold, Design::LongTtl];
+
+/// Rows that are compared with each other.
+struct Case {
+    /// What sets it apart in the names of its rows.
+    label: &'static str,
+    /// Locks a second, in all processes together.
+    rate: u32,
+    kind: Kind,
+    longest_hold: Duration,
+    /// The first is the one that the others are compared with.
+    designs: &'static [Design],
+    /// For the commands of a lock on Leasehold's defaults.
+    target: Option<Target>,
+}
+
+const USUAL: Case = Case {
+    label: "",
+    rate: 100,
+    kind: Kind::Exclusive,
+    longest_hold: Duration::from_millis(200),
+    designs: &[Design::Bare, Design::Leasehold],
+    target: None,
+};
+
+const CASES: [Case; 5] = [
+    Case { rate: 10, ..USUAL },
+    Case {
+        designs: &[Design::Bare, Design::Hop, Design::Leasehold, Design::LongTtl],
+        target: Some(Target::AtMost(12.0)),
+        ..USUAL
+    },
+    Case { rate: 1_000, ..USUAL },
+    Case { label: ", holds of up to 1 s", longest_hold: Duration::from_secs(1), ..USUAL },
+    Case { label: ", permits", kind: Kind::PermitOf(4), ..USUAL },
+];
 
 pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
-    let server = RedisServer::start();
-    let url = server.tcp_url();
-    // A new server's quarantine would keep the workers from starting in time.
-    drop(leasehold_redis::RedisBackend::connect(url.as_str()).await?);
+    // A server for each case, so that no case pays for the manifests that an earlier one has left.
+    let servers = try_join_all(CASES.iter().map(|_| measure::open_redis())).await?;
+    let seconds = effort.pick(6.0, 0.2);
+
     let mut rows = Vec::new();
-    for rate in RATES {
+    for (case, (server, url)) in CASES.iter().zip(servers) {
         let mut of_bare = None;
-        for design in DESIGNS {
-            let start = measure::now_ns() + 500_000_000;
-            let seconds = effort.pick(6.0, 0.2);
+        for &design in case.designs {
             let load = Load {
                 design,
-                rate: rate / PROCESSES,
+                rate: case.rate / PROCESSES,
                 seconds,
-                one_key: false,
-                works: true,
-                start,
+                kind: case.kind,
+                longest_hold: Some(case.longest_hold),
             };
-            let workers =
-                try_join_all((0..PROCESSES).map(|_| measure::worker(WORKER, &url, &load)));
-            let at_start = async {
-                measure::sleep_until(start - 20_000_000).await;
-                costs(&server)
-            };
-            let (each, before) = join(workers, at_start).await;
-            let [before, after] = [before?, costs(&server)?];
+            let workers = Workers::start(WORKER, &url, (0..PROCESSES).map(|_| &load)).await?;
+
+            let before = costs(&server)?;
             let mut served = Served::default();
-            each?.into_iter().for_each(|it| served.add(it));
+            workers.run().await?.into_iter().for_each(|by_process| served.add(by_process));
+            let after = costs(&server)?;
+
             let [commands, bytes, time] =
-                [0, 1, 2].map(|it| (after[it] - before[it]) / served.count());
+                [0, 1, 2].map(|cost| (after[cost] - before[cost]) / served.count());
             let client = served.processor_micros();
             let (bare_time, bare_client) = *of_bare.get_or_insert((time, client));
             let figures = [commands, bytes, time / bare_time, client / bare_client];
-            rows.push(Row::new(format!("{rate} a second, {design}"), figures));
+            let row = Row::new(format!("{} a second{}, {design}", case.rate, case.label), figures);
+            rows.push(row.targets(case.target.filter(|_| design == Design::Leasehold)));
         }
     }
+
     let columns = ["commands", "bytes", "server time over bare", "client time over bare"];
     Ok(Table::new("A service in ten processes, with work under its locks", machine, columns, rows))
 }

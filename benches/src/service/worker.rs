@@ -1,16 +1,21 @@
 //! One process of a service.
 
-use std::{sync::Arc, thread, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use leasehold::Runtime;
 use rustix::time::ClockId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use crate::{Outcome, design::Design, measure};
+use crate::{
+    Outcome,
+    design::{Design, Kind},
+    measure, workers,
+};
 
 /// With so many requests under way, further ones are turned away, as a service would.
 const UNDER_WAY: usize = 256;
+const SHORTEST_HOLD: Duration = Duration::from_millis(5);
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Load {
@@ -18,12 +23,9 @@ pub(super) struct Load {
     /// Requests a second.
     pub(super) rate: u32,
     pub(super) seconds: f64,
-    /// Whether all are for the same key. Otherwise each has its own.
-    pub(super) one_key: bool,
-    /// Whether each holds its lock for 5 to 200 ms. Otherwise it releases at once.
-    pub(super) works: bool,
-    /// When the first may come, by [`measure::now_ns`].
-    pub(super) start: u64,
+    pub(super) kind: Kind,
+    /// Each request holds its key for a random time up to this. With `None` it releases at once.
+    pub(super) longest_hold: Option<Duration>,
 }
 
 /// The requests that were served, in ns.
@@ -51,48 +53,54 @@ impl Served {
         self.processor as f64 / self.count() / 1e3
     }
 
-    /// The latency that this share of the requests has kept.
-    pub(super) fn latency_micros(&self, share: f64) -> f64 {
-        let at = (0..self.latencies.len()).find(|at| (at + 1) as f64 >= share * self.count());
-        at.map_or(f64::NAN, |at| self.latencies[at] as f64 / 1e3)
+    pub(super) fn latency_micros(&self, percent: usize) -> f64 {
+        measure::percentile(&self.latencies, percent) / 1e3
     }
 }
 
-/// Makes requests at random moments, and prints what they cost. Tokio's timers would bring all of a
-/// millisecond at once, so this thread sleeps by itself.
+/// Makes requests for new keys at random moments, and reports what they cost.
 pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
-    let (url, Load { design, rate, seconds, one_key, works, start }) = measure::work_of(arguments)?;
-    let (executor, random) = (measure::runtime()?, Runtime::tokio());
-    let lock = executor.block_on(design.connect(url))?;
-    // Connections are made and scripts are loaded before anything counts.
-    let own_key = |number: usize| format!("order:{start}:{}:{number}", std::process::id());
-    executor.block_on(lock.turn(&own_key(usize::MAX)))?;
-    let sleep_until = |instant: u64| {
-        thread::sleep(Duration::from_nanos(instant.saturating_sub(measure::now_ns())));
-    };
-    sleep_until(start);
+    let (url, Load { design, rate, seconds, kind, longest_hold }) = workers::order(arguments)?;
+    let executor = measure::runtime()?;
+    let lock = executor.block_on(design.connect(url, kind))?;
+    let runtime = Runtime::tokio();
+    let random = || runtime.entropy().unit();
+    let room = Arc::new(Semaphore::new(UNDER_WAY));
 
-    let of_others =
-        || measure::ns_of(ClockId::ProcessCPUTime) - measure::ns_of(ClockId::ThreadCPUTime);
-    let (before, room) = (of_others(), Arc::new(Semaphore::new(UNDER_WAY)));
-    let (mut requests, mut due) = (Vec::new(), 0.0);
+    let start = workers::wait_for_start()?;
+    let before = time_of_other_threads();
+    let mut requests = Vec::new();
+    let mut due = 0.0;
     while due < seconds {
-        sleep_until(start + u64::try_from(Duration::from_secs_f64(due).as_nanos())?);
-        due -= (1.0 - random.entropy().unit()).ln() / f64::from(rate);
+        measure::block_until(start + measure::ns(Duration::from_secs_f64(due)));
+        due -= (1.0 - random()).ln() / f64::from(rate);
         let Ok(place) = Arc::clone(&room).try_acquire_owned() else { continue };
-        let key = if one_key { format!("wanted:{start}") } else { own_key(requests.len()) };
-        let (lock, came) = (Arc::clone(&lock), measure::now_ns());
-        let work = Duration::from_secs_f64(0.005 + 0.195 * random.entropy().unit());
+
+        let key = format!("order:{start}:{}:{}", std::process::id(), requests.len());
+        let hold =
+            longest_hold.map(|most| SHORTEST_HOLD + (most - SHORTEST_HOLD).mul_f64(random()));
+        let lock = Arc::clone(&lock);
+        let arrived = measure::now_ns();
         requests.push(executor.spawn(async move {
             let _under_way = place;
-            let done =
-                if works { lock.hold(&key, work).await } else { lock.turn(&key).await.map(drop) };
-            done.map(|()| measure::now_ns() - came)
+            match hold {
+                Some(time) => {
+                    // In a block, so that the time counts from the grant.
+                    let work = async { tokio::time::sleep(time).await };
+                    lock.hold(&key, Box::pin(work)).await?;
+                }
+                None => lock.turn(&key).await?,
+            }
+            Ok(measure::now_ns() - arrived)
         }));
     }
+
     let latencies = requests.into_iter().map(|request| executor.block_on(request)?);
     let latencies = latencies.collect::<Outcome<_>>()?;
-    let served = Served { processor: of_others().saturating_sub(before), latencies };
-    println!("{}", serde_json::to_string(&served)?);
-    Ok(())
+    let processor = time_of_other_threads().saturating_sub(before);
+    workers::report(&Served { processor, latencies })
+}
+
+fn time_of_other_threads() -> u64 {
+    measure::ns_of(ClockId::ProcessCPUTime) - measure::ns_of(ClockId::ThreadCPUTime)
 }

@@ -3,26 +3,29 @@
 
 use std::{
     io::{self, Read as _, Write as _},
-    net::{TcpListener, TcpStream},
+    net::{SocketAddr, TcpListener, TcpStream},
     sync::mpsc,
     thread,
     time::{Duration, Instant},
 };
 
-/// The url of a proxy before the Redis at this local port, whose answers come so much later.
-pub(super) fn before(port: u16, delay: Duration) -> io::Result<String> {
+/// The address of a proxy before the server at this local port, whose answers come so much later.
+pub(crate) fn before(port: u16, delay: Duration) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
-    let url = format!("redis://{}", listener.local_addr()?);
+    let address = listener.local_addr()?;
     thread::spawn(move || listener.incoming().try_for_each(|client| serve(client?, port, delay)));
-    Ok(url)
+    Ok(address)
 }
 
 fn serve(mut client: TcpStream, port: u16, delay: Duration) -> io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port))?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let (mut from_client, mut to_server) = (client.try_clone()?, server.try_clone()?);
+
+    let mut from_client = client.try_clone()?;
+    let mut to_server = server.try_clone()?;
     thread::spawn(move || io::copy(&mut from_client, &mut to_server));
+
     let (line, under_way) = mpsc::channel();
     thread::spawn(move || {
         let mut buffer = vec![0; 65_536];

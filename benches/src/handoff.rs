@@ -1,0 +1,62 @@
+//! The highest rate of one key, with neither a network nor work.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::try_join_all;
+
+use crate::{
+    Outcome,
+    design::{Design, Kind, Lock},
+    effort::Effort,
+    measure,
+    report::{Machine, Row, Table},
+    workers::{self, Workers},
+};
+
+/// The hidden first argument of a worker process.
+pub(crate) const WORKER: &str = "handoff-worker";
+
+const PROCESSES: usize = 2;
+const TASKS_PER_PROCESS: usize = 16;
+
+pub(crate) async fn bench(machine: &Machine, effort: Effort) -> Outcome<Table> {
+    let (_server, url) = measure::open_redis().await?;
+    let designs = Design::built_in(&[Design::Leasehold, Design::PubSub, Design::Rslock]);
+    let time = Duration::from_millis(effort.pick(2_000, 200));
+
+    let mut rates = Vec::new();
+    for design in &designs {
+        let workers = Workers::start(WORKER, &url, [(design, time); PROCESSES]).await?;
+        let grants: u32 = workers.run::<u32>().await?.iter().sum();
+        rates.push(f64::from(grants) / time.as_secs_f64());
+    }
+
+    let columns = designs.iter().map(Design::to_string);
+    let rows = vec![Row::new("grants a second", rates)];
+    Ok(Table::new("The highest rate of one key", machine, columns, rows))
+}
+
+/// Takes turns for the given time, and reports their number.
+pub(crate) fn work(arguments: &[String]) -> Outcome<()> {
+    let (url, (design, time)) = workers::order::<(Design, Duration)>(arguments)?;
+    let executor = measure::runtime()?;
+    let lock = executor.block_on(design.connect(url, Kind::Exclusive))?;
+
+    let end = workers::wait_for_start()? + measure::ns(time);
+    let tasks = (0..TASKS_PER_PROCESS).map(|_| executor.spawn(take_turns(Arc::clone(&lock), end)));
+    let turns = executor.block_on(try_join_all(tasks))?;
+
+    workers::report(&turns.into_iter().sum::<Outcome<u32>>()?)
+}
+
+/// Asks again as soon as it has released, and counts the turns that are over before `end`.
+async fn take_turns(lock: Arc<dyn Lock>, end: u64) -> Outcome<u32> {
+    let mut turns = 0;
+    loop {
+        lock.turn("wanted").await?;
+        if measure::now_ns() >= end {
+            return Ok(turns);
+        }
+        turns += 1;
+    }
+}

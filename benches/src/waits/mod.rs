@@ -1,0 +1,176 @@
+//! How long requests wait for a key that others want too, with a network and with work.
+
+mod scenario;
+mod server;
+mod worker;
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+
+pub(crate) use self::{scenario::Scenario, worker::work};
+use self::{
+    server::Server,
+    worker::{Order, Served},
+};
+use crate::{
+    Outcome,
+    arguments::Arguments,
+    design::{Design, Kind},
+    measure,
+    processor::Ticks,
+    report::{Machine, Row, Table, Target},
+    workers::Workers,
+};
+
+/// The hidden first argument of a worker process.
+pub(crate) const WORKER: &str = "waits-worker";
+
+/// Designs that run side by side begin so far apart. Otherwise their equal requests would always
+/// need the processor at the same instant.
+const STAGGER: Duration = Duration::from_millis(200);
+
+/// The figures of one design.
+struct Waits {
+    design: Design,
+    median_ms: f64,
+    p99_ms: f64,
+    served_a_second: f64,
+    commands_a_lock: Option<f64>,
+    /// The percentage of all cores that was in use, by whatever process.
+    machine_busy: Option<f64>,
+}
+
+pub(crate) async fn bench(
+    scenario: Scenario,
+    machine: &Machine,
+    arguments: &Arguments,
+) -> Outcome<Table> {
+    let mut load = scenario.load();
+    load.requests = arguments.requests.unwrap_or(arguments.effort().pick(load.requests, 30));
+    if arguments.one_by_one {
+        load.side_by_side = 1;
+    }
+
+    let starting = Design::built_in(load.designs)
+        .into_iter()
+        .map(async |design| Outcome::Ok((design, Server::start(design).await?)));
+    let servers = try_join_all(starting).await?;
+    let (_, first_server) = servers.first().ok_or("it needs the feature `peers`")?;
+
+    let mut measured = Vec::new();
+    for group in servers.chunks(load.side_by_side) {
+        // No run begins before all processes of the group have connected.
+        let mut runs = Vec::new();
+        for (place, &(design, ref server)) in (0..).zip(group) {
+            let url = server.behind_network(load.round_trip)?;
+            let orders = (0..load.processes).map(|process| Order {
+                scenario,
+                requests: load.requests,
+                seed: arguments.seed,
+                design,
+                process,
+            });
+            let workers = Workers::start(WORKER, &url, orders).await?;
+            runs.push(async move {
+                tokio::time::sleep(STAGGER * place).await;
+                let waits = run(design, load.kind, server, workers).await;
+                waits.map_err(|error| format!("{design}: {error}"))
+            });
+        }
+        measured.extend(try_join_all(runs).await?);
+    }
+
+    let row = |waits: &Waits| {
+        let row = Row::new(waits.design.to_string(), waits.cells().map(|(_, figure)| figure));
+        if scenario == Scenario::Busy { row.targets(targets(waits.design, &measured)) } else { row }
+    };
+    let rows = measured.iter().map(row).collect();
+    let columns = measured[0].cells().map(|(column, _)| column);
+    Ok(Table::new(load.title, &first_server.on(machine), columns, rows).under(load.to_string()))
+}
+
+async fn run(design: Design, kind: Kind, server: &Server, workers: Workers) -> Outcome<Waits> {
+    let commands_before = server.commands();
+    let ticks_before = Ticks::now();
+    let served: Vec<_> = workers.run::<Vec<Served>>().await?.into_iter().flatten().collect();
+    let machine_busy = ticks_before.and_then(Ticks::busy_since);
+    let commands = server.commands().zip(commands_before).map(|(after, before)| after - before);
+
+    if most_holders(&served) > i64::from(kind.holders()) {
+        return Err("a key had too many holders".into());
+    }
+
+    let count = served.len() as f64;
+    let first = served.iter().map(|request| request.arrived).min().unwrap_or_default();
+    let last = served.iter().map(|request| request.ended).max().unwrap_or_default();
+    let mut waits: Vec<_> = served.iter().map(|request| request.began - request.arrived).collect();
+    waits.sort_unstable();
+
+    Ok(Waits {
+        design,
+        median_ms: measure::percentile(&waits, 50) / 1e6,
+        p99_ms: measure::percentile(&waits, 99) / 1e6,
+        served_a_second: count / (last - first) as f64 * 1e9,
+        commands_a_lock: commands.map(|commands| commands / count),
+        machine_busy,
+    })
+}
+
+impl Waits {
+    /// The column and the figure of everything that could be measured.
+    fn cells(&self) -> impl Iterator<Item = (&'static str, f64)> {
+        let cells = [
+            ("median wait, ms", Some(self.median_ms)),
+            ("99th percentile, ms", Some(self.p99_ms)),
+            ("served a second", Some(self.served_a_second)),
+            ("commands a lock", self.commands_a_lock),
+            ("% of the machine", self.machine_busy),
+        ];
+        cells.into_iter().filter_map(|(column, figure)| Some((column, figure?)))
+    }
+}
+
+/// The aims for the median and the 99th percentile, which are relative to the best other design.
+fn targets(design: Design, measured: &[Waits]) -> Vec<Target> {
+    let is_peer = |waits: &&Waits| !matches!(waits.design, Design::Leasehold | Design::ShortTtl);
+    let best = |figure: fn(&Waits) -> f64| {
+        measured.iter().filter(is_peer).map(figure).fold(f64::INFINITY, f64::min)
+    };
+
+    let median = match design {
+        Design::Leasehold => f64::INFINITY,
+        Design::ShortTtl => 1.2 * best(|waits| waits.median_ms),
+        _ => return Vec::new(),
+    };
+    vec![Target::AtMost(median), Target::AtMost(0.5 * best(|waits| waits.p99_ms))]
+}
+
+/// The greatest number of requests that worked on one key at once.
+fn most_holders(served: &[Served]) -> i64 {
+    let mut changes: Vec<_> = served
+        .iter()
+        .flat_map(|request| [(request.key, request.began, 1), (request.key, request.ended, -1)])
+        .collect();
+    changes.sort_unstable();
+
+    let mut holders = 0;
+    let mut most = 0;
+    for (_key, _instant, change) in changes {
+        holders += change;
+        most = most.max(holders);
+    }
+    most
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_work_on_the_same_key_at_the_same_time_overlaps() {
+        let work = |key, began, ended| Served { key, arrived: 0, began, ended };
+        assert_eq!(most_holders(&[work(0, 5, 9), work(1, 2, 7), work(0, 1, 5)]), 1);
+        assert_eq!(most_holders(&[work(0, 4, 9), work(1, 2, 7), work(0, 1, 5)]), 2);
+    }
+}

@@ -1,0 +1,197 @@
+//! The loads under which waits are measured, and their requests.
+
+use std::{fmt, time::Duration};
+
+use clap::ValueEnum;
+use rand::{RngExt as _, SeedableRng as _, distr::weighted::WeightedIndex, rngs::StdRng};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Outcome,
+    design::{Design, Kind},
+};
+
+/// Each is a table.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+pub(crate) enum Scenario {
+    Busy,
+    MostlyFree,
+    ShortWork,
+    LongWork,
+    ManyKeys,
+    Permits,
+    PostgresBusy,
+    PostgresMostlyFree,
+}
+
+pub(crate) struct Load {
+    pub(crate) title: &'static str,
+    pub(crate) designs: &'static [Design],
+    /// What the network adds to each round trip.
+    pub(super) round_trip: Duration,
+    /// The mean time of the work.
+    hold: Duration,
+    pub(super) processes: usize,
+    /// The share of its time that work fills on the most wanted key.
+    busy: f64,
+    /// The n-th is wanted 1/n as often as the first.
+    keys: u32,
+    pub(super) kind: Kind,
+    pub(super) requests: u32,
+    /// How many designs run at the same time. Several do only where requests are rare.
+    pub(super) side_by_side: usize,
+}
+
+const BUSY: Load = Load {
+    title: "A busy key",
+    designs: &[Design::Leasehold, Design::ShortTtl, Design::PubSub, Design::Poller, Design::Rslock],
+    round_trip: Duration::from_millis(1),
+    hold: Duration::from_millis(10),
+    processes: 5,
+    busy: 0.7,
+    keys: 1,
+    kind: Kind::Exclusive,
+    requests: 1_000,
+    side_by_side: 1,
+};
+const MOSTLY_FREE: Load = Load { title: "A mostly free key", busy: 0.3, side_by_side: 5, ..BUSY };
+const ON_POSTGRES: &[Design] = &[Design::Postgres, Design::Listening, Design::Advisory];
+
+impl Scenario {
+    pub(crate) const fn load(self) -> Load {
+        match self {
+            Self::Busy => Load { requests: 1_400, ..BUSY },
+            Self::MostlyFree => MOSTLY_FREE,
+            Self::ShortWork => Load {
+                title: "A busy key with short work",
+                round_trip: Duration::from_micros(500),
+                hold: Duration::from_millis(1),
+                processes: 2,
+                busy: 0.3,
+                ..BUSY
+            },
+            Self::LongWork => Load {
+                title: "A busy key with long work",
+                round_trip: Duration::from_millis(2),
+                hold: Duration::from_millis(50),
+                processes: 20,
+                busy: 0.9,
+                side_by_side: 5,
+                ..BUSY
+            },
+            Self::ManyKeys => Load {
+                title: "A hundred keys",
+                hold: Duration::from_millis(20),
+                processes: 10,
+                keys: 100,
+                ..BUSY
+            },
+            Self::Permits => Load {
+                title: "A busy semaphore",
+                designs: &[Design::Leasehold, Design::ShortTtl, Design::PubSub, Design::Poller],
+                hold: Duration::from_millis(40),
+                processes: 10,
+                busy: 0.85,
+                kind: Kind::PermitOf(4),
+                side_by_side: 2,
+                ..BUSY
+            },
+            Self::PostgresBusy => {
+                Load { title: "A busy key on PostgreSQL", designs: ON_POSTGRES, ..BUSY }
+            }
+            Self::PostgresMostlyFree => Load {
+                title: "A mostly free key on PostgreSQL",
+                designs: ON_POSTGRES,
+                ..MOSTLY_FREE
+            },
+        }
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Request {
+    /// From the start of the run.
+    pub(super) arrival: Duration,
+    pub(super) process: usize,
+    pub(super) key: usize,
+    pub(super) hold: Duration,
+}
+
+impl Load {
+    fn key_weights(&self) -> impl Iterator<Item = f64> {
+        (1..=self.keys).map(|rank| 1.0 / f64::from(rank))
+    }
+
+    /// Requests a second, for all keys together.
+    fn rate(&self) -> f64 {
+        let for_first_key = self.busy * f64::from(self.kind.holders()) / self.hold.as_secs_f64();
+        for_first_key * self.key_weights().sum::<f64>()
+    }
+
+    /// All requests, in the order of their arrival. They depend only on the seed.
+    pub(super) fn draw(&self, seed: u64) -> Outcome<Vec<Request>> {
+        let mut random = StdRng::seed_from_u64(seed);
+        let keys = WeightedIndex::new(self.key_weights())?;
+        let length = Duration::from_secs_f64(f64::from(self.requests) / self.rate());
+
+        let request = |_| Request {
+            arrival: length.mul_f64(random.random()),
+            process: random.random_range(0..self.processes),
+            key: random.sample(&keys),
+            hold: self.hold.mul_f64(random.random_range(0.5..1.5)),
+        };
+        let mut requests: Vec<_> = (0..self.requests).map(request).collect();
+        requests.sort_by_key(|request| request.arrival);
+        Ok(requests)
+    }
+}
+
+impl fmt::Display for Load {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let filled = match self.kind {
+            Kind::PermitOf(limit) => format!("{limit} permits"),
+            Kind::Exclusive if self.keys > 1 => "the most wanted key".to_owned(),
+            Kind::Exclusive => "the key".to_owned(),
+        };
+        write!(
+            f,
+            "{} processes get {} requests, {:.0} a second. The network adds {} ms to a round trip.\n\
+             Work of {} ms fills {filled} for {:.0} % of the time.",
+            self.processes,
+            self.requests,
+            self.rate(),
+            self.round_trip.as_secs_f64() * 1e3,
+            self.hold.as_millis(),
+            self.busy * 100.0,
+        )?;
+
+        match self.side_by_side.min(Design::built_in(self.designs).len()) {
+            1 => Ok(()),
+            designs => write!(f, " The designs ran {designs} at a time."),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_always_gives_the_same_requests() {
+        assert_eq!(BUSY.draw(1).unwrap(), BUSY.draw(1).unwrap());
+        assert_ne!(BUSY.draw(1).unwrap(), BUSY.draw(2).unwrap());
+    }
+
+    #[test]
+    fn work_fills_the_first_key_as_the_table_says() {
+        for scenario in Scenario::value_variants() {
+            let load = Load { requests: 20_000, ..scenario.load() };
+            let requests = load.draw(0).unwrap();
+
+            let for_first = requests.iter().filter(|request| request.key == 0);
+            let work: Duration = for_first.map(|request| request.hold).sum();
+            let room = requests.last().unwrap().arrival * load.kind.holders();
+            assert!((work.div_duration_f64(room) - load.busy).abs() < 0.04, "{}", load.title);
+        }
+    }
+}
