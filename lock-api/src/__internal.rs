@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{Clock, Config, Error, Runtime};
 pub use crate::{
-    backend::patience::{DIAL_INTERVAL, PROBE_DELAY, Patience, SILENCE, Timeout},
+    backend::patience::{DIAL_INTERVAL, PROBE_DELAY, Patience, SILENCE, Timeout, respite},
     mutex::Mutex,
     opaque::Opaque,
     runtime::{simulated::SimulatedThread, unawaited::is_unawaited, yielding::yield_now},

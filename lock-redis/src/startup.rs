@@ -30,8 +30,8 @@ const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::
 
 /// For how long calls wait for the first attempt to connect, unless a `connection_timeout` is set.
 const ALLOWANCE: Duration = Duration::from_secs(1);
-/// How much longer they wait if a server has answered promptly by then. That covers the other steps
-/// of connecting, and a grace period in which nobody is awaited.
+/// How much longer they wait while the server answers promptly. That covers the other steps of
+/// connecting, and a grace period in which nobody is awaited.
 const PROMPT_ALLOWANCE: Duration = Duration::from_secs(5);
 
 /// How many causes are logged at most, since their text may differ each time.
@@ -89,9 +89,7 @@ impl Startup {
                     Timeout::Set(timeout) => timeout,
                 })
                 .await;
-            if dialer.has_prompt_peer() {
-                runtime.sleep(PROMPT_ALLOWANCE).await;
-            }
+            dialer.first_contact.wait_while_prompt(runtime.now() + PROMPT_ALLOWANCE).await;
             let message = "not connected yet: the server is slow or silent, and connecting goes on";
             let error = connecting_to(&self.config.server.addresses()?, unavailable(message));
             failure

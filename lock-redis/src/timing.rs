@@ -49,9 +49,10 @@ pub(crate) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
 
 const _: () = {
     let noticing = GLANCE.as_millis() + PROBE_DELAY.as_millis();
-    // With TLS: the last glance, a probe, as long again for the old connection, the Sentinels, and
-    // a new connection up to its announcement.
-    let round_trips = 1 + 4 + 4 + 1 + 9;
+    // With TLS: the last glance, a knock and a probe, each with a respite for the old connection,
+    // the Sentinels, and a new connection up to its announcement. In a Cluster, the search runs
+    // beside the probe, and takes as long.
+    let round_trips = 1 + (2 + 1) + (4 + 1) + 1 + 9;
     let returning = round_trips * PROMPT_ROUND_TRIP.as_millis();
     assert!(DIAL_INTERVAL.as_millis() <= noticing, "a server that was away must be found as soon");
     assert!(noticing + returning < SHORTEST_GRACE.as_millis(), "a holder must be back in time");

@@ -12,7 +12,7 @@ use std::{
 
 use futures::{FutureExt as _, future::select_all};
 use leasehold::{
-    __internal::{DIAL_INTERVAL, Patience, Timeout},
+    __internal::{DIAL_INTERVAL, Patience, Timeout, respite},
     Error, Result, Timestamp,
     observe::backend::Link as Purpose,
     timeout_at,
@@ -154,10 +154,12 @@ impl<'a> Connection<'a> {
             };
             patience.note_stall(runtime.now().min(latest));
         };
-        let probe = || {
-            probe::answer_is_due(&settings.dialer, statement, sent, note_stall)
-                .map(|it| it.unwrap_or(false))
-                .boxed()
+        let probe = || async {
+            let began = runtime.now();
+            let is_due =
+                probe::answer_is_due(&settings.dialer, statement, sent, note_stall).boxed().await;
+            respite(runtime.clock(), runtime.now().since(began)).await;
+            is_due.unwrap_or(false)
         };
 
         let asking = pin!(asking);

@@ -116,6 +116,7 @@ impl Case {
                 tuning.failover_timeout = Duration::from_millis(site.failover_timeout.into());
                 tuning.sentinels_in_url = site.sentinels_in_url;
                 tuning.failover_step = site.failover_step;
+                tuning.handshake = site.handshake;
                 tuning.has_real_elections = true;
                 tuning.catches_up = site.theme == Theme::Slowness;
                 let mut dice = Dice::new(self.seed, 5);

@@ -26,6 +26,8 @@ pub(crate) struct Site {
     pub(crate) lanes: usize,
     pub(crate) response_timeout: Option<Duration>,
     pub(crate) retention: Option<Duration>,
+    /// For how long a new connection keeps a server busy.
+    pub(crate) handshake: Duration,
 }
 
 impl Site {
@@ -68,6 +70,8 @@ impl Site {
             response_timeout: (dice.percent(15) && theme != Theme::Slowness)
                 .then(|| Duration::from_millis(dice.pick(&[500, 800, 3_000]))),
             retention: dice.percent(8).then_some(Duration::from_secs(86_400)),
+            // The servers must stay prompt while all processes connect at once.
+            handshake: Duration::from_micros(dice.pick(&[0, if is_fleet { 100 } else { 1_000 }])),
         }
     }
 
@@ -90,6 +94,7 @@ impl Site {
             lanes: 1,
             response_timeout: None,
             retention: None,
+            handshake: Duration::ZERO,
         }
     }
 

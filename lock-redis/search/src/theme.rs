@@ -34,6 +34,8 @@ pub(crate) enum Theme {
     /// A server loses its data or is replaced, and tells nobody. The holders are well and quiet,
     /// and a new process comes at once.
     Replacement,
+    /// One server stands still for a while. That must cost hardly any handshake.
+    Stall,
     /// Each client of a quorum loses its way to other servers, and those fail in turn.
     Votes,
     /// The servers keep their data, so nearly every answer can be judged. Leases are short, and the
@@ -71,6 +73,7 @@ impl Theme {
             219..245 => Self::Repeats,
             245..265 => Self::Restarts,
             265..277 => Self::Revocations,
+            330..340 => Self::Stall,
             _ => Self::Anything,
         }
     }
@@ -86,7 +89,9 @@ impl Theme {
             Self::Absence | Self::Rewind | Self::Restarts => {
                 &[One, One, One, One, One, One, One, Address, Sentinels, Cluster]
             }
-            Self::Silence | Self::Replacement => &[One, Address, Sentinels, Cluster, Quorum],
+            Self::Silence | Self::Replacement | Self::Stall => {
+                &[One, Address, Sentinels, Cluster, Quorum]
+            }
             Self::Votes => &[Quorum],
             Self::Revocations => &[One, One, One, Sentinels, Cluster],
             Self::SplitBrain => &[Address],

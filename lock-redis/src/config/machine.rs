@@ -21,6 +21,9 @@ pub trait Machine: Send + Sync {
         unacknowledged: Duration,
     ) -> BoxFuture<'static, io::Result<Socket>>;
 
+    /// Opens a TCP connection that is used only for a knock.
+    fn connect_to_knock(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Socket>>;
+
     /// Describes the process, in place of [`Holder::this_process`].
     fn process(&self) -> Holder;
 

@@ -15,12 +15,15 @@ use redis::{
         socket2::{SockRef, TcpKeepalive},
     },
 };
-use tokio::net::{TcpStream, lookup_host};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{TcpStream, lookup_host},
+};
 
 use super::stream::Stream;
 #[cfg(feature = "tls")]
 use super::tls::Tls;
-use crate::config::{Machine, RedisConfig};
+use crate::config::{Machine, RedisConfig, Socket};
 
 /// For how long sent data may by default stay unacknowledged, beyond the round trip of connecting.
 ///
@@ -28,6 +31,13 @@ use crate::config::{Machine, RedisConfig};
 /// after 0.2, 0.4, 0.9 and 1.7 s, and then not for longer than a grace period. A server that is
 /// only slow still acknowledges what it gets.
 const UNACKNOWLEDGED: Duration = Duration::from_millis(2_500);
+
+/// The knock without TLS. A server that asks for a login refuses it, which is a reaction too.
+const PLAIN_KNOCK: &[u8] = b"*1\r\n$4\r\nPING\r\n";
+
+/// The knock with TLS: one record with an empty `ClientHello`, which a server must refuse. An alert
+/// would not do, since proxies that route by the server's name go on waiting for a `ClientHello`.
+const TLS_KNOCK: &[u8] = &[22, 3, 1, 0, 4, 1, 0, 0, 0];
 
 /// TCP settings by which the kernel notices a dead peer: by unacknowledged data, or by probes on an
 /// idle connection. Unacknowledged data must not arrive much later. So the kernel drops it after
@@ -98,6 +108,29 @@ impl Transport {
         let (connection, driver) =
             MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
         Ok((connection, driver.boxed()))
+    }
+
+    /// Sends a few bytes on a bare connection, and waits for an answer or for its end. That costs a
+    /// server no handshake. A half close would not do: some proxies answer it, and some swallow it.
+    pub(super) async fn knock(&self, at: &ConnectionAddr) -> io::Result<()> {
+        let mut socket: Socket = match (at, &self.machine) {
+            (ConnectionAddr::Tcp(host, port), Some(machine)) => {
+                machine.connect_to_knock(host, *port).await?
+            }
+            (ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. }, _) => {
+                Box::pin(self.open_tcp(host, *port, &TcpSettings::default()).await?)
+            }
+            #[cfg(unix)]
+            (ConnectionAddr::Unix(path), _) => {
+                Box::pin(tokio::net::UnixStream::connect(path).await?)
+            }
+            _ => return Err(io::ErrorKind::Unsupported.into()),
+        };
+
+        let is_tls = matches!(at, ConnectionAddr::TcpTls { .. });
+        socket.write_all(if is_tls { TLS_KNOCK } else { PLAIN_KNOCK }).await?;
+        // A socket that is closed with unread bytes is reset, which proxies log as an error.
+        socket.read(&mut [0; 64]).await.map(drop)
     }
 
     /// `None` if only the `redis` crate can open it.

@@ -1,24 +1,31 @@
 //! Opens sockets to the servers of a backend, with its login, certificates and timeouts.
 
-use std::sync::{
-    Arc, Weak,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    io,
+    pin::pin,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
-use futures::future::{BoxFuture, pending, try_join_all};
+use futures::future::{BoxFuture, pending};
 use leasehold::{
-    __internal::Timeout, Effect, Error, ErrorKind, Result, Runtime, observe, runtime::SystemClock,
+    __internal::{PROBE_DELAY, Timeout},
+    Effect, Error, ErrorKind, Result, Runtime, observe,
+    runtime::SystemClock,
     timeout_at,
 };
 use redis::{
     AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, Msg, ProtocolVersion,
-    RedisConnectionInfo, Value,
+    RedisConnectionInfo,
 };
 use tokio::sync::mpsc;
 
 use super::{
     client::{Transport, tcp},
     commands::{Closed, Commands},
+    first_contact::FirstContact,
     probing::answers_another,
     socket::Socket,
 };
@@ -62,9 +69,7 @@ pub(crate) struct Dialer {
     pub(crate) runtime: Runtime,
     /// The same, for the wait for an answer: a server does not follow a virtual clock.
     pub(crate) real_time: Runtime,
-    /// Whether any server or Sentinel has answered its first question within the
-    /// `response_timeout`.
-    has_prompt_peer: AtomicBool,
+    pub(crate) first_contact: FirstContact,
     me: Weak<Self>,
 }
 
@@ -91,7 +96,10 @@ impl Dialer {
                 runtime if runtime.is_background() => runtime,
                 runtime => leasehold::__internal::with_clock(runtime, Arc::new(SystemClock::new())),
             },
-            has_prompt_peer: AtomicBool::new(false),
+            first_contact: FirstContact::new(
+                config.response_timeout.get().min(PROBE_DELAY),
+                &config.runtime,
+            ),
             me: Weak::clone(me),
         }))
     }
@@ -118,19 +126,20 @@ impl Dialer {
     }
 
     fn note_first_answer(&self, socket: &Socket) {
-        self.has_prompt_peer.fetch_or(!socket.commands.is_slow(), Ordering::Relaxed);
+        if !socket.commands.is_slow() {
+            self.first_contact.note_prompt_answer();
+        }
     }
 
-    pub(crate) fn has_prompt_peer(&self) -> bool {
-        self.has_prompt_peer.load(Ordering::Relaxed)
-    }
-
-    /// Asks a server, on a new connection.
-    pub(crate) async fn ask(&self, at: &ConnectionAddr, commands: &[Cmd]) -> Result<Vec<Value>> {
-        let socket = self.open(at, None).await?;
-        try_join_all(commands.iter().map(|it| socket.commands.ask(it)))
-            .await
-            .map_err(error::command)
+    /// Waits until something at this address reacts, at almost no cost to a server. A refusal is a
+    /// reaction too, and the dial that follows reports it.
+    pub(crate) async fn knock(&self, at: &ConnectionAddr) {
+        let knocked = Box::pin(self.transport.knock(at)).await;
+        // These are the errors of a TCP and a Unix socket whose server accepts no connections.
+        let unaccepted = [io::ErrorKind::TimedOut, io::ErrorKind::WouldBlock];
+        if knocked.is_err_and(|error| unaccepted.contains(&error.kind())) {
+            pending::<()>().await;
+        }
     }
 
     /// Connects to a Sentinel. Unless it has a login of its own, it gets that of the server, but
@@ -208,6 +217,8 @@ impl Dialer {
                 }
                 Ok(socket)
             };
+            let connecting = pin!(connecting);
+            let connecting = self.first_contact.follow(connecting);
             let connected = self.connection_timeout.connect(self.runtime.clock(), connecting);
             let Some(connected) = connected.await else {
                 let timeout = self.connection_timeout.get();
@@ -232,7 +243,10 @@ impl Dialer {
             let Some(dialer) = dialer else { return pending().await };
             let runtime = &dialer.real_time;
             let patience = commands.patience();
-            let probe = || answers_another(|| dialer.connect(&at, peer, None), patience, runtime);
+            let probe = || async {
+                patience.await_knock(runtime.clock(), dialer.knock(&at)).await
+                    && answers_another(|| dialer.connect(&at, peer, None), patience, runtime).await
+            };
             patience.until_dead(runtime.clock(), probe).await;
             observe::debug!(server = %at, "a connection is silent, and another answers: replacing it");
         })

@@ -5,6 +5,7 @@ mod client;
 mod commands;
 mod dialer;
 mod epoch;
+mod first_contact;
 mod multiplexed;
 mod probing;
 mod scan;

@@ -4,7 +4,7 @@ use std::{pin::pin, time::Duration};
 
 use futures::future::{BoxFuture, pending, select};
 use leasehold::{
-    __internal::{PROBE_DELAY, Patience},
+    __internal::{PROBE_DELAY, Patience, respite},
     Result, Runtime,
 };
 use redis::{RedisResult, Value};
@@ -41,7 +41,11 @@ pub(super) async fn answers_another<'a>(
         is_answer(probe.commands.ask_patiently(redis::cmd("EVAL").arg("return 1").arg(0)).await)
     };
     // The question for the id goes first, so that no pause holds it back.
-    select(pin!(witnessing), pin!(script)).await.factor_first().0
+    let has_answered = select(pin!(witnessing), pin!(script)).await.factor_first().0;
+
+    // With TLS, the probe has taken four round trips. The silent connection gets one more.
+    respite(runtime.clock(), runtime.now().since(began) / 4).await;
+    has_answered
 }
 
 /// Reports a stall for as long as witnesses reach this server. Returns whether one has reached

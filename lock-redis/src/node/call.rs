@@ -4,7 +4,7 @@
 use std::future::pending;
 
 use futures::{FutureExt as _, future::BoxFuture};
-use leasehold::{__internal::SILENCE, Effect, Error, ErrorKind, Result, Timestamp};
+use leasehold::{Effect, Error, ErrorKind, Result, Timestamp};
 use tokio::task::unconstrained;
 
 use super::{link::Link, server::Node};
@@ -103,10 +103,7 @@ impl Tries {
             let message = "timed out again after reconnecting";
             return Error::new(ErrorKind::Unavailable, Effect::Unknown, message);
         }
-        // For these, the connection's silence ends the wait soon enough.
-        if self.resend == Resend::InBackground
-            || (self.is_waiter && self.until.since(self.written) > SILENCE * 2)
-        {
+        if self.resend == Resend::InBackground {
             return pending().await;
         }
         if node.connector.outwaits_stalls() && self.resend.deadline().is_none() {

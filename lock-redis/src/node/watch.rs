@@ -15,7 +15,10 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, pending, select, select_all},
 };
-use leasehold::{__internal::PROBE_DELAY, Error, Result, Timestamp, observe};
+use leasehold::{
+    __internal::{DIAL_INTERVAL, PROBE_DELAY},
+    Error, Result, Timestamp, observe,
+};
 
 use super::{
     link::Link,
@@ -121,7 +124,9 @@ impl Node {
             }
             Ok(())
         };
-        let checked = self.asking_majority(pin!(checked)).await;
+        let checked = pin!(checked);
+        let search = self.search_while_hung().boxed();
+        let checked = self.asking_majority(pin!(select(checked, search))).await.factor_first().0;
         if matches!(&checked, Err(error) if may_have_another_server(error)) {
             resolver.resolve(address).await?;
         }
@@ -149,7 +154,7 @@ impl Node {
     }
 
     /// Looks for a successor while a prompt connection is silent, until that has ended. Those to
-    /// the other nodes of a Cluster may be dead too, and this search makes new ones.
+    /// the other nodes of a Cluster may be dead too, and this search then makes new ones.
     async fn search_while_silent(&self, link: &Link) {
         let mut pause = PROBE_DELAY;
         while !link.has_ended() {
@@ -158,6 +163,18 @@ impl Node {
                 drop(self.connector.resolver().resolve(self.connector.address()).await);
             }
             pause = RETRY_PAUSE;
+        }
+    }
+
+    /// Looks for a successor while the server answers no knock, and never ends. The connections to
+    /// such a server are kept, so no dial would find its successor.
+    async fn search_while_hung<T>(&self) -> T {
+        let has_silent_server = |link: Link| link.commands().patience().is_server_silent();
+        loop {
+            self.connector.runtime().sleep(DIAL_INTERVAL).await;
+            if self.try_nth(0).is_some_and(has_silent_server) {
+                drop(self.connector.resolver().resolve(self.connector.address()).await);
+            }
         }
     }
 

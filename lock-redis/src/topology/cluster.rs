@@ -12,7 +12,11 @@ use redis::ConnectionAddr;
 
 use super::slots::Map;
 use crate::{
-    config::RedisConfig, connection::Dialer, error::unavailable, key::SLOTS, node::Node,
+    config::RedisConfig,
+    connection::{Dialer, Socket},
+    error::unavailable,
+    key::SLOTS,
+    node::Node,
     recovery::Process,
 };
 
@@ -47,6 +51,9 @@ pub(super) struct State {
     pub(super) earlier_epochs: u64,
     /// What a majority of the primaries has last said of each shard, by its number.
     pub(super) named: BTreeMap<usize, Named>,
+    /// The connections that searches have made, at most one to each node. They are kept until the
+    /// outage is over.
+    pub(super) informants: Vec<(ConnectionAddr, Socket)>,
 }
 
 /// What a majority of the primaries has last said of a shard.

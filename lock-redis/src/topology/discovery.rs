@@ -8,14 +8,13 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
-use leasehold::{Error, Result, Timestamp, observe};
+use futures::FutureExt as _;
+use leasehold::{Result, Timestamp, observe};
 use redis::ConnectionAddr;
 
 use super::{
     cluster::{Cluster, State, foreign_node},
     report::Report,
-    round::Round,
     shard::Shard,
 };
 use crate::{
@@ -38,7 +37,7 @@ impl Cluster {
     /// Reads the first map. If the server at `seed` does not know all slots, the host in the url
     /// that knows the most counts.
     pub(super) async fn discover(&self, seed: &ConnectionAddr) -> Result<()> {
-        let mut best = self.ask(seed).await?;
+        let mut best = self.ask_once(seed).await?;
         if !best.is_complete() {
             let mut others = self.ask_all(&self.seeds);
             while let Some(other) = others.next().await {
@@ -57,7 +56,7 @@ impl Cluster {
             return;
         }
         let address = moved.get();
-        if let Err(error) = self.ask(&address).await.and_then(|it| self.learn(&it)) {
+        if let Err(error) = self.ask_once(&address).await.and_then(|it| self.learn(&it)) {
             observe::debug!(%error, "a server of the Cluster does not say who has a key");
             self.search(&mut searched, &address).boxed().await;
         }
@@ -162,30 +161,12 @@ impl Cluster {
             .filter(|address| address != suspect && !self.seeds.contains(address))
             .collect();
         members.sort_by_cached_key(|_| self.runtime().entropy().unit().to_bits());
+        // Those that are connected answer without a handshake.
+        members.sort_by_cached_key(|address| self.connections_to(address).is_empty());
         let rest = members.split_off(FIRST_NODES.min(members.len()));
         members.extend(self.seeds.iter().filter(|seed| *seed != suspect).cloned());
         members.push(suspect.clone());
         (members, rest)
-    }
-
-    async fn ask(&self, at: &ConnectionAddr) -> Result<Report> {
-        Report::ask(&self.dialer, at, &self.config.address_map).boxed().await
-    }
-
-    /// The reports of those servers that answer, as they arrive.
-    fn ask_all<'a>(
-        &'a self,
-        addresses: &'a [ConnectionAddr],
-    ) -> Round<'a, impl futures::Stream<Item = Report> + Unpin + Send + 'a> {
-        let asking: FuturesUnordered<_> =
-            addresses.iter().map(|address| self.ask(address)).collect();
-        let reports = asking.filter_map(|report| {
-            let failed = |error: &Error| observe::debug!(%error, "a Cluster node does not answer");
-            std::future::ready(report.inspect_err(failed).ok())
-        });
-        // A new connection takes two round trips, or three.
-        let timeout = self.config.response_timeout.get();
-        Round::new(reports, self.runtime(), timeout, timeout * 7)
     }
 
     fn is_foreign(&self, report: &Report) -> bool {

@@ -1,5 +1,6 @@
 //! Which server has a key: a single one, the primary that Sentinels name, or one of a Cluster's.
 
+mod asking;
 mod cluster;
 mod discovery;
 mod nodes;

@@ -7,8 +7,8 @@ use redis::{Cmd, ConnectionAddr, Value};
 use super::slots::{self, SlotRange};
 use crate::{
     config::AddressMap,
-    connection::{Connection, Dialer},
-    error::{unavailable, unexpected_reply},
+    connection::{Commands, Connection},
+    error::{self, unavailable, unexpected_reply},
     info::field,
     key::SLOTS,
     reply,
@@ -26,14 +26,15 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Asks on a new connection.
+    /// Asks the server at this address, to which `commands` go.
     pub(super) async fn ask(
-        dialer: &Dialer,
+        commands: &Commands,
         at: &ConnectionAddr,
         map: &AddressMap,
     ) -> Result<Self> {
-        let answers = dialer.ask(at, &[command("INFO"), command("SLOTS")]).await?;
-        Self::read(&answers, at)?.translated(map).await
+        let questions = [command("INFO"), command("SLOTS")];
+        let answers = try_join_all(questions.iter().map(|question| commands.ask(question))).await;
+        Self::read(&answers.map_err(error::command)?, at)?.translated(map).await
     }
 
     /// Its addresses are as the server has announced them.

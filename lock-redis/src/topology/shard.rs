@@ -3,13 +3,14 @@
 use std::{sync::Weak, time::Duration};
 
 use async_trait::async_trait;
-use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use futures::{FutureExt as _, stream::FuturesUnordered};
 use leasehold::{Result, Timestamp};
 use redis::ConnectionAddr;
 
 use super::{
     cluster::{Cluster, Named, State, foreign_node},
     report::{self, Report},
+    round::Round,
     slots,
 };
 use crate::{
@@ -18,7 +19,7 @@ use crate::{
     info::ServerInfo,
     node::Resolver,
     recovery::{Confirmation, Majority, Setup},
-    timing::BEAT,
+    timing::{BEAT, CONFIRMED_FOR},
 };
 
 /// For how long the answers of a Cluster are used again, for a new connection or for the
@@ -74,6 +75,16 @@ impl State {
 }
 
 impl Cluster {
+    /// Waits for the answers of the primaries for as long as those can still confirm anything. A
+    /// primary that hangs must not keep the others from being asked again.
+    fn round_of<F: Future + Send>(
+        &self,
+        questions: impl Iterator<Item = F>,
+    ) -> Round<'_, FuturesUnordered<F>> {
+        let response_timeout = self.config.response_timeout.get();
+        Round::new(questions.collect(), self.runtime(), response_timeout, CONFIRMED_FOR)
+    }
+
     /// Whether a primary has left this epoch. If most have not, they have voted in no failover, and
     /// what they have said in it counts again.
     async fn has_left(&self, epoch: u64, asked: Timestamp) -> bool {
@@ -81,7 +92,7 @@ impl Cluster {
         let mut missing = self.state.lock().majority();
         let each =
             nodes.iter().map(|node| async { report::ask_epoch(&*node.first_link().await?).await });
-        let mut asking: FuturesUnordered<_> = each.collect();
+        let mut asking = self.round_of(each);
         while missing > 0 {
             match asking.next().await {
                 Some(Ok(its)) if its == epoch => missing -= 1,
@@ -104,7 +115,8 @@ impl Cluster {
         let mut missing = self.state.lock().majority();
         let each =
             nodes.iter().map(|node| async { Report::ask_on(&*node.first_link().await?).await });
-        let (mut asking, mut reports) = (each.collect::<FuturesUnordered<_>>(), Vec::new());
+        let mut asking = self.round_of(each);
+        let mut reports = Vec::new();
         while missing > 0 {
             let Some(answer) = asking.next().await else { return };
             let Ok(report) = answer else { continue };
@@ -203,6 +215,7 @@ impl Resolver for Shard {
 
     async fn watch(&self, _address: &Address, connection: &Connection) {
         if let Some(cluster) = self.cluster.upgrade() {
+            cluster.dismiss_informants();
             cluster.refresh(connection).await;
         }
     }

@@ -4,29 +4,28 @@
 //! answer is worthless. So an answer is awaited for as long as the server answers anything, and its
 //! callers only learn that it is *overdue*. A [probe](Patience::until_dead) tells slow from dead.
 
+mod gauge;
 mod probing;
+mod timeout;
 
-use std::{
-    future::poll_fn,
-    pin::{Pin, pin},
-    sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst},
-    time::Duration,
+use std::{mem, pin::Pin, time::Duration};
+
+use self::{gauge::Gauge, probing::Diagnosis};
+pub use self::{
+    probing::{DIAL_INTERVAL, PROBE_DELAY, respite},
+    timeout::Timeout,
 };
-
-use futures::{StreamExt as _, stream::FuturesUnordered};
-use tokio::sync::Notify;
-
-pub use self::probing::{DIAL_INTERVAL, PROBE_DELAY};
 use crate::{
     Clock, Timestamp,
+    mutex::Mutex,
     time::{timeout, timeout_at},
 };
 
-/// A connection on which nothing is answered for this long counts as dead, even if no probe shows
-/// that. A full server refuses probes.
+/// A connection on which nothing is answered for this long counts as dead, unless its server is
+/// known to stall. No probe may be able to show that it is dead, since a full server refuses them.
 pub const SILENCE: Duration = Duration::from_secs(4);
 
-/// For how long a connection may be silent while probes show that it waits for its server.
+/// For how long a connection may be silent while knocks or probes show that its server stalls.
 const LONGEST_STALL: Duration = Duration::from_secs(30);
 
 /// For how long after a late answer a server counts as slow.
@@ -36,79 +35,31 @@ const SLOW_FOR: Duration = Duration::from_secs(10);
 /// tokio fires its timers before it does that.
 const LAST_LOOK: Duration = Duration::from_millis(1);
 
-/// How long connecting may take by default while the server goes on answering.
-const LONGEST_CONNECT: Duration = Duration::from_secs(60);
-
-/// A timeout, which the user may have set.
-#[derive(Clone, Copy, Debug)]
-pub enum Timeout {
-    /// It is longer for a server that is slow, but not silent.
-    Default(Duration),
-    /// It holds for any server.
-    Set(Duration),
-}
-
-impl Timeout {
-    /// Its length for a silent server.
-    #[must_use]
-    pub const fn get(self) -> Duration {
-        let (Self::Default(timeout) | Self::Set(timeout)) = self;
-        timeout
-    }
-
-    /// With this as the time for one answer: after how long a silent connection is given up.
-    #[must_use]
-    pub fn silence(self) -> Duration {
-        SILENCE.max(self.get() * 2)
-    }
-
-    /// Into how many equal steps it is cut, so that no probe comes late.
-    fn steps(self) -> u32 {
-        self.get().as_nanos().div_ceil(PROBE_DELAY.as_nanos()).max(1).try_into().unwrap_or(u32::MAX)
-    }
-
-    /// Runs the steps of connecting within this timeout. By default each step has that time, since
-    /// `connecting` is woken whenever the server answers.
-    pub async fn connect<F: Future>(self, clock: &dyn Clock, connecting: F) -> Option<F::Output> {
-        let Self::Default(step) = self else { return timeout(clock, self.get(), connecting).await };
-        let (began, mut connecting) = (clock.now(), pin!(connecting));
-        let woken = AtomicU64::new(began.as_nanos());
-        // This set polls its future only if that was woken, and not whenever its task is.
-        let mut when_woken = FuturesUnordered::from_iter([poll_fn(|context| {
-            woken.store(clock.now().as_nanos(), SeqCst);
-            connecting.as_mut().poll(context)
-        })]);
-        let due =
-            || (Timestamp::from_nanos(woken.load(SeqCst)) + step).min(began + LONGEST_CONNECT);
-        loop {
-            match timeout_at(clock, due(), when_woken.next()).await {
-                Some(connected) => return connected,
-                None if clock.now() >= due() => return None,
-                None => {}
-            }
-        }
-    }
-}
-
 /// Waits for the answers on one connection.
 #[derive(Debug)]
 pub struct Patience {
     timeout: Timeout,
     /// The time between two looks for a missing answer.
     step: Duration,
-    answers: AtomicU64,
-    /// How long the last late answer has taken, or a quicker one since, in ns.
-    latency: AtomicU64,
-    /// How often an answer was found to be still missing.
-    looks: AtomicU64,
-    /// Until when the server counts as slow, in ns of the clock.
-    slow_until: AtomicU64,
-    /// The answers that are overdue, and those that are worth a probe.
+    state: Mutex<State>,
+    /// The answers whose callers may give up.
     overdue: Gauge,
+    /// The answers that are so late that the connection is examined.
     suspects: Gauge,
-    /// Until when a probe has shown that the connection waits for its server, in ns of the clock.
-    stall_end: AtomicU64,
-    is_dead: AtomicBool,
+}
+
+/// What is known of a connection.
+#[derive(Clone, Copy, Debug, Default)]
+struct State {
+    /// How many answers have come.
+    answers: u64,
+    /// How often an answer was found to be still missing.
+    looks: u64,
+    /// How long the last late answer has taken, or a quicker one since.
+    latency: Duration,
+    /// Until when the server counts as slow.
+    slow_until: Timestamp,
+    diagnosis: Diagnosis,
 }
 
 impl Patience {
@@ -118,14 +69,9 @@ impl Patience {
         Self {
             timeout,
             step: timeout.get() / timeout.steps(),
-            answers: AtomicU64::new(0),
-            latency: AtomicU64::new(0),
-            looks: AtomicU64::new(0),
-            slow_until: AtomicU64::new(0),
+            state: Mutex::default(),
             overdue: Gauge::default(),
             suspects: Gauge::default(),
-            stall_end: AtomicU64::new(0),
-            is_dead: AtomicBool::new(false),
         }
     }
 
@@ -137,23 +83,23 @@ impl Patience {
         mut answer: Pin<&mut F>,
         is_given_up: impl Fn() -> bool,
     ) -> Option<F::Output> {
-        let answers = self.answers.load(SeqCst);
+        let answers = self.state().answers;
         let sent = clock.now();
-        let latency = || clock.now().as_nanos().saturating_sub(sent.as_nanos());
+
         let answer = if let Some(answer) = timeout_at(clock, sent + self.step, &mut answer).await {
-            // An answer that came in time must not put off the next probe.
-            self.latency.fetch_min(latency(), SeqCst);
             answer
         } else {
             let answer = Box::pin(self.wait_longer(clock, answer, answers, is_given_up)).await?;
-            self.latency.store(latency(), SeqCst);
+            self.note_latency(clock.now().since(sent));
             answer
         };
-        self.answers.fetch_add(1, SeqCst);
+
+        self.note_answer(clock.now().since(sent));
         Some(answer)
     }
 
-    /// Counts the silence in steps, so that a pause of this process counts as one.
+    /// Waits for an answer that has not come within the first step. The silence is counted in
+    /// steps, so that a pause of this process counts as one step, however long it is.
     async fn wait_longer<F: Future>(
         &self,
         clock: &dyn Clock,
@@ -161,29 +107,44 @@ impl Patience {
         mut answers: u64,
         is_given_up: impl Fn() -> bool,
     ) -> Option<F::Output> {
+        let limit = self.timeout.silence();
         let mut steps = 0;
         let mut silence = Duration::ZERO;
         let mut overdue = None;
-        while !is_given_up() && !self.is_dead.load(SeqCst) {
+
+        while !is_given_up() && self.state().diagnosis != Diagnosis::Dead {
             if let Some(answer) = timeout(clock, LAST_LOOK, &mut answer).await {
                 return Some(answer);
             }
             steps += 1;
-            self.looks.fetch_add(1, SeqCst);
-            let before = std::mem::replace(&mut answers, self.answers.load(SeqCst));
+            self.state.lock().looks += 1;
+
+            // The answer to any other command ends the silence too.
+            let state = self.state();
+            let before = mem::replace(&mut answers, state.answers);
             silence = if answers == before { silence + self.step } else { Duration::ZERO };
-            let is_excused = silence < LONGEST_STALL && self.is_stalled(clock.now());
-            if silence >= self.timeout.silence() && !is_excused {
+            let is_excused =
+                silence < LONGEST_STALL && state.diagnosis.excuses_silence(clock.now());
+            if silence >= limit && !is_excused {
                 break;
             }
+
+            // The connection to a silent server is kept beyond the limit, but no caller waits for
+            // longer because of that.
             let is_late = steps >= self.timeout.steps();
-            if is_late && overdue.is_none() && !self.makes_allowance(clock.now()) {
-                overdue = Some(self.overdue.raise());
+            let is_hopeless = silence >= limit && state.diagnosis == Diagnosis::ServerIsSilent;
+            if is_hopeless || (is_late && !self.makes_allowance(clock.now())) {
+                overdue.get_or_insert_with(|| self.overdue.raise());
             }
-            let _suspect = self.is_suspicious(silence).then(|| self.suspects.raise());
+
+            // However slow its server has been, a connection is examined before it is given up.
+            let is_suspect = self.is_suspicious(silence) || silence + self.step >= limit;
+            let _suspect = is_suspect.then(|| self.suspects.raise());
+
             if let Some(answer) = timeout(clock, self.step, &mut answer).await {
                 if is_late {
-                    self.slow_until.store((clock.now() + SLOW_FOR).as_nanos(), SeqCst);
+                    let slow_until = clock.now() + SLOW_FOR;
+                    self.state.lock().slow_until = slow_until;
                 }
                 return Some(answer);
             }
@@ -191,20 +152,41 @@ impl Patience {
         None
     }
 
-    /// Whether an answer has lately come after its time.
-    #[must_use]
-    pub fn is_slow(&self, now: Timestamp) -> bool {
-        now.as_nanos() < self.slow_until.load(SeqCst)
+    fn state(&self) -> State {
+        *self.state.lock()
+    }
+
+    /// Records an answer. It only lowers the latency here, since an answer that came in time must
+    /// not put off the next probe.
+    fn note_answer(&self, took: Duration) {
+        let mut state = self.state.lock();
+        state.answers += 1;
+        state.latency = state.latency.min(took);
+        state.diagnosis.change_to(Diagnosis::None);
+    }
+
+    /// Records how long an answer has taken, also one that [`wait`](Self::wait) has not seen, such
+    /// as that to a login.
+    pub fn note_latency(&self, latency: Duration) {
+        self.state.lock().latency = latency;
     }
 
     /// Records that the connection has broken. Its error may have come late, but was no answer: the
     /// kernel gives up on a host that is lost, and not on a slow one.
     pub fn note_broken(&self) {
-        self.slow_until.store(0, SeqCst);
-        self.note_latency(Duration::ZERO);
+        let mut state = self.state.lock();
+        state.slow_until = Timestamp::ORIGIN;
+        state.latency = Duration::ZERO;
     }
 
-    /// Otherwise no try on a slow server would ever get its answer.
+    /// Whether an answer has lately come after its time.
+    #[must_use]
+    pub fn is_slow(&self, now: Timestamp) -> bool {
+        now < self.state().slow_until
+    }
+
+    /// Whether callers wait beyond the timeout, because it is the default and the server is slow.
+    /// Without that allowance, every try on such a server would give up before its answer.
     fn makes_allowance(&self, now: Timestamp) -> bool {
         matches!(self.timeout, Timeout::Default(_)) && self.is_slow(now)
     }
@@ -218,48 +200,14 @@ impl Patience {
     /// executor stands still.
     #[must_use]
     pub fn signs_of_life(&self) -> u64 {
-        self.answers.load(SeqCst) + self.looks.load(SeqCst)
-    }
-}
-
-/// Counts the answers that are in some state.
-#[derive(Debug, Default)]
-struct Gauge {
-    count: AtomicUsize,
-    rise: Notify,
-}
-
-impl Gauge {
-    /// Counts one more, until the returned value is dropped.
-    fn raise(&self) -> Raised<'_> {
-        self.count.fetch_add(1, SeqCst);
-        self.rise.notify_waiters();
-        Raised(self)
-    }
-
-    /// Waits until it counts any.
-    async fn raised(&self) {
-        loop {
-            let rise = self.rise.notified();
-            if self.count.load(SeqCst) > 0 {
-                return;
-            }
-            rise.await;
-        }
-    }
-}
-
-struct Raised<'a>(&'a Gauge);
-
-impl Drop for Raised<'_> {
-    fn drop(&mut self) {
-        self.0.count.fetch_sub(1, SeqCst);
+        let state = self.state();
+        state.answers + state.looks
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
+    use std::{future::pending, pin::pin};
 
     use futures::{FutureExt as _, future::join_all};
 

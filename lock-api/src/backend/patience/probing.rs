@@ -1,6 +1,9 @@
 //! Tells a dead connection from a slow server. Time alone can't, so a second connection is asked.
+//!
+//! Such a *probe* costs the server a handshake. Where a stalled server would have to make all those
+//! handshakes afterwards, the probe begins with a *knock*, which costs next to nothing.
 
-use std::{future::pending, sync::atomic::Ordering::SeqCst, time::Duration};
+use std::{future::pending, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
@@ -23,18 +26,55 @@ const MAX_PROBES: usize = 4;
 /// A silence is worth a probe if it is so many times as long as answers have lately taken.
 const SUSPICION_FACTOR: u32 = 3;
 
-/// A server that goes on after a stall answers both connections at about the same time. So the old
-/// one gets as long again as the probe has taken, but at least this, and at most a dial's interval.
+/// The shortest [`respite`]. The longest is a [`DIAL_INTERVAL`].
 const MIN_RESPITE: Duration = Duration::from_millis(50);
+
+/// What knocks and probes have shown since the last answer on a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Diagnosis {
+    #[default]
+    None,
+    /// No knock is answered, so a new connection would do no better than this one.
+    ServerIsSilent,
+    /// A knock was answered, and this connection has stayed silent.
+    PassedOver,
+    /// A probe sees that the server holds this connection's command back, or works on it.
+    WaitsForServer { until: Timestamp },
+    /// A probe has had the answer that this connection should have had first. That is final.
+    Dead,
+}
+
+impl Diagnosis {
+    pub(super) fn change_to(&mut self, next: Self) {
+        if *self != Self::Dead {
+            *self = next;
+        }
+    }
+
+    /// Whether the server is the cause of the silence, so that the connection is worth keeping.
+    pub(super) fn excuses_silence(self, now: Timestamp) -> bool {
+        self == Self::ServerIsSilent || self.waits_for_server(now)
+    }
+
+    fn waits_for_server(self, now: Timestamp) -> bool {
+        matches!(self, Self::WaitsForServer { until } if now < until)
+    }
+}
+
+/// Gives a silent connection about this much `more` time, after a new one has had an answer. A
+/// server that goes on after a stall answers both at about the same time, and in any order.
+pub async fn respite(clock: &dyn Clock, more: Duration) {
+    sleep(clock, more.clamp(MIN_RESPITE, DIAL_INTERVAL)).await;
+}
 
 impl Patience {
     /// Ends when a probe has shown that the connection is dead. Run it beside the calls of
     /// [`wait`](Self::wait), for as long as the connection is used. It costs nothing while answers
     /// come as promptly as before.
     ///
-    /// `probe` dials another connection. It returns `true` if the server's answer there shows that
-    /// this connection should have had its answer too, and `false` if it can't tell. While it sees
-    /// that this connection waits for the server, it goes on, and calls
+    /// `probe` dials another connection. If the server's answer there shows that this connection
+    /// should have had its answer too, it grants a [`respite`] and returns `true`. It returns
+    /// `false` if it can't tell. When it sees that this connection waits for the server, it calls
     /// [`note_stall`](Self::note_stall).
     pub async fn until_dead<P>(&self, clock: &dyn Clock, probe: impl Fn() -> P + Send + Sync)
     where
@@ -43,8 +83,10 @@ impl Patience {
         loop {
             self.suspects.raised().await;
             if Box::pin(self.examine(clock, &probe)).await {
-                return self.is_dead.store(true, SeqCst);
+                return self.diagnose(Diagnosis::Dead);
             }
+            self.diagnose(Diagnosis::None);
+
             // The other waits see only with their next step that the silence has ended.
             sleep(clock, self.step).await;
         }
@@ -56,10 +98,11 @@ impl Patience {
     where
         P: Future<Output = bool> + Send,
     {
-        let answers = self.answers.load(SeqCst);
-        let is_silent = || self.answers.load(SeqCst) == answers;
+        let answers = self.state().answers;
+        let is_silent = || self.state().answers == answers;
         let mut probes = FuturesUnordered::new();
         let mut next_dial = clock.now();
+
         loop {
             let now = clock.now();
             if now >= next_dial && !self.is_stalled(now) {
@@ -69,11 +112,11 @@ impl Patience {
                 next_dial = now + DIAL_INTERVAL;
                 probes.push(async move {
                     if !probe().await {
-                        return pending().await;
+                        pending::<()>().await;
                     }
-                    sleep(clock, clock.now().since(now).clamp(MIN_RESPITE, DIAL_INTERVAL)).await;
                 });
             }
+
             let proof = async {
                 if probes.next().await.is_none() {
                     pending::<()>().await;
@@ -84,40 +127,71 @@ impl Patience {
                 sleep(clock, super::LAST_LOOK).await;
                 return is_silent();
             }
+
             if !is_silent() || timeout(clock, self.step, self.suspects.raised()).await.is_none() {
                 return false;
             }
         }
     }
 
+    /// The first step of a probe: waits for the answer to `knock`, which takes two round trips, and
+    /// for a third. Returns whether this connection is still silent then, and so worth a handshake.
+    pub async fn await_knock(&self, clock: &dyn Clock, knock: impl Future + Send) -> bool {
+        let began = clock.now();
+        let answers = {
+            let mut state = self.state.lock();
+            if state.diagnosis != Diagnosis::PassedOver {
+                state.diagnosis.change_to(Diagnosis::ServerIsSilent);
+            }
+            state.answers
+        };
+
+        knock.await;
+        respite(clock, clock.now().since(began) / 2).await;
+
+        let mut state = self.state.lock();
+        let is_silent = state.answers == answers;
+        if is_silent && state.diagnosis == Diagnosis::ServerIsSilent {
+            state.diagnosis = Diagnosis::PassedOver;
+        }
+        is_silent
+    }
+
+    /// Whether the server answers neither this connection nor a knock.
+    #[must_use]
+    pub fn is_server_silent(&self) -> bool {
+        self.state().diagnosis == Diagnosis::ServerIsSilent
+    }
+
     /// Records that the server has just answered a probe, and that this connection waits for it.
     /// For a [`DIAL_INTERVAL`], no further probe is dialled, and silence does not end the wait.
     pub fn note_stall(&self, now: Timestamp) {
-        self.stall_end.store((now + DIAL_INTERVAL).as_nanos(), SeqCst);
+        self.diagnose(Diagnosis::WaitsForServer { until: now + DIAL_INTERVAL });
     }
 
-    /// Whether a probe has just shown that the connection waits for its server.
+    /// Whether a probe has just seen that this connection waits for its server.
     #[must_use]
     pub fn is_stalled(&self, now: Timestamp) -> bool {
-        now.as_nanos() < self.stall_end.load(SeqCst)
+        self.state().diagnosis.waits_for_server(now)
     }
 
-    /// Records how long an answer has taken that [`wait`](Self::wait) has not seen, such as that to
-    /// a login.
-    pub fn note_latency(&self, latency: Duration) {
-        self.latency.store(latency.as_nanos().try_into().unwrap_or(u64::MAX), SeqCst);
+    fn diagnose(&self, diagnosis: Diagnosis) {
+        self.state.lock().diagnosis.change_to(diagnosis);
     }
 
     /// Whether such a silence is unusual for this connection.
     #[must_use]
     pub fn is_suspicious(&self, silence: Duration) -> bool {
-        silence > Duration::from_nanos(self.latency.load(SeqCst)) * SUSPICION_FACTOR
+        silence > self.state().latency * SUSPICION_FACTOR
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{pin::pin, sync::atomic::AtomicU32};
+    use std::{
+        pin::pin,
+        sync::atomic::{AtomicU32, Ordering::SeqCst},
+    };
 
     use super::{super::Timeout, *};
     use crate::Runtime;
@@ -165,6 +239,36 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silence_has_a_limit_if_probes_are_refused() {
         assert_eq!(wait(&Patience::new(DEFAULT), NEVER, |_| async { false }).await, (false, 40, 4));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_connection_is_kept_only_while_no_knock_is_answered() {
+        let runtime = &Runtime::tokio();
+        for latency in [Duration::ZERO, SECOND * 3] {
+            for (knock, tenths) in [(NEVER, 300), (SECOND / 10, 40)] {
+                let patience = &Patience::new(DEFAULT);
+                patience.note_latency(latency);
+                let refused_probe = |_| async move {
+                    patience.await_knock(runtime.clock(), runtime.sleep(knock)).await;
+                    false
+                };
+                assert_eq!(wait(patience, NEVER, refused_probe).await.1, tenths);
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn callers_give_up_on_a_slow_server_that_has_fallen_silent() {
+        let runtime = Runtime::tokio();
+        let patience = Patience::new(DEFAULT);
+        let knock = |_| patience.await_knock(runtime.clock(), pending::<()>());
+        wait(&patience, SECOND, knock).await;
+
+        let began = runtime.now();
+        tokio::select! {
+            _ = wait(&patience, NEVER, knock) => panic!("the answer was never overdue"),
+            () = patience.overdue() => assert_eq!(runtime.now().since(began).as_secs(), 4),
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -184,6 +184,8 @@ pub(super) struct Seen {
     pub(super) stored: Vec<Stored>,
     /// When a connection that had run a script was closed, with its client.
     pub(super) closed: Vec<(Time, u32)>,
+    /// When a server has made a handshake, with its client.
+    pub(super) handshakes: Vec<(Time, u32)>,
     pub(super) failed_scripts: Vec<String>,
 }
 

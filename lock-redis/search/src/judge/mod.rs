@@ -6,6 +6,7 @@ mod claims;
 mod events;
 mod graces;
 mod guards;
+mod handshakes;
 mod holds;
 mod leases;
 mod manifests;
@@ -128,12 +129,14 @@ pub(crate) fn judge(run: &mut Run, site: &Site, book: &Book, watcher: &Watcher) 
         surprise.map(|it| format!("{}: at {:?}, {}", it.rule, it.at, describe(&facts, it.tenure)));
     let failed =
         state.seen.failed_scripts.first().map(|error| format!("a command has failed: {error}"));
+    let handshakes = handshakes::too_many(&facts, run);
     run.findings.extend(
         overlap
             .into_iter()
             .chain(broken)
             .chain(surprise)
             .chain(graces)
+            .chain(handshakes)
             .chain(failed)
             .map(Finding::Failed),
     );

@@ -105,6 +105,7 @@ impl Storm<'_> {
             Theme::Silence => self.silences(),
             Theme::Replacement if self.dice.percent(40) => self.cascade(),
             Theme::Replacement => self.replacement(),
+            Theme::Stall => self.stall(),
             Theme::Votes => self.votes(),
             Theme::OldPrimary => self.old_primary(),
             Theme::Lag => self.lag(),

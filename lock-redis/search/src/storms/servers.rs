@@ -180,6 +180,11 @@ impl Storm<'_> {
         }
     }
 
+    pub(super) fn stall(&mut self) {
+        let lasts = self.dice.below(&[3_000, 8_000, 20_000]);
+        self.add_for(&format!("freeze {}", self.server()), 0, lasts);
+    }
+
     /// A fault that takes no data. Returns when it is over.
     pub(super) fn harm_without_loss(&mut self, at: u32) -> u32 {
         let (server, lasts, client) =

@@ -9,7 +9,7 @@ use super::{
     setup::Topology,
     site::{Due, Site},
     stored,
-    tcp::Direction,
+    tcp::{Direction, Purpose},
 };
 
 impl Site {
@@ -39,8 +39,15 @@ impl Site {
                 self.unit_mut(host).readable.pop_front();
                 continue;
             };
+            if self.connections[&id].purpose == Purpose::Knock {
+                self.reply(id, &Reply::Status("PONG".to_owned()));
+                continue;
+            }
+
+            // A handshake is paid for with the first command, also if its client has gone.
+            let handshake = (*words[0] == *b"HELLO").then_some(self.setup.tuning.handshake);
             let unit = self.unit_mut(host);
-            unit.busy_until = now + unit.cost;
+            unit.busy_until = now + unit.cost + handshake.unwrap_or_default();
             let reply = match host {
                 _ if unit.throttles > 0 => Reply::Error("ERR max requests limit exceeded".into()),
                 Host::Server(server) => self.run(server, id, client, &mut words),

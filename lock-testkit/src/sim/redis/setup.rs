@@ -85,6 +85,8 @@ pub struct Tuning {
     /// Whether the end of a delay lets all that it has held up arrive, as a slow server answers in
     /// turn. Otherwise later messages overtake them on other connections, as in a network.
     pub catches_up: bool,
+    /// For how long each new connection keeps a server or a Sentinel busy, as TLS does.
+    pub handshake: Duration,
     /// By how many µs the clock of each server is ahead.
     pub clock_leads: Vec<u64>,
     /// How many of the Sentinels the url names.
@@ -164,6 +166,7 @@ impl SimRedis {
             failover_step: Duration::ZERO,
             has_real_elections: false,
             catches_up: false,
+            handshake: Duration::ZERO,
             clock_leads: Vec::new(),
             needs_replica: false,
             may_evict: false,

@@ -17,10 +17,18 @@ use leasehold::{__internal::Mutex, Clock as _, Holder};
 use leasehold_redis::__internal::{Machine, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{network::Host, process::ConnectionId, site::Site, tcp::Direction};
+use super::{
+    network::Host,
+    process::ConnectionId,
+    site::Site,
+    tcp::{Direction, Purpose},
+};
 
 /// After this time, a kernel first repeats a request to connect. It then doubles the time.
 const RETRANSMISSION: Duration = Duration::from_secs(1);
+
+/// The kernel gives a knock up after this time. The backend has done so long before.
+const KNOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct ClientMachine {
     pub(super) site: Arc<Mutex<Site>>,
@@ -30,11 +38,11 @@ pub(super) struct ClientMachine {
     pub(super) is_broken: AtomicBool,
 }
 
-impl Machine for ClientMachine {
-    fn connect(
+impl ClientMachine {
+    fn open(
         &self,
         name: &str,
-        _port: u16,
+        purpose: Purpose,
         idle: Duration,
         unacknowledged: Duration,
     ) -> BoxFuture<'static, io::Result<Socket>> {
@@ -59,9 +67,25 @@ impl Machine for ClientMachine {
             if !site.lock().unit(host).is_up {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            let id = site.lock().open(client, host, idle, unacknowledged + round_trip);
+            let id = site.lock().open(client, host, purpose, idle, unacknowledged + round_trip);
             Ok(Box::pin(Stream { site, id }) as Socket)
         })
+    }
+}
+
+impl Machine for ClientMachine {
+    fn connect(
+        &self,
+        name: &str,
+        _port: u16,
+        idle: Duration,
+        unacknowledged: Duration,
+    ) -> BoxFuture<'static, io::Result<Socket>> {
+        self.open(name, Purpose::Commands, idle, unacknowledged)
+    }
+
+    fn connect_to_knock(&self, name: &str, _port: u16) -> BoxFuture<'static, io::Result<Socket>> {
+        self.open(name, Purpose::Knock, KNOCK_TIMEOUT, KNOCK_TIMEOUT)
     }
 
     fn process(&self) -> Holder {

@@ -20,6 +20,7 @@ use super::{
 pub(super) struct Connection {
     pub(super) client: u32,
     pub(super) host: Host,
+    pub(super) purpose: Purpose,
     /// When the kernel probes a silent peer, and when it gives sent data up.
     idle: Duration,
     unacknowledged: Duration,
@@ -41,6 +42,14 @@ pub(super) struct Connection {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Commands,
+    /// A knock waits for its turn like a command. But it costs the server no time, and is no moment
+    /// that a plan can aim at.
+    Knock,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
     ToServer,
     ToClient,
@@ -59,12 +68,14 @@ impl Site {
         &mut self,
         client: u32,
         host: Host,
+        purpose: Purpose,
         idle: Duration,
         unacknowledged: Duration,
     ) -> ConnectionId {
         let connection = Connection {
             client,
             host,
+            purpose,
             idle,
             unacknowledged,
             in_flight: Default::default(),
@@ -79,7 +90,7 @@ impl Site {
         };
         self.opened += 1;
         self.connections.insert(self.opened, connection);
-        if matches!(host, Host::Server(_)) {
+        if matches!(host, Host::Server(_)) && purpose == Purpose::Commands {
             self.occasions.push(("connection", client));
         }
         self.opened

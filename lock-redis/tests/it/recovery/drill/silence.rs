@@ -63,7 +63,8 @@ async fn paused_writes_cost_no_operation_and_three_connections() {
     server.command(&["CLIENT", "PAUSE", "7000", "WRITE"]);
     locker.lock("free").await.unwrap().finish().await.unwrap();
     guard.finish().await.unwrap();
-    assert_eq!(relay.connections(), 5);
+    assert_eq!(server.calls("hello"), 5);
+    assert_eq!(relay.connections(), 6, "one is a knock");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,6 +117,56 @@ async fn a_first_call_waits_for_a_new_server_but_not_for_a_slow_or_silent_one() 
     );
     assert!(took < SECOND * 5 / 2, "{took:?}");
     drop(on_slow.lock("k").wait(SECOND * 20).await.expect("connecting has gone on"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stall_costs_no_connection_and_holds_no_waiter_beyond_its_deadline() {
+    let server = RedisServer::start();
+    let backend = RedisBackend::connect(server.tcp_url()).await.unwrap();
+    opens(&backend).await;
+    let before = server.calls("client|setname") + server.calls("client");
+
+    server.pause();
+    let deadline = backend.runtime().now() + SECOND * 9;
+    let (waited, took) = timed(backend.acquire(&lease("k", 30), deadline)).await;
+    server.resume();
+    assert_eq!(waited.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert!(took < SECOND * 12, "{took:?}");
+
+    opens(&backend).await;
+    let made = server.calls("client|setname") + server.calls("client") - before;
+    assert!(made <= 1, "{made} connections, where only the subscription may be new");
+}
+
+/// Such a process sends no heartbeats, and asks no majority.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_without_quarantine_leaves_a_hung_primary_when_it_is_replaced() {
+    let cluster = crate::support::cluster::Cluster::start(1, true);
+    let backend = RedisConfig::new(cluster.nodes[0].url()).without_quarantine().connect().await;
+    let backend = backend.unwrap();
+    let replica = &cluster.nodes[1].server;
+
+    cluster.nodes[0].server.pause();
+    runtime().sleep(SECOND * 7).await;
+    assert_eq!(replica.calls("hello"), 1, "the searches share one connection");
+    replica.command(&["CLUSTER", "FAILOVER", "TAKEOVER"]);
+
+    let pause = opens(&backend).await;
+    assert!(pause < SECOND * 4, "{pause:?}");
+}
+
+#[cfg(feature = "tls")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_try_waits_for_a_far_server_with_tls() {
+    let secured = crate::support::secured::secured();
+    let near = process(secured.server.url()).await;
+    near.lock("scripts").await.unwrap().finish().await.unwrap();
+    let far = Relay::to_port(secured.port);
+    far.delay(Duration::from_millis(190));
+
+    let config = RedisConfig::new(format!("rediss://localhost:{}", far.port()));
+    let backend = config.root_certificate(secured.authority.clone()).connect_lazy().unwrap();
+    assert!(Locker::new(backend).try_acquire("k").await.unwrap().is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,9 +1,12 @@
 //! What processes cost a server that has little processor time, or has just come back.
 
+#[cfg(feature = "tls")]
+mod secured;
+
 use std::sync::Arc;
 
 use futures::{executor::block_on, future::join_all};
-use leasehold::{Config, Guard};
+use leasehold::Config;
 
 use super::*;
 use crate::support::{process::Process, sentinels::watched};
@@ -71,74 +74,4 @@ fn a_dead_holder_of_5000_leases_is_reclaimed_once_on_a_starved_server() {
     for key in ["k0", "k2500", "k4999"] {
         assert!(block_on(present[1].is_locked(key)).unwrap(), "{key}");
     }
-}
-
-/// The commands, the bytes and the µs of processor time that the server has spent.
-fn costs(server: &RedisServer) -> [u64; 3] {
-    let cpu = |name| server.info("cpu", name).unwrap().replace('.', "").parse::<u64>().unwrap();
-    let bytes = stat(server, "total_net_input_bytes") + stat(server, "total_net_output_bytes");
-    [stat(server, "total_commands_processed"), bytes, cpu("used_cpu_sys") + cpu("used_cpu_user")]
-}
-
-/// How many connections the server has had, and how many of them were no probes, and got a name.
-fn connections(server: &RedisServer) -> [u64; 2] {
-    [
-        stat(server, "total_connections_received"),
-        server.calls("client|setname") + server.calls("client"),
-    ]
-}
-
-/// So many processes with a lease each, on a server with half a core, which stalls and restarts.
-/// `LEASEHOLD_FLEET` sets another number. All share one thread, of which 300 take half a core.
-#[test]
-fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
-    let size = std::env::var("LEASEHOLD_FLEET").map_or(150, |it| it.parse().unwrap());
-    let mut server = RedisServer::start();
-    let hold = async |number: u64| {
-        let locker = process(server.url()).await;
-        (locker.lock(format!("k{number}")).keep_alive().await.unwrap(), locker)
-    };
-    let (guards, fleet): (Vec<Guard>, Vec<Locker>) = (0..size).map(hold).map(block_on).unzip();
-    let pass = |time| block_on(fleet[0].runtime().sleep(time));
-    pass(SECOND * 7);
-    let before = costs(&server);
-    pass(SECOND * 6);
-    let after = costs(&server);
-    let [commands, bytes, micros] = [0, 1, 2].map(|it| (after[it] - before[it]) / 6 / size);
-    println!("a process costs each second: {commands} commands, {bytes} bytes, {micros} µs");
-
-    let (mut starved, mut measured) = (None, Vec::new());
-    for restarts in [false, true] {
-        drop(starved.take());
-        let mut before = [0; 2];
-        if restarts {
-            server.restart_empty();
-        } else {
-            before = connections(&server);
-            server.pause();
-            pass(SECOND * 2);
-            server.resume();
-        }
-        starved = Some(server.starve(50));
-        let pause = block_on(until_granted(&fleet[0]));
-        // Each lease is renewed in this time.
-        pass(SECOND * 12);
-        let after = connections(&server);
-        let [all, connections] = [0, 1].map(|it| after[it] - before[it]);
-        let probes = all.saturating_sub(connections);
-        println!(
-            "restart: {restarts}, pause: {pause:?}, connections: {connections}, probes: {probes}"
-        );
-        // One a second for each silent connection.
-        assert!(probes <= size * 2 * 3, "{probes}");
-        // A process has two connections.
-        measured.push((pause, connections.saturating_sub(u64::from(restarts) * size * 2)));
-        assert!(guards.iter().all(|guard| guard.is_valid()));
-        let held = (0..size).map(|number| fleet[0].is_locked(format!("k{number}")));
-        assert!(block_on(join_all(held)).into_iter().all(Result::unwrap));
-    }
-    assert!(
-        measured.iter().all(|(pause, more)| *pause < SECOND * 10 && *more <= 20),
-        "{measured:?}"
-    );
 }

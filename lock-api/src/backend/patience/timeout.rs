@@ -1,0 +1,73 @@
+//! Timeouts that are more lenient as long as the user has not set them.
+
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::atomic::{AtomicU64, Ordering::SeqCst},
+    time::Duration,
+};
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+
+use super::{PROBE_DELAY, SILENCE};
+use crate::{
+    Clock, Timestamp,
+    time::{timeout, timeout_at},
+};
+
+/// How long connecting may take by default while the server goes on answering.
+const LONGEST_CONNECT: Duration = Duration::from_secs(60);
+
+/// A timeout, which the user may have set.
+#[derive(Clone, Copy, Debug)]
+pub enum Timeout {
+    /// It is longer for a server that is slow, but not silent.
+    Default(Duration),
+    /// It holds for any server.
+    Set(Duration),
+}
+
+impl Timeout {
+    /// Its length for a silent server.
+    #[must_use]
+    pub const fn get(self) -> Duration {
+        let (Self::Default(timeout) | Self::Set(timeout)) = self;
+        timeout
+    }
+
+    /// With this as the time for one answer: after how long a silent connection is given up.
+    #[must_use]
+    pub fn silence(self) -> Duration {
+        SILENCE.max(self.get() * 2)
+    }
+
+    /// Into how many equal steps it is cut, so that no probe comes late.
+    pub(super) fn steps(self) -> u32 {
+        self.get().as_nanos().div_ceil(PROBE_DELAY.as_nanos()).max(1).try_into().unwrap_or(u32::MAX)
+    }
+
+    /// Runs the steps of connecting within this timeout. By default each step has that time, since
+    /// `connecting` is woken whenever the server answers.
+    pub async fn connect<F: Future>(self, clock: &dyn Clock, connecting: F) -> Option<F::Output> {
+        let Self::Default(step) = self else { return timeout(clock, self.get(), connecting).await };
+
+        let began = clock.now();
+        let mut connecting = pin!(connecting);
+        let woken = AtomicU64::new(began.as_nanos());
+        // This set polls its future only if that was woken, and not whenever its task is.
+        let mut when_woken = FuturesUnordered::from_iter([poll_fn(|context| {
+            woken.store(clock.now().as_nanos(), SeqCst);
+            connecting.as_mut().poll(context)
+        })]);
+
+        let due =
+            || (Timestamp::from_nanos(woken.load(SeqCst)) + step).min(began + LONGEST_CONNECT);
+        loop {
+            match timeout_at(clock, due(), when_woken.next()).await {
+                Some(connected) => return connected,
+                None if clock.now() >= due() => return None,
+                None => {}
+            }
+        }
+    }
+}

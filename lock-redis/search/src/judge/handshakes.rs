@@ -1,0 +1,49 @@
+//! The rule by which a stall costs the servers few handshakes, however long it lasts.
+
+use std::time::Duration;
+
+use leasehold_testkit::harness::Run;
+
+use super::assumption::Facts;
+use crate::{book::Time, setup::Setup};
+
+/// How long a process takes to make its connections, and a server to work off what a stall has left.
+const SETTLING: Duration = Duration::from_secs(4);
+
+/// The connections that a process may make at any time, for a sweep or a listing.
+const FOR_THE_POOL: usize = 2;
+
+/// Describes a process that has made too many handshakes, in a run whose only fault is a stall.
+pub(super) fn too_many(facts: &Facts<'_>, run: &Run) -> Option<String> {
+    let [stall] = &run.faults[..] else { return None };
+    if !stall.words.starts_with("freeze server") {
+        return None;
+    }
+    let during = Time::from_nanos(stall.from_ns)..Time::from_nanos(stall.to_ns) + SETTLING;
+
+    let allowed = allowance(facts);
+    facts.pages.processes.iter().find_map(|&((client, _), started, ended)| {
+        let was_connected = started + SETTLING <= during.start;
+        let is_its = |(at, by): &&(Time, u32)| *by == client && during.contains(at) && *at < ended;
+        let made = facts.seen.handshakes.iter().filter(is_its).count();
+
+        (was_connected && made > allowed).then(|| {
+            format!("a stall has cost handshakes: {made} of client {client}, which needs {allowed}")
+        })
+    })
+}
+
+/// How many handshakes a process may need.
+fn allowance(facts: &Facts<'_>) -> usize {
+    let site = facts.site;
+    let primaries = if matches!(site.setup, Setup::Cluster | Setup::Quorum) { 3 } else { 1 };
+
+    // The lanes and the subscription follow a failover. They are made again when the successor
+    // gets its first replica.
+    let for_a_successor = if facts.seen.has_failed_over() { 2 * (site.lanes + 1) } else { 0 };
+    // While a Cluster is down, each of its nodes is asked.
+    let nodes = primaries * (1 + site.replicas as usize);
+    let for_searches = if site.setup == Setup::Cluster { nodes } else { 0 };
+
+    FOR_THE_POOL + for_a_successor + for_searches
+}

@@ -1,0 +1,66 @@
+//! Whether the server of a new backend is prompt, so that a first call should wait for it.
+//!
+//! With TLS, the first question is answered only after four round trips. Until then, a far server
+//! differs from a slow or silent one in that each step of connecting ends in time.
+
+use std::{future::poll_fn, pin::Pin, time::Duration};
+
+use leasehold::{__internal::Mutex, Runtime, Timestamp};
+
+pub(crate) struct FirstContact {
+    progress: Mutex<Progress>,
+    /// How long a step of connecting may take.
+    step: Duration,
+    runtime: Runtime,
+}
+
+#[derive(Clone, Copy)]
+enum Progress {
+    /// No step of connecting is late before this instant.
+    OnTimeUntil(Timestamp),
+    /// A server or a Sentinel has answered its first question within the `response_timeout`.
+    Answered,
+}
+
+impl FirstContact {
+    pub(super) fn new(step: Duration, runtime: &Runtime) -> Self {
+        let progress = Progress::OnTimeUntil(runtime.now() + step);
+        Self { progress: Mutex::new(progress), step, runtime: runtime.clone() }
+    }
+
+    /// Runs `connecting`, which is woken whenever one of its steps has ended.
+    pub(super) async fn follow<F: Future + Send>(&self, mut connecting: Pin<&mut F>) -> F::Output {
+        poll_fn(|context| {
+            self.note_step();
+            connecting.as_mut().poll(context)
+        })
+        .await
+    }
+
+    fn note_step(&self) {
+        let now = self.runtime.now();
+        if let Progress::OnTimeUntil(due) = &mut *self.progress.lock()
+            && now < *due
+        {
+            *due = now + self.step;
+        }
+    }
+
+    pub(super) fn note_prompt_answer(&self) {
+        *self.progress.lock() = Progress::Answered;
+    }
+
+    /// Waits for as long as the server is prompt, but not beyond `latest`.
+    pub(crate) async fn wait_while_prompt(&self, latest: Timestamp) {
+        loop {
+            let until = match *self.progress.lock() {
+                Progress::OnTimeUntil(due) => due.min(latest),
+                Progress::Answered => latest,
+            };
+            if self.runtime.now() >= until {
+                return;
+            }
+            self.runtime.sleep_until(until).await;
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Asks the nodes of a Cluster for their reports, with as few handshakes as possible.
+//!
+//! While a primary is away, each process asks several nodes twice a second. On new connections, the
+//! handshakes of a fleet would stall the nodes that are well.
+
+use std::{future::ready, time::Duration};
+
+use futures::{
+    FutureExt as _, Stream, StreamExt as _, future::select_ok, stream::FuturesUnordered,
+};
+use leasehold::{Error, Result, observe};
+use redis::ConnectionAddr;
+
+use super::{cluster::Cluster, report::Report, round::Round};
+use crate::{
+    connection::Commands,
+    timing::{BEAT, PROMPT_ROUND_TRIP},
+};
+
+/// How long the connections that exist have for their answers before any node gets a knock.
+const HEAD_START: Duration = PROMPT_ROUND_TRIP.saturating_mul(2);
+
+impl Cluster {
+    /// Asks one node, on a new connection that is not kept.
+    pub(super) async fn ask_once(&self, at: &ConnectionAddr) -> Result<Report> {
+        let socket = self.dialer.open(at, None).await?;
+        self.ask_on(&socket.commands, at).await
+    }
+
+    /// The reports of those nodes that answer, as they arrive.
+    pub(super) fn ask_all<'a>(
+        &'a self,
+        addresses: &'a [ConnectionAddr],
+    ) -> Round<'a, impl Stream<Item = Report> + Unpin + Send + 'a> {
+        let asking: FuturesUnordered<_> =
+            addresses.iter().map(|address| self.ask_sparingly(address)).collect();
+        let reports = asking.filter_map(|report| {
+            let failed = |error: &Error| observe::debug!(%error, "a Cluster node does not answer");
+            ready(report.inspect_err(failed).ok())
+        });
+
+        // A knock and a new connection take three answers or four, which may all be slow.
+        let timeout = self.config.response_timeout.get();
+        Round::new(reports, self.runtime(), timeout, HEAD_START + timeout * 11)
+    }
+
+    /// Asks a node on the connections that exist. Since those may be dead, it is also dialled if it
+    /// answers a knock first. The first useful report ends a search, mostly within the head start.
+    async fn ask_sparingly(&self, at: &ConnectionAddr) -> Result<Report> {
+        let existing = self.connections_to(at);
+        let on_existing = existing.iter().map(|commands| self.ask_on(commands, at).boxed());
+
+        let on_new = async {
+            self.runtime().sleep(HEAD_START).await;
+            self.dialer.knock(at).await;
+            let socket = self.dialer.open(at, None).await?;
+            {
+                let informants = &mut self.state.lock().informants;
+                informants.retain(|(address, _)| address != at);
+                informants.push((at.clone(), socket.clone()));
+            }
+            self.ask_on(&socket.commands, at).await
+        };
+
+        let (report, _slower) = select_ok(on_existing.chain([on_new.boxed()])).await?;
+        Ok(report)
+    }
+
+    /// The connections to this address: that for locks, and that of an earlier search.
+    pub(super) fn connections_to(&self, at: &ConnectionAddr) -> Vec<Commands> {
+        let links = self.nodes().into_iter().filter_map(|node| node.try_nth(0));
+        let links = links.filter(|link| link.address() == at);
+        let mut connections: Vec<_> = links.map(|link| link.commands().clone()).collect();
+
+        let state = self.state.lock();
+        let informant = state.informants.iter().find(|(address, _)| address == at);
+        connections.extend(informant.map(|(_, socket)| socket.commands.clone()));
+        connections
+    }
+
+    /// Closes the connections that searches have made, unless a search has run lately.
+    pub(super) fn dismiss_informants(&self) {
+        let Ok(searched) = self.searched.try_lock() else { return };
+        if searched.is_none_or(|ended| self.runtime().now().since(ended) >= BEAT) {
+            self.state.lock().informants.clear();
+        }
+    }
+
+    async fn ask_on(&self, commands: &Commands, at: &ConnectionAddr) -> Result<Report> {
+        Report::ask(commands, at, &self.config.address_map).boxed().await
+    }
+}

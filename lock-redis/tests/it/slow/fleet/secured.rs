@@ -1,0 +1,101 @@
+//! A fleet with TLS, whose handshakes cost the server's only thread milliseconds each.
+
+use std::process::Command;
+
+use leasehold::Guard;
+
+use super::*;
+use crate::support::secured::{Authority, Identity, Secured};
+
+/// Processes that keep one lease each. All share one thread, of which 300 take half a core.
+struct Fleet {
+    lockers: Vec<Locker>,
+    guards: Vec<Guard>,
+}
+
+impl Fleet {
+    async fn start(size: u64, url: &str, certificate: &str) -> Self {
+        let mut fleet = Self { lockers: Vec::new(), guards: Vec::new() };
+        for number in 0..size {
+            let config = RedisBackend::builder(url).root_certificate(certificate);
+            let locker = Locker::new(config.connect().await.unwrap());
+            fleet.guards.push(locker.lock(format!("k{number}")).keep_alive().await.unwrap());
+            fleet.lockers.push(locker);
+        }
+        fleet
+    }
+
+    /// Returns for how long new locks pause from now on, and checks that no lease is lost.
+    async fn recover(&self, server: &RedisServer) -> Duration {
+        let _starved = server.starve(50);
+        let pause = until_granted(&self.lockers[0]).await;
+
+        // Each lease is renewed in this time.
+        runtime().sleep(SECOND * 12).await;
+        assert_eq!(self.guards.iter().filter(|guard| !guard.is_valid()).count(), 0, "leases lost");
+        let held = self.guards.iter().map(|guard| self.lockers[0].is_locked(guard.key().as_str()));
+        assert!(join_all(held).await.into_iter().all(Result::unwrap));
+        pause
+    }
+}
+
+/// A certificate with RSA-2048, as hosted servers have. `rcgen` makes only keys that cost less.
+fn rsa_identity() -> Identity {
+    let arguments = "req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout - -out -";
+    let made = Command::new("openssl").args(arguments.split(' ')).output().expect("openssl");
+    let both = String::from_utf8(made.stdout).unwrap();
+    let (key, certificate) = both.split_at(both.find("-----BEGIN CERTIFICATE").unwrap());
+    Identity { certificate: certificate.to_owned(), key: key.to_owned() }
+}
+
+/// The commands, the bytes and the µs of processor time that the server has spent.
+fn costs(server: &RedisServer) -> [u64; 3] {
+    let cpu = |name| server.info("cpu", name).unwrap().replace('.', "").parse::<u64>().unwrap();
+    let bytes = stat(server, "total_net_input_bytes") + stat(server, "total_net_output_bytes");
+    [stat(server, "total_commands_processed"), bytes, cpu("used_cpu_sys") + cpu("used_cpu_user")]
+}
+
+/// How many connections have got a name. A probe gets none.
+fn named_connections(server: &RedisServer) -> u64 {
+    server.calls("client|setname") + server.calls("client")
+}
+
+/// The server has half a core. `LEASEHOLD_FLEET` sets another number of processes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
+    let size = std::env::var("LEASEHOLD_FLEET").map_or(150, |size| size.parse().unwrap());
+    let identity = rsa_identity();
+    let mut secured =
+        Secured::start(&identity, &Authority::default(), &["--tls-auth-clients", "no"]);
+    let fleet = Fleet::start(size, &secured.url, &identity.certificate).await;
+    let server = &mut secured.server;
+
+    runtime().sleep(SECOND * 7).await;
+    let before = costs(server);
+    runtime().sleep(SECOND * 6).await;
+    let after = costs(server);
+    let [commands, bytes, micros] = [0, 1, 2].map(|cost| (after[cost] - before[cost]) / 6 / size);
+    println!("a process costs each second: {commands} commands, {bytes} bytes, {micros} µs");
+
+    for seconds in [2, 6, 15] {
+        let before = server.calls("hello");
+        server.pause();
+        runtime().sleep(SECOND * seconds).await;
+        server.resume();
+
+        let pause = fleet.recover(server).await;
+        let handshakes = server.calls("hello") - before;
+        println!("a stall of {seconds} s: a pause of {pause:?}, {handshakes} handshakes");
+        assert!(pause < SECOND * 5 && handshakes <= 20);
+    }
+
+    server.restart_empty();
+    let pause = fleet.recover(server).await;
+    let connections = named_connections(server);
+    let others = server.calls("hello") - connections;
+    println!(
+        "a restart: a pause of {pause:?}, {connections} connections, {others} more handshakes"
+    );
+    // A process has two connections.
+    assert!(pause < SECOND * 10 && connections <= size * 2 + 20 && others <= size * 2);
+}
