@@ -40,6 +40,10 @@ pub(crate) struct Facts {
     pub(crate) clock: Option<Offset>,
     /// How long a quarantine lasts at least. `None` without quarantine.
     pub(crate) quarantine: Option<Duration>,
+    /// The shortest of several round trips.
+    pub(crate) round_trip: Duration,
+    /// Whether nothing has reacted to a knock.
+    pub(crate) ignores_knocks: bool,
     /// What the client keeps on the server.
     pub(crate) stores: Stores,
     /// Whether the epoch id is a stored value, because `INFO` does not show it.

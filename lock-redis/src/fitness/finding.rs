@@ -45,6 +45,8 @@ pub enum Check {
     Permissions,
     /// Whether enough servers of a quorum answer, and no two are the same server.
     Quorum,
+    /// Whether a holder can notice in time that the server was replaced.
+    Network,
 }
 
 impl fmt::Display for Check {
@@ -58,6 +60,7 @@ impl fmt::Display for Check {
             Self::Clock => "clock",
             Self::Permissions => "permissions",
             Self::Quorum => "quorum",
+            Self::Network => "network",
         })
     }
 }

@@ -6,6 +6,7 @@ use super::{
     facts::{Facts, Offset, Replica},
     finding::{Check, Finding, Preflight, Severity, finding},
     lost_data::{failover, persistence},
+    network::{distance, ignored_knock},
 };
 use crate::config::{Stores, UnsafeSettings};
 
@@ -41,7 +42,7 @@ pub(crate) fn at_connect(facts: &Facts, policy: UnsafeSettings) -> Preflight {
     })
 }
 
-/// The findings that need the server's settings or its clock.
+/// The findings that need the server's settings, its clock, or the way to it.
 pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
     let all = [
         unread(facts),
@@ -53,6 +54,8 @@ pub(crate) fn by_settings(facts: &Facts) -> Vec<Finding> {
         lag(facts),
         slow_failover(facts),
         clock(facts),
+        distance(facts),
+        ignored_knock(facts),
     ];
     all.into_iter().flatten().collect()
 }

@@ -5,6 +5,7 @@ mod facts;
 mod finding;
 mod judge;
 mod lost_data;
+mod network;
 
 pub(crate) use facts::{Facts, Offset};
 pub use finding::{Check, Finding, Preflight, Severity};

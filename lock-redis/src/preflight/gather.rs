@@ -15,14 +15,18 @@ use crate::{
 /// All facts that this user may read.
 pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<Facts> {
     let mut info = String::new();
+    let mut round_trip = Duration::MAX;
     for section in ["server", "memory", "persistence", "replication"] {
+        let sent = runtime.now();
         match connection.command(redis::cmd("INFO").arg(section)).await {
             Ok(answer) => info.push_str(reply::text(&answer).unwrap_or_default()),
             Err(error) if is_no_answer(&error) => return Err(error),
             // The facts in this section stay unknown.
             Err(_) => {}
         }
+        round_trip = round_trip.min(runtime.now().since(sent));
     }
+
     let max_lag = setting(connection, "min-replicas-max-lag").await;
     let facts = Facts::read(&info);
     let node_timeout =
@@ -36,6 +40,7 @@ pub(super) async fn facts(connection: &Connection, runtime: &Runtime) -> Result<
         snapshots: setting(connection, "save").await,
         max_lag: max_lag.and_then(|lag| Some(Duration::from_secs(lag.parse().ok()?))),
         clock: clock_offset(connection, runtime).await,
+        round_trip,
         ..facts
     })
 }

@@ -9,7 +9,7 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, join_all},
 };
-use leasehold::{Result, Runtime};
+use leasehold::{__internal::DIAL_INTERVAL, Result, Runtime};
 
 use crate::{
     backend::RedisBackend,
@@ -22,7 +22,8 @@ use seen::{Seen, together};
 
 impl RedisBackend {
     /// Checks whether the server is fit for locks: its version and role, eviction, persistence,
-    /// replication, its clock, and this user's permissions. Each finding has a reason and a remedy.
+    /// replication, its clock, the network, and this user's permissions. Each finding has a reason
+    /// and a remedy.
     ///
     /// It changes nothing on the server. Besides the permissions for locks, the user needs `+multi`
     /// and `+config|get`. Without them, each check that was not possible is a finding too. Use it
@@ -68,6 +69,7 @@ async fn check(connector: &Connector, runtime: &Runtime) -> Result<Seen> {
     // The check needs a connection of its own, since it begins a transaction there.
     let link = connector.connect(Dialing::Once).await?;
     let mut facts = gather::facts(&link, runtime).boxed().await?;
+    facts.ignores_knocks = !connector.answers_knock(DIAL_INTERVAL + facts.round_trip * 2).await;
     facts.quarantine = link.registration().map(|it| it.grace());
     (facts.stores, facts.stored_epoch_id) = (connector.stores(), link.dialect().stored_epoch_id);
     let of_the_majority = link.registration().and_then(|_| connector.resolver().finding());

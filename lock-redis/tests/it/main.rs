@@ -26,6 +26,8 @@ mod footprint;
 mod generated;
 #[cfg(feature = "__slow_tests")]
 mod handover;
+#[cfg(feature = "tls")]
+mod knocks;
 #[cfg(feature = "__slow_tests")]
 mod large_history;
 #[cfg(feature = "__slow_tests")]

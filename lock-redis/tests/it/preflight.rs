@@ -6,7 +6,9 @@ use std::time::Duration;
 use leasehold::{Effect, ErrorKind, LockBackend as _};
 use leasehold_redis::{Check, Finding, Preflight, RedisBackend, Severity, UnsafeSettings};
 
-use crate::support::{RedisServer, builder, defaults, exclusive, granted, stand_in::StandIn};
+use crate::support::{
+    RedisServer, Relay, builder, defaults, exclusive, granted, stand_in::StandIn,
+};
 
 /// Settings of a server in which nothing is to be found.
 const FIT: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
@@ -344,4 +346,21 @@ async fn a_server_is_seen_alike_through_both_protocols() {
     server.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
     let error = connect().connect().await.map(drop).unwrap_err();
     assert!(error.to_string().contains("allkeys-lru"), "{error}");
+}
+
+#[tokio::test]
+async fn a_round_trip_that_is_too_long_for_the_first_promise_is_warned_of() {
+    let server = RedisServer::start_with(&FIT);
+    let relay = Relay::to(&server);
+    relay.delay(Duration::from_millis(40));
+    let config = RedisBackend::builder(relay.url());
+
+    let found = config.clone().connect().await.unwrap().preflight().await.unwrap();
+    let distance = only(&found, Check::Network);
+    assert_eq!(distance.severity, Severity::Warn);
+    assert!(distance.reason.contains("at most 50 ms"), "{distance}");
+    assert!(distance.remedy.contains("`full_quarantine()`"), "{distance}");
+
+    let found = config.full_quarantine().connect().await.unwrap().preflight().await.unwrap();
+    assert!(found.findings().iter().all(|finding| finding.check != Check::Network), "{found}");
 }

@@ -1,0 +1,34 @@
+//! Whether the way to a server lets a holder be back within a quarantine, as the first promise
+//! assumes.
+
+use super::{
+    facts::Facts,
+    finding::{Check, Finding, Severity, finding},
+};
+use crate::timing::{PROMPT_ROUND_TRIP, SHORTEST_GRACE};
+
+/// Warns of a round trip that is too long, unless a full quarantine makes up for it.
+pub(super) fn distance(facts: &Facts) -> Option<Finding> {
+    let must_be_back_soon = facts.quarantine? <= SHORTEST_GRACE;
+    (must_be_back_soon && facts.round_trip > PROMPT_ROUND_TRIP).then(|| {
+        let reason = format!(
+            "a round trip takes {} ms, and the first promise needs at most {} ms: if the server is replaced, a holder on this host can be back too late, so two processes can hold one key",
+            facts.round_trip.as_micros().div_ceil(1_000),
+            PROMPT_ROUND_TRIP.as_millis()
+        );
+        let remedy = "run the holders nearer to the server, or use `full_quarantine()` in all processes";
+        finding(Check::Network, Severity::Warn, reason, remedy)
+    })
+}
+
+/// Warns of a proxy behind which a dead connection looks like a stalled server.
+pub(super) fn ignored_knock(facts: &Facts) -> Option<Finding> {
+    facts.ignores_knocks.then(|| {
+        finding(
+            Check::Network,
+            Severity::Warn,
+            "nothing reacts to a knock, which is a few bytes in place of a handshake: a dead connection is then replaced only after 30 s, so leases can be lost, and the first promise does not hold",
+            "let the proxy in front of the server close a connection whose handshake has failed, or use `full_quarantine()` and a ttl of 60 s",
+        )
+    })
+}

@@ -1,0 +1,73 @@
+//! Which fronts with TLS react to a knock, as the preflight reports it.
+
+use std::{io, sync::Arc};
+
+use leasehold_redis::{Check, RedisConfig};
+use rustls::{
+    ServerConfig,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+
+use crate::support::{
+    RedisServer, defaults,
+    secured::{Authority, Secured},
+};
+
+async fn ignores_knocks(config: RedisConfig) -> bool {
+    let found = config.connect().await.unwrap().preflight().await.unwrap();
+    let mut findings = found.findings().iter();
+    findings.any(|finding| finding.check == Check::Network && finding.reason.contains("knock"))
+}
+
+/// Starts a proxy on rustls, which keeps silent if a client begins with fewer than `least` bytes.
+async fn front(server: &RedisServer, least: usize) -> RedisConfig {
+    let authority = Authority::default();
+    let identity = authority.issue(&["localhost"]);
+    let certificate = CertificateDer::from_pem_slice(identity.certificate.as_bytes()).unwrap();
+    let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).unwrap();
+    let tls = ServerConfig::builder().with_no_client_auth();
+    let acceptor =
+        TlsAcceptor::from(Arc::new(tls.with_single_cert(vec![certificate], key).unwrap()));
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("rediss://localhost:{}", listener.local_addr().unwrap().port());
+    let upstream = server.listen();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(forward(client, acceptor.clone(), upstream, least));
+        }
+    });
+    defaults(url).root_certificate(authority.certificate)
+}
+
+async fn forward(
+    client: TcpStream,
+    tls: TlsAcceptor,
+    upstream: u16,
+    least: usize,
+) -> io::Result<()> {
+    if client.peek(&mut [0; 100]).await? < least {
+        return std::future::pending().await;
+    }
+    let mut client = tls.accept(client).await?;
+    let mut server = TcpStream::connect(("127.0.0.1", upstream)).await?;
+    tokio::io::copy_bidirectional(&mut client, &mut server).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_front_on_rustls_reacts_and_one_that_keeps_silent_is_warned_of() {
+    let server = RedisServer::start();
+    assert!(!ignores_knocks(front(&server, 0).await).await);
+    assert!(ignores_knocks(front(&server, 100).await).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_asks_for_client_certificates_reacts() {
+    let authority = Authority::default();
+    let secured = Secured::start(&authority.issue(&["localhost"]), &authority, &[]);
+    let client = authority.issue(&["client"]);
+    let config = defaults(secured.url.clone()).root_certificate(authority.certificate);
+    assert!(!ignores_knocks(config.client_certificate(client.certificate, client.key)).await);
+}
