@@ -140,7 +140,7 @@ end
 -- has no subscription is passed over and keeps its place, and so are all others of that process. `mine` is asking right now, and gets
 -- its token and ttl by the answer. The work of one script is bounded; the next in turn goes on.
 -- Only the process that runs this script is known to live, and `caller` is its channel. Any other waiter gets an offer: a short
--- lease, which it makes whole by asking again.
+-- lease, which it makes whole by asking again. A lease that is no longer than an offer needs none.
 local function serve(r, epoch_id, caller, mine)
   local place, steps, granted, passed, deaf, last, token, ttl = r.head, 0, 0, {}, {}
   while r.count > 0 and place <= r.tail and not alone(r) do
@@ -168,11 +168,11 @@ local function serve(r, epoch_id, caller, mine)
         elseif not deaf[w.channel] and listens(w.channel) then
           w.epoch_id = epoch_id
           local next_token = mint({r}, epoch_id)
-          local offer = w.channel ~= caller
+          local offer = w.channel ~= caller and w.ttl > {{offer}}
           heard = publish(w.channel, offer and 'look ' .. w.id
             or string.format('grant %s %d %s %d %s %s', w.id, next_token, now, w.ttl, epoch_id, r.key))
           if heard then
-            if offer then w.ttl = math.min(w.ttl, {{offer}}) end
+            if offer then w.ttl = {{offer}} end
             granted, last = granted + 1, place
             dequeue(r, w)
             grant(r, w, next_token)

@@ -32,8 +32,8 @@ if v and sub(v, {{first id}}, {{first hold + 1}}) == ARGV[1] and sub(v, {{expiry
           and ({{cluster}} and 0 or 1) or redis.pcall('PUBSUB', 'NUMSUB', channel)[2]
         if heard ~= 0 then
           local message = 'grant ' .. id .. ' ' .. token .. ' ' .. now .. ' ' .. ttl .. ' ' .. ARGV[2] .. key
-          if channel ~= ARGV[3] then
-            message, ttl = 'look ' .. id, math.min(ttl, {{offer}})
+          if channel ~= ARGV[3] and tonumber(ttl) > {{offer}} then
+            message, ttl = 'look ' .. id, {{offer}}
           end
           pcall(redis.set_repl, redis.REPL_NONE)
           heard = redis.pcall('PUBLISH', channel, message)
