@@ -2,10 +2,10 @@
 local function server_is(epoch_id)
   -- A stored epoch id can't show a failover, so replicas don't matter.
   if {{stored_epoch_id}} then return redis.call('GET', '{{prefix}}:mark') == epoch_id and 'connected_slaves:0' end
-  local run = string.match(redis.call('INFO', 'server'), 'run_id:(%x+)')
+  -- A pattern would be tried at each byte, which costs as much as `INFO` itself.
   local replication = redis.call('INFO', 'replication')
-  local id = string.match(replication, 'master_replid:(%x+)')
-  return run and id and string.sub(run, 1, 12) .. string.sub(id, 1, 12) == epoch_id and replication
+  return string.find(redis.call('INFO', 'server'), 'run_id:' .. string.sub(epoch_id, 1, 12), 1, true)
+    and string.find(replication, 'master_replid:' .. string.sub(epoch_id, 13), 1, true) and #epoch_id == 24 and replication
 end
 
 local function was_promoted(replication)

@@ -103,11 +103,11 @@ local function served_until(manifest)
 end
 
 local function tidy_manifests()
-  for _, process in ipairs(redis.call('ZRANGEBYSCORE', manifest_ends, '-inf', now, 'LIMIT', 0, 100)) do
+  for _, process in ipairs(redis.call('ZRANGEBYSCORE', manifest_ends, '-inf', now, 'LIMIT', '0', '100')) do
     redis.call('HDEL', manifests, process)
     redis.call('ZREM', manifest_ends, process)
   end
-  for _, name in ipairs(redis.call('ZRANGEBYSCORE', lasting, '-inf', now, 'LIMIT', 0, 100)) do
+  for _, name in ipairs(redis.call('ZRANGEBYSCORE', lasting, '-inf', now, 'LIMIT', '0', '100')) do
     if string.find(name, '^revoked ') then redis.call('ZREM', lasting, name) else drop_pieces(name) end
   end
   keep_in_use(lasting, '{{keep}}')

@@ -2,7 +2,7 @@
 
 -- By turns a process and its end, from the place `first` on.
 local function entries(key, first)
-  local all = redis.call('ZRANGE', key, first, -1, 'WITHSCORES')
+  local all = redis.call('ZRANGE', key, first, '-1', 'WITHSCORES')
   if all[#all - 1] == '-' then all[#all], all[#all - 1] = nil, nil end
   return all
 end
