@@ -11,7 +11,9 @@ use crate::{
     setup::Setup,
 };
 
-/// How long a grant or a release may take to reach the manifest.
+/// How long after a grant its process sends the manifest at the latest.
+const TO_NAME: Duration = Duration::from_millis(250);
+/// How long a release may take to reach the manifest.
 const TO_PUBLISH: Duration = Duration::from_secs(1);
 /// A lease with a longer ttl is published before its caller has it.
 pub(super) const PUBLISHED_AHEAD: Duration = Duration::from_secs(60);
@@ -21,6 +23,8 @@ const TO_SETTLE: Duration = Duration::from_secs(7);
 impl Look<'_> {
     /// Looks for valid guards that no manifest names, and for ended ones that a manifest names.
     pub(super) fn check_manifests(&mut self) {
+        // That heartbeat may have to wait for one that is under way, and for its script.
+        let to_name = (TO_NAME + self.site.latency * 5).min(TO_PUBLISH);
         for server in self.state.open.clone() {
             let claims = claims::in_manifests(self.view.data(server));
             let named: BTreeSet<_> =
@@ -28,7 +32,7 @@ impl Look<'_> {
             for (number, guard) in self.pages.held.iter().filter(|it| !named.contains(&it.0)) {
                 let Tenure { key, terms, changed, .. } = self.pages.tenures[*number];
                 let is_long = terms.renews && terms.ttl > PUBLISHED_AHEAD;
-                let is_due = guard.is_valid() && (is_long || changed + TO_PUBLISH <= self.now);
+                let is_due = guard.is_valid() && (is_long || changed + to_name <= self.now);
                 if is_due && self.granting(key).any(|it| it == server) {
                     self.state.seen.stored[*number].unpublished.push(self.now);
                 }

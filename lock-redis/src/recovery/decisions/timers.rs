@@ -63,7 +63,8 @@ pub(crate) fn ring(
     }
 }
 
-fn keep_manifest(server: &mut Server, leases: &Leases, now: Timestamp) -> Alarm {
+fn keep_manifest(server: &mut Server, leases: &mut Leases, now: Timestamp) -> Alarm {
+    let due = leases.plan_manifest(server.settings.shard, now).unwrap_or(Timestamp::MAX);
     let lack = leases.lack(server.settings.shard, now, server.has_replicas());
     // If it has lacked nothing so far, a change has woken this timer.
     let mut changed = server.writer.changed.take().unwrap_or_else(|| now.before(Timer::TICK));
@@ -81,7 +82,7 @@ fn keep_manifest(server: &mut Server, leases: &Leases, now: Timestamp) -> Alarm 
     };
     server.writer.changed = Some(changed);
     let duty = publishes.then_some(Duty::Publish);
-    let next = Some(now + Timer::TICK);
+    let next = Some(due.min(now + Timer::TICK));
     Alarm { duty, next, ..Alarm::default() }
 }
 

@@ -1,11 +1,19 @@
 //! How far manifests cover the leases of this process.
 
+use std::time::Duration;
+
 use leasehold::{LeaseId, Timestamp};
 
 use super::{
     lease::{Coverage, Lease, Loss},
     table::Leases,
 };
+
+/// A lease that is held for less than this causes no manifest.
+const SHORT_HOLD: Duration = Duration::from_millis(200);
+
+/// A manifest names any other lease this much later at most. It also names those of this age.
+const LEEWAY: Duration = Duration::from_millis(50);
 
 /// A lease in some revision, and its end in a manifest.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +36,22 @@ pub(crate) enum ManifestGap {
 }
 
 impl Leases {
+    /// Returns when the oldest lease that no manifest names must be looked at again. If it is due,
+    /// the younger ones go along with it, so that they need no heartbeat of their own.
+    pub(crate) fn plan_manifest(&mut self, shard: usize, now: Timestamp) -> Option<Timestamp> {
+        let new = self.all.values().filter(|it| it.is_live(shard, now) && !it.coverage.sent);
+        let due = new.map(|it| it.since).min()? + SHORT_HOLD;
+        if due <= now {
+            self.taken_along = now.before(LEEWAY);
+        }
+        // The rest of the leeway is for a timer that is late.
+        (due > now).then(|| due + LEEWAY * 4 / 5)
+    }
+
+    fn due(&self, now: Timestamp) -> Timestamp {
+        self.taken_along.max(now.before(SHORT_HOLD))
+    }
+
     /// Begins a whole manifest for this server. Returns the leases that belong in it.
     pub(crate) fn begin_manifest(
         &mut self,
@@ -37,7 +61,8 @@ impl Leases {
         if self.outdated.remove(&shard) {
             self.correcting.insert(shard);
         }
-        self.all.iter_mut().filter(move |(_, lease)| lease.needs_manifest(shard, now))
+        let due = self.due(now);
+        self.all.iter_mut().filter(move |(_, lease)| lease.needs_manifest(shard, now, due))
     }
 
     /// Called when the manifest at this server must be written again, though no lease has changed.
@@ -90,7 +115,7 @@ impl Leases {
         let each = self.all.values().filter(|lease| lease.is_live(shard, now)).map(|lease| {
             let Coverage { published, replicated, .. } = lease.coverage;
             match (lease.until > published, lease.until > replicated) {
-                (true, _) if lease.needs_manifest(shard, now) => ManifestGap::Change,
+                (true, _) if lease.needs_manifest(shard, now, self.due(now)) => ManifestGap::Change,
                 (true, _) => ManifestGap::NewLease,
                 (false, true) if has_replicas => ManifestGap::Replication,
                 (false, _) => ManifestGap::Nothing,

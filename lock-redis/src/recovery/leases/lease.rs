@@ -17,9 +17,6 @@ use crate::{
     timing::DOUBT,
 };
 
-/// A lease that is held for less than this costs no manifest.
-const SHORT_HOLD: Duration = Duration::from_millis(50);
-
 /// Some of the keys of a lease, a bit for each. They are released one by one.
 pub(super) type Keys = u64;
 
@@ -196,9 +193,9 @@ impl Lease {
         self.shard == shard && self.recorded > Some(instant)
     }
 
-    /// Whether it belongs in the manifest at this server.
-    pub(crate) fn needs_manifest(&self, shard: usize, now: Timestamp) -> bool {
-        self.is_live(shard, now) && (self.coverage.sent || now.since(self.since) >= SHORT_HOLD)
+    /// Whether it belongs in the manifest at this server, as all do that began before `due`.
+    pub(crate) fn needs_manifest(&self, shard: usize, now: Timestamp, due: Timestamp) -> bool {
+        self.is_live(shard, now) && (self.coverage.sent || self.since <= due)
     }
 
     /// Called when it is written to a manifest. Returns whether an earlier one has named it.

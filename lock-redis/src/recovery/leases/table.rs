@@ -24,6 +24,8 @@ pub(crate) struct Leases {
     pub(super) correcting: BTreeSet<usize>,
     /// The servers that may not know of a lease.
     pub(super) unaware: BTreeSet<usize>,
+    /// The leases that began by this instant go into a manifest along with an older one.
+    pub(super) taken_along: Timestamp,
     /// How many waiters there are. Each may be granted a lease at any moment.
     waiters: usize,
     /// The longest ttl ever in use.
