@@ -122,6 +122,9 @@ fn eviction(facts: &Facts) -> Option<Finding> {
         let reason = format!(
             "maxmemory-policy is `{policy}`: when memory is short the server evicts held locks, and grants them to others"
         );
+        let remedy = format!(
+            "{remedy}. If you can't, set `unsafe_settings` to `warn`, at the risk that two processes hold one key"
+        );
         finding(Check::Eviction, Severity::Refuse, reason, remedy)
     })
 }

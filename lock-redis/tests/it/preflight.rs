@@ -50,6 +50,7 @@ async fn an_eviction_policy_is_refused_where_memory_is_limited_and_warned_of_whe
     let eviction = only(&found, Check::Eviction);
     assert_eq!(eviction.severity, Severity::Refuse);
     assert!(eviction.reason.contains("allkeys-lru"), "{eviction}");
+    assert!(eviction.remedy.contains("`unsafe_settings` to `warn`, at the risk"), "{eviction}");
     assert!(eviction.remedy.contains("maxmemory-policy noeviction"), "{eviction}");
     assert!(!found.is_fit());
     assert_eq!(found.findings()[0], eviction, "the worst comes first");
