@@ -7,7 +7,7 @@ use leasehold_testkit::harness::Run;
 use super::assumption::Facts;
 use crate::{book::Time, setup::Setup};
 
-/// How long a process takes to make its connections, and a server to work off what a stall has left.
+/// How long a process takes to make its connections, and a server to catch up after a stall.
 const SETTLING: Duration = Duration::from_secs(4);
 
 /// The connections that a process may make at any time, for a sweep or a listing.
