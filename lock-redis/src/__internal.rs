@@ -21,3 +21,10 @@ pub fn on_machine(mut config: RedisConfig, machine: Arc<dyn Machine>) -> RedisCo
     config.machine = Some(machine);
     config
 }
+
+/// The same settings for the command, whose options say how long it waits: `connect` waits only
+/// for the shortest quarantines.
+pub const fn connecting_briefly(mut config: RedisConfig) -> RedisConfig {
+    config.outlasts_quarantine = false;
+    config
+}

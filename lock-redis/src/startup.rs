@@ -34,6 +34,10 @@ const ALLOWANCE: Duration = Duration::from_secs(1);
 /// connecting, and a grace period in which nobody is awaited.
 const PROMPT_ALLOWANCE: Duration = Duration::from_secs(5);
 
+/// `connect()` waits for a quarantine that ends within this time, as one does after a flush, or
+/// after a restart from which a process stays absent.
+const OUTLASTED: Duration = Duration::from_secs(5);
+
 /// How many causes are logged at most, since their text may differ each time.
 const CAUSES: usize = 8;
 
@@ -75,7 +79,10 @@ impl Startup {
 
     /// One attempt to connect, with all checks of the server.
     pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Arc<Queue>>> {
-        Box::pin(async move { self.connect_by(&Dialer::new(&self.config)?).await })
+        let outlasts_quarantine = self.config.outlasts_quarantine;
+        Box::pin(
+            async move { self.connect_by(&Dialer::new(&self.config)?, outlasts_quarantine).await },
+        )
     }
 
     /// The same in the background. If it takes too long for a call, it says so, and goes on.
@@ -96,10 +103,19 @@ impl Startup {
                 .send_if_modified(|failure| failure.is_none() && failure.replace(error).is_none());
             pending().await
         };
-        select(self.connect_by(&dialer), pin!(allowance)).await.factor_first().0
+        // A call that waits for this attempt has a deadline of its own.
+        let outlasts_quarantine = false;
+        select(self.connect_by(&dialer, outlasts_quarantine), pin!(allowance))
+            .await
+            .factor_first()
+            .0
     }
 
-    fn connect_by<'a>(&'a self, dialer: &'a Arc<Dialer>) -> BoxFuture<'a, Result<Arc<Queue>>> {
+    fn connect_by<'a>(
+        &'a self,
+        dialer: &'a Arc<Dialer>,
+        outlasts_quarantine: bool,
+    ) -> BoxFuture<'a, Result<Arc<Queue>>> {
         Box::pin(async move {
             let config = &self.config;
             // A request may still reach the server this long after it was sent.
@@ -120,11 +136,14 @@ impl Startup {
             if config.quarantine().is_some() {
                 // A server that has just restarted is in quarantine, mostly for two seconds, and
                 // would refuse the first lock.
-                let until = core.runtime.now() + SHORT_QUARANTINE;
+                let connected = core.runtime.now();
                 for registration in
                     core.nodes.reached().await.iter().filter_map(|it| it.registration())
                 {
-                    registration.wait_for_short_grace(until).await;
+                    registration.wait_for_short_grace(connected + SHORT_QUARANTINE).await;
+                    if outlasts_quarantine {
+                        registration.outlast_quarantine(connected + OUTLASTED).await;
+                    }
                 }
             }
             let queue = self.connected.get_or_init(|| Queue::new(core));

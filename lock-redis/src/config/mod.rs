@@ -75,6 +75,8 @@ pub struct RedisConfig {
     max_ttl: Option<Duration>,
     quarantined: bool,
     pub(crate) full_quarantine: bool,
+    /// Whether `connect` waits for more than the shortest quarantines.
+    pub(crate) outlasts_quarantine: bool,
     pub(crate) quarantine_margin: Duration,
     pub(crate) runtime: Runtime,
     /// `None` outside of a simulation.
@@ -125,6 +127,7 @@ impl RedisConfig {
             max_ttl: None,
             quarantined: true,
             full_quarantine: false,
+            outlasts_quarantine: true,
             quarantine_margin: Duration::from_secs(12),
             runtime: Runtime::background(),
             machine: None,

@@ -36,8 +36,8 @@ impl Again {
     pub(crate) fn error(self) -> Error {
         let message = match self {
             Self::Unsent => "the connection failed before this was sent",
-            Self::Outdated => "the server has restarted each time it is asked",
-            Self::TooEarly => "the server restarted, and extends no lease yet",
+            Self::Outdated => "the server has restarted or was flushed each time it was asked",
+            Self::TooEarly => "the server restarted or was flushed, and extends no lease yet",
             Self::Overloaded => "more locks are requested than the server answers in time",
         };
         unavailable(message).with_source(self)

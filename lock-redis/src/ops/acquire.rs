@@ -73,7 +73,7 @@ impl Core {
         let called = asking.await?;
         // An earlier copy may have been granted. During a grace period that can't be known.
         if called.repeated && is_closed(&called.answer.acquired) {
-            let message = "the server restarted before the answer came";
+            let message = "the server restarted or was flushed before the answer came";
             return Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, message));
         }
         Ok(called)

@@ -13,7 +13,7 @@ pub(super) fn write(log: Log, server: &ConnectionAddr, keyspace: &Keyspace) {
             observe::backend::quarantine(left);
             observe::info!(
                 server,
-                "the server restarted, or is used for the first time: new locks wait until processes that may hold some are back"
+                "the server restarted, was flushed, or is used for the first time: new locks wait until processes that may hold some are back"
             );
         }
         Log::StillClosed(left) => observe::backend::quarantine_left(left),

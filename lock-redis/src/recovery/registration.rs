@@ -23,13 +23,17 @@ use crate::{
     config::RedisConfig,
     connection::{Address, Epoch},
     key::Keyspace,
-    timing::{GRACE, REGISTERED_LONGER, SHORTEST_GRACE},
+    timing::{GRACE, PROMPT_ROUND_TRIP, REGISTERED_LONGER, SHORTEST_GRACE},
     watch,
 };
 
 /// The grace period after a restart is usually shorter than this, so connecting and extending wait
 /// for its end.
 pub(crate) const SHORT_QUARANTINE: Duration = SHORTEST_GRACE.saturating_add(GRACE);
+
+/// How long it may take to reclaim for the absent processes when they are due, and to learn that
+/// the server has opened.
+const TO_OPEN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct Registration {
@@ -279,6 +283,20 @@ impl Registration {
     pub(crate) async fn wait_for_short_grace(&self, until: Timestamp) {
         let until = self.with(|server, _| server.short_grace_ends(until, self.now()));
         self.wait_for(until, |grants| *grants != Grants::Soon).await;
+    }
+
+    /// Waits until the quarantine is over, provided that it is going to end by `latest`.
+    pub(crate) async fn outlast_quarantine(&self, latest: Timestamp) {
+        // Its end is known only when the other processes have brought the manifests of the absent.
+        let all_are_back = self.with(|server, _| server.epoch.began()) + SHORTEST_GRACE;
+        if self.wait_until_open(all_are_back).await {
+            return;
+        }
+
+        let end = self.now() + self.remaining_grace();
+        if end <= latest + PROMPT_ROUND_TRIP {
+            self.wait_until_open(end + TO_OPEN).await;
+        }
     }
 
     async fn wait_for(&self, until: Timestamp, is_wanted: fn(&Grants) -> bool) -> bool {

@@ -144,7 +144,7 @@ pub(crate) fn answered(
     let HeartbeatReply::Registered(mut reply) = reply else {
         // The connections are replaced, and the new ones find the next epoch.
         cx.server.epoch.advance(Phase::Over);
-        return Err(unavailable("the server restarted a moment ago"));
+        return Err(unavailable("the server restarted or was flushed a moment ago"));
     };
     if !cx.server.epoch.has_answer() {
         meet_epoch(cx, &reply, heartbeat.sent);

@@ -1,6 +1,7 @@
 //! A server that may have lost data: who holds something says so again, and new locks come a second
 //! later.
 
+mod connecting;
 mod doubt;
 mod drill;
 mod failover;
