@@ -43,6 +43,9 @@ impl RedisBackend {
     /// [`RedisConfig`]. [`RedisConfig::new`] lists the forms of a url. If the server is a node of a
     /// Cluster, this connects to all primaries.
     ///
+    /// A server that is new, has restarted or was flushed grants no locks during its quarantine. If
+    /// that is going to end within 5 s, this waits for it, so that a first try succeeds.
+    ///
     /// # Errors
     /// - [`Invalid`](leasehold::ErrorKind::Invalid): the url can't be parsed, or a setting is out
     ///   of bounds.

@@ -8,17 +8,27 @@ use std::{future::ready, time::Duration};
 use futures::{
     FutureExt as _, Stream, StreamExt as _, future::select_ok, stream::FuturesUnordered,
 };
-use leasehold::{Error, Result, observe};
+use leasehold::{Error, Result, Timestamp, observe};
 use redis::ConnectionAddr;
 
 use super::{cluster::Cluster, report::Report, round::Round};
 use crate::{
-    connection::Commands,
-    timing::{BEAT, PROMPT_ROUND_TRIP},
+    connection::{Commands, Socket},
+    timing::PROMPT_ROUND_TRIP,
 };
 
 /// How long the connections that exist have for their answers before any node gets a knock.
 const HEAD_START: Duration = PROMPT_ROUND_TRIP.saturating_mul(2);
+
+/// For how long an informant is kept. Its address may lead to another node by then.
+const INFORMANT_LIFETIME: Duration = Duration::from_secs(10);
+
+/// A connection that a search has made, and that the next searches use too.
+pub(super) struct Informant {
+    address: ConnectionAddr,
+    socket: Socket,
+    until: Timestamp,
+}
 
 impl Cluster {
     /// Asks one node, on a new connection that is not kept.
@@ -32,6 +42,7 @@ impl Cluster {
         &'a self,
         addresses: &'a [ConnectionAddr],
     ) -> Round<'a, impl Stream<Item = Report> + Unpin + Send + 'a> {
+        self.dismiss_informants();
         let asking: FuturesUnordered<_> =
             addresses.iter().map(|address| self.ask_sparingly(address)).collect();
         let reports = asking.filter_map(|report| {
@@ -54,11 +65,7 @@ impl Cluster {
             self.runtime().sleep(HEAD_START).await;
             self.dialer.knock(at).await;
             let socket = self.dialer.open(at, None).await?;
-            {
-                let informants = &mut self.state.lock().informants;
-                informants.retain(|(address, _)| address != at);
-                informants.push((at.clone(), socket.clone()));
-            }
+            self.keep_informant(at.clone(), socket.clone());
             self.ask_on(&socket.commands, at).await
         };
 
@@ -73,17 +80,22 @@ impl Cluster {
         let mut connections: Vec<_> = links.map(|link| link.commands().clone()).collect();
 
         let state = self.state.lock();
-        let informant = state.informants.iter().find(|(address, _)| address == at);
-        connections.extend(informant.map(|(_, socket)| socket.commands.clone()));
+        let informant = state.informants.iter().find(|informant| informant.address == *at);
+        connections.extend(informant.map(|informant| informant.socket.commands.clone()));
         connections
     }
 
-    /// Closes the connections that searches have made, unless a search has run lately.
+    fn keep_informant(&self, address: ConnectionAddr, socket: Socket) {
+        let until = self.runtime().now() + INFORMANT_LIFETIME;
+        let informants = &mut self.state.lock().informants;
+        informants.retain(|earlier| earlier.address != address);
+        informants.push(Informant { address, socket, until });
+    }
+
+    /// Closes the informants whose time is over.
     pub(super) fn dismiss_informants(&self) {
-        let Ok(searched) = self.searched.try_lock() else { return };
-        if searched.is_none_or(|ended| self.runtime().now().since(ended) >= BEAT) {
-            self.state.lock().informants.clear();
-        }
+        let now = self.runtime().now();
+        self.state.lock().informants.retain(|informant| now < informant.until);
     }
 
     async fn ask_on(&self, commands: &Commands, at: &ConnectionAddr) -> Result<Report> {

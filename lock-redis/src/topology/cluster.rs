@@ -10,13 +10,9 @@ use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use leasehold::{__internal::Mutex, Error, ErrorKind, Result, Runtime, Timestamp, timeout_at};
 use redis::ConnectionAddr;
 
-use super::slots::Map;
+use super::{asking::Informant, slots::Map};
 use crate::{
-    config::RedisConfig,
-    connection::{Dialer, Socket},
-    error::unavailable,
-    key::SLOTS,
-    node::Node,
+    config::RedisConfig, connection::Dialer, error::unavailable, key::SLOTS, node::Node,
     recovery::Process,
 };
 
@@ -51,9 +47,8 @@ pub(super) struct State {
     pub(super) earlier_epochs: u64,
     /// What a majority of the primaries has last said of each shard, by its number.
     pub(super) named: BTreeMap<usize, Named>,
-    /// The connections that searches have made, at most one to each node. They are kept until the
-    /// outage is over.
-    pub(super) informants: Vec<(ConnectionAddr, Socket)>,
+    /// At most one for each address.
+    pub(super) informants: Vec<Informant>,
 }
 
 /// What a majority of the primaries has last said of a shard.

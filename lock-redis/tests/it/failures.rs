@@ -176,8 +176,8 @@ async fn a_silent_server_makes_the_effect_unknown_and_giving_the_id_up_leaves_no
             let error = backend.try_acquire(&request).await.unwrap_err();
             assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
             if is_long {
-                // Longer than a connection may be silent.
-                backend.runtime().sleep(Duration::from_secs(6)).await;
+                // Longer than a connection may be silent, even with its whole server.
+                backend.runtime().sleep(Duration::from_secs(32)).await;
             }
         })
         .await;

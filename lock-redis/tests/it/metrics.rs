@@ -99,12 +99,13 @@ async fn a_server_in_quarantine_counts_and_says_for_how_long() {
     observe::describe();
     let server = RedisServer::start();
     let config = leasehold_redis::RedisBackend::builder(server.url()).lanes(4);
-    let config = config.max_ttl(Duration::from_secs(4)).quarantine_margin(Duration::ZERO);
+    let config = config.max_ttl(Duration::from_secs(6)).quarantine_margin(Duration::ZERO);
+    // That is more than `connect` outlasts.
     let _idle = config.full_quarantine().runtime(support::runtime()).connect().await.unwrap();
     let mut seen = Seen::of(&recorder);
     assert_eq!(seen.count("leasehold_quarantines_total"), 1);
     let left = seen.gauges["leasehold_quarantine_seconds"];
-    assert!((1.0..=4.1).contains(&left), "{left}");
+    assert!((3.0..=6.2).contains(&left), "{left}");
     eventually("it is over, though no lock is asked for", async || {
         seen.look().gauges["leasehold_quarantine_seconds"] == 0.0
     })

@@ -1,4 +1,4 @@
-//! The rule by which a stall costs the servers few handshakes, however long it lasts.
+//! The rule by which a stall costs the servers few handshakes.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(super) fn too_many(facts: &Facts<'_>, run: &Run) -> Option<String> {
     }
     let during = Time::from_nanos(stall.from_ns)..Time::from_nanos(stall.to_ns) + SETTLING;
 
-    let allowed = allowance(facts);
+    let allowed = allowance(facts, during.end - during.start);
     facts.pages.processes.iter().find_map(|&((client, _), started, ended)| {
         let was_connected = started + SETTLING <= during.start;
         let is_its = |(at, by): &&(Time, u32)| *by == client && during.contains(at) && *at < ended;
@@ -33,17 +33,18 @@ pub(super) fn too_many(facts: &Facts<'_>, run: &Run) -> Option<String> {
     })
 }
 
-/// How many handshakes a process may need.
-fn allowance(facts: &Facts<'_>) -> usize {
+/// How many handshakes a process may need in this time.
+fn allowance(facts: &Facts<'_>, time: Duration) -> usize {
     let site = facts.site;
     let primaries = if matches!(site.setup, Setup::Cluster | Setup::Quorum) { 3 } else { 1 };
 
     // The lanes and the subscription follow a failover. They are made again when the successor
     // gets its first replica.
     let for_a_successor = if facts.seen.has_failed_over() { 2 * (site.lanes + 1) } else { 0 };
-    // While a Cluster is down, each of its nodes is asked.
+    // While a Cluster is down, each of its nodes is asked, on a new connection every 10 s.
     let nodes = primaries * (1 + site.replicas as usize);
-    let for_searches = if site.setup == Setup::Cluster { nodes } else { 0 };
+    let renewals = usize::try_from(time.as_secs().div_ceil(10)).unwrap_or_default();
+    let for_searches = if site.setup == Setup::Cluster { nodes * renewals } else { 0 };
 
     FOR_THE_POOL + for_a_successor + for_searches
 }

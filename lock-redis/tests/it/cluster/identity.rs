@@ -47,6 +47,8 @@ async fn another_cluster_at_a_known_address_is_not_used_while_a_known_node_answe
     drop_connections(&seed.server);
     let asked = stranger.server.calls("cluster|info");
     eventually("searches have found the other Cluster", async || {
+        // The known node answers late, or else no search would dial another.
+        own.nodes[1].server.command(&["CLIENT", "PAUSE", "500"]);
         let error = backend.try_acquire(&exclusive("b")).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         stranger.server.calls("cluster|info") > asked + 2

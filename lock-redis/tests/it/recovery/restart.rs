@@ -132,7 +132,7 @@ async fn a_process_that_holds_nothing_is_not_registered() {
 #[tokio::test]
 async fn a_full_quarantine_waits_for_every_lease_there_can_have_been() {
     let server = RedisServer::start();
-    let config = || config(&server).max_ttl(SECOND * 3).quarantine_margin(SECOND).full_quarantine();
+    let config = || config(&server).max_ttl(SECOND * 5).quarantine_margin(SECOND).full_quarantine();
     let backend = config().connect().await.unwrap();
     let began = backend.runtime().now();
     let reason = held(&backend, &lease("k", 1)).await;
