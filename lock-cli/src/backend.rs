@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use leasehold::{Config, Error, LockBackend, Locker};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
-use leasehold_redis::{__internal::outwaiting_stalls, RedisBackend, RedisConfig};
+use leasehold_redis::{__internal::for_the_command, RedisBackend, RedisConfig};
 
 use crate::{server::Kind, status::say};
 
@@ -36,7 +36,7 @@ impl Settings {
 
     pub(crate) async fn connect(&self) -> Result<Backend, Error> {
         Ok(match self.clone() {
-            Self::Redis(config) => Backend::Redis(outwaiting_stalls(*config).connect().await?),
+            Self::Redis(config) => Backend::Redis(for_the_command(*config).connect().await?),
             Self::Postgres(config) => Backend::Postgres(config.connect().await?),
         })
     }

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use leasehold::Locker;
-use leasehold_redis::UnsafeSettings;
+use leasehold_redis::{__internal::for_the_command, UnsafeSettings};
 use serde::Serialize;
 
 use crate::{
@@ -42,7 +42,8 @@ pub(crate) async fn check(args: &Check, server: &Server) -> Result<u8, Failure> 
         Settings::Redis(config) => {
             // Otherwise the connection to an unfit server would be refused before its findings are
             // shown.
-            let backend = config.unsafe_settings(UnsafeSettings::Ignore).connect().await?;
+            let backend =
+                for_the_command(config.unsafe_settings(UnsafeSettings::Ignore)).connect().await?;
             let found = backend.preflight().await;
             Backend::Redis(backend.clone()).warn_of_quarantine().await;
             let _holds_nothing = Locker::new(backend).shutdown(LAST_WORDS).await;

@@ -1,5 +1,5 @@
-//! What only the testkit uses, to run this backend in its simulator. It is no part of the
-//! interface, and can change in any release: the testkit requires exactly its own version.
+//! What only the testkit and the command use. It is no part of the interface, and can change in any
+//! release: they require exactly their own version.
 
 use std::sync::Arc;
 
@@ -8,10 +8,12 @@ use leasehold::__internal::Timeout;
 use crate::config::RedisConfig;
 pub use crate::config::{Machine, Socket};
 
-/// The same settings for the command: a single call waits for its answer while the server is seen
-/// to hold it back, as in a pause of writes. A `response_timeout` that the user has set still
-/// holds.
-pub const fn outwaiting_stalls(mut config: RedisConfig) -> RedisConfig {
+/// The same settings for the command, whose options say how long it waits.
+///
+/// `connect` waits only for the shortest quarantines. A single call waits for its answer while the
+/// server is seen to hold it back, as in a pause of writes, unless `response_timeout` is set.
+pub const fn for_the_command(mut config: RedisConfig) -> RedisConfig {
+    config.outlasts_quarantine = false;
     config.outwaits_stalls = matches!(config.response_timeout, Timeout::Default(_));
     config
 }
@@ -19,12 +21,5 @@ pub const fn outwaiting_stalls(mut config: RedisConfig) -> RedisConfig {
 /// The same settings for a process on a simulated machine.
 pub fn on_machine(mut config: RedisConfig, machine: Arc<dyn Machine>) -> RedisConfig {
     config.machine = Some(machine);
-    config
-}
-
-/// The same settings for the command, whose options say how long it waits: `connect` waits only
-/// for the shortest quarantines.
-pub const fn connecting_briefly(mut config: RedisConfig) -> RedisConfig {
-    config.outlasts_quarantine = false;
     config
 }

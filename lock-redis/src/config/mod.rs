@@ -65,7 +65,7 @@ pub struct RedisConfig {
     pub(crate) prefix: String,
     pub(crate) lanes: usize,
     pub(crate) response_timeout: Timeout,
-    /// See [`outwaiting_stalls`](crate::__internal::outwaiting_stalls).
+    /// See [`for_the_command`](crate::__internal::for_the_command).
     pub(crate) outwaits_stalls: bool,
     pub(crate) connection_timeout: Timeout,
     pub(crate) user_timeout: Timeout,
