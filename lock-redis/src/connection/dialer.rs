@@ -157,6 +157,7 @@ impl Dialer {
             };
             socket.commands.ask(command).await.map_err(error::command)?;
             self.note_first_answer(&socket);
+            socket.commands.patience().note_established();
             Ok(socket)
         };
         let shares = self.sentinels_share_login.load(Ordering::Relaxed);

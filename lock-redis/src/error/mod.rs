@@ -137,6 +137,9 @@ pub(crate) fn connecting_to(address: &str, error: Error) -> Error {
 /// The code of [`node_of_a_cluster`].
 pub(crate) const CLUSTER: &str = "CLUSTER";
 
+/// The code of the error for a promoted server whose epoch may not begin yet.
+pub(crate) const UNCONFIRMED: &str = "UNCONFIRMED";
+
 /// The error for a server that was taken for a single one, and is a node of a Cluster.
 pub(crate) fn node_of_a_cluster() -> Error {
     let message = "the server has become a node of a Cluster: connect again to use the Cluster";

@@ -59,7 +59,17 @@ struct State {
     latency: Duration,
     /// Until when the server counts as slow.
     slow_until: Timestamp,
+    /// Whether connecting is over, so that the connection is worth keeping through a stall.
+    is_established: bool,
     diagnosis: Diagnosis,
+}
+
+impl State {
+    /// Whether the server is the cause of a silence, so that the connection is kept.
+    fn excuses_silence(&self, now: Timestamp) -> bool {
+        let awaits_server = self.is_established && self.diagnosis == Diagnosis::ServerIsSilent;
+        awaits_server || self.diagnosis.waits_for_server(now)
+    }
 }
 
 impl Patience {
@@ -123,8 +133,7 @@ impl Patience {
             let state = self.state();
             let before = mem::replace(&mut answers, state.answers);
             silence = if answers == before { silence + self.step } else { Duration::ZERO };
-            let is_excused =
-                silence < LONGEST_STALL && state.diagnosis.excuses_silence(clock.now());
+            let is_excused = silence < LONGEST_STALL && state.excuses_silence(clock.now());
             if silence >= limit && !is_excused {
                 break;
             }
@@ -169,6 +178,12 @@ impl Patience {
     /// as that to a login.
     pub fn note_latency(&self, latency: Duration) {
         self.state.lock().latency = latency;
+    }
+
+    /// Records that connecting is over. Until then a server that answers no knock is given up after
+    /// the usual silence, since the next attempt may find its successor.
+    pub fn note_established(&self) {
+        self.state.lock().is_established = true;
     }
 
     /// Records that the connection has broken. Its error may have come late, but was no answer: the

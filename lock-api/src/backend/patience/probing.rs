@@ -51,12 +51,7 @@ impl Diagnosis {
         }
     }
 
-    /// Whether the server is the cause of the silence, so that the connection is worth keeping.
-    pub(super) fn excuses_silence(self, now: Timestamp) -> bool {
-        self == Self::ServerIsSilent || self.waits_for_server(now)
-    }
-
-    fn waits_for_server(self, now: Timestamp) -> bool {
+    pub(super) fn waits_for_server(self, now: Timestamp) -> bool {
         matches!(self, Self::WaitsForServer { until } if now < until)
     }
 }
@@ -247,6 +242,7 @@ mod tests {
         for latency in [Duration::ZERO, SECOND * 3] {
             for (knock, tenths) in [(NEVER, 300), (SECOND / 10, 40)] {
                 let patience = &Patience::new(DEFAULT);
+                patience.note_established();
                 patience.note_latency(latency);
                 let refused_probe = |_| async move {
                     patience.await_knock(runtime.clock(), runtime.sleep(knock)).await;
@@ -262,6 +258,8 @@ mod tests {
         let runtime = Runtime::tokio();
         let patience = Patience::new(DEFAULT);
         let knock = |_| patience.await_knock(runtime.clock(), pending::<()>());
+        assert_eq!(wait(&patience, NEVER, knock).await.1, 40, "as long as it is connecting");
+        patience.note_established();
         wait(&patience, SECOND, knock).await;
 
         let began = runtime.now();

@@ -6,13 +6,12 @@ use redis::Value;
 
 use super::{
     context::{Context, Request, get},
-    heartbeat::UNCONFIRMED,
     notice::Notice,
     report::{self, ReportPart},
     statement::Reason,
 };
 use crate::{
-    error::unavailable,
+    error::{UNCONFIRMED, unavailable},
     recovery::server::{KnownEpoch, Origin, Phase},
     reply,
 };

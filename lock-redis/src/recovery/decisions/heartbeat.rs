@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     args::micros,
-    error::{is_migrating, unavailable},
+    error::{UNCONFIRMED, is_migrating, unavailable},
     info::field,
     recovery::{
         leases::Covered,
@@ -27,9 +27,6 @@ use crate::{
 
 /// If the migration of a slot takes longer than this, it was interrupted.
 const MAX_MIGRATION: Duration = Duration::from_secs(2);
-
-/// The code of the error for a promoted server whose epoch may not begin yet.
-pub(super) const UNCONFIRMED: &str = "UNCONFIRMED";
 
 pub(super) fn prepare(cx: &mut Context<'_>, reason: Reason) -> Call<Box<Heartbeat>> {
     let [term, term_beside_replicas] = next_entry(cx, reason);
