@@ -65,10 +65,13 @@ struct State {
 }
 
 impl State {
-    /// Whether the server is the cause of a silence, so that the connection is kept.
+    /// Whether the server may be the cause of a silence, so that the connection is kept.
     fn excuses_silence(&self, now: Timestamp) -> bool {
-        let awaits_server = self.is_established && self.diagnosis == Diagnosis::ServerIsSilent;
-        awaits_server || self.diagnosis.waits_for_server(now)
+        match self.diagnosis {
+            Diagnosis::ServerIsSilent => self.is_established,
+            Diagnosis::PassedOver { until } | Diagnosis::WaitsForServer { until } => now < until,
+            Diagnosis::None | Diagnosis::Dead => false,
+        }
     }
 }
 

@@ -29,6 +29,10 @@ const SUSPICION_FACTOR: u32 = 3;
 /// The shortest [`respite`]. The longest is a [`DIAL_INTERVAL`].
 const MIN_RESPITE: Duration = Duration::from_millis(50);
 
+/// After a stall, Redis refuses the knocks first, and answers commands only when it has run all
+/// that have piled up. For this long after a knock, only a probe can end a connection.
+const CATCHING_UP: Duration = Duration::from_secs(3);
+
 /// What knocks and probes have shown since the last answer on a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Diagnosis {
@@ -36,8 +40,9 @@ pub(super) enum Diagnosis {
     None,
     /// No knock is answered, so a new connection would do no better than this one.
     ServerIsSilent,
-    /// A knock was answered, and this connection has stayed silent.
-    PassedOver,
+    /// A knock was answered, and this connection has stayed silent. Its server may still be
+    /// catching up with a stall.
+    PassedOver { until: Timestamp },
     /// A probe sees that the server holds this connection's command back, or works on it.
     WaitsForServer { until: Timestamp },
     /// A probe has had the answer that this connection should have had first. That is final.
@@ -49,10 +54,6 @@ impl Diagnosis {
         if *self != Self::Dead {
             *self = next;
         }
-    }
-
-    pub(super) fn waits_for_server(self, now: Timestamp) -> bool {
-        matches!(self, Self::WaitsForServer { until } if now < until)
     }
 }
 
@@ -135,7 +136,7 @@ impl Patience {
         let began = clock.now();
         let answers = {
             let mut state = self.state.lock();
-            if state.diagnosis != Diagnosis::PassedOver {
+            if !matches!(state.diagnosis, Diagnosis::PassedOver { .. }) {
                 state.diagnosis.change_to(Diagnosis::ServerIsSilent);
             }
             state.answers
@@ -144,10 +145,14 @@ impl Patience {
         knock.await;
         respite(clock, clock.now().since(began) / 2).await;
 
+        // On a connection that was slow before, a late answer to a knock is no sign of a stall.
+        let was_prompt = self.is_suspicious(CATCHING_UP / 2);
+        let until = clock.now() + if was_prompt { CATCHING_UP } else { Duration::ZERO };
+
         let mut state = self.state.lock();
         let is_silent = state.answers == answers;
         if is_silent && state.diagnosis == Diagnosis::ServerIsSilent {
-            state.diagnosis = Diagnosis::PassedOver;
+            state.diagnosis = Diagnosis::PassedOver { until };
         }
         is_silent
     }
@@ -167,7 +172,7 @@ impl Patience {
     /// Whether a probe has just seen that this connection waits for its server.
     #[must_use]
     pub fn is_stalled(&self, now: Timestamp) -> bool {
-        self.state().diagnosis.waits_for_server(now)
+        matches!(self.state().diagnosis, Diagnosis::WaitsForServer { until } if now < until)
     }
 
     fn diagnose(&self, diagnosis: Diagnosis) {
@@ -238,9 +243,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_connection_is_kept_only_while_no_knock_is_answered() {
-        let runtime = &Runtime::tokio();
         for latency in [Duration::ZERO, SECOND * 3] {
             for (knock, tenths) in [(NEVER, 300), (SECOND / 10, 40)] {
+                // Its clock begins now, like that of `wait`.
+                let runtime = &Runtime::tokio();
                 let patience = &Patience::new(DEFAULT);
                 patience.note_established();
                 patience.note_latency(latency);
@@ -251,6 +257,20 @@ mod tests {
                 assert_eq!(wait(patience, NEVER, refused_probe).await.1, tenths);
             }
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_goes_on_after_a_long_stall_has_time_to_catch_up() {
+        let runtime = Runtime::tokio();
+        let patience = Patience::new(DEFAULT);
+        patience.note_established();
+
+        let stall_end = runtime.now() + SECOND * 15;
+        let probe = |_| async {
+            patience.await_knock(runtime.clock(), runtime.sleep_until(stall_end)).await;
+            pending().await
+        };
+        assert!(wait(&patience, SECOND * 17, probe).await.0);
     }
 
     #[tokio::test(start_paused = true)]

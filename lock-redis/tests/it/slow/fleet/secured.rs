@@ -78,15 +78,17 @@ async fn a_fleet_comes_back_to_a_starved_server_without_a_storm() {
     println!("a process costs each second: {commands} commands, {bytes} bytes, {micros} µs");
 
     for seconds in [2, 6, 15] {
-        let before = server.calls("hello");
+        server.command(&["CONFIG", "RESETSTAT"]);
         server.pause();
         runtime().sleep(SECOND * seconds).await;
         server.resume();
 
         let pause = fleet.recover(server).await;
-        let handshakes = server.calls("hello") - before;
+        let handshakes = server.calls("hello");
         println!("a stall of {seconds} s: a pause of {pause:?}, {handshakes} handshakes");
-        assert!(pause < SECOND * 5 && handshakes <= 20);
+        // A knock can be answered just before its connection is, and then leads to one probe.
+        assert!(pause < SECOND * 5 && handshakes <= size * 2);
+        assert!(named_connections(server) <= 20, "connections were given up");
     }
 
     server.restart_empty();
