@@ -48,15 +48,8 @@ impl Holds {
 
     /// Call this before `request` is sent. Its grant counts as missing if the returned value is
     /// dropped without an answer.
-    pub(crate) fn begin_call<'a>(&'a self, request: &'a AcquireRequest) -> OpenCall<'a> {
-        let has_hold = request.min_hold().is_some();
-        let earlier = if has_hold { self.delivery(request.id()) } else { None };
-
-        // A locker may give an id up before it drops the call, and then accepts no grant for it.
-        if has_hold && request.has_single_use_id() {
-            self.remember(request.id(), Delivery::Missing, Duration::MAX);
-        }
-        OpenCall { holds: self, request, earlier, delivery: Some(Delivery::Missing) }
+    pub(crate) const fn begin_call<'a>(&'a self, request: &'a AcquireRequest) -> OpenCall<'a> {
+        OpenCall { holds: self, request, delivery: Some(Delivery::Missing) }
     }
 
     fn remember(&self, id: LeaseId, delivery: Delivery, time: Duration) {
@@ -79,9 +72,7 @@ impl Holds {
 pub(crate) struct OpenCall<'a> {
     holds: &'a Holds,
     request: &'a AcquireRequest,
-    /// What earlier calls with this id have left.
-    earlier: Option<Delivery>,
-    /// What is recorded when the call ends. `None` if nothing can have been granted.
+    /// What is recorded when the call ends. `None` if this call was granted nothing.
     delivery: Option<Delivery>,
 }
 
@@ -91,14 +82,14 @@ impl OpenCall<'_> {
         self.delivery = match outcome {
             Ok(answer) if is_grant(answer) => Some(Delivery::Received),
             Err(error) if error.effect() == Effect::Unknown => Some(Delivery::Missing),
-            Ok(_) | Err(_) => self.earlier,
+            Ok(_) | Err(_) => None,
         };
     }
 }
 
 impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
-        let Self { holds, request, delivery, .. } = *self;
+        let Self { holds, request, delivery } = *self;
         let Some(hold) = request.min_hold() else { return };
         let id = request.id();
 
@@ -107,7 +98,7 @@ impl Drop for OpenCall<'_> {
                 holds.remember(id, Delivery::Missing, request.ttl().get() + MAX_TRANSIT);
             }
             // Nobody asks under such an id after its grant, so it takes no memory for its hold.
-            _ if request.has_single_use_id() => {
+            Some(Delivery::Received) if request.has_single_use_id() => {
                 holds.ids.lock().deliveries.remove(&id);
             }
             Some(Delivery::Received) => {

@@ -20,6 +20,7 @@ mod copies;
 mod cost;
 #[cfg(feature = "__slow_tests")]
 mod crowd;
+#[cfg(feature = "__slow_tests")]
 mod dropped;
 #[cfg(feature = "__slow_tests")]
 mod failover;
