@@ -126,8 +126,8 @@ async fn run_under_lease(
         .then(|| starting::start(program, &guard, runtime, signals, terms.kill_after));
     let ended = match started {
         None => Ok((End::Stopped { loss: Some(Loss::Expired), wholly: true }, None)),
-        Some(Ok(job)) => {
-            let watched = Watched::new(job, &guard, signals, terms, runtime);
+        Some(Ok(processes)) => {
+            let watched = Watched::new(processes, &guard, signals, terms, runtime);
             watched.until_end().await.map_err(|error| Failure::system("lost the command", &error))
         }
         Some(Err(failure)) if terms.min_hold.is_zero() => Err(failure),

@@ -10,7 +10,7 @@ use leasehold::{
 
 use super::{
     command,
-    system::{Job, Signals, check_program, check_shell_text},
+    system::{ProcessTree, Signals, check_program, check_shell_text},
     terms::Terms,
 };
 use crate::{
@@ -35,11 +35,12 @@ pub(super) fn start(
     runtime: &Runtime,
     signals: &Signals,
     kill_after: Duration,
-) -> Result<Job, Failure> {
+) -> Result<ProcessTree, Failure> {
     let command = command::command(program, guard);
     let name = command.as_std().get_program().to_string_lossy().into_owned();
     let left = || guard.valid_until().since(runtime.now());
-    Job::start(command, signals, kill_after, left).map_err(|error| not_started(name, &error))
+    ProcessTree::start(command, signals, kill_after, left)
+        .map_err(|error| not_started(name, &error))
 }
 
 fn not_started(name: impl Display, error: &io::Error) -> Failure {

@@ -5,7 +5,7 @@ use std::{io, process::ExitStatus, time::Duration};
 use leasehold::{Guard, Loss, Runtime, Timestamp};
 
 use super::{
-    system::{Job, Received, Signals},
+    system::{ProcessTree, Received, Signals},
     terms::Terms,
 };
 use crate::status::{self, say_aside};
@@ -39,7 +39,7 @@ pub(super) enum End {
 
 /// A command and its lease.
 pub(super) struct Watched<'a> {
-    job: Job,
+    processes: ProcessTree,
     guard: &'a Guard,
     signals: &'a mut Signals,
     terms: &'a Terms,
@@ -52,13 +52,13 @@ pub(super) struct Watched<'a> {
 
 impl<'a> Watched<'a> {
     pub(super) const fn new(
-        job: Job,
+        processes: ProcessTree,
         guard: &'a Guard,
         signals: &'a mut Signals,
         terms: &'a Terms,
         runtime: &'a Runtime,
     ) -> Self {
-        Self { job, guard, signals, terms, runtime, asked: None, hangup: None }
+        Self { processes, guard, signals, terms, runtime, asked: None, hangup: None }
     }
 
     /// Waits until the command ends, and stops it if its lease is about to end. Also returns the
@@ -68,7 +68,7 @@ impl<'a> Watched<'a> {
         let end = tokio::select! {
             biased;
             end = self.ends_itself() => match end? {
-                _ if self.job.was_overdue() => self.stop().await?,
+                _ if self.processes.was_overdue() => self.stop().await?,
                 end => end,
             },
             _loss = lost => self.stop().await?,
@@ -89,14 +89,14 @@ impl<'a> Watched<'a> {
             let line = format!("`{key}` stays locked until the rest of the command has ended");
             self.rest_ended(|_| {}, cut_off.then_some(line)).await;
         }
-        Ok(End::Itself { status, left: self.job.still_running() })
+        Ok(End::Itself { status, left: self.processes.still_running() })
     }
 
     /// Stops all processes of the command: with TERM, and with KILL when `kill_after` has passed or
     /// the lease is over.
     async fn stop(&mut self) -> io::Result<End> {
         if !self.guard.loss().is_some_and(leaves_no_time) {
-            self.job.stop();
+            self.processes.stop();
             let (time_is_up, ran_out) =
                 (self.runtime.sleep(self.terms.kill_after), ran_out(self.guard));
             let all_ended = async {
@@ -111,19 +111,19 @@ impl<'a> Watched<'a> {
                 ended = all_ended => ended?,
             }
         }
-        self.job.kill();
+        self.processes.kill();
         let key = &self.terms.key;
         let line =
             format!("the lock on `{key}` is lost, but a part of the command can't be stopped");
-        self.rest_ended(Job::kill, Some(line)).await;
+        self.rest_ended(ProcessTree::kill, Some(line)).await;
         self.first_ended().await?;
-        Ok(End::Stopped { loss: self.guard.loss(), wholly: self.job.knows_all() })
+        Ok(End::Stopped { loss: self.guard.loss(), wholly: self.processes.knows_all() })
     }
 
     /// Waits for the end of the first process.
     async fn first_ended(&mut self) -> io::Result<ExitStatus> {
         loop {
-            if let Some(status) = self.job.status()? {
+            if let Some(status) = self.processes.status()? {
                 // A signal to both may have ended the command before this process has looked.
                 while let Some(received) = self.signals.take() {
                     self.pass_on(received);
@@ -136,14 +136,14 @@ impl<'a> Watched<'a> {
 
     /// Waits until no process is left, and calls `again` while some are. If that takes long, prints
     /// `line` with their names.
-    async fn rest_ended(&mut self, again: fn(&mut Job), mut line: Option<String>) {
+    async fn rest_ended(&mut self, again: fn(&mut ProcessTree), mut line: Option<String>) {
         let long = self.runtime.now() + LONG;
         loop {
-            let left = self.job.still_running();
+            let left = self.processes.still_running();
             if left.is_empty() {
                 return;
             }
-            again(&mut self.job);
+            again(&mut self.processes);
             let is_long = self.runtime.now() >= long;
             if let Some(line) = line.take_if(|_| is_long) {
                 say_aside(format!("{line}: {}", left.join(", ")));
@@ -154,19 +154,19 @@ impl<'a> Watched<'a> {
     }
 
     /// Waits until a process may have ended, until a signal was passed on to the command, or until
-    /// the job must be looked after again.
+    /// the processes must be looked after again.
     async fn next_event(&mut self) {
-        let pause = self.runtime.sleep(self.job.supervise(self.guard, self.runtime));
+        let pause = self.runtime.sleep(self.processes.supervise(self.guard, self.runtime));
         tokio::select! {
             biased;
             received = self.signals.for_command() => self.pass_on(received),
-            () = self.job.changed() => {}
+            () = self.processes.changed() => {}
             () = pause => {}
         }
     }
 
     fn pass_on(&mut self, received: Received) {
-        self.job.pass_on(received);
+        self.processes.pass_on(received);
         if received.may_be_reload() {
             self.hangup = Some((received, self.runtime.now()));
         } else if received.is_ending() {

@@ -8,6 +8,6 @@ mod windows;
 #[cfg(unix)]
 pub(crate) use unix::guard;
 #[cfg(unix)]
-pub(super) use unix::{Job, Received, Signals, check_program, check_shell_text};
+pub(super) use unix::{ProcessTree, Received, Signals, check_program, check_shell_text};
 #[cfg(windows)]
-pub(super) use windows::{Job, Received, Signals, check_program, check_shell_text};
+pub(super) use windows::{ProcessTree, Received, Signals, check_program, check_shell_text};

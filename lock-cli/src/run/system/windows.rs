@@ -82,9 +82,9 @@ impl Received {
 }
 
 /// A running command, with what it started.
-pub(in crate::run) struct Job(Box<dyn ChildWrapper>);
+pub(in crate::run) struct ProcessTree(Box<dyn ChildWrapper>);
 
-impl Job {
+impl ProcessTree {
     /// Starts the command.
     pub(in crate::run) fn start(
         command: Command,
@@ -97,7 +97,7 @@ impl Job {
 
     /// How its first process has ended, if it has.
     pub(in crate::run) fn status(&mut self) -> io::Result<Option<ExitStatus>> {
-        // The job itself ends with the last process.
+        // The job object itself ends with the last process.
         self.0.inner_mut().try_wait()
     }
 
@@ -121,12 +121,12 @@ impl Job {
         match never {}
     }
 
-    /// Ends all of the job. There is no way to ask first.
+    /// Ends all processes of the command. There is no way to ask first.
     pub(in crate::run) fn stop(&mut self) {
         self.kill();
     }
 
-    /// Ends all of the job.
+    /// Ends all processes of the command.
     pub(in crate::run) fn kill(&mut self) {
         let _nobody_is_left = self.0.start_kill();
     }

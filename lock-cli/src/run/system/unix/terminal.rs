@@ -1,7 +1,7 @@
 //! The terminal's requests to stop this process.
 //!
 //! A stopped process renews nothing. So while a command runs, a request is only noted, and the
-//! [job](super::job) stops the whole command first.
+//! [process tree](super::process_tree) stops the whole command first.
 
 use std::{
     io,

@@ -35,7 +35,7 @@ use crate::run::watching::LOOK;
 const TO_STOP: Duration = Duration::from_secs(1);
 
 /// A running command, with the processes that it has started.
-pub(in crate::run) struct Job {
+pub(in crate::run) struct ProcessTree {
     first: Pid,
     /// How the first process has ended. From then on its number may belong to another one.
     status: Option<ExitStatus>,
@@ -55,7 +55,7 @@ pub(in crate::run) struct Job {
     is_stopped: bool,
 }
 
-impl Job {
+impl ProcessTree {
     /// Starts the command. With a terminal, it stays in the process group of this process: in its
     /// own group, it would be stopped when it reads from the terminal.
     ///
