@@ -33,6 +33,19 @@ use crate::{
 ///
 /// All tasks share one connection: what they ask during a call is sent together as the next one. A
 /// lost connection is made again. Cloning is cheap, and the connection ends with the last clone.
+///
+/// ```no_run
+/// use leasehold::Locker;
+/// use leasehold_postgres::PostgresBackend;
+///
+/// # async fn charge(_: leasehold::FencingToken) -> std::io::Result<()> { Ok(()) }
+/// # async fn f() -> Result<(), Box<dyn std::error::Error>> {
+/// let locker = Locker::new(PostgresBackend::connect("postgres://shop@db/shop").await?);
+///
+/// let order = locker.lock("order:123").keep_alive();
+/// order.with(async |lease| charge(lease.token()).await).await??;
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct PostgresBackend {
     pipeline: Arc<Pipeline>,
@@ -58,12 +71,13 @@ impl PostgresBackend {
         Self::builder(url).connect().await
     }
 
-    /// The default settings, to be changed before connecting.
+    /// The default settings, to be changed before connecting. The same as [`PostgresConfig::new`].
     pub fn builder(url: impl Into<String>) -> PostgresConfig {
         PostgresConfig::new(url)
     }
 
-    /// Checks in one round trip that the server answers and is the primary, for a readiness probe.
+    /// Checks in one round trip that the server answers and is the primary.
+    /// [`Locker::health`](leasehold::Locker::health) does that on any backend, within its timeout.
     ///
     /// # Errors
     /// The server can't be reached, does not answer, or is not fit for locks.
@@ -177,7 +191,7 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn check_health(&self) -> Result<HealthReport> {
-        self.health().await.map(|it| HealthReport::new(it.round_trip, it.quarantine))
+        self.health().await.map(|health| HealthReport::new(health.round_trip, health.quarantine))
     }
 
     fn fence_name(&self, key: &LockKey) -> String {
@@ -231,6 +245,7 @@ impl BatchBackend for PostgresBackend {
         let runtime = self.runtime();
         let late = Error::no_answer("extend", deadline.since(runtime.now()));
         let mut answers = vec![Err(late); leases.len()];
+
         let each = leases.iter().zip(&mut answers).map(|(lease, answer)| async move {
             let is_patient = true;
             *answer = self.prolong(&lease.key, lease.id, lease.ttl, is_patient).await;
@@ -287,11 +302,13 @@ impl AdminBackend for PostgresBackend {
             key.ok_or_else(|| cursor.refused())
         });
         let after = after.transpose()?.unwrap_or_default();
+
         let page = Some(Page { prefix: request.prefix(), after, page: request.page() });
         let listed = match self.pipeline.call(Op { page, ..Op::named("list") }).await? {
             Answer::Page(listed) => listed,
             other => return Err(unexpected(&other)),
         };
+
         let last = listed.get(request.page() - 1);
         let next = last.map(|(key, _)| Cursor::new(format!("{CURSOR}{key}")));
         let keys = listed.iter().map(|(key, claims)| {

@@ -71,7 +71,7 @@ fn refuses_login(error: &Error) -> bool {
     error.kind() == ErrorKind::Denied && !matches!(error.code(), Some("42501" | "3D000"))
 }
 
-/// The server said why.
+/// The error for a refusal by the server, whose SQLSTATE decides kind and effect.
 fn refused(error: &DbError) -> Error {
     let code = error.code().code();
     let kind = match (code, code.get(..2).unwrap_or_default()) {
@@ -80,13 +80,16 @@ fn refused(error: &DbError) -> Error {
         // The schema, or a part of it, was dropped.
         ("42883" | "42P01" | "42703" | "42704" | "P0002", _) | (_, "3F") => ErrorKind::Unsupported,
         // PgBouncer has one code for all that it refuses.
-        ("08P01", _) if LASTING.iter().any(|it| error.message().contains(it)) => ErrorKind::Denied,
+        ("08P01", _) if LASTING.iter().any(|words| error.message().contains(words)) => {
+            ErrorKind::Denied
+        }
         // A statement of ours is wrong, or has failed on its data.
         (_, "0A" | "21" | "22" | "23" | "24" | "2D" | "2F" | "42" | "P0") => ErrorKind::Internal,
         // The connection, a read-only server, a conflict, resources, an operator, a provider's
         // quota.
         _ => ErrorKind::Unavailable,
     };
+
     // An error rolls the batch back. But some can also come after its commit, while other clients
     // are notified, and so can the end of the connection.
     let rolled_back = error.parsed_severity() == Some(Severity::Error)
@@ -119,7 +122,7 @@ pub(crate) fn leaves_connection_usable(error: &Error) -> bool {
     error.code().is_some_and(|code| !unusable.iter().any(|class| code.starts_with(class)))
 }
 
-/// With the code by which the server says the same of a whole batch.
+/// The error for a busy key. It has the SQLSTATE with which an old schema fails the whole batch.
 pub(crate) fn busy() -> Error {
     let message = "another transaction keeps the key locked";
     Error::new(ErrorKind::Unavailable, Effect::None, message).with_code("55P03")
@@ -132,7 +135,8 @@ pub(crate) fn is_about_standby(notice: &DbError) -> bool {
     notice.parsed_severity() == Some(Severity::Warning) && notice.file() == Some("syncrep.c")
 }
 
-/// The server goes on as if such a commit had succeeded, but a failover would undo it.
+/// The error for a commit that no standby has confirmed. The server goes on as if it had succeeded,
+/// but a failover would undo it.
 pub(crate) fn not_replicated(notice: &DbError) -> Error {
     let message = format!("no synchronous standby has confirmed the commit: {}", notice.message());
     Error::new(ErrorKind::Unavailable, Effect::Unknown, message).with_code(notice.code().code())

@@ -55,6 +55,7 @@ impl Inbox {
     pub(crate) fn subscribe(&self, id: LeaseId) -> Subscription<'_> {
         let [a, b, c, d, ..] = id.expose_bytes();
         let name = (u32::from_be_bytes([a, b, c, d]), self.count.fetch_add(1, Ordering::Relaxed));
+
         let woken = Arc::new(Notify::new());
         self.waiters.lock().insert(name, Arc::clone(&woken));
         Subscription { inbox: self, name, woken }

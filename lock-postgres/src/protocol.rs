@@ -93,7 +93,9 @@ impl<'a> Op<'a> {
             Mode::Exclusive => Some(0),
             Mode::Shared { limit } => limit.get(),
         };
-        let (hold, holder) = (request.min_hold().map(micros), request.holder().encode());
+
+        let hold = request.min_hold().map(micros);
+        let holder = request.holder().encode();
         Self {
             op,
             keys: request.keys().iter().map(LockKey::as_str).collect(),
@@ -198,7 +200,9 @@ const fn origin() -> Timestamp {
 impl Granted {
     pub(crate) fn grant(&self, ttl: Ttl) -> Grant {
         let age = Duration::from_micros(self.age.try_into().unwrap_or(0));
-        let (since, until) = (self.sent.before(age), (self.sent + ttl.get()).before(age));
+        let since = self.sent.before(age);
+        let until = (self.sent + ttl.get()).before(age);
+
         // Shorter only if the lease began before the origin of this process's clock.
         let ttl = Ttl::new(until.since(since)).unwrap_or(Ttl::MIN);
         Grant { token: self.token.0, ttl, since }

@@ -14,7 +14,7 @@ use crate::{
     error::unexpected,
     holds::Delivery,
     inbox::TICKET,
-    protocol::{Answer, By, Op},
+    protocol::{Answer, By, Held, Op},
 };
 
 /// The first waiter of a key asks at least this often: a third of a [`TICKET`].
@@ -44,75 +44,80 @@ async fn wait(
     request: &AcquireRequest,
     deadline: Timestamp,
 ) -> Result<Acquire> {
-    let (runtime, inbox) = (pipeline.runtime(), pipeline.inbox());
+    let runtime = pipeline.runtime();
+    let inbox = pipeline.inbox();
     let messages = inbox.subscribe(request.id());
+
     // On schema 1 each waiter must keep its own place, so it has a line to itself.
-    let (alone, mut has_ticket) = (Lines::new(TICKET), None);
+    let alone = Lines::new(TICKET);
     let mut line = None;
-    // How many wait ahead, and since when that is so.
-    let mut position: Option<(u16, Timestamp)> = None;
-    let (mut cause, mut failures, mut unsure) = (Cause::Other, 0, false);
-    let mut is_repeated = false;
+    let mut waiter = Waiter::default();
+    let mut cause = Cause::Other;
+
     loop {
         let left = deadline.since(runtime.now());
         let (by, priority) = match cause {
             Cause::Message => (By::Waiting(left), Priority::Usual),
-            Cause::Turn if has_ticket == Some(true) => (By::Polling(left), Priority::Waiting),
+            Cause::Turn if waiter.has_ticket == Some(true) => {
+                (By::Polling(left), Priority::Waiting)
+            }
             Cause::Turn | Cause::Other => (By::Waiting(left), Priority::Waiting),
         };
-        let op = Op { is_repeated, ..Op::request(request, &inbox.client, by) };
+        let op = Op { is_repeated: waiter.has_asked, ..Op::request(request, &inbox.client, by) };
         let answer = pipeline.call_as(priority, op).await;
-        is_repeated = true;
+        waiter.has_asked = true;
+
         let now = runtime.now();
         let (standing, pause) = match answer {
             Ok(Answer::Granted(granted)) => {
                 let grant = granted.grant(request.ttl());
-                if position.is_some() {
+                if waiter.position.is_some() {
                     observe::backend::handed_over(now.since(grant.since));
                 }
                 return Ok(Acquire::Granted(grant));
             }
             Ok(Answer::Held(held)) if left.is_zero() => return Ok(Acquire::TimedOut(held.into())),
             Ok(Answer::Held(held)) => {
-                let (ahead, kept) = (held.ahead.unwrap_or(0), held.kept);
-                if position.is_none() {
-                    observe::backend::queued(ahead.into());
-                }
-                if has_ticket.replace(kept.is_some()) != Some(kept.is_some()) {
+                // An upgrade from schema 1 moves the waiter into the line of its process.
+                let has_ticket = Some(held.kept.is_some());
+                if waiter.has_ticket != has_ticket {
+                    waiter.has_ticket = has_ticket;
                     line = None;
                 }
-                let moved = position.filter(|before| before.0 == ahead).map_or(now, |same| same.1);
-                (position, failures, unsure) = (Some((ahead, moved)), 0, true);
-                let usual = match inbox.receives.load(Ordering::Relaxed) {
+
+                let position = waiter.record_place(held.ahead.unwrap_or(0), now);
+                let usual_pause = match inbox.receives.load(Ordering::Relaxed) {
                     true => LONGEST_PAUSE,
-                    false => polling_pause(request, ahead, now.since(moved)),
+                    false => polling_pause(request, position.ahead, now.since(position.since)),
                 };
-                let found = Contention::from(held);
-                let pause = found.retry_after.map_or(usual, |ends| ends.min(usual));
-                match kept {
-                    Some(false) => (Standing::NewPlace(found), pause),
-                    _ => (Standing::SamePlace(found), pause),
-                }
+                standing_and_pause(held, usual_pause)
             }
             Ok(other) => return Err(unexpected(&other)),
-            // These are answers: the id has no place.
+            // These errors are answers of the server: the id has no place.
             Err(error)
                 if matches!(error.kind(), ErrorKind::IdReused | ErrorKind::LimitMismatch) =>
             {
                 return Err(error);
             }
             Err(error) => {
-                unsure |= error.effect() == Effect::Unknown;
+                waiter.may_have_place |= error.effect() == Effect::Unknown;
                 if left.is_zero() || !error.is_retryable() {
-                    return Err(if unsure { error.with_effect(Effect::Unknown) } else { error });
+                    return Err(match waiter.may_have_place {
+                        true => error.with_effect(Effect::Unknown),
+                        false => error,
+                    });
                 }
-                failures += 1;
-                (Standing::Failed(error), Backoff::default().delay(failures - 1, runtime.entropy()))
+
+                let pause = Backoff::default().delay(waiter.failures, runtime.entropy());
+                waiter.failures += 1;
+                (Standing::Failed(error), pause)
             }
         };
-        let lines = if has_ticket == Some(false) { &alone } else { &inbox.lines };
+
+        let lines = if waiter.has_ticket == Some(false) { &alone } else { &inbox.lines };
         let line = line.get_or_insert_with(|| lines.join(request.key(), deadline));
         line.answered(standing, now + pause);
+
         let next = async {
             tokio::select! {
                 biased;
@@ -125,6 +130,51 @@ async fn wait(
             .await
             .unwrap_or(Cause::Other);
     }
+}
+
+/// What a waiter knows from its calls so far.
+#[derive(Default)]
+struct Waiter {
+    has_asked: bool,
+    /// Whether one poll keeps all places of this process, as from schema 2 on. This and `position`
+    /// are `None` until the server has answered.
+    has_ticket: Option<bool>,
+    position: Option<Position>,
+    may_have_place: bool,
+    /// How many calls in a row have failed.
+    failures: u32,
+}
+
+/// How many wait ahead of a waiter, and since when that is so.
+#[derive(Clone, Copy)]
+struct Position {
+    ahead: u16,
+    since: Timestamp,
+}
+
+impl Waiter {
+    /// Records the server's answer that this waiter has a place behind so many others.
+    fn record_place(&mut self, ahead: u16, now: Timestamp) -> Position {
+        if self.position.is_none() {
+            observe::backend::queued(ahead.into());
+        }
+        self.may_have_place = true;
+        self.failures = 0;
+
+        let unchanged = self.position.filter(|before| before.ahead == ahead);
+        *self.position.insert(unchanged.unwrap_or(Position { ahead, since: now }))
+    }
+}
+
+/// What a refusal means for the line. The pause is shorter if the lease in the way ends sooner.
+fn standing_and_pause(held: Held, usual_pause: Duration) -> (Standing, Duration) {
+    let is_new_place = held.kept == Some(false);
+    let found = Contention::from(held);
+    let pause = found.retry_after.map_or(usual_pause, |ends| ends.min(usual_pause));
+
+    let standing =
+        if is_new_place { Standing::NewPlace(found) } else { Standing::SamePlace(found) };
+    (standing, pause)
 }
 
 /// Why a waiter asks.

@@ -26,7 +26,9 @@ async fn balance(pool: &PgPool, lease: &Lease) -> Result<i64, Error> {
     let mut transaction = begin_fenced(pool, lease).await?;
     let read = sqlx::query_scalar("SELECT balance FROM example_accounts WHERE id = 1");
     let balance = read.fetch_one(&mut *transaction).await?;
-    // Also after a read: a rollback would make the database forget that it has seen this token.
+
+    // Commit also after a read: a rollback would make the database forget that it has seen this
+    // token.
     transaction.commit().await?;
     Ok(balance)
 }
@@ -40,7 +42,9 @@ async fn set_balance(pool: &PgPool, lease: &Lease, balance: i64) -> Result<(), E
 
 /// Begins a transaction whose first statement is the fence.
 async fn begin_fenced(pool: &PgPool, lease: &Lease) -> Result<sqlx::PgTransaction<'static>, Error> {
-    let (name, token) = (lease.fence_name(), i64::try_from(lease.token().get())?);
+    let name = lease.fence_name();
+    let token = i64::try_from(lease.token().get())?;
+
     let mut transaction = pool.begin().await?;
     let fence = sqlx::query("SELECT leasehold.fence($1, $2)").bind(name).bind(token);
     fence.execute(&mut *transaction).await?;
@@ -60,21 +64,26 @@ async fn withdraw_twice(redis: &str, postgres: &str) -> Result<i64, Error> {
     sqlx::raw_sql(FENCE).execute(&pool).await?;
     sqlx::raw_sql(ACCOUNTS).execute(&pool).await?;
 
-    let first = locker.acquire("account:1").await?;
-    let (paused, seen_by_first) = (first.lease().clone(), balance(&pool, &first).await?);
-    first.release().await?; // as if the lease had ended during the pause
+    // The first holder reads, and then loses its lock. This is what a long pause does to a process.
+    let first = locker.lock("account:1").keep_alive().await?;
+    let paused = first.lease().clone();
+    let seen_by_first = balance(&pool, &first).await?;
+    first.finish().await?;
 
-    let second = locker.acquire("account:1").await?;
-    let seen_by_second = balance(&pool, &second).await?;
-    match set_balance(&pool, &paused, seen_by_first - 30).await {
-        Err(error) if is_stale(&error) => println!("the first holder is refused: {error}"),
-        Err(error) => return Err(error),
-        Ok(()) => return Err("the first holder has written after its lease".into()),
-    }
-    set_balance(&pool, &second, seen_by_second - 50).await?;
-    let left = balance(&pool, &second).await?;
-    second.release().await?;
-    Ok(left)
+    let withdraw = async |second: Lease| {
+        let seen_by_second = balance(&pool, &second).await?;
+
+        // The first holder wakes up, and writes as if it still had the lock.
+        match set_balance(&pool, &paused, seen_by_first - 30).await {
+            Err(error) if is_stale(&error) => println!("the first holder is refused: {error}"),
+            Err(error) => return Err(error),
+            Ok(()) => return Err("the first holder has written after its lease".into()),
+        }
+
+        set_balance(&pool, &second, seen_by_second - 50).await?;
+        balance(&pool, &second).await
+    };
+    locker.lock("account:1").keep_alive().with(withdraw).await?
 }
 
 #[tokio::main]
@@ -92,7 +101,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn only_the_second_withdrawal_is_made() {
-        let (redis, postgres) = (RedisServer::start(), PostgresServer::start());
+        let redis = RedisServer::start();
+        let postgres = PostgresServer::start();
         assert_eq!(super::withdraw_twice(&redis.url(), &postgres.url()).await.unwrap(), 50);
     }
 }

@@ -32,6 +32,7 @@ impl Database {
         server.sql("ALTER ROLE ALL SET synchronous_commit = off");
         let runtime = Runtime::new().unwrap();
         let pool = runtime.block_on(PgPool::connect(&server.url())).unwrap();
+
         let database = Self { pool, runtime, _server: server };
         database.execute(fence);
         Arc::new(database)
@@ -69,6 +70,7 @@ impl Bank {
 fn harness(fence: &'static str) -> Harness<impl Subject<Op = (), Out = i64>> {
     let database = Database::start(fence);
     let shared = Arc::clone(&database);
+
     // Each run has a new lock server, whose tokens begin again.
     let reset = move || {
         database.execute(ACCOUNTS);
@@ -78,6 +80,7 @@ fn harness(fence: &'static str) -> Harness<impl Subject<Op = (), Out = i64>> {
         let locker = node.locker_with(Config::default());
         std::future::ready(Bank { locker, store, database: Arc::clone(&shared) })
     };
+
     let bank = Scenario::new(reset, start, Just(()), |bank, ()| async move {
         let is_expected = |error: &Error| error.is::<leasehold::Error>() || is_stale(error);
         bank.withdraw().await.inspect_err(|error| assert!(is_expected(error), "{error}")).ok()
@@ -88,6 +91,7 @@ fn harness(fence: &'static str) -> Harness<impl Subject<Op = (), Out = i64>> {
         let differ = left.is_sorted_by(|one, next| one < next);
         if differ { Ok(()) } else { Err(format!("a withdrawal was lost: {left:?}")) }
     });
+
     Harness::new(bank).ttl(Config::default().ttl().get()).clients(2).operations(2)
 }
 

@@ -33,6 +33,7 @@ impl<'a> Address<'a> {
         let text = setting::trim(text);
         let mut address =
             Self { field, text, options: BTreeMap::new(), password: None, after_password: None };
+
         match url::without_scheme(text) {
             Some(rest) => url::read(rest, &mut address)?,
             None if pairs::are_in(text) => pairs::read(text, &mut address)?,
@@ -43,6 +44,7 @@ impl<'a> Address<'a> {
                 ));
             }
         }
+
         address.rename_options_of_sqlx()?;
         // As in libpq, what is empty is not set.
         address.options.retain(|name, value| !value.is_empty() || name == "sslmode");
@@ -80,7 +82,8 @@ impl<'a> Address<'a> {
         Ok(())
     }
 
-    /// Errors and the server's log show values, so none may have swallowed the password.
+    /// A value as text. Errors and the server's log show values, so none may have swallowed the
+    /// password.
     fn text_of(&self, name: &str, value: Vec<u8>) -> Result<String> {
         let value = String::from_utf8(value).map_err(|_| self.refuse("a url in UTF-8"))?;
         if name != "options" && value.to_ascii_lowercase().contains("password=") {

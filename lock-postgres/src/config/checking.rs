@@ -26,6 +26,7 @@ impl PostgresConfig {
                 allow_fsync_off: self.allow_fsync_off,
             })
         };
+
         check().map_err(|error: Error| match &self.environment {
             Some(prefix) => error.with_variable_under(prefix),
             None => error,
@@ -36,16 +37,22 @@ impl PostgresConfig {
         let mut url = Address::parse(field, url)?;
         let mut inherited = self.libpq.fill(&mut url, self.root_certificate.is_some()).inherited;
         if self.credentials.is_some() {
-            inherited.variables.retain(|(_, it)| !matches!(*it, "user" | "password" | "passfile"));
+            inherited
+                .variables
+                .retain(|(_, option)| !matches!(*option, "user" | "password" | "passfile"));
         }
         self.dialer_for(url, inherited.clone()).map_err(|error| inherited.explain(error))
     }
 
     fn dialer_for(&self, mut url: Address<'_>, inherited: Inherited) -> Result<Dialer> {
-        let (servers, passfile) = (url.servers()?, url.passfile()?);
-        let (certificate, key) = (self.client_certificate.clone(), self.client_key.clone());
+        let servers = url.servers()?;
+        let passfile = url.passfile()?;
+        let certificate = self.client_certificate.clone();
+        let key = self.client_key.clone();
         let tls = url.tls(self.root_certificate.clone(), certificate, key)?;
-        let each: Vec<_> = servers.iter().map(|it| format!("{}:{}", it.host, it.port)).collect();
+
+        let each: Vec<_> =
+            servers.iter().map(|server| format!("{}:{}", server.host, server.port)).collect();
         Ok(Dialer {
             server: format!("{}/{}", each.join(","), url.get("dbname").unwrap_or_default()),
             balanced: url.get("load_balance_hosts") == Some("random"),

@@ -22,6 +22,7 @@ impl PostgresConfig {
     pub fn env(self, prefix: &str) -> Result<Self> {
         let filled = self.variables(setting::environment(prefix));
         let filled = filled.map_err(|error| error.with_variable_under(prefix))?;
+
         Ok(Self { environment: Some(prefix.to_owned()), ..filled })
     }
 
@@ -30,7 +31,8 @@ impl PostgresConfig {
     /// # Errors
     /// As [`env`](Self::env).
     pub fn variables(self, lookup: impl Fn(&str) -> Option<String>) -> Result<Self> {
-        let (lookup, old) = (&lookup, self);
+        let lookup = &lookup;
+        let old = self;
         let pem = |field| {
             let pem = read(field, lookup)?.map(|text: String| match text.contains("-----") {
                 true => Ok(Pem::new(field, text.into_bytes())),
@@ -38,6 +40,7 @@ impl PostgresConfig {
             });
             pem.transpose()
         };
+
         Ok(Self {
             url: read("url", lookup)?.unwrap_or(old.url),
             listen_url: read("listen_url", lookup)?.or(old.listen_url),

@@ -64,6 +64,7 @@ impl Libpq {
             if cfg!(windows) { ("APPDATA", "postgresql/pgpass.conf") } else { ("HOME", ".pgpass") };
         let usual = || lookup(folder).map(|folder| (file, Path::new(&folder).join(file)));
         let set = |(name, option, usage)| Some((name, option, usage, lookup(name)?));
+
         Self {
             values: VARIABLES.into_iter().filter_map(set).collect(),
             password: lookup("PGPASSWORD"),
@@ -74,10 +75,12 @@ impl Libpq {
     /// Adds to an address what it leaves open. `has_root` says whether a root certificate is set
     /// beside it.
     pub(super) fn fill(&self, url: &mut Address<'_>, has_root: bool) -> Filled {
-        let (has_host, mut filled) = (url.has_host(), Filled::default());
-        // These ask for verified TLS, which no variable weakens.
+        let has_host = url.has_host();
+        let mut filled = Filled::default();
+        // A root certificate or `ssl` asks for verified TLS, which no variable weakens.
         let verifies = has_root || url.get("sslrootcert").or(url.get("ssl")).is_some();
-        let is_plain = url.get("sslmode").is_some_and(|it| it.eq_ignore_ascii_case("disable"));
+        let is_plain = url.get("sslmode").is_some_and(|mode| mode.eq_ignore_ascii_case("disable"));
+
         for (name, option, usage, value) in &self.values {
             let changes_nothing = is_harmless(option, value)
                 || (*option, &**value) == ("port", "5432")
@@ -88,6 +91,7 @@ impl Libpq {
             if url.get(option).is_some() || changes_nothing {
                 continue;
             }
+
             // Without a database, the user's name is also that of the database.
             let names_database = *option == "user" && url.get("dbname").is_none();
             if *usage == Use::Unsupported {
@@ -109,6 +113,7 @@ impl Libpq {
                 filled.inherited.variables.extend(names_database.then_some((*name, "dbname")));
             }
         }
+
         self.fill_password(url, &mut filled);
         filled
     }
@@ -118,6 +123,7 @@ impl Libpq {
             url.password = Some(password.clone().into_bytes());
             inherited.variables.push(("PGPASSWORD", "password"));
         }
+
         let wanted = url.password.is_none() && url.get("passfile").is_none();
         match self.passfile.as_ref().filter(|(_, file)| wanted && file.exists()) {
             Some((name, file)) if is_private(file) => {

@@ -24,10 +24,10 @@ use libpq::Libpq;
 /// Settings of a [`PostgresBackend`].
 ///
 /// ```no_run
-/// use leasehold_postgres::PostgresBackend;
+/// use leasehold_postgres::PostgresConfig;
 ///
 /// # async fn f() -> leasehold::Result<()> {
-/// let backend = PostgresBackend::builder("postgres://shop@pgbouncer:6432/shop")
+/// let backend = PostgresConfig::new("postgres://shop@pgbouncer:6432/shop")
 ///     .listen("postgres://shop@primary:5432/shop")
 ///     .without_install()
 ///     .connect()
@@ -90,6 +90,37 @@ impl PostgresConfig {
             runtime: Runtime::background(),
             environment: None,
         }
+    }
+
+    /// Connects, checks that the database is fit for locks, and installs, upgrades or repairs the
+    /// schema. Any number of processes may do that at once.
+    ///
+    /// # Errors
+    /// As [`validate`](Self::validate). [`Unavailable`](leasehold::ErrorKind::Unavailable) if the
+    /// server can't be reached or is a standby; [`Denied`](leasehold::ErrorKind::Denied) if it
+    /// refuses the login, a privilege is missing, or its certificate is not trusted;
+    /// [`Unsupported`](leasehold::ErrorKind::Unsupported) for any other refusal of the
+    /// [`preflight`](Self::preflight).
+    pub async fn connect(self) -> Result<PostgresBackend> {
+        self.connecting().await
+    }
+
+    /// The body of a public `async fn` is compiled in each crate that awaits it, and this is not.
+    fn connecting(self) -> BoxFuture<'static, Result<PostgresBackend>> {
+        Box::pin(async move {
+            let pipeline = Pipeline::new(self.checked()?);
+            pipeline.connect().await?;
+            Ok(PostgresBackend::new(pipeline))
+        })
+    }
+
+    /// A backend that connects at its first operation, with the checks of
+    /// [`connect`](Self::connect). Until that succeeds, operations fail as `connect` would.
+    ///
+    /// # Errors
+    /// As [`validate`](Self::validate).
+    pub fn connect_lazy(self) -> Result<PostgresBackend> {
+        Ok(PostgresBackend::new(Pipeline::new(self.checked()?)))
     }
 
     /// Opens a second connection, on which the server says at once that a waiter has its key, or
@@ -220,37 +251,6 @@ impl PostgresConfig {
     /// [`Unsupported`](leasehold::ErrorKind::Unsupported) for TLS without the feature `tls`.
     pub fn validate(&self) -> Result<()> {
         self.checked().map(drop)
-    }
-
-    /// Connects, checks that the database is fit for locks, and installs, upgrades or repairs the
-    /// schema. Any number of processes may do that at once.
-    ///
-    /// # Errors
-    /// As [`validate`](Self::validate). [`Unavailable`](leasehold::ErrorKind::Unavailable) if the
-    /// server can't be reached or is a standby; [`Denied`](leasehold::ErrorKind::Denied) if it
-    /// refuses the login, a privilege is missing, or its certificate is not trusted;
-    /// [`Unsupported`](leasehold::ErrorKind::Unsupported) for any other refusal of the
-    /// [`preflight`](Self::preflight).
-    pub async fn connect(self) -> Result<PostgresBackend> {
-        self.connecting().await
-    }
-
-    /// The body of a public `async fn` is compiled in each crate that awaits it, and this is not.
-    fn connecting(self) -> BoxFuture<'static, Result<PostgresBackend>> {
-        Box::pin(async move {
-            let pipeline = Pipeline::new(self.checked()?);
-            pipeline.connect().await?;
-            Ok(PostgresBackend::new(pipeline))
-        })
-    }
-
-    /// A backend that connects at its first operation, with the checks of
-    /// [`connect`](Self::connect). Until that succeeds, operations fail as `connect` would.
-    ///
-    /// # Errors
-    /// As [`validate`](Self::validate).
-    pub fn connect_lazy(self) -> Result<PostgresBackend> {
-        Ok(PostgresBackend::new(Pipeline::new(self.checked()?)))
     }
 
     /// Checks whether the database is fit for locks: the server's version, role, `fsync` and

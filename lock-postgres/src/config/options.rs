@@ -60,7 +60,10 @@ impl Address<'_> {
             let list = self.take(option);
             list.iter().flat_map(|list| list.split(',')).map(str::to_owned).collect()
         };
-        let (hosts, addresses, ports) = (list("host"), list("hostaddr"), list("port"));
+        let hosts = list("host");
+        let addresses = list("hostaddr");
+        let ports = list("port");
+
         let names = if hosts.is_empty() { &addresses } else { &hosts };
         if names.is_empty() || names.iter().any(String::is_empty) {
             let bound = "a url with a host, or with `host=FOLDER` for PostgreSQL's socket";
@@ -71,11 +74,12 @@ impl Address<'_> {
         {
             return Err(self.refuse("a url with as many ports (`port`) and `hostaddr`s as hosts"));
         }
+
         let invalid = |option| self.refuse_value(option);
-        let server = |(n, host): (usize, &String)| {
-            let port = ports.get(n).or(ports.first()).filter(|port| !port.is_empty());
+        let server = |(index, host): (usize, &String)| {
+            let port = ports.get(index).or(ports.first()).filter(|port| !port.is_empty());
             let port = port.map_or(Ok(5432), |port| port.parse()).map_err(|_| invalid("port"))?;
-            let address = addresses.get(n).map(|address| address.parse()).transpose();
+            let address = addresses.get(index).map(|address| address.parse()).transpose();
             Ok(Server {
                 host: host.clone(),
                 address: address.map_err(|_| invalid("hostaddr"))?,
@@ -85,7 +89,7 @@ impl Address<'_> {
         names.iter().enumerate().map(server).collect()
     }
 
-    /// The arguments are the settings beside the address, which win.
+    /// The settings of TLS. The arguments were given beside the address, and win over its options.
     pub(super) fn tls(
         &mut self,
         root: Option<Pem>,
@@ -97,6 +101,7 @@ impl Address<'_> {
             let file = self.take(option).filter(|file| file != "system");
             given.map(Ok).or_else(|| file.map(|file| pem_of(option, file))).transpose()
         };
+
         let root = pem(root, "sslrootcert")?;
         let identity = match (pem(certificate, "sslcert")?, pem(key, "sslkey")?) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -104,12 +109,13 @@ impl Address<'_> {
             (Some(_), None) => return Err(Error::invalid("client_key", "", TOGETHER)),
             (None, Some(_)) => return Err(Error::invalid("client_certificate", "", TOGETHER)),
         };
+
         let insists = match self.take("ssl").as_deref() {
             Some("true" | "1") => true,
             None | Some("false" | "0") => root.is_some() || system,
             Some(_) => return Err(self.refuse_value("ssl")),
         };
-        let mode = match self.take("sslmode").map(|it| it.to_ascii_lowercase()).as_deref() {
+        let mode = match self.take("sslmode").map(|mode| mode.to_ascii_lowercase()).as_deref() {
             None if insists => Mode::VerifyFull,
             Some("disable") => Mode::Disable,
             Some("allow" | "prefer") if system => Mode::VerifyFull,
@@ -127,7 +133,7 @@ impl Address<'_> {
 
     /// The option by which the address chooses the schema of an application's own tables.
     pub(super) fn schema_option(&self) -> Option<&'static str> {
-        let in_options = self.get("options").is_some_and(|it| it.contains("search_path"));
+        let in_options = self.get("options").is_some_and(|options| options.contains("search_path"));
         let mut names = ["schema", "currentSchema", "search_path"].into_iter();
         names.find(|name| self.get(name).is_some()).or(in_options.then_some("search_path"))
     }
@@ -148,6 +154,7 @@ impl Address<'_> {
         if let Some(count) = self.take("keepalives_count") {
             self.options.insert("keepalives_retries".to_owned(), count);
         }
+
         let wants_primary = match self.take("target_session_attrs").as_deref() {
             None | Some("any") => servers > 1,
             Some("read-write" | "primary") => true,
@@ -156,10 +163,12 @@ impl Address<'_> {
                 return Err(Error::invalid("target_session_attrs", other.escape_debug(), bound));
             }
         };
+
         for option in &self.options {
             parsed([option]).map_err(|error| self.refuse_option(option.0, &error))?;
         }
         let mut config = parsed(&self.options).map_err(|error| self.refuse(&error.to_string()))?;
+
         if let Some(password) = &self.password {
             config.password(password);
         }
@@ -169,6 +178,7 @@ impl Address<'_> {
         if config.get_application_name().is_none() {
             config.application_name("leasehold");
         }
+
         // Nothing else finds out that a connection for messages is dead.
         if !self.options.keys().any(|option| option.starts_with("keepalives")) {
             config.keepalives_idle(Duration::from_secs(10));
@@ -177,12 +187,15 @@ impl Address<'_> {
         Ok(config)
     }
 
-    /// No message advises to remove the option: whoever obeyed might connect unprotected.
+    /// The error for an option that the driver refuses. No message advises to remove the option:
+    /// whoever obeyed might connect unprotected.
     fn refuse_option(&self, option: &str, error: &tokio_postgres::Error) -> Error {
         if !error.source().is_some_and(|cause| cause.to_string().starts_with("unknown option")) {
             return self.refuse_value(option);
         }
-        let (name, lowercase) = (option.escape_debug(), option.to_ascii_lowercase());
+
+        let name = option.escape_debug();
+        let lowercase = option.to_ascii_lowercase();
         self.refuse(&if SECURITY.iter().any(|word| lowercase.contains(word)) {
             format!(
                 "an address for PostgreSQL whose security options Leasehold can honour, and it \
@@ -211,7 +224,8 @@ fn parsed<'a>(
     options: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Result<Config, tokio_postgres::Error> {
     let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
-    let each = options.into_iter().map(|(it, value)| format!("{}={}", encoded(it), encoded(value)));
+    let each =
+        options.into_iter().map(|(name, value)| format!("{}={}", encoded(name), encoded(value)));
     format!("postgres://?{}", each.collect::<Vec<_>>().join("&")).parse()
 }
 

@@ -11,10 +11,12 @@ pub(super) fn are_in(text: &str) -> bool {
 }
 
 pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
-    if text.contains(|it: char| it.is_control() && !it.is_whitespace()) {
+    if text.contains(|character: char| character.is_control() && !character.is_whitespace()) {
         return Err(address.refuse("an address without control characters"));
     }
-    let (mut rest, mut follows_password) = (text, false);
+
+    let mut rest = text;
+    let mut follows_password = false;
     while !rest.is_empty() {
         let Some((name, value, is_quoted, behind)) = pair(rest) else {
             return Err(address.refuse(
@@ -25,18 +27,21 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
         if follows_password {
             address.after_password = Some(name);
         }
-        // libpq would use the last one, and tokio-postgres each of them.
+
+        // libpq would use the last of repeated values, and tokio-postgres each of them.
         let differs = address.get(name).is_some_and(|first| first != value);
         if differs && matches!(name, "host" | "hostaddr" | "port") {
             let bound = format!("pairs with one `{name}`: write `{name}=FIRST,SECOND` for a list");
             return Err(address.refuse(&bound));
         }
-        // It would be taken for a name, and shown with its password.
+        // A url would be taken for the name of a database, and shown with its password.
         if name == "dbname" && value.contains("://") {
             return Err(address.refuse("either a url or pairs, not a url as `dbname`"));
         }
+
         address.set(name, value.into_bytes())?;
-        (rest, follows_password) = (behind.trim_start(), name == "password" && !is_quoted);
+        rest = behind.trim_start();
+        follows_password = name == "password" && !is_quoted;
     }
     Ok(())
 }
@@ -45,7 +50,9 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
 fn pair(text: &str) -> Option<(&str, String, bool, &str)> {
     let (name, behind_name) = name(text)?;
     let start = behind_name.trim_start();
-    let (is_quoted, mut value) = (start.starts_with('\''), String::new());
+    let is_quoted = start.starts_with('\'');
+
+    let mut value = String::new();
     let mut characters = start[usize::from(is_quoted)..].chars();
     loop {
         match characters.next() {
@@ -57,6 +64,7 @@ fn pair(text: &str) -> Option<(&str, String, bool, &str)> {
             None => break,
         }
     }
+
     // In `user= sslmode=require`, an empty variable of a shell has left the value out.
     let is_next_pair = !is_quoted && start.len() < behind_name.len() && is_pair(name, &value);
     (!is_next_pair).then_some((name, value, is_quoted, characters.as_str()))
@@ -72,6 +80,8 @@ fn is_pair(option: &str, value: &str) -> bool {
 fn name(text: &str) -> Option<(&str, &str)> {
     let (name, rest) = text.split_once('=')?;
     let name = name.trim_end();
-    let is_word = name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '_' | '-'));
-    (is_word && name.starts_with(|it: char| it.is_ascii_alphabetic())).then_some((name, rest))
+    let is_word = name
+        .chars()
+        .all(|character| character.is_ascii_alphanumeric() || matches!(character, '_' | '-'));
+    (is_word && name.starts_with(|first: char| first.is_ascii_alphabetic())).then_some((name, rest))
 }

@@ -11,7 +11,10 @@ const FREE_TEXT: [&str; 4] = ["user", "password", "application_name", "options"]
 /// What follows `postgres://` or `postgresql://`, if the text begins so.
 pub(super) fn without_scheme(text: &str) -> Option<&str> {
     let (scheme, rest) = text.split_once("://")?;
-    ["postgres", "postgresql"].iter().any(|it| scheme.eq_ignore_ascii_case(it)).then_some(rest)
+    ["postgres", "postgresql"]
+        .iter()
+        .any(|known| scheme.eq_ignore_ascii_case(known))
+        .then_some(rest)
 }
 
 /// Reads a url without its scheme.
@@ -23,15 +26,18 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
         let bound = "a url with no `@` but the one before the host: write `%40` for the others";
         return Err(address.refuse(bound));
     };
+
     let (servers, database) = place.split_once('/').unwrap_or((place, ""));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     for (name, value) in [("user", user), ("password", password), ("dbname", database)] {
         address.set(name, decoded(value))?;
     }
+
     // As in libpq and sqlx, the options `host` and `port` replace what stands before the `/`.
-    let is_an_option = |name| query.split('&').any(|it| name_of(it) == name && !it.ends_with('='));
+    let is_an_option =
+        |name| query.split('&').any(|option| name_of(option) == name && !option.ends_with('='));
     for server in servers.split(',').filter(|_| !servers.is_empty()) {
-        let (host, port) = match server.strip_prefix('[').and_then(|it| it.split_once(']')) {
+        let (host, port) = match server.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((host, rest)) => (host, rest.strip_prefix(':').unwrap_or(rest)),
             None => server.split_once(':').unwrap_or((server, "")),
         };
@@ -41,6 +47,7 @@ pub(super) fn read<'a>(text: &'a str, address: &mut Address<'a>) -> Result<()> {
             }
         }
     }
+
     read_options(query, address)
 }
 
@@ -53,15 +60,18 @@ fn split(text: &str) -> Option<(&str, &str, &str)> {
         let (login, place) = before.rsplit_once('@').unwrap_or(("", before));
         return (!login.contains('@') || !login.contains('/')).then_some((login, place, query));
     }
+
     // The first `?` is a part of the password.
     let (login, rest) = text.split_once('@')?;
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let has_option = login.split_once('?').is_some_and(|(_, it)| it.contains('='));
+    let has_option = login.split_once('?').is_some_and(|(_, rest)| rest.contains('='));
     (!has_option && !rest.contains('@')).then_some((login, place, query))
 }
 
 fn read_options<'a>(query: &'a str, address: &mut Address<'a>) -> Result<()> {
-    let (is_of_sqlx, mut last) = (query.split('&').any(is_only_of_sqlx), "");
+    let is_of_sqlx = query.split('&').any(is_only_of_sqlx);
+    let mut last = "";
+
     for option in query.split('&').filter(|option| !option.is_empty()) {
         let Some((name, value)) = option.split_once('=') else {
             return Err(address.refuse("a url whose options are `NAME=VALUE`"));
@@ -69,6 +79,7 @@ fn read_options<'a>(query: &'a str, address: &mut Address<'a>) -> Result<()> {
         if std::mem::replace(&mut last, name) == "password" {
             address.after_password = Some(name);
         }
+
         // To sqlx a `+` is a space, and to libpq and tokio-postgres it is itself.
         let value = if is_of_sqlx { decoded(&value.replace('+', " ")) } else { decoded(value) };
         match (name, server_setting(name)) {

@@ -7,11 +7,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use leasehold::{LeaseId, Timestamp};
 
-use super::job::Job;
+use super::submission::Submission;
 use crate::protocol::Answer;
 
-/// By then a sweep deletes the rows of a lease or a waiter that is gone. The server remembers them
-/// for `leasehold.memory()` after a ticket has ended, and sweeps at most every 4 s.
+/// So long after a lease or a waiter is gone, a sweep has deleted its rows. The server remembers
+/// them for `leasehold.memory()` after a ticket has ended, and sweeps at most every 4 s.
 const SWEPT_AFTER: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
@@ -27,16 +27,21 @@ impl Activity {
         Self { held: BTreeMap::new(), last: now }
     }
 
-    /// Takes note of a job that has come.
-    pub(super) fn came(&mut self, job: &Job) {
-        self.last = self.last.max(job.came);
+    /// Records a submission that has come.
+    pub(super) fn came(&mut self, submission: &Submission) {
+        self.last = self.last.max(submission.came);
     }
 
-    /// Takes note of a job that was sent, with its answer if it has one.
-    pub(super) fn sent(&mut self, job: &Job, answer: Option<&Answer>, now: Timestamp) {
+    /// Records a submission that was sent, with its answer if it has one.
+    pub(super) fn sent(
+        &mut self,
+        submission: &Submission,
+        answer: Option<&Answer>,
+        now: Timestamp,
+    ) {
         self.last = now;
-        let Some(id) = job.id else { return };
-        match (job.op, job.ttl, answer) {
+        let Some(id) = submission.id else { return };
+        match (submission.op, submission.ttl, answer) {
             ("release" | "leave", ..) | (_, _, Some(Answer::Done(false))) => {
                 self.held.remove(&id);
             }
@@ -52,12 +57,16 @@ impl Activity {
         !self.held.is_empty()
     }
 
-    /// Whether a sweep that began at this instant was the last one that is needed.
-    pub(super) fn is_over(&mut self, swept: Timestamp) -> bool {
-        if !self.held.is_empty() {
+    /// Records a sweep that began at this instant, and forgets the leases that had ended by then.
+    pub(super) fn record_sweep(&mut self, swept: Timestamp) {
+        if self.holds_leases() {
             self.held.retain(|_, ends| *ends > swept);
             self.last = swept;
         }
+    }
+
+    /// Whether a sweep that began at this instant was the last one that is needed.
+    pub(super) fn is_over(&self, swept: Timestamp) -> bool {
         swept.since(self.last) >= SWEPT_AFTER
     }
 }

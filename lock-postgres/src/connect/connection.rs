@@ -67,15 +67,18 @@ impl<'a> Connection<'a> {
         if let Some(link) = self.link.take() {
             return Ok(link);
         }
+
         self.redial.pause().await;
         let Shared { settings, inbox, readiness } = self.shared;
         let began = settings.dialer.runtime.now();
         let was_connected = self.connecting_time.is_some();
+
         // A schema that is gone later took leases with it: installing it again would hide that.
         let install = settings.install && !was_connected;
         let link = dial(settings, install, if holds_leases { MAX_DIALS } else { 1 }).await;
         self.redial.attempted(link.as_ref().err());
         readiness.attempted(link.is_ok());
+
         let link = link?;
         self.patience = Arc::new(Patience::new(settings.response_timeout));
         self.connecting_time = Some(settings.dialer.runtime.now().since(began));
@@ -199,18 +202,19 @@ impl<'a> Connection<'a> {
         Err(error)
     }
 
-    /// Takes note that the last call has waited for a commit.
+    /// Records that the last call has waited for a commit.
     pub(super) fn note_commit(&mut self) {
         if let Some(Link { latency, .. }) = &mut self.link {
             latency.last_commit = latency.last;
         }
     }
 
-    /// Sends the listener a message. If none arrives, it asks again.
+    /// Sends the listener a test message. The listener asks for another if none arrives.
     pub(super) async fn send_test(&mut self, mut link: Link) {
         let Checked { dialer, response_timeout, .. } = &self.shared.settings;
         let deadline = dialer.runtime.now() + response_timeout.silence();
         let sending = send_test(&mut link, &self.shared.inbox.client);
+
         match timeout_at(dialer.runtime.clock(), deadline, sending).await {
             Some(Ok(())) => self.put_back(link),
             Some(Err(_)) => {}
@@ -236,6 +240,7 @@ impl<'a> Connection<'a> {
     pub(super) fn close(&mut self) {
         self.link.take().into_iter().for_each(Link::close);
         self.redial.closed();
+
         let longest = self.shared.settings.dialer.timeout;
         self.shared.readiness.become_idle(match (longest, self.connecting_time) {
             (Timeout::Default(longest), Some(last)) => longest.min(last + WAKING_MARGIN),
@@ -244,8 +249,8 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// Until a login succeeds, further dials follow the first at intervals. The address may lead to
-/// another server by then, which an earlier dial never reaches.
+/// Connects, and checks the database. Until a login succeeds, further dials follow the first at
+/// intervals. The address may lead to another server by then, which an earlier dial never reaches.
 async fn dial(settings: &Checked, install: bool, dials: u32) -> Result<Link> {
     let has_logged_in = &AtomicBool::new(false);
     let attempt = |number: u32| async move {
@@ -258,12 +263,14 @@ async fn dial(settings: &Checked, install: bool, dials: u32) -> Result<Link> {
                 preflight::admit(link, settings, install)
             };
             let link = settings.dialer.dial(admit).await;
-            // A full server refuses the further ones.
+            // Only the error of the first dial counts, since a full server refuses the further
+            // ones.
             if number == 0 || link.is_ok() {
                 return link;
             }
         }
         pending().await
     };
+
     select_all((0..dials).map(|number| attempt(number).boxed())).await.0
 }

@@ -103,6 +103,7 @@ impl Dialer {
             dialer.servers = vec![Server { address, ..server.clone() }];
             dialer
         };
+
         if server.is_socket() {
             return Ok(vec![only(None)]);
         }
@@ -111,10 +112,12 @@ impl Dialer {
 
     async fn connect(&self) -> Result<Link> {
         let config = self.login.with_credentials(self.config.clone()).await?;
+
         let mut servers: Vec<_> = self.servers.iter().collect();
         if self.balanced && servers.len() > 1 {
             servers.sort_by_cached_key(|_| self.runtime.entropy().unit().to_bits());
         }
+
         let mut attempts = Vec::new();
         for server in servers {
             attempts.push(self.connect_to(server, config.clone()));
@@ -125,6 +128,7 @@ impl Dialer {
     async fn connect_to(&self, server: &Server, mut config: Config) -> Result<Link> {
         self.login.add_from_file(server, &mut config);
         config.host(&server.host).port(server.port);
+
         if server.is_socket() {
             let link =
                 Link::open(config.ssl_mode(SslMode::Disable), self.tls.handshake()?.connector);
@@ -133,6 +137,7 @@ impl Dialer {
                 link
             });
         }
+
         let mut attempts = Vec::new();
         for address in server.addresses().await? {
             let mut config = config.clone();
@@ -143,12 +148,14 @@ impl Dialer {
     }
 
     async fn log_in(&self, mut config: Config) -> Result<Link> {
-        let (mode, handshake) = (self.tls.mode(), self.tls.handshake()?);
+        let mode = self.tls.mode();
+        let handshake = self.tls.handshake()?;
         config.ssl_mode(match mode {
             Mode::Disable => SslMode::Disable,
             Mode::Prefer => SslMode::Prefer,
             Mode::NoVerify | Mode::VerifyCa | Mode::VerifyFull => SslMode::Require,
         });
+
         let error = match Link::open(&config, handshake.connector.clone()).await {
             Ok(mut link) => {
                 link.encryption = handshake.encryption();
@@ -156,6 +163,7 @@ impl Dialer {
             }
             Err(error) => error,
         };
+
         // As in libpq, `prefer` goes on without TLS if that is broken, or `pg_hba.conf` forbids it.
         let forbidden = error.code() == Some("28000") && handshake.encryption() != Encryption::None;
         let broken =
@@ -163,10 +171,12 @@ impl Dialer {
         if mode != Mode::Prefer || !(forbidden || broken) {
             return Err(error);
         }
+
         let plain = Link::open(config.ssl_mode(SslMode::Disable), handshake.connector).await;
         match plain {
             Ok(mut link) if broken => {
-                let (server, cause) = (&self.server, &error as &dyn std::error::Error);
+                let server = &self.server;
+                let cause = &error as &dyn std::error::Error;
                 observe::warn!(server, error = cause, "TLS has failed: going on in clear text");
                 link.tls_failure = Some(error.with_effect(Effect::None));
                 Ok(link)
@@ -182,8 +192,10 @@ impl Dialer {
         &self,
         attempts: Vec<impl Future<Output = Result<Link>> + Send>,
     ) -> Result<Link> {
-        let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
+        let mut waiting = attempts.into_iter();
+        let mut running = FuturesUnordered::new();
         let mut failure = Error::new(ErrorKind::Unavailable, Effect::None, "no address was found");
+
         loop {
             running.extend(waiting.next());
             let patience = self.runtime.now() + self.timeout.get() / 20;
@@ -192,6 +204,7 @@ impl Dialer {
                 0 => Some(running.next().await),
                 _ => timeout_at(self.runtime.clock(), patience, running.next()).await,
             };
+
             match ended {
                 Some(Some(Ok(link))) => return Ok(link),
                 Some(Some(Err(error))) if failure.is_retryable() => failure = error,

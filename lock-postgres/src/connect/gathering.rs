@@ -1,6 +1,7 @@
 //! Whether the next batch waits for the callers of the last one.
 //!
-//! Tasks that lock in a loop otherwise take turns in two batches, and each batch waits for a flush.
+//! Tasks that lock in a loop otherwise alternate between two batches, and each batch waits for a
+//! flush.
 
 use std::time::Duration;
 
@@ -26,13 +27,13 @@ struct Answered {
 }
 
 impl Gathering {
-    /// Takes note that a batch has its answer `now`.
+    /// Records that a batch has its answer `now`.
     pub(super) fn answered(&mut self, callers: usize, took: Duration, now: Timestamp) {
         let next = Answered { at: now, prompt_until: now + took / PROMPT, callers, prompt: 0 };
         self.earlier = std::mem::replace(&mut self.last, next);
     }
 
-    /// Takes note of an operation that was added at this instant.
+    /// Records an operation that was added at this instant.
     pub(super) fn came(&mut self, at: Timestamp) {
         for batch in [&mut self.last, &mut self.earlier] {
             batch.prompt += usize::from((batch.at..=batch.prompt_until).contains(&at));
@@ -56,7 +57,8 @@ mod tests {
 
     /// After two batches of two, the callers of the first of which came back after so many ms.
     fn after(back: [u32; 2]) -> Gathering {
-        let (mut gathering, first) = (Gathering::default(), Timestamp::ORIGIN + MS * 8);
+        let mut gathering = Gathering::default();
+        let first = Timestamp::ORIGIN + MS * 8;
         gathering.answered(2, MS * 8, first);
         assert_eq!(gathering.waits_until(), None);
         gathering.answered(2, MS * 8, first + MS * 8);

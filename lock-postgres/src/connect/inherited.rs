@@ -21,19 +21,23 @@ impl Inherited {
             Some(why) => error.with_context(why),
             None => error,
         };
+
         let causes = self.variables.iter().filter(|(_, option)| bears_on(option, &error, &text));
         let (mut names, options): (Vec<_>, Vec<_>) = causes.copied().unzip();
         names.dedup();
         if names.is_empty() {
             return error;
         }
+
         let overrides: Vec<_> = options.iter().map(|option| override_of(option)).collect();
         let may_lack_tls = text.contains("does not support TLS")
             || matches!(error.kind(), ErrorKind::Invalid | ErrorKind::Unsupported);
-        let without_tls = match may_lack_tls && options.iter().any(|it| it.starts_with("ssl")) {
-            true => ", or `sslmode=disable` if this server has no TLS",
-            false => "",
-        };
+        let without_tls =
+            match may_lack_tls && options.iter().any(|option| option.starts_with("ssl")) {
+                true => ", or `sslmode=disable` if this server has no TLS",
+                false => "",
+            };
+
         error.with_context(format_args!(
             "with {} from the environment (to override that, give the url {}{without_tls})",
             names.join(", "),
@@ -47,10 +51,12 @@ const NO_PASSWORD: &str = "password missing";
 /// Whether the value of an option can have caused an error, whose text is given too.
 fn bears_on(option: &str, error: &Error, text: &str) -> bool {
     let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
-    let (kind, code) = (error.kind(), error.code());
+    let kind = error.kind();
+    let code = error.code();
     if kind == ErrorKind::Invalid {
         return error.argument() == Some(option) || text.contains(&format!("`{option}`"));
     }
+
     // The server's messages may be translated, and a pooler has one code for all.
     let lacks_database = code == Some("3D000") || has(&["no such database"]);
     match option {

@@ -69,6 +69,7 @@ impl Link {
         let (client, mut connection) = config.connect(tls.clone()).await.map_err(failed)?;
         let socket = stream::poll_fn(move |context| connection.poll_message(context)).boxed();
         let peer = Peer::of(config, tls);
+
         Ok(Self {
             client,
             socket,
@@ -89,6 +90,7 @@ impl Link {
     ) -> Result<T> {
         let parameters: Vec<_> = parameters.iter().map(|text| (text as _, Type::TEXT)).collect();
         let rows = driven(&mut self.socket, self.client.query_typed(sql, &parameters)).await?;
+
         let row = rows.first().ok_or_else(|| unexpected(&"no row"))?;
         let text = row.try_get(0).map_err(|error| unexpected(&error))?;
         serde_json::from_str(text).map_err(|error| unexpected(&error))
@@ -108,6 +110,7 @@ impl Link {
     /// Runs statements without parameters as one transaction, and reads the first row as JSON.
     pub(super) async fn ask_script<T: DeserializeOwned>(&mut self, sql: &str) -> Result<T> {
         let messages = driven(&mut self.socket, self.client.simple_query(sql)).await?;
+
         let text = messages.iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => row.try_get(0).ok()?,
             _ => None,
@@ -158,6 +161,7 @@ impl Link {
                 })?
             }
         };
+
         let fit =
             replies.iter().zip(batches).all(|(reply, batch)| reply.answers.len() == batch.size);
         if fit && (1..=batches.len()).contains(&replies.len()) {
@@ -172,14 +176,17 @@ impl Link {
     /// and its session, and a pooler passes no cancellation on for a client that has gone.
     pub(crate) async fn abandon(self, runtime: Runtime, timeout: Duration) {
         let Self { client, mut socket, peer: Some(mut peer), .. } = self else { return };
-        let (statement, clock) = (client.cancel_token(), runtime.clock());
+        let statement = client.cancel_token();
+        let clock = runtime.clock();
         // Without its client, the connection ends after the last answer.
         drop(client);
+
         let deadline = runtime.now() + timeout;
         loop {
-            // Not beside the wait below: the end of the statement must not interrupt this.
+            // The cancellation runs to its own end first, since closing it early can harm a pooler.
             let cancelling = Box::pin(peer.cancel(&statement));
             timeout_at(clock, runtime.now() + CANCEL_TIMEOUT, cancelling).await;
+
             let ending = async { while let Some(Ok(_notice)) = socket.next().await {} };
             let ended = timeout_at(clock, runtime.now() + CANCEL_EVERY, ending).await;
             if ended.is_some() || runtime.now() >= deadline {
@@ -224,11 +231,15 @@ async fn next_notification(socket: &mut Socket) -> Option<String> {
     }
 }
 
+/// Waits for the answer to a statement, and reads and writes its socket meanwhile. A commit that no
+/// synchronous standby has confirmed is an error, although the server only warns of it.
 async fn driven<T>(
     socket: &mut Socket,
     statement: impl Future<Output = Result<T, tokio_postgres::Error>> + Send,
 ) -> Result<T> {
-    let (mut statement, mut unconfirmed) = (pin!(statement), None);
+    let mut statement = pin!(statement);
+    let mut unconfirmed = None;
+
     let cause = loop {
         tokio::select! {
             biased;
@@ -245,6 +256,7 @@ async fn driven<T>(
             answer = &mut statement => return unconfirmed.map_or(answer.map_err(failed), Err),
         }
     };
+
     // The statement has its answer already, or learns now that none will come.
     *socket = stream::empty().boxed();
     let explained =

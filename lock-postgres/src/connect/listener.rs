@@ -42,14 +42,17 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
         redial.attempted(link.as_ref().err());
         inbox.listening.send_replace(Some(link.as_ref().map(drop).map_err(Error::clone)));
         let Ok(mut link) = link else { continue };
+
         redial.works();
         inbox.revocations.notify_may_have_missed();
+
         let mut next = first_message(&mut link, dialer, test_wanted).await;
         inbox.receives.store(true, Ordering::Relaxed);
         while let Some(message) = next {
             inbox.deliver(&message);
             next = next_message(&mut link, dialer).await;
         }
+
         inbox.receives.store(false, Ordering::Relaxed);
         let ended = Error::new(ErrorKind::Unavailable, Effect::None, "connection closed or silent");
         redial.failed(&ended);
@@ -58,20 +61,25 @@ async fn stay_subscribed(dialer: &Dialer, inbox: &Inbox, test_wanted: &Notify) {
     }
 }
 
-/// A pooler in transaction mode accepts `LISTEN`, and so does another database. Only a message
-/// shows that it works. `None` if the connection has ended.
+/// Asks for test messages until any message arrives. A pooler in transaction mode accepts `LISTEN`,
+/// and so does another database. Only a message shows that listening works. `None` if the
+/// connection has ended.
 async fn first_message(link: &mut Link, dialer: &Dialer, test_wanted: &Notify) -> Option<String> {
-    let (runtime, mut warned) = (&dialer.runtime, false);
+    let runtime = &dialer.runtime;
+    let mut warned = false;
+
     loop {
         test_wanted.notify_one();
         let deadline = runtime.now() + TEST_EVERY;
         if let Some(message) = timeout_at(runtime.clock(), deadline, link.notification()).await {
             return message;
         }
+
         let message = ping(link, dialer).await?;
         if !message.is_empty() {
             return Some(message);
         }
+
         if !std::mem::replace(&mut warned, true) {
             observe::warn!(
                 server = dialer.server,

@@ -52,13 +52,15 @@ impl Provider {
 
     /// Calls it on another thread, since it may block. Dropping the future ends the call.
     async fn ask(&self) -> Provided {
-        let (provide, (_caller, caller_gone)) = (Arc::clone(&self.0), oneshot::channel::<()>());
+        let provide = Arc::clone(&self.0);
+        let (_caller, caller_gone) = oneshot::channel::<()>();
         let call = async move {
             tokio::select! {
                 provided = provide() => provided,
                 _ = caller_gone => Err("nobody waits for it".into()),
             }
         };
+
         tokio::task::spawn_blocking(|| Handle::current().block_on(call)).await?
     }
 }
@@ -88,9 +90,13 @@ impl Login {
         let Some(file) = self.passfile.as_ref().filter(|_| config.get_password().is_none()) else {
             return;
         };
-        let own = || ["LOGNAME", "USER", "USERNAME"].into_iter().find_map(|it| env::var(it).ok());
+
+        let own =
+            || ["LOGNAME", "USER", "USERNAME"].into_iter().find_map(|name| env::var(name).ok());
         let user = config.get_user().map(str::to_owned).or_else(own).unwrap_or_default();
-        let (port, database) = (server.port.to_string(), config.get_dbname().unwrap_or(&user));
+        let port = server.port.to_string();
+        let database = config.get_dbname().unwrap_or(&user);
+
         let text = leasehold::setting::read_file(file).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let find = |host| password_in(&text, [host, &port, database, &user]);
@@ -104,7 +110,8 @@ impl Login {
 /// Whether only its owner can use a file. libpq reads no other password file.
 pub(crate) fn is_private(file: &Path) -> bool {
     #[cfg(unix)]
-    let is_private = |it: fs::Metadata| std::os::unix::fs::MetadataExt::mode(&it) & 0o077 == 0;
+    let is_private =
+        |metadata: fs::Metadata| std::os::unix::fs::MetadataExt::mode(&metadata) & 0o077 == 0;
     #[cfg(not(unix))]
     let is_private = |_: fs::Metadata| true;
     fs::metadata(file).is_ok_and(is_private)
@@ -113,14 +120,18 @@ pub(crate) fn is_private(file: &Path) -> bool {
 /// The password in the first line `HOST:PORT:DATABASE:USER:PASSWORD` that matches; `*` matches all.
 fn password_in(text: &str, wanted: [&str; 4]) -> Option<String> {
     text.lines().filter(|line| !line.starts_with('#')).map(fields).find_map(|fields| {
-        let matches = fields.iter().zip(wanted).all(|(field, it)| field == "*" || field == it);
+        let matches =
+            fields.iter().zip(wanted).all(|(field, value)| field == "*" || field == value);
         fields.into_iter().nth(4).filter(|_| matches)
     })
 }
 
 /// Splits a line at each `:` that has no `\` before it.
 fn fields(line: &str) -> Vec<String> {
-    let (mut fields, mut field, mut characters) = (Vec::new(), String::new(), line.chars());
+    let mut fields = Vec::new();
+    let mut field = String::new();
+    let mut characters = line.chars();
+
     while let Some(character) = characters.next() {
         match character {
             ':' => fields.push(std::mem::take(&mut field)),
@@ -128,6 +139,7 @@ fn fields(line: &str) -> Vec<String> {
             other => field.push(other),
         }
     }
+
     fields.push(field);
     fields
 }

@@ -1,53 +1,62 @@
 //! Before schema 3, a busy key fails its whole batch, and the server does not say which key it was.
-//! So such a batch is sent again in parts, until the jobs of the busy key fail alone.
+//! So such a batch is sent again in parts, until the submissions of the busy key fail alone.
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::job::Job;
+use super::submission::Submission;
 
 #[derive(Default)]
 pub(super) struct Parts {
-    batches: VecDeque<Vec<Job>>,
+    batches: VecDeque<Vec<Submission>>,
     /// Whether the last batch that was sent came from here.
-    had_turn: bool,
-    /// After a part has failed, other jobs get a turn, since each failure takes a second.
+    sent_last: bool,
+    /// After a part has failed, other submissions go first, since each failure takes a second.
     gives_way: bool,
 }
 
 impl Parts {
-    /// Splits a failed batch into at most `count` parts, with jobs on the same keys together.
-    /// Returns the jobs if all have the same keys, and otherwise none.
-    pub(super) fn split(&mut self, mut jobs: Vec<Job>, count: usize) -> Vec<Job> {
-        self.gives_way = self.had_turn;
-        let hashes = Vec::from_iter(jobs.iter().map(|job| job.key_hash).collect::<BTreeSet<_>>());
+    /// Splits a failed batch into at most `count` parts, with submissions on the same keys
+    /// together. Returns the submissions if all have the same keys, and otherwise none.
+    pub(super) fn split(
+        &mut self,
+        mut submissions: Vec<Submission>,
+        count: usize,
+    ) -> Vec<Submission> {
+        self.gives_way = self.sent_last;
+        let hashes = Vec::from_iter(
+            submissions.iter().map(|submission| submission.key_hash).collect::<BTreeSet<_>>(),
+        );
         if hashes.len() > 1 {
             for part in hashes.chunks(hashes.len().div_ceil(count)) {
-                let batch = jobs.extract_if(.., |job| part.contains(&job.key_hash));
+                let batch =
+                    submissions.extract_if(.., |submission| part.contains(&submission.key_hash));
                 self.batches.push_back(batch.collect());
             }
         }
-        jobs
+        submissions
     }
 
-    /// The next part that somebody waits for, if it is its turn.
-    pub(super) fn take(&mut self) -> Option<Vec<Job>> {
+    /// The next part that somebody waits for, unless other submissions go first.
+    pub(super) fn take(&mut self) -> Option<Vec<Submission>> {
         self.batches.retain_mut(|batch| {
-            batch.retain(Job::is_wanted);
+            batch.retain(Submission::is_wanted);
             !batch.is_empty()
         });
-        self.had_turn = !std::mem::take(&mut self.gives_way) && !self.is_empty();
-        if self.had_turn { self.batches.pop_front() } else { None }
+
+        let gives_way = std::mem::take(&mut self.gives_way);
+        self.sent_last = !gives_way && !self.is_empty();
+        if self.sent_last { self.batches.pop_front() } else { None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
 
-    pub(super) fn jobs(&mut self) -> impl Iterator<Item = &mut Job> {
+    pub(super) fn submissions(&mut self) -> impl Iterator<Item = &mut Submission> {
         self.batches.iter_mut().flatten()
     }
 
-    pub(super) fn drain(&mut self) -> impl Iterator<Item = Job> {
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = Submission> {
         self.batches.drain(..).flatten()
     }
 }

@@ -12,9 +12,9 @@ use tokio::{
 
 use super::{
     connection::Shared,
-    job::{Job, Priority},
     readiness::Readiness,
     settings::Checked,
+    submission::{Priority, Submission},
     worker,
 };
 use crate::{
@@ -25,12 +25,14 @@ use crate::{
     schema::LockSchema,
 };
 
+/// The callers' end of the queue to the task that has the connection.
+///
 /// A release can't overtake the acquire that it gives up: that was sent before it, or is not sent
 /// any more. The task ends when this is dropped and all operations are sent.
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
     holds: Holds,
-    jobs: Mutex<Option<mpsc::UnboundedSender<Job>>>,
+    submissions: Mutex<Option<mpsc::UnboundedSender<Submission>>>,
 }
 
 impl Pipeline {
@@ -42,7 +44,7 @@ impl Pipeline {
         Self {
             shared: Arc::new(Shared { settings, inbox, readiness }),
             holds,
-            jobs: Mutex::new(None),
+            submissions: Mutex::new(None),
         }
     }
 
@@ -70,7 +72,7 @@ impl Pipeline {
     pub(crate) async fn connect(&self) -> Result<()> {
         self.runtime().ready()?;
         let (caller, connected) = oneshot::channel();
-        *self.jobs.lock() = self.spawn_worker(Some(caller));
+        *self.submissions.lock() = self.spawn_worker(Some(caller));
         unconstrained(connected).await.map_err(|_| stopped())??;
 
         let Some(listener) = &self.shared.settings.listener else { return Ok(()) };
@@ -79,6 +81,7 @@ impl Pipeline {
         let wait = listener.timeout.get() / 5;
         let deadline = self.runtime().now() + wait;
         let attempt = timeout_at(self.runtime().clock(), deadline, unconstrained(attempt)).await;
+
         match attempt.flatten().unwrap_or_else(|| Err(Error::no_answer("connect", wait))) {
             Err(error) if error.is_retryable() => {
                 let error = &error as &dyn std::error::Error;
@@ -99,8 +102,10 @@ impl Pipeline {
         if readiness.was_connected() {
             return None;
         }
+
         Some(Box::pin(readiness.wait(self.runtime(), || {
-            // The task connects for this job, but does not send it, since its caller is gone.
+            // The task connects for this submission, but does not send it, since its caller is
+            // gone.
             let (caller, _) = oneshot::channel();
             if self.push(Priority::Usual, &Op::named("health"), Some(caller)).is_err() {
                 readiness.attempted(false);
@@ -121,6 +126,7 @@ impl Pipeline {
             Ok(answer) => return Ok(answer),
             Err(error) => error,
         };
+
         let error = error.with_operation(match op.op {
             "poll" => "acquire",
             "leave" => "release",
@@ -151,20 +157,24 @@ impl Pipeline {
         caller: Option<oneshot::Sender<Result<Answer>>>,
     ) -> Result<()> {
         self.runtime().ready()?;
-        let job = Job::new(priority, op, caller, self.runtime().now())?;
-        let mut jobs = self.jobs.lock();
+        let submission = Submission::new(priority, op, caller, self.runtime().now())?;
+
+        let mut submissions = self.submissions.lock();
         // The task may have ended with its executor.
-        if jobs.as_ref().is_none_or(mpsc::UnboundedSender::is_closed) {
-            *jobs = self.spawn_worker(None);
+        if submissions.as_ref().is_none_or(mpsc::UnboundedSender::is_closed) {
+            *submissions = self.spawn_worker(None);
         }
-        jobs.as_ref().and_then(|jobs| jobs.send(job).ok()).ok_or_else(stopped)
+        submissions
+            .as_ref()
+            .and_then(|submissions| submissions.send(submission).ok())
+            .ok_or_else(stopped)
     }
 
     /// Starts [the task](worker::run) that has the connection. `None` if there is no executor.
     fn spawn_worker(
         &self,
         connected: Option<oneshot::Sender<Result<()>>>,
-    ) -> Option<mpsc::UnboundedSender<Job>> {
+    ) -> Option<mpsc::UnboundedSender<Submission>> {
         self.runtime().can_spawn().then(|| {
             let (sender, arrivals) = mpsc::unbounded_channel();
             let working = worker::run(Arc::clone(&self.shared), arrivals, connected);

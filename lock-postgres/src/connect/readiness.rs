@@ -39,6 +39,7 @@ impl Readiness {
         if is_first {
             begin();
         }
+
         let mut states = self.0.subscribe();
         let State::Connecting(deadline) = *states.borrow_and_update() else { return };
         // Under a `block_on` within a task, tokio's budget is never refilled.

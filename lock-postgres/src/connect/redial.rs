@@ -23,7 +23,7 @@ impl<'a> Redial<'a> {
         Self { dialer, purpose, was_connected: false, failures: 0, next, logged: None }
     }
 
-    /// Takes note that the connection was closed on purpose, so that the next is a first one.
+    /// Records that the connection was closed on purpose, so that the next is a first one.
     pub(super) const fn closed(&mut self) {
         self.was_connected = false;
     }
@@ -44,24 +44,27 @@ impl<'a> Redial<'a> {
         }
     }
 
-    /// Takes note of a failure of an attempt or of a connection. Each new cause is logged.
+    /// Records a failure of an attempt or of a connection. Each new cause is logged.
     pub(super) fn failed(&mut self, error: &Error) {
         let Dialer { runtime, server, .. } = self.dialer;
         self.next = runtime.now() + Backoff::default().delay(self.failures, runtime.entropy());
         self.failures = self.failures.saturating_add(1);
+
         let cause = Some((error.kind(), error.code().map(str::to_owned)));
         if self.was_connected && self.logged != cause {
             self.logged = cause;
-            let (link, error) = (self.purpose, error as &dyn std::error::Error);
+            let link = self.purpose;
+            let error = error as &dyn std::error::Error;
             observe::warn!(server, ?link, error, "the server can't be used, trying again");
         }
     }
 
-    /// Takes note that the connection does its work.
+    /// Records that the connection does its work.
     pub(super) fn works(&mut self) {
         self.failures = 0;
         if self.logged.take().is_some() {
-            let (server, link) = (&self.dialer.server, self.purpose);
+            let server = &self.dialer.server;
+            let link = self.purpose;
             observe::info!(server, ?link, "connected to the server again");
         }
     }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use leasehold::{LeaseId, Timestamp};
 
-use super::job::Job;
+use super::submission::Submission;
 use crate::protocol::Answer;
 
 /// For how long after its wait a request is known: longer than a round trip or connecting can take,
@@ -35,21 +35,22 @@ struct Request {
 }
 
 impl Unsent {
-    /// Takes note of a job that has come, and says whether the server needs it.
-    pub(super) fn admits(&mut self, job: &Job) -> bool {
-        if job.came >= self.next_pruning {
-            self.next_pruning = job.came + PRUNING_INTERVAL;
-            self.requests.retain(|_, request| request.expiry > job.came);
+    /// Records a submission that has come, and says whether the server needs it.
+    pub(super) fn admit(&mut self, submission: &Submission) -> bool {
+        if submission.came >= self.next_pruning {
+            self.next_pruning = submission.came + PRUNING_INTERVAL;
+            self.requests.retain(|_, request| request.expiry > submission.came);
         }
-        let Some(id) = job.id else { return true };
-        if job.is_new_request {
-            let expiry = job.came + job.wait.min(LONGEST_WAIT) + MEMORY;
+
+        let Some(id) = submission.id else { return true };
+        if submission.is_new_request {
+            let expiry = submission.came + submission.wait.min(LONGEST_WAIT) + MEMORY;
             self.requests.entry(id).or_default().expiry = expiry;
         } else if let Some(request) = self.requests.get_mut(&id)
             && request.sendings == 0
-            && job.is_cleanup()
+            && submission.is_cleanup()
         {
-            request.expiry = job.came + PRUNING_INTERVAL;
+            request.expiry = submission.came + PRUNING_INTERVAL;
             return false;
         } else {
             self.requests.remove(&id);
@@ -57,30 +58,30 @@ impl Unsent {
         true
     }
 
-    /// Takes note of a job just before it is sent.
-    pub(super) fn sending(&mut self, job: &Job) {
-        if let Some(request) = self.request_of(job) {
+    /// Records a submission just before it is sent.
+    pub(super) fn sending(&mut self, submission: &Submission) {
+        if let Some(request) = self.request_of(submission) {
             request.sendings = request.sendings.saturating_add(1);
         }
     }
 
-    /// Takes note that the server had no time for a job that was sent.
-    pub(super) fn returned(&mut self, job: &Job) {
-        if let Some(request) = self.request_of(job) {
+    /// Records that the server had no time for a submission that was sent.
+    pub(super) fn returned(&mut self, submission: &Submission) {
+        if let Some(request) = self.request_of(submission) {
             request.sendings = request.sendings.saturating_sub(1);
         }
     }
 
     /// Forgets a request that was refused at its only attempt, for which no release may follow.
-    pub(super) fn answered(&mut self, job: &Job, answer: &Answer) {
-        if let (Some(id), Answer::Held(_)) = (job.id, answer)
-            && self.request_of(job).is_some_and(|request| request.sendings == 1)
+    pub(super) fn answered(&mut self, submission: &Submission, answer: &Answer) {
+        if let (Some(id), Answer::Held(_)) = (submission.id, answer)
+            && self.request_of(submission).is_some_and(|request| request.sendings == 1)
         {
             self.requests.remove(&id);
         }
     }
 
-    fn request_of(&mut self, job: &Job) -> Option<&mut Request> {
-        self.requests.get_mut(&job.id?)
+    fn request_of(&mut self, submission: &Submission) -> Option<&mut Request> {
+        self.requests.get_mut(&submission.id?)
     }
 }

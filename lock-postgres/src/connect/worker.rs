@@ -12,9 +12,9 @@ use super::{
     backlog::Backlog,
     connection::{Connection, Shared},
     gathering::Gathering,
-    job::Job,
     listener::listen,
     settings::Checked,
+    submission::Submission,
     sweep,
     unsent::Unsent,
 };
@@ -28,18 +28,19 @@ use crate::{
 /// connection that has gone silent.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// Runs until all jobs are done and no more can come. If somebody waits to be `connected`, it
-/// connects at once, and otherwise for the first job.
+/// Runs until all submissions are done and no more can come. If somebody waits to be `connected`,
+/// it connects at once, and otherwise for the first submission.
 pub(super) async fn run(
     shared: Arc<Shared>,
-    arrivals: mpsc::UnboundedReceiver<Job>,
+    arrivals: mpsc::UnboundedReceiver<Submission>,
     connected: Option<oneshot::Sender<Result<()>>>,
 ) {
     let Shared { settings, inbox, .. } = &*shared;
     let test_wanted = &Notify::new();
     let long_sweep_wanted = &Notify::new();
     let (is_active, while_active) = watch::channel(true);
-    let jobs = Jobs {
+
+    let intake = Intake {
         arrivals,
         backlog: Backlog::default(),
         unsent: Unsent::default(),
@@ -49,7 +50,7 @@ pub(super) async fn run(
     let worker = Worker {
         settings,
         inbox,
-        jobs,
+        intake,
         is_active,
         test_wanted,
         long_sweep_wanted,
@@ -59,6 +60,7 @@ pub(super) async fn run(
         in_quarantine: false,
         warned_of_ttl: false,
     };
+
     let listening = async {
         match &settings.listener {
             Some(dialer) => listen(dialer, inbox, test_wanted, while_active).await,
@@ -72,37 +74,37 @@ pub(super) async fn run(
     }
 }
 
-/// The jobs that are not sent yet, and all that keeps track of jobs.
-struct Jobs {
-    arrivals: mpsc::UnboundedReceiver<Job>,
+/// The submissions that are not sent yet, and all that keeps track of submissions.
+struct Intake {
+    arrivals: mpsc::UnboundedReceiver<Submission>,
     backlog: Backlog,
     unsent: Unsent,
     gathering: Gathering,
     activity: Activity,
 }
 
-impl Jobs {
-    fn add(&mut self, job: Job) {
-        self.activity.came(&job);
-        if self.unsent.admits(&job) {
-            self.gathering.came(job.came);
-            self.backlog.push(job);
+impl Intake {
+    fn add(&mut self, submission: Submission) {
+        self.activity.came(&submission);
+        if self.unsent.admit(&submission) {
+            self.gathering.came(submission.came);
+            self.backlog.push(submission);
         } else {
-            job.answer(Ok(Answer::Done(false)));
+            submission.answer(Ok(Answer::Done(false)));
         }
     }
 
     fn add_arrivals(&mut self) {
-        while let Ok(job) = self.arrivals.try_recv() {
-            self.add(job);
+        while let Ok(submission) = self.arrivals.try_recv() {
+            self.add(submission);
         }
     }
 
-    /// Runs for as long as the answer for the `sent` jobs is overdue. It fails their callers, and
-    /// those who wait behind them, unless they [wait on](Job::overdue).
+    /// Runs for as long as the answer for the `sent` submissions is overdue. It fails their
+    /// callers, and those who wait behind them, unless they [wait on](Submission::overdue).
     async fn fail_overdue(
         &mut self,
-        sent: &mut [Vec<Job>],
+        sent: &mut [Vec<Submission>],
         settings: &Checked,
         server_is_at_work: impl Fn() -> bool + Send,
     ) {
@@ -113,8 +115,8 @@ impl Jobs {
 
         loop {
             let began = runtime.now();
-            for job in sent.iter_mut().flatten() {
-                job.overdue(&unanswered, server_is_at_work());
+            for submission in sent.iter_mut().flatten() {
+                submission.overdue(&unanswered, server_is_at_work());
             }
 
             runtime.sleep(timeout).await;
@@ -127,7 +129,7 @@ impl Jobs {
 struct Worker<'a> {
     settings: &'a Checked,
     inbox: &'a Inbox,
-    jobs: Jobs,
+    intake: Intake,
     is_active: watch::Sender<bool>,
     /// The listener's request for a test message.
     test_wanted: &'a Notify,
@@ -142,45 +144,51 @@ struct Worker<'a> {
 impl Worker<'_> {
     async fn serve(mut self, connected: Option<oneshot::Sender<Result<()>>>) {
         if let Some(caller) = connected {
-            // The first call is a sweep, since a process such as the command may end before the
-            // next.
+            // The first call is a sweep, since a short-lived process gets to no other.
             let _caller_may_be_gone = caller.send(self.sweep().await.map(drop));
         }
 
         while self.serve_until_idle().await.is_continue() {
             self.is_active.send_replace(false);
             self.connection.close();
-            let Some(job) = self.jobs.arrivals.recv().await else { break };
-            self.jobs.add(job);
+
+            let Some(submission) = self.intake.arrivals.recv().await else { break };
+            self.intake.add(submission);
             self.is_active.send_replace(true);
         }
         self.connection.close();
     }
 
-    /// Breaks if no more jobs can come.
+    /// Sends submissions and sweeps until the process is idle. Breaks if no more submissions can
+    /// come.
     async fn serve_until_idle(&mut self) -> ControlFlow<()> {
         let runtime = &self.settings.dialer.runtime;
         let mut sweep_at = runtime.now() + SWEEP_EVERY;
+
         loop {
-            let due = self.jobs.backlog.next_due();
+            let due = self.intake.backlog.next_due();
             if due > runtime.now() {
                 let waiting = timeout_at(runtime.clock(), due.min(sweep_at), self.wait_for_work());
                 waiting.await.unwrap_or(ControlFlow::Continue(()))?;
             }
-            if self.jobs.backlog.next_due() <= runtime.now() {
-                self.send_jobs().await;
+            if self.intake.backlog.next_due() <= runtime.now() {
+                self.send_backlog().await;
             }
+
             if self.test_wanted.notified().now_or_never().is_some()
                 && let Ok(link) = self.link().await
             {
                 self.connection.send_test(link).await;
             }
-            // A sweep that leaves something takes turns with the jobs.
+
+            // A sweep that leaves something alternates with the submissions.
             let now = runtime.now();
             if now >= sweep_at && self.sweep().await.unwrap_or(true) {
                 sweep_at = runtime.now() + SWEEP_EVERY;
-                self.jobs.add_arrivals();
-                if self.jobs.activity.is_over(now) && self.jobs.backlog.next_due() == Timestamp::MAX
+                self.intake.add_arrivals();
+                self.intake.activity.record_sweep(now);
+                if self.intake.activity.is_over(now)
+                    && self.intake.backlog.next_due() == Timestamp::MAX
                 {
                     return ControlFlow::Continue(());
                 }
@@ -188,13 +196,14 @@ impl Worker<'_> {
         }
     }
 
-    /// Breaks if no more can come. Notices meanwhile if the server closes the connection.
+    /// Breaks if no more submissions can come. Notices meanwhile if the server closes the
+    /// connection.
     async fn wait_for_work(&mut self) -> ControlFlow<()> {
         tokio::select! {
             biased;
             () = self.connection.watch() => {}
-            job = self.jobs.arrivals.recv() => match job {
-                Some(job) => self.jobs.add(job),
+            submission = self.intake.arrivals.recv() => match submission {
+                Some(submission) => self.intake.add(submission),
                 None => return ControlFlow::Break(()),
             },
             () = self.test_wanted.notified() => self.test_wanted.notify_one(),
@@ -203,81 +212,104 @@ impl Worker<'_> {
     }
 
     async fn link(&mut self) -> Result<Link> {
-        self.connection.take(self.jobs.activity.holds_leases()).await
+        self.connection.take(self.intake.activity.holds_leases()).await
     }
 
-    /// Adds the jobs that have come, and those that are worth a short wait.
+    /// Adds the submissions that have come, and those that are worth a short wait.
     async fn gather(&mut self) {
         let clock = self.settings.dialer.runtime.clock();
-        let jobs = &mut self.jobs;
+        let intake = &mut self.intake;
         loop {
-            jobs.add_arrivals();
-            let until = jobs.gathering.waits_until().filter(|_| !jobs.backlog.fills_batch());
+            intake.add_arrivals();
+
+            let until = intake.gathering.waits_until().filter(|_| !intake.backlog.fills_batch());
             let Some(until) = until else { return };
-            let Some(Some(job)) = timeout_at(clock, until, jobs.arrivals.recv()).await else {
+            let Some(Some(submission)) = timeout_at(clock, until, intake.arrivals.recv()).await
+            else {
                 return;
             };
-            jobs.add(job);
+            intake.add(submission);
         }
     }
 
-    async fn send_jobs(&mut self) {
+    async fn send_backlog(&mut self) {
         let link = self.link().await;
         self.gather().await;
         let link = match link {
             Ok(link) => link,
-            // All of them, so that nothing piles up while the server is away.
-            Err(error) => return self.jobs.backlog.fail(&error),
+            // The whole backlog fails, so that nothing piles up while the server is away.
+            Err(error) => return self.intake.backlog.fail(&error),
         };
+
         let runtime = &self.settings.dialer.runtime;
         let sent = runtime.now();
-        let capacity = link.capacity(self.jobs.backlog.renewals());
-        let mut batches = self.jobs.backlog.take(capacity, sent);
+        let capacity = link.capacity(self.intake.backlog.renewals());
+        let mut batches = self.intake.backlog.take(capacity, sent);
         if batches.is_empty() {
             return self.connection.put_back(link);
         }
+
         let part_count = link.part_count();
         let answers = self.call(link, &mut batches).await;
         let now = runtime.now();
-        let mut jobs = batches.into_iter().flatten();
+
+        let mut submissions = batches.into_iter().flatten();
         match answers {
             Ok(answers) => {
-                self.jobs.gathering.answered(answers.len(), now.since(sent), now);
-                for (answer, job) in answers.into_iter().zip(&mut jobs) {
-                    self.settle(job, answer, now);
+                self.intake.gathering.answered(answers.len(), now.since(sent), now);
+                for (answer, submission) in answers.into_iter().zip(&mut submissions) {
+                    self.settle(submission, answer, now);
                 }
-                self.jobs.backlog.put_back(jobs.inspect(|job| self.jobs.unsent.returned(job)));
+
+                // The server had no time for the rest.
+                let Intake { backlog, unsent, .. } = &mut self.intake;
+                backlog.put_back(submissions.inspect(|submission| unsent.returned(submission)));
             }
-            Err(error) => {
-                let mut failed = jobs.collect();
-                if let Some(count) = part_count.filter(|_| is_conflict(&error)) {
-                    // The jobs that have sat out earlier conflicts don't wait without a limit.
-                    let limit = sent.before(self.settings.response_timeout.get());
-                    failed = self.jobs.backlog.parts.split(failed, count);
-                    let server_is_at_work = false;
-                    self.jobs.backlog.fail_overdue(limit, &error, server_is_at_work);
-                }
-                for job in failed {
-                    self.jobs.activity.sent(&job, None, now);
-                    job.answer(Err(error.clone()));
-                }
-            }
+            Err(error) => self.fail_call(submissions.collect(), &error, part_count, sent, now),
+        }
+    }
+
+    /// Fails the submissions of a call. After a conflict on an old schema, it splits them into
+    /// `part_count` [parts](super::parts) instead, unless all have the same keys.
+    fn fail_call(
+        &mut self,
+        mut failed: Vec<Submission>,
+        error: &Error,
+        part_count: Option<usize>,
+        sent: Timestamp,
+        now: Timestamp,
+    ) {
+        let Intake { backlog, activity, .. } = &mut self.intake;
+
+        if let Some(count) = part_count.filter(|_| is_conflict(error)) {
+            failed = backlog.parts.split(failed, count);
+
+            // The submissions that have sat out earlier conflicts don't wait without a limit.
+            let limit = sent.before(self.settings.response_timeout.get());
+            let server_is_at_work = false;
+            backlog.fail_overdue(limit, error, server_is_at_work);
+        }
+
+        for submission in failed {
+            activity.sent(&submission, None, now);
+            submission.answer(Err(error.clone()));
         }
     }
 
     /// Passes an answer on, or tries again later if the key was busy.
-    fn settle(&mut self, job: Job, answer: Answer, now: Timestamp) {
-        self.jobs.activity.sent(&job, Some(&answer), now);
-        self.jobs.unsent.answered(&job, &answer);
-        if job.id.is_some() && matches!(answer, Answer::Granted(_) | Answer::Done(true)) {
+    fn settle(&mut self, submission: Submission, answer: Answer, now: Timestamp) {
+        self.intake.activity.sent(&submission, Some(&answer), now);
+        self.intake.unsent.answered(&submission, &answer);
+        if submission.id.is_some() && matches!(answer, Answer::Granted(_) | Answer::Done(true)) {
             self.connection.note_commit();
         }
+
         match answer {
-            Answer::Busy if now.since(job.came) < self.settings.response_timeout.get() => {
-                self.jobs.backlog.postpone(job, now);
+            Answer::Busy if now.since(submission.came) < self.settings.response_timeout.get() => {
+                self.intake.backlog.postpone(submission, now);
             }
-            Answer::Busy => job.answer(Err(busy())),
-            answer => job.answer(Ok(answer)),
+            Answer::Busy => submission.answer(Err(busy())),
+            answer => submission.answer(Ok(answer)),
         }
     }
 
@@ -286,12 +318,12 @@ impl Worker<'_> {
         let link = self.link().await?;
         let sent = self.settings.dialer.runtime.now();
         let when_overdue =
-            self.jobs.fail_overdue(&mut [], self.settings, self.connection.work_detector());
+            self.intake.fail_overdue(&mut [], self.settings, self.connection.work_detector());
 
         match self.connection.sweep(link, when_overdue).await {
             Ok(reply) => {
                 self.failed_sweeps = sweep::Failures::default();
-                self.take_note(&reply, sent, None);
+                self.report_server(&reply, sent, None);
                 Ok(!sweep::has_left_some(&reply))
             }
             Err(error) if leaves_connection_usable(&error) => {
@@ -302,20 +334,31 @@ impl Worker<'_> {
         }
     }
 
-    /// One round trip. Returns the answers to the first jobs, as far as the server had time.
-    async fn call(&mut self, link: Link, jobs: &mut [Vec<Job>]) -> Result<Vec<Answer>> {
+    /// One round trip. Returns the answers to the first submissions, as far as the server had time.
+    async fn call(
+        &mut self,
+        link: Link,
+        submissions: &mut [Vec<Submission>],
+    ) -> Result<Vec<Answer>> {
         let runtime = &self.settings.dialer.runtime;
-        let batch = |jobs: &Vec<Job>| Batch::new(jobs.iter().map(|job| &job.json));
-        let batches: Vec<_> = jobs.iter().map(batch).collect();
-        jobs.iter().flatten().for_each(|job| self.jobs.unsent.sending(job));
+        let batch = |submissions: &Vec<Submission>| {
+            Batch::new(submissions.iter().map(|submission| &submission.json))
+        };
+        let batches: Vec<_> = submissions.iter().map(batch).collect();
+        for submission in submissions.iter().flatten() {
+            self.intake.unsent.sending(submission);
+        }
 
         let when_overdue =
-            self.jobs.fail_overdue(jobs, self.settings, self.connection.work_detector());
+            self.intake.fail_overdue(submissions, self.settings, self.connection.work_detector());
         let sent = runtime.now();
         let replies = self.connection.call(link, &batches, when_overdue).await?;
         if let Some(last) = replies.last() {
-            self.take_note(last, sent, jobs.iter().flatten().filter_map(|job| job.ttl).max());
+            let longest_ttl =
+                submissions.iter().flatten().filter_map(|submission| submission.ttl).max();
+            self.report_server(last, sent, longest_ttl);
         }
+
         let mut answers = Vec::new();
         for reply in replies {
             reply.messages.iter().flatten().for_each(|message| self.inbox.deliver(message));
@@ -330,12 +373,14 @@ impl Worker<'_> {
     }
 
     /// Reports what a reply says of the server.
-    fn take_note(&mut self, reply: &Reply, sent: Timestamp, longest_ttl: Option<u64>) {
-        let (runtime, server) = (&self.settings.dialer.runtime, &self.settings.dialer.server);
+    fn report_server(&mut self, reply: &Reply, sent: Timestamp, longest_ttl: Option<u64>) {
+        let runtime = &self.settings.dialer.runtime;
+        let server = &self.settings.dialer.server;
         self.clock.compare(sent, runtime.clock(), reply.now, &self.inbox.revocations);
 
         let left = Duration::from_micros(reply.quarantine);
-        match (std::mem::replace(&mut self.in_quarantine, !left.is_zero()), self.in_quarantine) {
+        let was_in_quarantine = std::mem::replace(&mut self.in_quarantine, !left.is_zero());
+        match (was_in_quarantine, self.in_quarantine) {
             (false, true) => {
                 observe::backend::quarantine(left);
                 observe::warn!(server, ?left, "a standby was promoted: new locks wait");

@@ -116,12 +116,15 @@ impl Facts {
         let schema = &settings.schema;
         let patience = settings.dialer.lock_timeout();
         let mut facts: Self = link.read(&schema.rewrite(FACTS), patience).await?;
+
         let all = PARTS.iter().chain(&PARTS_SINCE_2).chain(&PARTS_SINCE_3).chain(&FENCE_PARTS);
         let present = all.filter(|part| facts.parts.contains(&schema.part(part)));
         facts.parts = present.map(ToString::to_string).collect();
+
         if facts.shows_status() {
             facts.status = link.read(&schema.rewrite(STATUS), patience).await?;
         }
+
         // The version is in a row, which a copy of the data brings without the functions.
         if facts.lacking(&PARTS_SINCE_3) == PARTS_SINCE_3
             && let Some(Status { version: version @ 3, .. }) = &mut facts.status
@@ -172,6 +175,7 @@ impl Facts {
             None if lacking.is_empty() => return Schema::LacksSettings,
             _ => {}
         }
+
         match lacking.is_empty() {
             false => Schema::Lacks(lacking),
             true if version == Some(VERSION) => Schema::Current,

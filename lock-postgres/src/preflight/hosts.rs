@@ -19,10 +19,11 @@ SELECT CASE current_setting('transaction_read_only') WHEN 'on' THEN 'null'
 
 /// Reports two primaries, and each host that could not be asked.
 pub(super) async fn check(dialer: &Dialer) -> Vec<Finding> {
-    let hosts = join_all(dialer.servers.iter().map(|it| dialer.for_each_address(it))).await;
+    let hosts = join_all(dialer.servers.iter().map(|server| dialer.for_each_address(server))).await;
     if matches!(&hosts[..], [Ok(addresses)] if addresses.len() == 1) {
         return Vec::new();
     }
+
     let mut findings = Vec::new();
     let mut primaries = BTreeMap::new();
     let answers = join_all(hosts.into_iter().map(primaries_among)).await;
@@ -36,6 +37,7 @@ pub(super) async fn check(dialer: &Dialer) -> Vec<Finding> {
             }
         }
     }
+
     if primaries.len() > 1 {
         let names = primaries.into_values().collect::<Vec<_>>().join(" and ");
         let reason = format!("{names} are primaries at once: two processes can hold one key");
@@ -52,6 +54,7 @@ async fn primaries_among(addresses: Result<Vec<Dialer>>) -> Result<Vec<(i64, Str
     if let Some(Err(error)) = answers.iter().min_by_key(|answer| answer.is_err()) {
         return Err(error.clone());
     }
+
     let each = answers.into_iter().zip(addresses);
     Ok(each.filter_map(|(started, dialer)| Some((started.ok()??, dialer.server))).collect())
 }

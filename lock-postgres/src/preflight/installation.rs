@@ -10,28 +10,32 @@ use crate::schema::{LockSchema, VERSION};
 pub(super) fn permissions(facts: &Facts, name: &LockSchema) -> Option<Finding> {
     let user = &facts.user;
     let reason = format!("{user} may not use the schema `{name}`");
+
     // Another schema may have routines of an application too.
     let routines = match name.is_default() {
         true => format!("ALL ROUTINES IN SCHEMA {name}"),
         false => {
-            let each = ["run", "apply", "status", "fence"].map(|it| name.qualified(it));
+            let each = ["run", "apply", "status", "fence"].map(|routine| name.qualified(routine));
             format!("ROUTINE {}", each.join(", "))
         }
     };
+
     let grants =
         format!("GRANT USAGE ON SCHEMA {name} TO {user}; GRANT EXECUTE ON {routines} TO {user}");
     (facts.may_lock == Some(false)).then(|| Finding::new("permissions", Refuse, &reason, &grants))
 }
 
-/// `install` says whether connecting would run the script.
+/// The finding about a schema that is missing, damaged, old or too new. `install` says whether
+/// connecting would run the script.
 pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<Finding> {
     let (version, oldest) =
-        facts.status.as_ref().map_or((0, 0), |it| (it.version, it.oldest_client));
+        facts.status.as_ref().map_or((0, 0), |status| (status.version, status.oldest_client));
     if oldest > VERSION {
         let reason = format!("the schema has version {version}, and this client needs {VERSION}");
         let remedy = "use a version of Leasehold that fits the schema";
         return Some(Finding::new("schema", Refuse, &reason, remedy));
     }
+
     let runs_script = install && facts.can_improve();
     let old_fence = format!("{} is old or not whole", name.qualified("fence"));
     let lacks = |parts: String| format!("the schema `{name}` is not whole: it lacks {parts}");
@@ -62,10 +66,11 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
             (reason, "upgrades", Warn)
         }
     };
+
     let mut remedy =
         if runs_script { format!("connecting {verb} it") } else { run_it(facts, name) };
     if facts.repair_makes_wait() {
-        let wait = facts.status.as_ref().map(|it| format!(" ({})", it.failover_wait));
+        let wait = facts.status.as_ref().map(|status| format!(" ({})", status.failover_wait));
         reason = format!(
             "{reason}; leases were lost, so after the repair new locks wait for failover_wait{}",
             wait.unwrap_or_default()
@@ -74,6 +79,7 @@ pub(super) fn schema(facts: &Facts, name: &LockSchema, install: bool) -> Option<
         remedy =
             format!("{remedy}; if nobody holds a lock then, UPDATE {meta} SET closed_until = 0");
     }
+
     Some(if runs_script {
         let severity = if facts.repair_makes_wait() { Warn } else { Note };
         Finding::new("schema", severity, &reason, &remedy)
@@ -96,6 +102,7 @@ fn run_it(facts: &Facts, name: &LockSchema) -> String {
              LEASEHOLD_POSTGRES_LOCK_SCHEMA"
         }
     };
+
     let as_admin = facts.missing_grant().map(|grant| format!("; or run it yourself after {grant}"));
     format!("{as_owner}run leasehold_postgres::{script}{}", as_admin.unwrap_or_default())
 }

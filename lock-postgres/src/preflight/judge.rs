@@ -12,26 +12,32 @@ use crate::{
     schema::LockSchema,
 };
 
-/// `install` says whether connecting would run the script.
+/// The findings about the server and the schema. `install` says whether connecting would run the
+/// script.
 pub(super) fn judge(facts: &Facts, settings: &Checked, install: bool) -> Vec<Finding> {
-    let (Facts { version, encoding, .. }, name) = (facts, &settings.schema);
+    let Facts { version, encoding, .. } = facts;
+    let name = &settings.schema;
     let mut findings = Vec::new();
     let mut found = |check, severity, reason: &str, remedy: &str| {
         findings.push(Finding::new(check, severity, reason, remedy));
     };
+
     if *version < 14 {
         found("version", Refuse, &format!("PostgreSQL {version} is too old"), "use 14 or newer");
     }
+
     if facts.standby {
         found("role", Refuse, "the server is a standby", "connect to the primary");
     } else if facts.read_only {
         found("role", Refuse, "transactions are read-only", "unset default_transaction_read_only");
     }
+
     if encoding != "UTF8" {
         let reason =
             format!("the database has the encoding {encoding}, which can't hold every key");
         found("encoding", Refuse, &reason, "use a database with the encoding UTF8");
     }
+
     if !facts.fsync {
         found(
             "persistence",
@@ -41,12 +47,14 @@ pub(super) fn judge(facts: &Facts, settings: &Checked, install: bool) -> Vec<Fin
              setting allow_fsync_off",
         );
     }
+
     if !facts.autovacuum {
         let reason = "autovacuum is off: the table of leases grows with every lock";
         let claims = name.qualified("claims");
         let remedy = format!("set autovacuum = on, or VACUUM {claims} every minute");
         found("vacuum", Warn, reason, &remedy);
     }
+
     findings.extend(permissions(facts, name).or_else(|| schema(facts, name, install)));
     findings.extend(facts.status.as_ref().and_then(|status| failover(facts, status, name)));
     findings
@@ -56,6 +64,7 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
     let synchronous = "replicate synchronously, and promote only a synchronous standby";
     let meta = name.qualified("meta");
     let wait = &status.failover_wait;
+
     let (severity, reason, remedy) = if !status.sees_failovers {
         let reason = "the server does not show its timeline, so a failover goes unnoticed: if it \
                       loses commits, two processes can hold one key";
@@ -85,6 +94,7 @@ fn failover(facts: &Facts, status: &Status, name: &LockSchema) -> Option<Finding
         let remedy = format!("UPDATE {meta} SET failover_wait = '30s', or {synchronous}");
         (Warn, reason.to_owned(), remedy)
     };
+
     Some(Finding::new("replicas", severity, &reason, &remedy))
 }
 
@@ -110,6 +120,7 @@ pub(super) fn encryption(link: &Link) -> Option<Finding> {
         let remedy = format!("{AGREE}; `sslmode=require` refuses clear text");
         return Some(Finding::new("encryption", Warn, &reason, &remedy));
     }
+
     let verify = "add `sslmode=require` to the url, and `sslrootcert=FILE` for a provider's own \
                   authority";
     let (reason, remedy) = match link.encryption {

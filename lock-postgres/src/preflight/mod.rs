@@ -32,11 +32,13 @@ pub(crate) async fn check(settings: &Checked, schema_option: Option<&str>) -> Re
         Ok((facts, published, link))
     };
     let (facts, published, mut link) = settings.dialer.dial(read).await?;
+
     let mut findings = judge(&facts, settings, settings.install);
     let is_fit = or_refuse(&findings).is_ok();
     findings.extend(published);
     findings.extend(judge::encryption(&link));
     findings.extend(schema_option.map(|option| judge::schema_option(option, &settings.schema)));
+
     if is_fit {
         findings.extend(trial::listen(&mut link, settings).await?);
     }
@@ -45,6 +47,7 @@ pub(crate) async fn check(settings: &Checked, schema_option: Option<&str>) -> Re
     } else {
         link.close();
     }
+
     findings.extend(hosts::check(&settings.dialer).await);
     findings.sort_by_key(|finding| Reverse(finding.severity));
     Ok(findings)
@@ -58,18 +61,21 @@ pub(crate) async fn admit(mut link: Link, settings: &Checked, install: bool) -> 
     if install && facts.can_improve() && facts.lacks_a_table() {
         publications::warn(&mut link, &facts, settings).await?;
     }
+
     // Of processes that start together, one installs and the others only wait for it. If that one
     // fails, each has a try of its own.
     for unless_under_way in [true, false] {
         if !install || !facts.can_improve() {
             break;
         }
+
         let longest = settings.dialer.lock_timeout();
         let wait = if facts.schema().is_whole() { longest.min(UPGRADE_WAIT) } else { longest };
         match link.script(&schema::installation(&settings.schema, unless_under_way, wait)).await {
             Ok(()) => facts = Facts::read(&mut link, settings).await?,
             Err(error) if facts.schema().is_whole() && error.code().is_some() => {
-                let (server, error) = (&settings.dialer.server, &error as &dyn std::error::Error);
+                let server = &settings.dialer.server;
+                let error = &error as &dyn std::error::Error;
                 observe::warn!(server, error, "can't upgrade the schema now, using it as it is");
                 break;
             }
@@ -79,6 +85,7 @@ pub(crate) async fn admit(mut link: Link, settings: &Checked, install: bool) -> 
             }
         }
     }
+
     // Another user, or another version, may have been faster.
     or_refuse(&judge(&facts, settings, false))?;
     link.version = facts.status.map(|status| status.version);
@@ -88,6 +95,7 @@ pub(crate) async fn admit(mut link: Link, settings: &Checked, install: bool) -> 
 fn or_refuse(findings: &[Finding]) -> Result<()> {
     let refusal = findings.iter().find(|finding| finding.severity == Severity::Refuse);
     let Some(Finding { check, reason, remedy, .. }) = refusal else { return Ok(()) };
+
     let kind = match *check {
         // A failover may be under way.
         "role" => ErrorKind::Unavailable,

@@ -28,9 +28,11 @@ pub(super) async fn check(
     if !facts.publishes {
         return Ok(None);
     }
+
     let Checked { schema, dialer, .. } = settings;
     let sql = [OF_ALL_TABLES, if facts.version < 15 { "" } else { OR_OF_THE_SCHEMA }].concat();
     let names: Vec<String> = link.read(&schema.rewrite(&sql), dialer.lock_timeout()).await?;
+
     let reason = format!(
         "the publication {} includes Leasehold's tables in the schema `{schema}`: a subscriber \
          that lacks them stops replicating all tables",

@@ -22,10 +22,14 @@ const FENCE_MARGIN: Duration = Duration::from_secs(3_600);
 /// Takes, renews and releases a key of its own in one batch, whose commit is like any other. Closes
 /// the connection.
 pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Finding>> {
-    let (Checked { dialer, response_timeout, .. }, runtime) = (settings, &settings.dialer.runtime);
-    let (client, ttl) = (Inbox::new(runtime, false).client, Ttl::new(Duration::from_secs(1))?);
-    let (key, id) = (LockKey::new(&client)?, runtime.lease_id());
+    let Checked { dialer, response_timeout, .. } = settings;
+    let runtime = &settings.dialer.runtime;
+    let client = Inbox::new(runtime, false).client;
+    let ttl = Ttl::new(Duration::from_secs(1))?;
+    let key = LockKey::new(&client)?;
+    let id = runtime.lease_id();
     let request = AcquireRequest::new(key.clone(), id, ttl);
+
     let ops = [
         Op::request(&request, &client, By::Waiting(Duration::ZERO)),
         Op { ttl: Some(ttl.as_micros()), ..Op::on_lease("extend", &key, id) },
@@ -44,10 +48,11 @@ pub(super) async fn lock(mut link: Link, settings: &Checked) -> Result<Option<Fi
         return Ok(Some(Finding::new("lock", Refuse, &reason, slow)));
     };
     link.close();
+
     Ok(match reply {
         Ok(replies) => replies
             .iter()
-            .find_map(|it| quarantine(it, &settings.schema).or_else(|| clock(it, ttl))),
+            .find_map(|reply| quarantine(reply, &settings.schema).or_else(|| clock(reply, ttl))),
         Err(error) => {
             let repair = "as the owner of the schema, run what `leasehold schema` prints";
             let remedy = if error.is_retryable() { slow } else { repair };
@@ -62,6 +67,7 @@ fn quarantine(reply: &Reply, schema: &LockSchema) -> Option<Finding> {
     if reply.quarantine > reply.failover_wait {
         reason += "; since that began, failover_wait was lowered or the clock was set back";
     }
+
     let remedy = format!(
         "wait for that; or, if no lease was lost or your longest ttl has passed since, UPDATE {} \
          SET closed_until = 0",
@@ -70,11 +76,13 @@ fn quarantine(reply: &Reply, schema: &LockSchema) -> Option<Finding> {
     (left > 0).then(|| Finding::new("lock", Warn, &reason, &remedy))
 }
 
-/// Tokens never fall, so they stay ahead of a clock that was set back.
+/// Warns of tokens that the fence refuses. Tokens never fall, so they stay ahead of a clock that
+/// was set back.
 fn clock(reply: &Reply, ttl: Ttl) -> Option<Finding> {
     let Answer::Granted(granted) = reply.answers.first()? else { return None };
     let ahead = Duration::from_micros(granted.grant(ttl).token.get().checked_sub(reply.now)?);
     let left = ahead.checked_sub(FENCE_MARGIN)?.as_secs() + 1;
+
     let reason = format!(
         "tokens are {} s ahead of the server's clock, which must have been set back: the fence \
          refuses them for {left} s more",
@@ -88,7 +96,9 @@ fn clock(reply: &Reply, ttl: Ttl) -> Option<Finding> {
 /// Listens at `listen_url`, and sends a message there from `link`.
 pub(super) async fn listen(link: &mut Link, settings: &Checked) -> Result<Option<Finding>> {
     let Some(dialer) = settings.listener.as_ref() else { return Ok(None) };
-    let (runtime, client) = (&dialer.runtime, Inbox::new(&dialer.runtime, true).client);
+    let runtime = &dialer.runtime;
+    let client = Inbox::new(&dialer.runtime, true).client;
+
     let mut listener = match subscribe(dialer, &client).await {
         Ok(listener) => listener,
         Err(error) if error.is_retryable() => {
@@ -97,12 +107,14 @@ pub(super) async fn listen(link: &mut Link, settings: &Checked) -> Result<Option
         }
         Err(error) => return Err(error.with_context("listen_url")),
     };
+
     let test = Box::pin(async {
         send_test(link, &client).await.is_ok() && listener.notification().await.is_some()
     });
     let deadline = runtime.now() + settings.response_timeout.get();
     let missed = timeout_at(runtime.clock(), deadline, test).await != Some(true);
     listener.close();
+
     let reason = "a test message has not arrived at listen_url, so waiters poll";
     let remedy = "let it lead to the same database, and not through a pooler in transaction mode";
     Ok(missed.then(|| Finding::new("listen", Warn, reason, remedy)))

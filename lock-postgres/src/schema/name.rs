@@ -42,6 +42,7 @@ impl LockSchema {
         } else {
             return Ok(Self(name.into()));
         };
+
         // A long text may be a url in the wrong place.
         Err(match name.len() > MAX_LEN {
             true => Error::unreadable("lock_schema", name, bound),
@@ -77,11 +78,16 @@ impl LockSchema {
         if self.is_default() {
             return sql.to_owned();
         }
-        let (mut rewritten, mut at) = (String::new(), 0);
-        let ends_word = |it: char| !it.is_ascii_alphanumeric() && it != '_';
+
+        let mut rewritten = String::new();
+        let mut at = 0;
+        let ends_word = |character: char| !character.is_ascii_alphanumeric() && character != '_';
+
         for piece in sql.split_inclusive(ends_word) {
             let word = piece.trim_end_matches(ends_word);
-            let (before, behind) = (&sql[..at], &sql[at + word.len()..]);
+            let before = &sql[..at];
+            let behind = &sql[at + word.len()..];
+
             if word == DEFAULT && before.ends_with('\'') {
                 let is_bare = behind.starts_with('\'') && !behind.starts_with("'::regnamespace");
                 let name = if is_bare { self.0.to_string() } else { self.to_string() };
@@ -89,11 +95,12 @@ impl LockSchema {
                 rewritten.push_str(&opened_string(&name));
             } else if word == DEFAULT {
                 rewritten.push_str(&self.identifier());
-            } else if BEFORE_A_PART.iter().any(|it| before.ends_with(it)) {
+            } else if BEFORE_A_PART.iter().any(|prefix| before.ends_with(prefix)) {
                 rewritten.push_str(&self.part(word));
             } else {
                 rewritten.push_str(word);
             }
+
             rewritten.push_str(&piece[word.len()..]);
             at += piece.len();
         }

@@ -43,10 +43,13 @@ impl Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         let parsed = Certificate::from_der(shown).map_err(|_| CertificateError::BadEncoding)?;
         let key = parsed.tbs_certificate.subject_public_key_info.subject_public_key;
+
         let schemes = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
         let mut algorithms = schemes.flat_map(|(_, algorithms)| *algorithms);
         algorithms
-            .any(|it| it.verify_signature(key.raw_bytes(), message, signed.signature()).is_ok())
+            .any(|algorithm| {
+                algorithm.verify_signature(key.raw_bytes(), message, signed.signature()).is_ok()
+            })
             .then(HandshakeSignatureValid::assertion)
             .ok_or(CertificateError::BadSignature.into())
     }
@@ -65,7 +68,9 @@ impl ServerCertVerifier for Verifier {
             self.outcome.get_or_init(|| Encryption::Unverified);
             return Ok(ServerCertVerified::assertion());
         };
-        let (parsed, algorithms) = (ParsedCertificate::try_from(shown)?, self.algorithms.all);
+
+        let parsed = ParsedCertificate::try_from(shown)?;
+        let algorithms = self.algorithms.all;
         let is_given = trust.given.iter().any(|given| given == shown);
         match verify_server_cert_signed_by_trust_anchor(
             &parsed,
@@ -74,10 +79,12 @@ impl ServerCertVerifier for Verifier {
             now,
             algorithms,
         ) {
-            // That it is an authority. Its dates were checked before, and have errors of their own.
+            // This error says that the certificate is that of an authority. Its dates were checked
+            // before, and have errors of their own.
             Err(Error::InvalidCertificate(CertificateError::Other(_))) if is_given => {}
             verified => verified?,
         }
+
         if trust.checks_name && !is_given {
             verify_server_name(&parsed, name)?;
         }

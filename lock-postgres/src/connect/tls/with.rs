@@ -33,17 +33,19 @@ impl Tls {
         let given = root.as_ref().map(certificates).transpose()?.unwrap_or_default();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(given.iter().cloned());
+
         let trust = match (mode, &root) {
             (_, Some(root)) if roots.is_empty() => return Err(root.refused(CERTIFICATE)),
             (Mode::Disable | Mode::NoVerify, _) | (Mode::Prefer, None) => None,
             (_, Some(_)) => Some(Trust { roots, given, checks_name: mode == Mode::VerifyFull }),
-            // Anybody can get a certificate from these, so only the name says something.
+            // Anybody can get a certificate from the public roots, so only the name says something.
             (Mode::VerifyCa | Mode::VerifyFull, None) => {
                 roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
                 roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
                 Some(Trust { roots, given, checks_name: true })
             }
         };
+
         if let Some((certificate, key)) = &identity {
             certified(certificate, key)?;
         }
@@ -62,6 +64,7 @@ impl Tls {
             algorithms: provider.signature_verification_algorithms,
             outcome: Arc::clone(&outcome),
         };
+
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| {
@@ -69,6 +72,7 @@ impl Tls {
             })?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
+
         let mut config = match &self.identity {
             Some((certificate, key)) => {
                 // While the two files are being replaced, they may not fit together.
@@ -78,6 +82,7 @@ impl Tls {
             }
             None => builder.with_no_client_auth(),
         };
+
         // A server insists on this with `sslnegotiation=direct`.
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(Handshake { connector: Connector::new(config), outcome })
@@ -105,6 +110,7 @@ fn certified(certificate: &Pem, key: &Pem) -> Result<CertifiedKey> {
     let signer = PrivateKeyDer::from_pem_slice(&key.content).ok();
     let signer = signer.and_then(|key| provider().key_provider.load_private_key(key).ok());
     let signer = signer.ok_or_else(|| key.refused("a key in PEM form, without a passphrase"))?;
+
     let certified = CertifiedKey::new(certificates(certificate)?, signer);
     // Any other failure is about a certificate that only the server must understand.
     match certified.keys_match() {

@@ -26,18 +26,18 @@ pub(crate) enum Priority {
     Waiting,
 }
 
-pub(super) struct Job {
+pub(super) struct Submission {
     pub(super) json: String,
     pub(super) op: &'static str,
     pub(super) id: Option<LeaseId>,
     pub(super) ttl: Option<u64>,
     pub(super) wait: Duration,
     pub(super) came: Timestamp,
-    /// A job that arrives later has a greater number.
+    /// A submission that arrives later has a greater number.
     pub(super) number: u64,
     pub(super) priority: Priority,
     pub(super) keys: usize,
-    /// Equal for jobs on the same keys.
+    /// Equal for submissions on the same keys.
     pub(super) key_hash: u64,
     /// A try, or the first question of a waiter.
     pub(super) is_new_request: bool,
@@ -47,7 +47,7 @@ pub(super) struct Job {
     caller: Option<oneshot::Sender<Result<Answer>>>,
 }
 
-impl Job {
+impl Submission {
     pub(super) fn new(
         priority: Priority,
         op: &Op<'_>,
@@ -59,7 +59,9 @@ impl Job {
             op: op.op,
             id: op.id,
             ttl: op.ttl,
-            wait: Duration::from_micros(op.terms.as_ref().and_then(|it| it.wait).unwrap_or(0)),
+            wait: Duration::from_micros(
+                op.terms.as_ref().and_then(|terms| terms.wait).unwrap_or(0),
+            ),
             came: now,
             number: 0,
             priority,
