@@ -11,6 +11,9 @@ use crate::{Error, Result};
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// The rule that a user's function breaks if two of its answers contradict each other.
+const CONSISTENT: &str = "whose starts don't depend on when it is asked";
+
 /// The user's function from an instant to the first start after it.
 pub(super) type NextStart = dyn Fn(SystemTime) -> Option<SystemTime> + Send + Sync;
 
@@ -81,6 +84,10 @@ fn custom_period(function: &NextStart, instant: Duration, length: Duration) -> R
     }
 
     let next_start = checked_start_after(function, start)?.unwrap_or(start + length);
+    if next_start <= instant {
+        let answers = format!("{}, which another answer skips", describe(start, Some(next_start)));
+        return Err(invalid(CONSISTENT, &answers));
+    }
     Ok(Period { start, end: next_start.min(start + length), next_start })
 }
 
@@ -105,7 +112,7 @@ fn checked_start_after(function: &NextStart, instant: Duration) -> Result<Option
     let second_answer = start_after(last_moment);
     if second_answer != Some(start) {
         let answers = format!("{}, but {}", answer(), describe(last_moment, second_answer));
-        return Err(invalid("whose starts don't depend on when it is asked", &answers));
+        return Err(invalid(CONSISTENT, &answers));
     }
     Ok(Some(start))
 }

@@ -88,6 +88,12 @@ async fn of_millions_of_starts_within_the_period_the_last_one_runs() {
     assert_eq!(fleet.completed(), [3_000_000, 3_000_001]);
 }
 
+/// Skips two starts, but only if it is asked at 900 s.
+fn skipping(after: SystemTime) -> Option<SystemTime> {
+    let skips = after == UNIX_EPOCH + secs(900);
+    starts_at(if skips { &[2_000] } else { &[800, 950, 960, 2_000] })(after)
+}
+
 #[tokio::test]
 async fn a_bad_offset_or_calendar_is_an_error_before_any_run() {
     let refuses = async |set: fn(Job) -> Job, words: &str| {
@@ -112,5 +118,6 @@ async fn a_bad_offset_or_calendar_is_an_error_before_any_run() {
     refuses(|job| job.calendar(|after| Some(after + ms(1_500))), "whole seconds").await;
     refuses(|job| job.calendar(Some), "later than its argument").await;
     refuses(|job| job.calendar(|_| Some(UNIX_EPOCH + secs(2_000))), "later than").await;
+    refuses(|job| job.calendar(skipping), "another answer skips").await;
     refuses(|job| job.calendar(|_| None), "a further start").await;
 }
