@@ -2,6 +2,7 @@
 //!
 //! Each side logs in as a user of its own, so a test can take commands or connections from one.
 
+mod forced_failover;
 mod moved_grants;
 mod silent_sentinels;
 
