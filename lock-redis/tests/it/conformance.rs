@@ -1,16 +1,32 @@
 //! The Redis backend keeps every promise of the contract, on a real server.
 
+use std::sync::LazyLock;
+
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::suite::{Case, Erased, Fixture, Running};
 
-use crate::support::{RedisServer, defaults};
+use crate::support::{RedisServer, at, defaults, shared::SharedServer};
 
-/// With the configuration that this makes of the default one.
-struct OnARealServer(fn(RedisConfig) -> RedisConfig);
+/// Settings, and a server for the cases that don't crash theirs. Clients of one server must agree
+/// on the quarantine.
+struct OnARealServer {
+    config: fn(String) -> RedisConfig,
+    shared: &'static LazyLock<SharedServer>,
+}
 
 impl OnARealServer {
-    async fn on(&self, server: &RedisServer) -> Running<RedisBackend> {
-        let connect = || (self.0)(defaults(server.url())).connect();
+    fn with_quarantine() -> Self {
+        static SHARED: LazyLock<SharedServer> = LazyLock::new(SharedServer::start);
+        Self { config: defaults, shared: &SHARED }
+    }
+
+    fn without_quarantine() -> Self {
+        static SHARED: LazyLock<SharedServer> = LazyLock::new(SharedServer::start);
+        Self { config: at, shared: &SHARED }
+    }
+
+    async fn connect(&self, url: String) -> Running<RedisBackend> {
+        let connect = || (self.config)(url.clone()).connect();
         let (first, second) = futures::try_join!(connect(), connect()).unwrap();
         Running::on_real_time(first).with_second_client(second)
     }
@@ -20,8 +36,7 @@ impl Fixture for OnARealServer {
     type Backend = RedisBackend;
 
     async fn start(&self) -> Running<RedisBackend> {
-        let server = RedisServer::start();
-        self.on(&server).await.with_guard(server)
+        self.connect(self.shared.url()).await
     }
 
     async fn start_for(&self, case: &Case) -> Running<RedisBackend> {
@@ -30,7 +45,7 @@ impl Fixture for OnARealServer {
         }
         // Redis appends each write to its file before it answers, so a kill loses none.
         let mut server = RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "no"]);
-        let running = self.on(&server).await;
+        let running = self.connect(server.url()).await;
         // Only the heartbeat, which records the server's epoch, protects leases that the server
         // lost. The generated restarts ask for more than that: the server must have every lease.
         let may_lose_data =
@@ -46,11 +61,11 @@ impl Fixture for OnARealServer {
     }
 }
 
-leasehold_testkit::conformance!(mod by_value: OnARealServer(|config| config));
+leasehold_testkit::conformance!(mod by_value: OnARealServer::with_quarantine());
 
 #[cfg(feature = "__slow_tests")]
 leasehold_testkit::conformance! {
     // All that differs from it: behind a trait object, several operations in one script, no
     // quarantine.
-    mod erased: Erased(OnARealServer(|config| config.without_quarantine())),
+    mod erased: Erased(OnARealServer::without_quarantine()),
 }

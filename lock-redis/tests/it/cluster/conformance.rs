@@ -1,7 +1,5 @@
 //! Every promise of the contract, on a Cluster of three primaries.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-
 use leasehold_redis::RedisBackend;
 use leasehold_testkit::suite::{Fixture, Running};
 
@@ -13,10 +11,9 @@ impl Fixture for OnACluster {
     type Backend = RedisBackend;
 
     async fn start(&self) -> Running<RedisBackend> {
-        static CASES: AtomicUsize = AtomicUsize::new(0);
         let cluster = Cluster::shared();
-        let prefix = format!("case-{}", CASES.fetch_add(1, Relaxed));
-        let connect = || defaults(cluster.url()).prefix(&prefix).connect();
+        // Each prefix has a quarantine of its own, so all cases use the same.
+        let connect = || defaults(cluster.url()).prefix("suite").connect();
         let (first, second) = futures::try_join!(connect(), connect()).unwrap();
         Running::on_real_time(first).with_second_client(second).with_guard(cluster)
     }

@@ -1,9 +1,11 @@
 //! What a backend promises holds on plain keys as well.
 
+use std::sync::LazyLock;
+
 use leasehold_redis::PlainRedis;
 use leasehold_testkit::suite::{Fixture, Running};
 
-use crate::support::{RedisServer, defaults};
+use crate::support::{defaults, shared::SharedServer};
 
 struct OnPlainKeys;
 
@@ -11,10 +13,10 @@ impl Fixture for OnPlainKeys {
     type Backend = PlainRedis;
 
     async fn start(&self) -> Running<PlainRedis> {
-        let server = RedisServer::start();
-        let connect = || PlainRedis::connect(defaults(server.url()));
+        static SHARED: LazyLock<SharedServer> = LazyLock::new(SharedServer::start);
+        let connect = || PlainRedis::connect(defaults(SHARED.url()));
         let (first, second) = futures::try_join!(connect(), connect()).unwrap();
-        Running::on_real_time(first).with_second_client(second).with_guard(server)
+        Running::on_real_time(first).with_second_client(second)
     }
 }
 

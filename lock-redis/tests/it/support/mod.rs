@@ -3,6 +3,7 @@
 
 pub mod process;
 pub mod sentinels;
+pub mod shared;
 pub mod stand_in;
 pub mod storm;
 
