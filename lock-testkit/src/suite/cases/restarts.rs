@@ -212,7 +212,17 @@ pub(crate) async fn g1_a_restart_gives_a_held_key_to_nobody_else(trial: &Trial) 
     }
     let lease = trial.hold(&trial.key("a")).await;
     trial.restart().await;
+    expect_still_held(trial, &lease).await;
+
+    // A quarantine refuses every key, so only a try after it shows that the server has the lease.
+    granted_at_last(trial, &trial.request(&trial.key("free"), trial.long())).await;
+    expect_still_held(trial, &lease).await;
+}
+
+/// A rival of the holder is refused, unless the lease may have run out.
+async fn expect_still_held(trial: &Trial, lease: &Lease) {
     let other = trial.request(&lease.key, trial.long());
+    trial.give_to_the_other_client(other.id(), lease.id);
     let outcome = expect_ok(trial.once_it_answers(|| trial.backend.try_acquire(&other)).await);
     let granted = matches!(outcome, TryAcquire::Granted(_));
     assert!(
