@@ -1,7 +1,7 @@
 //! What only the testkit and the command use. It is no part of the interface, and can change in any
 //! release: they require exactly their own version.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use leasehold::__internal::Timeout;
 
@@ -17,6 +17,12 @@ pub const fn for_the_command(mut config: RedisConfig) -> RedisConfig {
     config.outwaits_stalls = matches!(config.response_timeout, Timeout::Default(_));
     config
 }
+
+/// The shortest quarantine that a heartbeat asks for.
+pub const SHORTEST_GRACE: Duration = crate::timing::SHORTEST_GRACE;
+
+/// Which argument of a heartbeat is the quarantine that it asks for, in µs.
+pub const LEAST_GRACE_INDEX: usize = crate::args::LEAST_GRACE_INDEX;
 
 /// The same settings for a process on a simulated machine.
 pub fn on_machine(mut config: RedisConfig, machine: Arc<dyn Machine>) -> RedisConfig {

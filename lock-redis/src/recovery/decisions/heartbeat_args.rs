@@ -7,7 +7,7 @@ use super::{
     statement::{Heartbeat, Reason},
 };
 use crate::{
-    args::micros,
+    args::{LEAST_GRACE_INDEX, micros},
     recovery::server::{Grants, Server, Setup},
     timing::GRACE,
 };
@@ -48,7 +48,6 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         if statement.is_beat() { stored_end } else { String::new() },
         micros(statement.term).to_string(),
         micros(statement.term_beside_replicas).to_string(),
-        micros(settings.grace.max(epoch.least_grace())).to_string(),
         last.latest_time(now).to_string(),
         micros(settings.older).to_string(),
         if *reads_registry { copies.draw(cx.surroundings.entropy) } else { String::new() },
@@ -66,6 +65,7 @@ pub(super) fn args(cx: &mut Context<'_>, heartbeat: &Heartbeat) -> Vec<String> {
         epoch.followed_from.map(|time| time.to_string()).unwrap_or_default(),
         if has_failed_over { "1" } else { "" }.to_owned(),
     ];
+    args.insert(LEAST_GRACE_INDEX, micros(settings.grace.max(epoch.least_grace())).to_string());
     let mut pieces = pieces(cx.server, &statement.uploads);
     args.push((pieces.len() / 3).to_string());
     args.append(&mut pieces);

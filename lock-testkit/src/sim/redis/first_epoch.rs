@@ -1,16 +1,14 @@
 //! New servers grant a second after their first use, whatever the backend's shortest quarantine is.
 //! The times in stored plans count on that. It is safe, since no lease is older than these servers.
 
+use leasehold_redis::__internal::{LEAST_GRACE_INDEX, SHORTEST_GRACE};
+
 use super::{
     process::{Bytes, text},
     stored,
 };
 
-/// The index of `least_grace` among the arguments of a heartbeat.
-const LEAST_GRACE: usize = 6;
-
-/// The backend's shortest quarantine and that of a new server, in µs.
-const USUAL_GRACE: &[u8] = b"2000000";
+/// The quarantine of a new server, in µs.
 const FIRST_GRACE: &[u8] = b"1000000";
 
 /// If this command is a heartbeat that asks for the shortest quarantine, lets it ask for a second.
@@ -18,8 +16,8 @@ pub(super) fn shorten_quarantine(command: &mut [Bytes]) {
     if let [_eval, _script, keys, words @ ..] = command
         && words.first().is_some_and(|name| stored::is_life(name))
         && let Ok(keys) = text(keys).parse::<usize>()
-        && let Some(grace) = words.get_mut(keys + LEAST_GRACE)
-        && **grace == *USUAL_GRACE
+        && let Some(grace) = words.get_mut(keys + LEAST_GRACE_INDEX)
+        && text(grace).parse() == Ok(SHORTEST_GRACE.as_micros())
     {
         *grace = FIRST_GRACE.into();
     }
