@@ -4,6 +4,7 @@
 
 mod book;
 mod case;
+mod cores;
 mod dice;
 mod expectation;
 mod habits;
@@ -25,7 +26,6 @@ use std::{
     collections::BTreeMap,
     process::ExitCode,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
-    thread,
 };
 
 use clap::{Parser, Subcommand};
@@ -112,27 +112,24 @@ fn hunt(
     plan: Option<&FaultPlan>,
     most_failures: u64,
 ) -> bool {
-    let [next, ran, failed, granted, millis] = [seeds.start, 0, 0, 0, 0].map(AtomicU64::new);
+    let [ran, failed, granted, millis] = [0; 4].map(AtomicU64::new);
     let coverage = Mutex::new(BTreeMap::<_, Covered>::new());
-    let search = || {
-        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Relaxed))
-            .take_while(|it| seeds.contains(it));
-        let cases = seeds.take_while(|_| failed.load(Relaxed) < most_failures).map(Case::draw);
-        for case in cases.filter(|case| with.iter().all(|words| case.has(words))) {
-            let case = plan.cloned().into_iter().fold(case, Case::under);
-            let (run, covered) = case.run_and_count(&case.attempt(), None);
-            *coverage.lock().entry(case.site.setup).or_default() += covered;
-            ran.fetch_add(1, Relaxed);
-            granted.fetch_add(run.coverage.granted, Relaxed);
-            millis.fetch_add(run.ended_ns / 1_000_000, Relaxed);
-            if let Some(finding) = run.finding() {
-                failed.fetch_add(1, Relaxed);
-                println!("seed {} ({:?}): {finding}", case.seed, case.site.setup);
-            }
+
+    let cases = seeds.take_while(|_| failed.load(Relaxed) < most_failures).map(Case::draw);
+    let cases = cases.filter(|case| with.iter().all(|words| case.has(words)));
+    cores::for_each(cases, |case| {
+        let case = plan.cloned().into_iter().fold(case, Case::under);
+        let (run, covered) = case.run_and_count(&case.attempt(), None);
+        *coverage.lock().entry(case.site.setup).or_default() += covered;
+        ran.fetch_add(1, Relaxed);
+        granted.fetch_add(run.coverage.granted, Relaxed);
+        millis.fetch_add(run.ended_ns / 1_000_000, Relaxed);
+        if let Some(finding) = run.finding() {
+            failed.fetch_add(1, Relaxed);
+            println!("seed {} ({:?}): {finding}", case.seed, case.site.setup);
         }
-    };
-    let threads = thread::available_parallelism().map_or(1, usize::from);
-    thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(search))));
+    });
+
     let [ran, failed, granted, millis] = [ran, failed, granted, millis].map(AtomicU64::into_inner);
     coverage.lock().iter().for_each(|(setup, covered)| println!("{setup:?}: {covered}"));
     println!(

@@ -1,27 +1,31 @@
 //! The fixed plans. A plan names its servers, its requests and its faults, so it keeps what the
 //! search has found, or seldom finds, whatever the search draws later.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 
+use leasehold::__internal::Mutex;
 use leasehold_testkit::harness::{FaultPlan, Run};
 
 use crate::{
     case::Case,
+    cores,
     request::{Request, Result},
     setup::Setup,
     site::Site,
 };
 
-/// Under how many seeds each plan runs. They differ in the times of messages, and in the clocks.
-const SEEDS: u64 = 3;
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/plans");
 
 /// Which plans to run.
 #[derive(clap::Args)]
 pub(crate) struct Selection {
     /// Only the plans that have this name.
     name: Option<String>,
+    /// Under how many seeds each plan runs. They differ in the times of messages and in the clocks.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=1_000))]
+    seeds: u64,
     /// The folder with the files of plans.
-    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/plans"))]
+    #[arg(long, default_value = FOLDER)]
     from: PathBuf,
     /// Prints the trace and the commands of the first run that fails, or else of the last one.
     #[arg(long)]
@@ -31,23 +35,22 @@ pub(crate) struct Selection {
 /// Runs the plans, and prints those that fail. Returns whether all pass.
 pub(crate) fn pass(selection: &Selection) -> Result<bool> {
     let cases = selection.read()?;
-    let (mut failed, mut shown) = (0, None);
-    for (title, case) in &cases {
-        let run = case.run(&case.attempt(), None);
-        let failure = failure(&run);
-        if failed == 0 {
-            shown = Some((case, run));
-        }
-        if let Some(failure) = failure {
-            failed += 1;
+
+    let failed = Mutex::new(BTreeSet::new());
+    cores::for_each(cases.iter().enumerate(), |(index, (title, case))| {
+        if let Some(failure) = failure(&case.run(&case.attempt(), None)) {
+            failed.lock().insert(index);
             println!("plan {title}, seed {}: {failure}", case.seed);
         }
+    });
+    let failed = failed.lock();
+
+    if selection.trace {
+        let (_, case) = &cases[failed.first().copied().unwrap_or(cases.len() - 1)];
+        crate::transcript::print(case, &case.run(&case.attempt(), None), true);
     }
-    if let Some((case, run)) = shown.filter(|_| selection.trace) {
-        crate::transcript::print(case, &run, true);
-    }
-    println!("{failed} of {} runs of plans failed", cases.len());
-    Ok(failed == 0)
+    println!("{} of {} runs of plans failed", failed.len(), cases.len());
+    Ok(failed.is_empty())
 }
 
 /// A plan whose fault never happens would pass for no good reason.
@@ -67,7 +70,8 @@ impl Selection {
             for plan in format!("\n{}", fs::read_to_string(file)?).split("\nplan ").skip(1) {
                 let (name, lines) = plan.split_once('\n').unwrap_or((plan, ""));
                 if self.name.as_ref().is_none_or(|wanted| name.split(", ").any(|it| it == wanted)) {
-                    cases.extend(read(name, lines).map_err(|it| format!("plan {name}: {it}"))?);
+                    let runs = read(name, lines, self.seeds);
+                    cases.extend(runs.map_err(|error| format!("plan {name}: {error}"))?);
                 }
             }
         }
@@ -79,7 +83,7 @@ impl Selection {
 }
 
 /// The runs of one plan: each of its setups under each seed.
-fn read(name: &str, lines: &str) -> Result<Vec<(String, Case)>> {
+fn read(name: &str, lines: &str, seeds: u64) -> Result<Vec<(String, Case)>> {
     let (mut setups, mut requests, mut faults) = (Vec::new(), Vec::<Request>::new(), Vec::new());
     for line in lines.lines() {
         match line.split_once(' ') {
@@ -99,7 +103,7 @@ fn read(name: &str, lines: &str) -> Result<Vec<(String, Case)>> {
     let (faults, mut cases) = (faults.join("\n").parse::<FaultPlan>()?, Vec::new());
     for setup in setups {
         let site = site(setup, clients)?;
-        let each = (0..SEEDS).map(|seed| Case::planned(seed, site, &requests, faults.clone()));
+        let each = (0..seeds).map(|seed| Case::planned(seed, site, &requests, faults.clone()));
         cases.extend(each.map(|case| (format!("{name} on {setup}"), case)));
     }
     Ok(cases)
@@ -132,4 +136,16 @@ fn site(words: &str, clients: u32) -> Result<Site> {
         }
     }
     Ok(site)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// So every run of the tests guards recovery. `./test simulation` takes more seeds.
+    #[test]
+    fn the_fixed_plans_pass_under_one_seed() {
+        let all = Selection { name: None, seeds: 1, from: FOLDER.into(), trace: false };
+        assert!(pass(&all).unwrap(), "`redis-search plans NAME --trace` prints a run");
+    }
 }
