@@ -29,6 +29,8 @@ jobs:
             checks: formatting releases licences workflow
           - name: tests
             checks: lints tests doctests browser
+          - name: cargo test
+            checks: cargo_test
           - name: servers
             checks: setups libraries newest versions
           - name: examples
