@@ -230,6 +230,7 @@ macro_rules! __pass_conformance_cases_to {
             restarts::g8_a_wait_keeps_its_deadline_over_a_restart [],
             restarts::g8_a_call_that_a_restart_fails_without_effect_has_none [],
             restarts::g4_a_revocation_is_not_repeated_after_a_restart [revoke],
+            outage::g8_a_restart_makes_no_free_key_look_held [],
             generated::g8_generated_calls_do_what_is_specified_and_nothing_else [],
             generated::g1_generated_interruptions_split_no_call [],
             generated::g1_generated_restarts_leave_the_keys_as_they_were [],

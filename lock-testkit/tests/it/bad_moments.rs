@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use leasehold::{Effect, Runtime};
+use leasehold::{ContentionReason, Effect, Runtime};
 use leasehold_testkit::suite::{Case, Fixture, Report, Running, Suite};
 
 use crate::flawed::{
@@ -110,6 +110,22 @@ fn a_server_may_forget_leases_only_if_its_quarantine_outlasts_them() {
 }
 
 #[test]
+fn only_the_quarantine_may_refuse_a_free_key_in_a_restart() {
+    for time in BOTH {
+        for flaw in [Flaw::RefusesTries, Flaw::RefusesWaits] {
+            for reason in [ContentionReason::Lease, ContentionReason::Queue] {
+                let message = Remotes::with(flaw(reason), time).fails("look_held");
+                assert!(message.contains(&format!("held by a {reason}")), "{message}");
+            }
+
+            let report = Remotes::with(flaw(ContentionReason::Quarantine), time).run("look_held");
+            assert_eq!(report.passed.len(), 1, "{report}");
+        }
+    }
+    Remotes::with(Flaw::TakesSilenceForALease, Time::Paused).fails("look_held");
+}
+
+#[test]
 fn a_wait_that_misses_a_restart_is_found() {
     Remotes::with(Flaw::AWaitMissesARestart, Time::Paused).fails("generated_restarts");
 }
@@ -132,7 +148,7 @@ fn an_answer_that_a_restart_loses_must_have_an_unknown_effect() {
         let message = losing(Effect::None).fails("generated_restarts");
         assert!(message.contains("that call fails with `Effect::None`"), "{change:?}: {message}");
         let report = losing(Effect::Unknown).run("restart");
-        assert_eq!(report.passed.len(), 7, "{change:?}: {report}");
+        assert_eq!(report.passed.len(), 8, "{change:?}: {report}");
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) mod idle;
 pub(crate) mod inspect;
 pub(crate) mod list;
 pub(crate) mod min_hold;
+pub(crate) mod outage;
 pub(crate) mod ownership;
 pub(crate) mod processes;
 pub(crate) mod queue;

@@ -8,7 +8,7 @@ use std::{pin::pin, time::Duration};
 
 use futures::future::{BoxFuture, Shared, join, maybe_done};
 use leasehold::{
-    Capability, LockKey,
+    Capability, ContentionReason, LockKey,
     backend::{AcquireRequest, TryAcquire},
 };
 
@@ -37,6 +37,9 @@ pub(in crate::suite) async fn begin(trial: &Trial) -> Duration {
             let key = trial.key(&trial.id().expose_hex());
             match client.try_acquire(&trial.request(&key, trial.short())).await {
                 Ok(TryAcquire::Granted(_)) => break,
+                Ok(TryAcquire::Held(held)) if held.reason != ContentionReason::Quarantine => {
+                    panic!("after a restart, a free key is said to be held by a {}", held.reason)
+                }
                 Err(error) if !error.is_retryable() => panic!("after a restart: {error}"),
                 refusal => assert!(trial.now() < end, "a free key after a restart: {refusal:?}"),
             }

@@ -50,6 +50,12 @@ pub(crate) enum Flaw {
     PlacesLastForEver,
     /// It grants nothing for this long after a restart.
     Quarantine(Duration),
+    /// For a second after a restart, it refuses each try with this reason.
+    RefusesTries(ContentionReason),
+    /// The same for each wait.
+    RefusesWaits(ContentionReason),
+    /// It says that the key is held if a restart loses the answer to a try.
+    TakesSilenceForALease,
     /// No flaw: it declares this resolution.
     Resolution(Duration),
     /// No flaw: each change of this kind takes this long.
@@ -91,6 +97,11 @@ impl Remote {
             (Some(Flaw::Quarantine(length)), Some(restarted)) => restarted + length,
             _ => Timestamp::ORIGIN,
         }
+    }
+
+    fn has_just_restarted(&self) -> bool {
+        let restarted = *self.server.restarted.lock().unwrap();
+        restarted.is_some_and(|at| self.runtime.now() < at + Duration::from_secs(1))
     }
 
     /// The id of the lease that a change hits, if it is meant for that of `id`.
@@ -171,6 +182,14 @@ impl LockBackend for Remote {
         if self.runtime.now() < self.end_of_quarantine() {
             return Ok(TryAcquire::Held(Held::because(ContentionReason::Quarantine)));
         }
+        if let Some(Flaw::RefusesTries(reason)) = self.flaw
+            && self.has_just_restarted()
+        {
+            return Ok(TryAcquire::Held(Held::because(reason)));
+        }
+        if self.is(Flaw::TakesSilenceForALease) && self.restarts_under_way().await {
+            return Ok(TryAcquire::Held(Held::because(ContentionReason::Lease)));
+        }
         let request = &self.as_understood(request).await?;
         self.server.note(request);
         let answer =
@@ -187,6 +206,11 @@ impl LockBackend for Remote {
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
         self.server.note(request);
+        if let Some(Flaw::RefusesWaits(reason)) = self.flaw
+            && self.has_just_restarted()
+        {
+            return Ok(Acquire::TimedOut(Held::because(reason)));
+        }
         if self.is(Flaw::PlacesLastForEver) && self.number == 2 {
             let wait = self.clone().wait_in_the_background(request.clone(), deadline);
             let runtime = self.runtime.clone();
