@@ -8,7 +8,11 @@ pub use crate::{
     backend::patience::{DIAL_INTERVAL, PROBE_DELAY, Patience, SILENCE, Timeout, respite},
     mutex::Mutex,
     opaque::Opaque,
-    runtime::{simulated::SimulatedThread, unawaited::is_unawaited, yielding::yield_now},
+    runtime::{
+        simulated::{PeriodListener, SimulatedThread},
+        unawaited::is_unawaited,
+        yielding::yield_now,
+    },
     time::timeout,
 };
 
@@ -40,6 +44,12 @@ pub fn with_clock(runtime: Runtime, clock: Arc<dyn Clock>) -> Runtime {
 #[must_use]
 pub fn with_simulated_thread(runtime: Runtime, thread: Arc<dyn SimulatedThread>) -> Runtime {
     runtime.with_simulated_thread(thread)
+}
+
+/// The same runtime, whose jobs report their periods to this listener.
+#[must_use]
+pub fn with_period_listener(runtime: Runtime, listener: Arc<dyn PeriodListener>) -> Runtime {
+    runtime.with_period_listener(listener)
 }
 
 /// The same settings, with at least this time for the answer to a single try. Unlike a longer

@@ -1,11 +1,18 @@
-//! The background thread of a simulated process.
+//! What a simulator puts into the runtime of a simulated process.
 
-use std::{future::poll_fn, sync::Arc, task::Poll};
+use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::Spawn;
-use crate::mutex::Mutex;
+use crate::{LockKey, mutex::Mutex};
+
+/// Is notified of the periods of jobs, so that a simulator can fit the length of a run to them.
+pub trait PeriodListener: Send + Sync {
+    /// This process has a job that runs once in each `period`. It now takes part in the run `id`,
+    /// or without an id it waits for the next one.
+    fn note_period(&self, job: &LockKey, period: Duration, id: Option<&str>);
+}
 
 /// Stands for the thread of a [`background`](super::Runtime::background) runtime, so that a
 /// simulator can run the code of a backend as it runs in production.

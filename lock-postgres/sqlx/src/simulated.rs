@@ -62,7 +62,7 @@ impl Bank {
 
         let (pool, lease) = arguments();
         let write = async move { set_balance(&pool, &lease, left).await };
-        self.store.access_on(runtime, "write", write).await?;
+        self.store.try_access_on(runtime, "write", write).await??;
         Ok(left)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::sim::{Said, Step, Trace};
+use crate::sim::{Content, Origin, Said, Step, Trace};
 
 /// How often a line is shown after something new has happened, and how many lines before that.
 const KEPT: usize = 4;
@@ -13,11 +13,10 @@ pub(super) fn folded(trace: &Trace) -> Vec<String> {
     // For each shape, the count of shapes when it was last seen, and how often it was since.
     let mut seen = BTreeMap::<String, (usize, usize)>::new();
     for (at_ns, step) in trace.steps() {
-        let (text, known) = (step.to_string(), seen.len());
-        let mut line = format!("{:?} {text}", Duration::from_nanos(at_ns));
-        if let Step::Does { origin, .. } = step {
-            line.extend([" (", &origin.line(), ")"]);
-        }
+        let known = seen.len();
+        let text = words(step);
+        let line = format!("{:?} {text}", Duration::from_nanos(at_ns));
+
         let (since, count) = seen.entry(shape(step, text)).or_default();
         let is_new = *count == 0;
         (*since, *count) = (known, if *since == known { *count + 1 } else { 1 });
@@ -28,6 +27,17 @@ pub(super) fn folded(trace: &Trace) -> Vec<String> {
     }
     flush(&mut repeated, &mut lines);
     lines
+}
+
+/// A step as reports show it. They say more about an access than the text of a trace does.
+fn words(step: &Step) -> String {
+    match step {
+        Step::Does { client, origin: Origin { content: Content::Overhead(does), .. }, .. } => {
+            format!("the driver of client {client} {does}")
+        }
+        Step::Does { origin, .. } => format!("{step} ({})", origin.line()),
+        _ => step.to_string(),
+    }
 }
 
 fn flush(repeated: &mut Vec<String>, lines: &mut Vec<String>) {

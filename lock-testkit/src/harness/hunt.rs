@@ -59,7 +59,8 @@ impl<S: Subject> Harness<S> {
     /// web page, in the folder for temporary files. Otherwise with what was never tried: if no
     /// lease was granted, no lease ran out while a client had it, no request had an answer,
     /// the simulation refused a call, no client reached one of [`Subject::POINTS`], or a check gave
-    /// up without a verdict.
+    /// up without a verdict. If the harness is [strict](Self::strict), also if a job never reached
+    /// its second period.
     pub fn check(&self, plans: u64) {
         let SearchResult { plans, gaps, failure, .. } = self.hunt(0, plans);
         if let Some(failure) = failure {

@@ -13,6 +13,7 @@ mod failure;
 mod fleet;
 mod fold;
 mod hunt;
+mod leaks;
 mod ledger;
 #[cfg(feature = "redis")]
 mod on_redis;

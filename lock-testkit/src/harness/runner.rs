@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     execute::panic_words,
-    sim::{Attempt, Choices, FaultPlan, Finding, Kinds, Point, Run, Sim, is_point},
+    sim::{Attempt, Choices, FaultPlan, Finding, Jobs, Kept, Kinds, Point, Run, Sim, is_point},
 };
 
 use leasehold::__internal::Mutex;
@@ -86,6 +86,7 @@ pub struct Harness<S> {
     pub(super) overlaps: bool,
     pub(super) cancellations: bool,
     pub(super) shutdowns: bool,
+    pub(super) strict: bool,
     pub(super) command: String,
 }
 
@@ -113,6 +114,13 @@ pub struct CaseResult<Op, Out> {
     pub calls: Vec<Called<Op, Out>>,
 }
 
+/// What the harness learns from a run beside its result.
+pub(super) struct Notes {
+    pub(super) jobs: Arc<Jobs>,
+    /// Empty unless the harness is strict.
+    pub(super) kept: Vec<Kept>,
+}
+
 /// The result of a run of this subject.
 pub(super) type TriedOf<S> = CaseResult<<S as Subject>::Op, <S as Subject>::Out>;
 
@@ -137,9 +145,26 @@ impl<S: Subject> Harness<S> {
             overlaps: true,
             cancellations: true,
             shutdowns: false,
+            strict: false,
             command: "harness.hunt({seed}, 1)".to_owned(),
         };
         Self { all_points: S::POINTS == DEFAULT_POINTS, ..harness.points(S::POINTS) }
+    }
+
+    /// Adds three checks. Begin every new test with them. They are not the default only because
+    /// each can fail an unusual service that is right.
+    ///
+    /// - A request that is dropped or fails must not [leak](Finding::Leak) a guard. A lease is no
+    ///   leak if a task has taken it, or if its request also keeps it when nothing goes wrong.
+    /// - A reader that waits for its own read lock behind a writer is a
+    ///   [deadlock](Finding::Deadlock).
+    /// - A [job](leasehold::Job) that never reaches its second period is a
+    ///   [gap](super::SearchResult::gaps). Faults go on for two more periods, so that they can
+    ///   strike later runs too.
+    #[must_use]
+    pub const fn strict(mut self) -> Self {
+        self.strict = true;
+        self
     }
 
     /// The names of the points that plans aim at, in place of [`Subject::POINTS`]. A real database
@@ -303,21 +328,41 @@ impl<S: Subject> Harness<S> {
     /// # Panics
     /// As [`Sim::run`], if the plan does not fit the servers.
     pub fn run(&self, case: &Case<S::Op>) -> CaseResult<S::Op, S::Out> {
+        self.run_with_notes(case).0
+    }
+
+    pub(super) fn run_with_notes(&self, case: &Case<S::Op>) -> (TriedOf<S>, Notes) {
+        let (mut tried, notes) = self.simulate(case);
+        let leak = notes.kept.iter().find_map(|kept| self.leak(case, &tried.calls, kept));
+        tried.run.findings.extend(leak);
+        (tried, notes)
+    }
+
+    /// Runs a case, and judges all but its leaks.
+    pub(super) fn simulate(&self, case: &Case<S::Op>) -> (TriedOf<S>, Notes) {
+        let jobs = Arc::new(Jobs::new(self.strict));
+        let kept = Arc::new(Mutex::new(Vec::new()));
         let store = Arc::new(Mutex::new(self.subject.store()));
         let ledger = Arc::new(Ledger::new(&case.programs));
         let Case { seed, plan, choices, .. } = case.clone();
+
         // A case may have been made by a harness with more clients.
         let programs = u32::try_from(case.programs.len()).unwrap_or(u32::MAX);
         let sim = self.sim.clone().clients(self.clients.max(programs));
         let sim = sim.deadlocks(plan.lines().all(|line| is_everyday(&line)));
+        let sim = sim.follows_queues(self.strict).jobs(Arc::clone(&jobs));
+
         let own_ask = self.has_own_ask();
         let mut run = sim.attempt(&Attempt { seed, plan, choices }).run(|node| {
-            serve(Arc::clone(&self.subject), node, Arc::clone(&store), Arc::clone(&ledger), own_ask)
+            let subject = Arc::clone(&self.subject);
+            let kept = self.strict.then(|| Arc::clone(&kept));
+            serve(subject, node, Arc::clone(&store), Arc::clone(&ledger), own_ask, kept)
         });
+
         let calls = ledger.take();
-        let store = store.lock();
-        self.judge(&mut run, &store, &calls);
-        CaseResult { run, calls }
+        self.judge(&mut run, &store.lock(), &calls);
+        let kept = std::mem::take(&mut *kept.lock());
+        (CaseResult { run, calls }, Notes { jobs, kept })
     }
 
     /// Whether a point of the service has the name that plans have for a user's request.

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     generate::mix,
     seeded,
-    sim::{FaultPlan, Kinds, Line, Point, is_point},
+    sim::{FaultPlan, Kinds, Line, Point, Step, is_point},
 };
 
 type Plans = BoxedStrategy<Vec<Line>>;
@@ -174,7 +174,13 @@ impl<'a, S: Subject> Seed<'a, S> {
 
     fn drawing_from(&self, calm: &TriedOf<S>) -> Drawing {
         let Harness { sim, points, all_points, .. } = self.harness;
-        let (stormy, rest) = sim.phase_lengths();
+        let (usual, rest) = sim.phase_lengths();
+
+        // With a job, faults may happen for longer than usual.
+        let end = calm.run.trace.steps().find(|(_, step)| matches!(step, Step::Calm));
+        let end = Duration::from_nanos(end.map_or(0, |(at_ns, _)| at_ns));
+        let stormy = usual.max(end.saturating_sub(self.fleet.beginning));
+
         let asks = !self.harness.has_own_ask();
         let aims_at = |name: &str| {
             points.contains(&name) || *all_points && is_point(name) && Point::of(name) != Point::Ask
@@ -191,8 +197,12 @@ impl<'a, S: Subject> Seed<'a, S> {
         tally: &mut Tally,
     ) -> Passed<Option<TriedOf<S>>, S> {
         let Some(tree) = tree else { return Ok(None) };
-        let tried = self.harness.run(&self.case(tree.current()));
+        let (tried, notes) = self.harness.run_with_notes(&self.case(tree.current()));
         tally.add(&tried);
+        if self.harness.strict {
+            tally.add_jobs(&tried.run, &notes.jobs);
+        }
+
         if tried.run.is_ok() {
             return Ok(Some(tried));
         }

@@ -12,16 +12,18 @@ use futures::future::BoxFuture;
 use leasehold::__internal::Mutex;
 
 use super::{SimStore, Subject, ledger::Ledger};
-use crate::sim::{Asking, Node};
+use crate::sim::{Asking, Kept, Node};
 
 /// Runs the operations of a client, until it has done them all, crashes or is shut down. `own_ask`
-/// is whether the service has a point that is named as requests are in plans.
+/// is whether the service has a point that is named as requests are in plans. If there is
+/// a list of `kept` leases, the client adds those that its requests have left behind.
 pub(super) async fn serve<S: Subject>(
     subject: Arc<S>,
     node: Node,
     store: Arc<Mutex<S::Store>>,
     ledger: Arc<Ledger<S::Op, S::Out>>,
     own_ask: bool,
+    kept: Option<Arc<Mutex<Vec<Kept>>>>,
 ) {
     let service = subject.service(&node, SimStore::new(node.clone(), store, S::shows));
     S::start(&service).await;
@@ -50,6 +52,12 @@ pub(super) async fn serve<S: Subject>(
     }
     open.finish().await;
     drop(open);
+
+    // This comes before the end of the service, which drops the guards that it has leaked.
+    if let Some(kept) = kept.filter(|_| !node.is_closing()) {
+        let own = node.kept_by_requests().await;
+        kept.lock().extend(own);
+    }
     S::stop(service).await;
 }
 

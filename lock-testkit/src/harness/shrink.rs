@@ -8,7 +8,7 @@ use crate::sim::{FaultPlan, Parts, Smallest, What, Who, shrink as shrink_run};
 /// A fault plan, and the operations of each client.
 pub(super) type Generated<Op> = (FaultPlan, Vec<Vec<Op>>);
 
-/// How many smaller cases are tried at most.
+/// How many smaller cases are tried at most, if their runs are no longer than usual.
 const TRIES: u32 = 4_000;
 
 impl<Op: Clone> Parts for Generated<Op> {
@@ -45,7 +45,13 @@ pub(super) fn shrink<S: Subject>(
         let CaseResult { run, calls } = harness.run(&case(parts.clone(), choices));
         (run, calls)
     };
-    let smallest = shrink_run(tree, (found.run, found.calls), TRIES, &mut again);
+
+    // A run that was prolonged for a job costs as much as many others.
+    let (stormy, calm) = harness.sim.phase_lengths();
+    let cost = u128::from(found.run.ended_ns) / stormy.saturating_add(calm).as_nanos().max(1);
+    let tries = TRIES / u32::try_from(cost).unwrap_or(u32::MAX).max(1);
+
+    let smallest = shrink_run(tree, (found.run, found.calls), tries, &mut again);
     let Smallest { parts, run, extra: calls, tried, .. } = smallest;
     let smallest = case(parts, Some(run.replay.choices.clone()));
     Failure {

@@ -48,7 +48,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// }
 /// ```
 ///
-/// For a real database in its place, see [`access_on`](Self::access_on),
+/// For a real database in its place, see [`try_access_on`](Self::try_access_on),
 /// [`postgres`](Self::postgres) and [`redis`](Self::redis).
 ///
 /// A `SimStore` over an `Arc` of a [`FencedStore`] is a [`FencedStore`] itself, with the points
@@ -111,6 +111,8 @@ impl<T: Send + 'static> SimStore<T> {
     /// the driver on that runtime too. The simulation stands still until the call has ended, so the
     /// whole call is one step. It must leave no transaction open, and must not call the lock.
     ///
+    /// Its answer always arrives. For a write, prefer [`try_access_on`](Self::try_access_on).
+    ///
     /// # Panics
     /// Within the run, if `runtime` is a current-thread one, if `call` panics, or if it has not
     /// ended after 20 s of real time.
@@ -121,13 +123,29 @@ impl<T: Send + 'static> SimStore<T> {
         point: &str,
         call: impl Future<Output = R> + Send + 'static,
     ) -> impl Future<Output = R> + Send {
-        let flavor = runtime.runtime_flavor();
-        assert!(
-            flavor != RuntimeFlavor::CurrentThread,
-            "invalid runtime: must be multi-thread and outside of the simulation, value=`{flavor:?}`"
-        );
-        let runtime = runtime.clone();
+        let runtime = checked(runtime);
         self.access(point, move |_| run_on(&runtime, call))
+    }
+
+    /// As [`access_on`](Self::access_on), over a connection that can break: plans can lose the
+    /// request, or the answer to a call that the database has carried out. That finds a service
+    /// which repeats a write after an error.
+    ///
+    /// # Errors
+    /// `Unavailable` with the effect `Unknown`, if no answer came. `call` may have run or not. Pass
+    /// this on to your service as the driver's error for a broken connection.
+    ///
+    /// # Panics
+    /// As [`access_on`](Self::access_on).
+    #[track_caller]
+    pub fn try_access_on<R: Send + 'static>(
+        &self,
+        runtime: &Handle,
+        point: &str,
+        call: impl Future<Output = R> + Send + 'static,
+    ) -> impl Future<Output = Result<R>> + Send {
+        let runtime = checked(runtime);
+        self.try_access(point, move |_| run_on(&runtime, call))
     }
 
     /// Wraps `touch` so that it also returns how the data looks afterwards.
@@ -142,6 +160,17 @@ impl<T: Send + 'static> SimStore<T> {
             (answer, shows(&data))
         }
     }
+}
+
+/// Panics unless this runtime can work while the simulation stands still.
+#[track_caller]
+fn checked(runtime: &Handle) -> Handle {
+    let flavor = runtime.runtime_flavor();
+    assert!(
+        flavor != RuntimeFlavor::CurrentThread,
+        "invalid runtime: must be multi-thread and outside of the simulation, value=`{flavor:?}`"
+    );
+    runtime.clone()
 }
 
 /// Blocks until this runtime has run the call.

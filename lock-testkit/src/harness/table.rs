@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
     report::escape,
-    sim::{FaultNote, Operation, Run, Said, Step},
+    sim::{Content, FaultNote, Operation, Origin, Run, Said, Step},
 };
 
 /// How many steps are shown at most. The report as text has them all.
@@ -135,6 +135,12 @@ impl Table {
                     let words = format!("a message of its {} is lost", operation.word());
                     self.failure(at_ns, client, &words);
                 }
+            }
+            Step::Does {
+                client, origin: Origin { content: Content::Overhead(does), .. }, ..
+            } => {
+                let words = format!("the driver of client {client} {does}");
+                self.row(at_ns, Column::Store { wrong: false }, &words);
             }
             Step::Does { client, name, origin, lease, live, shows, .. } => {
                 let under = match lease {

@@ -5,8 +5,10 @@ use std::{
     time::Duration,
 };
 
+use leasehold::LockKey;
+
 use super::{CaseResult, Harness, drawn::LONGEST, everyday::had_faults};
-use crate::sim::{Coverage, Said, Step};
+use crate::sim::{Coverage, JobNote, Jobs, Run, Said, Step};
 
 /// The sum over the runs of a hunt.
 #[derive(Debug, Default)]
@@ -30,6 +32,8 @@ pub(super) struct Tally {
     /// For each kind of error or refusal of the lock in runs without faults, how often it came, and
     /// the words of the first.
     errors: BTreeMap<&'static str, (u64, String)>,
+    /// The jobs that must reach their second period.
+    jobs: BTreeMap<LockKey, JobNote>,
 }
 
 impl Tally {
@@ -71,6 +75,16 @@ impl Tally {
         self.coverage += run.coverage.clone();
     }
 
+    pub(super) fn add_jobs(&mut self, run: &Run, jobs: &Jobs) {
+        // A period that only a pause or a step of a clock has brought is too rare to prove much.
+        if had_faults(run) {
+            return;
+        }
+        for (name, job) in jobs.notes() {
+            self.jobs.entry(name).or_insert(job).has_repeated |= job.has_repeated;
+        }
+    }
+
     /// What this harness has never tried, and what to change.
     pub(super) fn gaps_of<S>(&self, harness: &Harness<S>) -> Vec<String> {
         self.gaps(harness.points, harness.sim.lease_ttl(), !harness.unfenced && harness.faults > 0)
@@ -106,6 +120,14 @@ impl Tally {
         }
         if self.asked && !self.answered {
             gaps.push(format!("no request to the service ever had an answer: look at the error that its call turns into `None`{quote}"));
+        }
+        for (name, job) in self.jobs.iter().filter(|(_, job)| !job.has_repeated) {
+            gaps.push(format!(
+                "the job {:?} never reached its second period: shorten its period of {:?} for the test, or let a request \
+                 last that long",
+                name.as_str(),
+                job.period
+            ));
         }
         for what in &self.unsupported {
             gaps.push(format!(

@@ -9,7 +9,7 @@ use super::{
     Node,
     armed::{Occasion, Sends},
     plan::{Change, Leg, Point, What},
-    trace::{Code, Origin, Step},
+    trace::{Code, Content, Origin, Step},
     way::Way,
     world::{Errand, Event},
 };
@@ -62,10 +62,12 @@ impl Node {
         &self,
         name: &str,
         code: Code,
+        content: Content,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
     ) -> (R, Duration) {
         let Ways { there, back, struck } = self.ways(name, Sends::Surely).await;
-        (self.deliver(name, code, there.delay, struck, work).await, back.delay)
+        let origin = Origin::here(code, content);
+        (self.deliver(name, origin, there.delay, struck, work).await, back.delay)
     }
 
     async fn reach<R: Send + 'static>(
@@ -82,7 +84,8 @@ impl Node {
             return None;
         }
         let mut sent = Sent { node: self, name, waits: true };
-        let answer = self.deliver(name, code, there.delay, struck, work).await;
+        let origin = Origin::here(code, Content::Unknown);
+        let answer = self.deliver(name, origin, there.delay, struck, work).await;
         if back.lost {
             self.runtime.sleep(timeout).await;
             self.world.step(Step::Unheard { client: self.client, name: name.into() });
@@ -133,7 +136,7 @@ impl Node {
     async fn deliver<R: Send + 'static>(
         &self,
         name: &str,
-        code: Code,
+        origin: Origin,
         delay: Duration,
         struck: bool,
         work: impl FnOnce() -> (R, Option<String>) + Send + 'static,
@@ -141,7 +144,6 @@ impl Node {
         let (world, client, point) = (Arc::clone(&self.world), self.client, Arc::from(name));
         let held = world.state().leases_of(client, self.life, world.now());
         let shared = world.state().tenures.shared_mode(&held);
-        let origin = Origin { code, in_task: tokio::task::try_id().is_some() };
         let noted = move || {
             let (answer, shows) = work();
             let (now, mut state, lease) = (world.now(), world.state(), held.last().copied());

@@ -53,7 +53,10 @@ impl Node {
         asking: Asking,
         request: F,
     ) -> Option<F::Output> {
-        let (mut request, mut suspended) = (pin!(request), 0);
+        self.world.state().last_request = self.world.now();
+
+        let mut request = pin!(request);
+        let mut suspended = 0;
         let mut timeout = asking.cancel_after.map(|after| Box::pin(self.runtime.sleep(after)));
         poll_fn(|context| {
             self.world.state().waits.request = Some(number);

@@ -123,20 +123,23 @@ pub(super) enum Phase {
     Holding,
 }
 
-/// The requests of a run, if it looks for deadlocks.
+/// The requests for leases: all if the run looks for deadlocks, or else those that requests to a
+/// service have made.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     /// How long a cycle must last to be a deadlock; `None` if none is looked for. Code that gives
     /// up sooner avoids deadlocks on purpose.
     pub(super) least: Option<Duration>,
+    /// Whether a cycle may lead through a waiter that is ahead in a queue.
+    pub(super) follows_queues: bool,
     /// The request to a service that is being polled.
     pub(super) request: Option<usize>,
     pub(super) asked: BTreeMap<LeaseId, Asked>,
 }
 
 impl Waits {
-    pub(super) const fn new(least: Option<Duration>) -> Self {
-        Self { least, request: None, asked: BTreeMap::new() }
+    pub(super) const fn new(least: Option<Duration>, follows_queues: bool) -> Self {
+        Self { least, follows_queues, request: None, asked: BTreeMap::new() }
     }
 
     /// Records that the lease of this id is a read lock from now on.
@@ -150,7 +153,7 @@ impl Waits {
 
     /// Records that a client asks for a lease, perhaps once more.
     pub(super) fn asks(&mut self, client: u32, request: &AcquireRequest, now: Timestamp) {
-        if self.least.is_none() {
+        if self.least.is_none() && self.request.is_none() {
             return;
         }
         let owner = Owner { client, task: tokio::task::try_id(), request: self.request };

@@ -33,6 +33,8 @@ mod exit;
 mod first_use;
 mod healing;
 mod hunt;
+mod jobs;
+mod kept;
 mod ledger;
 mod machine;
 mod message;
@@ -60,6 +62,8 @@ pub use choices::{Choices, ParseChoicesError};
 pub use coverage::Coverage;
 pub(crate) use exchange::{About, Said};
 pub use hunt::{Attempt, PlanFailure, PlanHunt, PlanSearchResult, generate_plan, hunt_plans};
+pub(crate) use jobs::{JobNote, Jobs};
+pub(crate) use kept::Kept;
 pub use node::Node;
 pub use outcome::{FaultNote, Finding, ParseReplayError, Run, SimReplay};
 pub use plan::{
@@ -74,7 +78,7 @@ pub(crate) use shrink::{NO_REAL_ANSWER, Parts, Smallest, shrink};
 pub use simulation::Sim;
 pub(crate) use trace::Ended;
 pub use trace::Trace;
-pub(crate) use trace::{Code, KeyList, Origin, Step};
+pub(crate) use trace::{Code, Content, KeyList, Origin, Step};
 pub use waits::Wait;
 
 /// The former name of [`PlanSearchResult`].

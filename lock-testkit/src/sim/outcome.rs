@@ -224,6 +224,14 @@ pub enum Finding {
         /// When the first of them ended, in nanoseconds.
         at_ns: u64,
     },
+    /// A request has left a lease behind, which it releases when nothing goes wrong. Only a
+    /// [strict](crate::harness::Harness::strict) harness looks for this.
+    Leak {
+        /// The number of the client, from 1.
+        client: u32,
+        /// The key.
+        key: String,
+    },
 }
 
 impl Finding {
@@ -248,6 +256,7 @@ impl Finding {
                 format!("failed {}", words.trim()).trim_end().to_owned()
             }
             Self::Deadlock { .. } => "deadlock".to_owned(),
+            Self::Leak { .. } => "leak".to_owned(),
             Self::Unjudged(_) => "panic of the judgement".to_owned(),
         }
     }
@@ -273,7 +282,8 @@ impl fmt::Display for Finding {
             ),
             Self::Stuck { clients, at_ns } => write!(
                 f,
-                "G7 the faults were over, but {} was still running at {:?}",
+                "G7 the faults were over, but {} was still running at {:?}, when the time of the run was up. If it only \
+                 needs more time, shorten its sleeps and periods, or set `Sim::phases`",
                 names(clients), Duration::from_nanos(*at_ns)
             ),
             Self::Spinning { clients, at_ns } => write!(
@@ -312,11 +322,14 @@ impl fmt::Display for Finding {
             }
             Self::Failed(sentence) => f.write_str(sentence),
             Self::Deadlock { cycle, .. } => {
-                let link = |Wait { client, holds, wants }: &Wait| {
-                    format!("client {client} holds {holds:?} and waits for {wants:?}")
-                };
-                write!(f, "deadlock: {}", cycle.iter().map(link).collect::<Vec<_>>().join("; "))
+                let links: Vec<_> = cycle.iter().map(Wait::to_string).collect();
+                write!(f, "deadlock: {}", links.join("; "))
             }
+            Self::Leak { client, key } => write!(
+                f,
+                "leak: client {client} still holds {key:?} long after the end of the request that took it. That request releases \
+                 the key if nothing goes wrong. Let it own its guard, so that a drop or an early return releases the key too"
+            ),
             Self::Unjudged(message) => write!(f, "the judgement panicked: {message}"),
         }
     }

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::{
     choices::Chooser,
     deployment::Deploy,
+    jobs::Jobs,
     plan::{Change, Span},
 };
 
@@ -23,6 +24,8 @@ pub(super) struct Settings {
     pub(super) deploy: Option<Arc<dyn Deploy>>,
     /// How long faults may happen, and how long the clients have afterwards to finish.
     pub(super) phases: Option<(Duration, Duration)>,
+    /// Where the jobs of the clients are noted, in a run of a harness.
+    pub(super) jobs: Option<Arc<Jobs>>,
 }
 
 impl Settings {
@@ -31,6 +34,11 @@ impl Settings {
         // Real servers take seconds to recover, however short the leases are.
         let least = if self.deploy.is_some() { Duration::from_secs(1) } else { Duration::ZERO };
         self.phases.unwrap_or((self.ttl.max(least) * 30, self.ttl.max(least) * 60))
+    }
+
+    /// The time that the jobs of the run ask for. Phases that the user has set stay as they are.
+    pub(super) fn time_for_jobs(&self, time: fn(&Jobs) -> Duration) -> Duration {
+        self.jobs.as_deref().filter(|_| self.phases.is_none()).map_or(Duration::ZERO, time)
     }
 
     /// How long a client waits for the answer to an operation.
@@ -60,6 +68,7 @@ impl Default for Settings {
             timer_resolution: Duration::from_millis(1),
             deploy: None,
             phases: None,
+            jobs: None,
         }
     }
 }

@@ -171,17 +171,46 @@ pub(crate) type Code = &'static Location<'static>;
 
 /// Where an access comes from. Reports show it, but the text of a trace does not: that stays the
 /// same when code is moved.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Origin {
     pub(super) code: Code,
     /// Whether a task of tokio made it.
     pub(crate) in_task: bool,
+    pub(crate) content: Content,
+}
+
+/// What an access asks of its store.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Content {
+    /// Only its name and its line of code say that.
+    Unknown,
+    /// The start of its SQL.
+    Statement(Arc<str>),
+    /// Work of a driver that touches no data, and so needs no lease. The words say what it does.
+    Overhead(&'static str),
+}
+
+impl Content {
+    pub(crate) const LOGIN: Self = Self::Overhead("logs in");
 }
 
 impl Origin {
-    /// The file and the line, as in `tests/shop.rs:12`.
-    pub(crate) fn line(self) -> String {
-        format!("{}:{}", self.code.file(), self.code.line())
+    pub(super) fn here(code: Code, content: Content) -> Self {
+        Self { code, in_task: tokio::task::try_id().is_some(), content }
+    }
+
+    /// The file and the line, as in `tests/shop.rs:12`, and the statement if there is one.
+    pub(crate) fn line(&self) -> String {
+        let statement = self.statement().map(|statement| format!(", {statement}"));
+        format!("{}:{}{}", self.code.file(), self.code.line(), statement.unwrap_or_default())
+    }
+
+    /// The start of the statement, in quotes and with its control characters escaped.
+    pub(crate) fn statement(&self) -> Option<String> {
+        match &self.content {
+            Content::Statement(statement) => Some(format!("{statement:?}")),
+            Content::Unknown | Content::Overhead(_) => None,
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Who waits for which key, and cycles of such waits.
 
-use leasehold::{LeaseId, Mode, Timestamp};
+use std::fmt;
+
+use leasehold::{LeaseId, LockKey, Mode, Timestamp};
 
 use super::{
     ledger::{Asked, Owner, Phase},
@@ -14,10 +16,37 @@ use super::{
 pub struct Wait {
     /// The number of the client, from 1.
     pub client: u32,
-    /// The key that it holds, and for which the link before waits.
+    /// The key for which the link before waits. The client holds it, or is ahead in its queue.
     pub holds: String,
     /// The key for which it waits.
     pub wants: String,
+    obstacle: Obstacle,
+}
+
+/// How a client keeps the link before it waiting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Obstacle {
+    Lease,
+    PlaceInQueue,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { client, holds, wants, obstacle } = self;
+        match obstacle {
+            Obstacle::Lease => write!(f, "client {client} holds {holds:?} and waits for {wants:?}"),
+            Obstacle::PlaceInQueue => {
+                write!(f, "client {client} waits to write {wants:?}, and no new reader may pass it")
+            }
+        }
+    }
+}
+
+/// One step of the search for a cycle: `owner` waits for `key`, behind an obstacle of the next.
+struct Edge<'a> {
+    owner: Owner,
+    key: &'a LockKey,
+    behind: Obstacle,
 }
 
 impl State {
@@ -54,48 +83,72 @@ impl State {
         let mut cycle = Vec::new();
         let lasts = |wait: &Asked| wait.phase == Phase::Waiting && now.since(wait.since) >= least;
         if lasts(wait) && self.leads_back(wait, wait.owner, &lasts, &mut cycle) {
-            let holds = cycle.iter().cycle().skip(cycle.len() - 1);
-            let link = |((owner, wants), (_, holds)): (&(Owner, String), &(Owner, String))| Wait {
-                client: owner.client,
-                holds: holds.clone(),
-                wants: wants.clone(),
+            let before = cycle.iter().cycle().skip(cycle.len() - 1);
+            let link = |(edge, before): (&Edge<'_>, &Edge<'_>)| Wait {
+                client: edge.owner.client,
+                holds: before.key.to_string(),
+                wants: edge.key.to_string(),
+                obstacle: before.behind,
             };
-            let cycle = cycle.iter().zip(holds).map(link).collect();
+            let cycle = cycle.iter().zip(before).map(link).collect();
+
             self.findings.insert(0, Finding::Deadlock { cycle, at_ns: now.as_nanos() });
             self.waits.least = None;
         }
     }
 
-    /// Whether `wait` is behind a lease of `first`, perhaps through more waits. `path` has the
-    /// owners on the way, each with the key for which it waits.
-    fn leads_back(
-        &self,
-        wait: &Asked,
+    /// Whether `wait` is behind `first`, perhaps through more waits. If so, `path` has the way.
+    fn leads_back<'a>(
+        &'a self,
+        wait: &'a Asked,
         first: Owner,
         lasts: &dyn Fn(&Asked) -> bool,
-        path: &mut Vec<(Owner, String)>,
+        path: &mut Vec<Edge<'a>>,
     ) -> bool {
-        if path.iter().any(|(owner, _)| *owner == wait.owner) {
+        if path.iter().any(|edge| edge.owner == wait.owner) {
             return false;
         }
-        let both_read =
-            |held: &Asked| [held, wait].iter().all(|it| it.request.mode() == Mode::READ);
-        let blocks = |held: &&Asked| {
-            held.phase == Phase::Holding
-                && !both_read(held)
-                && self.tenures.lasts_beyond(held.request.id(), wait.since)
-        };
-        for held in self.waits.asked.values().filter(blocks) {
-            let shared = wait.request.keys().iter().find(|key| held.request.keys().contains(key));
+
+        for other in self.waits.asked.values() {
+            let shared = wait.request.keys().iter().find(|key| other.request.keys().contains(key));
             let Some(key) = shared else { continue };
-            path.push((wait.owner, key.to_string()));
-            let mut next =
-                self.waits.asked.values().filter(|it| it.owner == held.owner && lasts(it));
-            if held.owner == first || next.any(|next| self.leads_back(next, first, lasts, path)) {
+            let Some(behind) = self.obstacle(wait, other, lasts) else { continue };
+            path.push(Edge { owner: wait.owner, key, behind });
+
+            // A lease stays while its owner waits for anything, and a place while it is not served.
+            let keeps_it = |next: &&Asked| match behind {
+                Obstacle::Lease => next.owner == other.owner && lasts(next),
+                Obstacle::PlaceInQueue => next.request.id() == other.request.id(),
+            };
+            let mut next = self.waits.asked.values().filter(keeps_it);
+            if other.owner == first || next.any(|next| self.leads_back(next, first, lasts, path)) {
                 return true;
             }
             path.pop();
         }
         false
+    }
+
+    /// How `other`, a request for the same key, keeps `wait` waiting.
+    fn obstacle(
+        &self,
+        wait: &Asked,
+        other: &Asked,
+        lasts: &dyn Fn(&Asked) -> bool,
+    ) -> Option<Obstacle> {
+        let reads = |asked: &Asked| asked.request.mode() == Mode::READ;
+        if reads(wait) && reads(other) {
+            return None;
+        }
+        if other.phase == Phase::Holding {
+            let is_live = self.tenures.lasts_beyond(other.request.id(), wait.since);
+            return is_live.then_some(Obstacle::Lease);
+        }
+
+        // Only a reader can wait for a key whose holders would admit it, and then a writer is ahead
+        // of it. All writers of that key wait for the same holders, so their order does not matter.
+        let is_queued = lasts(other) && other.request.keys().len() == 1;
+        (self.waits.follows_queues && reads(wait) && is_queued && other.owner != wait.owner)
+            .then_some(Obstacle::PlaceInQueue)
     }
 }

@@ -65,6 +65,8 @@ pub(super) struct State {
     pub(super) claims: Claims,
     pub(super) tenures: Tenures,
     pub(super) waits: Waits,
+    /// When the latest request to a service began.
+    pub(super) last_request: Timestamp,
     /// The longest time that the answer to an access takes without faults.
     pub(super) store_latency: Duration,
     pub(super) coverage: Coverage,

@@ -43,6 +43,9 @@ fn counter(server: &Arc<RedisServer>, locks: bool) -> Harness<impl Subject<Op = 
 fn a_real_redis_is_the_store_and_its_runs_repeat() {
     let server = Arc::new(RedisServer::start());
     crate::is_caught(&counter(&server, false), &["done twice", "did `db` without a lease", CODE]);
+    let report = counter(&server, false).hunt(0, 200).failure.unwrap().to_string();
+    assert!(report.contains("the driver of client 1 logs in"), "{report}");
+
     let right = counter(&server, true);
     right.check(crate::seeds() / 5);
     for case in (0..10).map(|seed| right.case(seed)) {
@@ -149,4 +152,84 @@ fn a_real_call_that_panics_or_has_no_real_runtime_fails_the_run() {
         let finding = harness.run(&harness.case(0)).run.findings[0].to_string();
         assert!(finding.contains(&format!("panicked: {words}")), "{finding}");
     }
+}
+
+/// Records a refund, and repeats `insert` once after an error.
+fn refunds(server: &PostgresServer, insert: &'static str) -> Harness<impl Subject + use<>> {
+    let runtime = Arc::new(tokio::runtime::Runtime::new().unwrap());
+    let [before, during, after] = [(); 3].map(|()| Session::open(server));
+
+    let empty = move || drop(before.sql("DELETE FROM refunds"));
+    let start = |node: Node, store: SimStore<()>| async move { (node.locker(), store) };
+    let refunds = Scenario::new(empty, start, Just(()), move |service, ()| {
+        let runtime = runtime.handle().clone();
+        let session = during.clone();
+        async move {
+            let (locker, store) = &*service;
+            let _guard = locker.lock("refund").keep_alive().await.ok()?;
+            let write = || {
+                let session = session.clone();
+                store.try_access_on(&runtime, "write", async move { session.sql(insert) })
+            };
+            match write().await {
+                Ok(rows) => Some(rows),
+                Err(_) => write().await.ok(),
+            }
+        }
+    });
+
+    let refunds = refunds.holds(move |_| match after.sql("SELECT id FROM refunds").len() {
+        0 | 1 => Ok(()),
+        _ => Err("refunded twice".to_owned()),
+    });
+    Harness::new(refunds).points(&["write"]).clients(1).operations(1).unfenced()
+}
+
+#[test]
+fn a_blind_retry_of_a_write_to_a_real_database_is_found() {
+    let server = PostgresServer::shared();
+    server.sql("CREATE UNLOGGED TABLE refunds (id int)");
+
+    let blind = refunds(server, "INSERT INTO refunds VALUES (1)");
+    crate::is_caught(&blind, &["refunded twice", "lose reply of write", file!()]);
+
+    let idempotent = "INSERT INTO refunds SELECT 1 WHERE NOT EXISTS (SELECT FROM refunds)";
+    refunds(server, idempotent).check(blind.hunt(0, 200).plans);
+}
+
+#[test]
+fn a_report_quotes_the_statement_without_a_lease_and_does_not_blame_the_driver() {
+    const EARLY: &str = "SELECT '<b>\u{1b}[2J'\n    AS early";
+    let server = PostgresServer::shared();
+    let start = move |node: Node, store: SimStore<()>| async move {
+        let config: tokio_postgres::Config = server.url().parse().unwrap();
+        let connected = config.connect_raw(store.postgres(server.port()), NoTls).await;
+        let (client, connection) = connected.unwrap();
+        tokio::spawn(connection);
+        let prepared = client.prepare(&format!("SELECT '{}'", "é".repeat(200))).await.unwrap();
+        (node.locker(), client, prepared)
+    };
+    let scenario = Scenario::new(
+        || (),
+        start,
+        Just(()),
+        |service, ()| async move {
+            let (locker, db, prepared) = &*service;
+            db.query(EARLY, &[]).await.ok()?;
+            let _guard = locker.acquire("room").await.ok()?;
+            db.execute(prepared, &[]).await.ok()
+        },
+    );
+    let scenario = scenario.holds(|end| end.outputs().try_for_each(|_| Err("wrong".to_owned())));
+
+    let failure = Harness::new(scenario).points(&["db"]).faults(0).hunt(0, 1).failure.unwrap();
+    let report = failure.to_string();
+    let blame = r#"without a lease. The statement was "SELECT '<b>\u{1b}[2J' AS early"."#;
+    assert!(report.contains(&format!("{blame}\n")), "{report}");
+    assert!(report.contains(&format!("\"SELECT '{}…\"", "é".repeat(72))), "{report}");
+    assert_eq!(report.matches("who has no lease").count(), 1, "{report}");
+
+    let page = failure.html();
+    assert_eq!(page.matches("<td class=\"wrong\">").count(), 1);
+    assert!(page.contains("&lt;b&gt;") && !page.contains("<b>\\u") && !page.contains('\u{1b}'));
 }

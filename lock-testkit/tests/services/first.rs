@@ -61,5 +61,5 @@ fn no_ticket_is_sold_twice() {
             false => Err(format!("sold twice: {:?}", end.store)),
         });
     // 30 s is the ttl of `Config::default()`.
-    Harness::new(scenario).ttl(Duration::from_secs(30)).unfenced().check(200);
+    Harness::new(scenario).strict().ttl(Duration::from_secs(30)).unfenced().check(200);
 }

@@ -28,6 +28,8 @@ mod searches;
 mod session;
 #[cfg(feature = "__slow_tests")]
 mod shop;
+#[cfg(feature = "__slow_tests")]
+mod strict;
 
 use std::{collections::BTreeSet, time::Duration};
 

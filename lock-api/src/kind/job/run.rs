@@ -49,6 +49,8 @@ pub(super) struct Run {
 
 impl Run {
     fn new(job: Settings, id: &str, end: Duration, progress: Progress) -> Result<Self> {
+        job.locker.runtime().note_period(&job.name, job.period, Some(id));
+
         let mark = Mark::new(&job.locker, &job.name, id)?;
         let deadline = job.locker.runtime().now() + end.saturating_sub(job.wall_time());
         let id = id.to_owned();

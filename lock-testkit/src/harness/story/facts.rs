@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold::Mode;
 
-use crate::sim::{Ended, KeyList, Origin, Run, Step};
+use crate::sim::{Content, Ended, KeyList, Origin, Run, Step};
 
 /// A lease on the server.
 pub(super) struct Lease<'a> {
@@ -27,7 +27,7 @@ pub(super) struct Access<'a> {
     pub(super) at_ns: u64,
     pub(super) client: u32,
     pub(super) name: &'a str,
-    pub(super) origin: Origin,
+    pub(super) origin: &'a Origin,
     /// The leases that the client had not released when it sent the request.
     held: &'a [u32],
     /// Their mode, if all of them are read locks or permits.
@@ -80,6 +80,7 @@ impl<'a> Facts<'a> {
                 Step::Believes { lease, .. } => {
                     facts.leases.entry(*lease).and_modify(|it| it.heard = true);
                 }
+                Step::Does { origin: Origin { content: Content::Overhead(_), .. }, .. } => {}
                 Step::Does { client, name, origin, held, shared, shows, .. } => {
                     let changed = before.replace(shows).is_some_and(|before| before != shows);
                     let granted = facts.leases.keys().next_back().copied().unwrap_or(0);
@@ -89,7 +90,7 @@ impl<'a> Facts<'a> {
                         at_ns,
                         client,
                         name,
-                        origin: *origin,
+                        origin,
                         held,
                         shared,
                         changed,
@@ -135,6 +136,12 @@ impl Lease<'_> {
 }
 
 impl Access<'_> {
+    /// A sentence that quotes its statement, to follow another. Empty if it has none.
+    pub(super) fn quotation(&self) -> String {
+        let statement = self.origin.statement();
+        statement.map(|statement| format!(" The statement was {statement}.")).unwrap_or_default()
+    }
+
     pub(super) fn is_under(&self, lease: &Lease<'_>) -> bool {
         self.held.contains(&lease.number)
     }

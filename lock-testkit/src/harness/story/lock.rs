@@ -19,6 +19,8 @@ struct Exchange<'a> {
     sent: Duration,
     /// When the client stopped waiting, and the answer if one came.
     end: Option<(Duration, Option<&'a Said>)>,
+    /// The place of its latest step in the trace. Many steps can have the same instant.
+    place: usize,
 }
 
 impl Exchange<'_> {
@@ -40,19 +42,29 @@ pub(super) struct Exchanges<'a>(BTreeMap<u64, Exchange<'a>>);
 impl<'a> Exchanges<'a> {
     pub(super) fn of(run: &'a Run) -> Self {
         let mut all = BTreeMap::new();
-        for (at_ns, step) in run.trace.steps() {
+        for (place, (at_ns, step)) in run.trace.steps().enumerate() {
             let at = Duration::from_nanos(at_ns);
             let (call, said) = match step {
                 Step::Sends { client, call, operation, about } => {
-                    let (client, operation) = (*client, *operation);
-                    all.insert(*call, Exchange { client, operation, about, sent: at, end: None });
+                    let exchange = Exchange {
+                        client: *client,
+                        operation: *operation,
+                        about,
+                        sent: at,
+                        end: None,
+                        place,
+                    };
+                    all.insert(*call, exchange);
                     continue;
                 }
                 Step::Hears { call, said, .. } => (call, Some(said)),
                 Step::GivesUp { call, .. } | Step::Broken { call } => (call, None),
                 _ => continue,
             };
-            all.entry(*call).and_modify(|exchange| exchange.end = Some((at, said)));
+            if let Some(exchange) = all.get_mut(call) {
+                exchange.end = Some((at, said));
+                exchange.place = place;
+            }
         }
         Self(all)
     }
@@ -64,7 +76,7 @@ impl<'a> Exchanges<'a> {
             |it: &&Exchange<'_>| !it.went_well() || all && it.operation != Operation::Renewal;
         let mut ended: Vec<_> =
             self.0.values().filter(matters).filter_map(|it| Some((it.end?.0, it))).collect();
-        ended.sort_by_key(|(at, _)| *at);
+        ended.sort_by_key(|(_, exchange)| exchange.place);
         let mut last = BTreeMap::new();
         ended.retain(|(_, it)| {
             let words = (it.about, it.answer());

@@ -85,6 +85,7 @@ impl Story<'_> {
             lease.keys,
             self.faults_of(lease, access.at_ns),
         );
+        words += &access.quotation();
         words += &self.successor(lease, access);
         for other in facts.held(access).filter(|other| other.number != lease.number) {
             let state = other.ended_before(access).map(|(_, how)| how.to_string());
@@ -139,6 +140,8 @@ impl Story<'_> {
             }
             None => words += ".",
         }
+        words += &access.quotation();
+
         if bare.len() > 1 {
             let (count, names) = (bare.len(), names(bare.iter().copied()));
             words += &format!(" In all, {count} accesses were sent without a lease: {names}.");
@@ -291,10 +294,11 @@ const fn between(from_ns: u64, to_ns: u64) -> Duration {
     Duration::from_nanos(to_ns.saturating_sub(from_ns))
 }
 
-/// The names of these accesses, each once.
+/// The statements of these accesses, or else their names, each once.
 fn names<'a>(accesses: impl Iterator<Item = &'a Access<'a>>) -> String {
     let mut names = Vec::new();
-    for name in accesses.map(|access| format!("`{}`", access.name)) {
+    for access in accesses {
+        let name = access.origin.statement().unwrap_or_else(|| format!("`{}`", access.name));
         if !names.contains(&name) {
             names.push(name);
         }

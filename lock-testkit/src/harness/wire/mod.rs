@@ -3,6 +3,7 @@
 
 mod postgres;
 mod redis;
+mod statements;
 
 use std::{
     io::{self, BufReader, Read as _, Write as _},
@@ -17,7 +18,7 @@ use leasehold::{__internal::Mutex, Timestamp};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf};
 
 use super::{SimStore, store::TIMEOUT};
-use crate::sim::{Code, NO_REAL_ANSWER, Node};
+use crate::sim::{Code, Content, NO_REAL_ANSWER, Node};
 
 /// The name of the point at which each round trip to a real database stops.
 const POINT: &str = "db";
@@ -25,10 +26,11 @@ const POINT: &str = "db";
 impl<T> SimStore<T> {
     /// A connection to the real PostgreSQL on this port of the loopback, for a driver that takes a
     /// stream, such as `tokio_postgres::Config::connect_raw`. Each round trip is an access at the
-    /// point `db`, for which reports name the line of code that has called this method.
+    /// point `db`, for which reports show the start of its statement.
     ///
     /// A statement may wait for a lock of another client, if the server trusts the user. TLS,
-    /// `COPY` and notifications are not simulated, and the server's own clock is the real one.
+    /// `COPY` and notifications are not simulated, and the server's own clock is the real one. No
+    /// answer gets lost, so test a retry with [`try_access_on`](Self::try_access_on).
     ///
     /// # Panics
     /// Within the run, if the server can't be reached or does not answer.
@@ -49,8 +51,9 @@ impl<T> SimStore<T> {
 
 /// What the wire must know of a protocol: where requests and their answers end.
 trait Protocol: Send + 'static {
-    /// How many bytes at the start of `buffer` are whole requests. Their answers are then due.
-    fn take_requests(&mut self, buffer: &[u8]) -> usize;
+    /// How many bytes at the start of `buffer` are whole requests, and what these ask for. Their
+    /// answers are then due. `None` if no request is whole yet.
+    fn take_requests(&mut self, buffer: &[u8]) -> Option<(usize, Content)>;
 
     /// Reads the answers that are due. Returns `false` if one of them waits for another client.
     fn read_answers(&mut self, server: &mut Socket, into: &mut Vec<u8>) -> io::Result<bool>;
@@ -133,14 +136,13 @@ async fn send<P: Protocol>(
     let (server, mut buffer) = (Arc::new(Mutex::new(server)), Vec::with_capacity(1 << 16));
     let locked = || server.lock();
     while let Ok(1..) = driver.read_buf(&mut buffer).await {
-        let length = locked().protocol.take_requests(&buffer);
-        if length == 0 {
-            continue;
-        }
-        let (requests, shared): (Vec<_>, _) =
-            (buffer.drain(..length).collect(), Arc::clone(&server));
+        let Some((length, content)) = locked().protocol.take_requests(&buffer) else { continue };
+
+        let requests: Vec<_> = buffer.drain(..length).collect();
+        let shared = Arc::clone(&server);
         let work = move || (shared.lock().round_trip(&requests), None);
-        let (mut answer, delay) = node.request(POINT, code, work).await;
+        let (mut answer, delay) = node.request(POINT, code, content, work).await;
+
         let mut pause = Duration::from_millis(1);
         while locked().blocked {
             node.runtime().sleep(pause).await;

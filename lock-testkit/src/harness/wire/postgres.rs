@@ -5,7 +5,8 @@ use std::{
     time::Duration,
 };
 
-use super::{Protocol, Socket, TIMEOUT, open};
+use super::{Protocol, Socket, TIMEOUT, open, statements::Statements};
+use crate::sim::Content;
 
 /// After how long without an answer the server is asked whether the statement waits for a lock.
 const SUSPICIOUS: Duration = Duration::from_millis(20);
@@ -22,31 +23,40 @@ pub(super) struct Postgres {
     monitor: Option<Socket>,
     /// Whether the last look found the statement waiting for a lock.
     blocked: bool,
+    statements: Statements,
 }
 
 impl Protocol for Postgres {
-    fn take_requests(&mut self, buffer: &[u8]) -> usize {
+    fn take_requests(&mut self, buffer: &[u8]) -> Option<(usize, Content)> {
         if self.startup.is_empty() {
-            let Some(message) = number(buffer).and_then(|it| buffer.get(..it as usize)) else {
-                return 0;
-            };
+            let message = buffer.get(..number(buffer)? as usize)?;
             assert!(message.len() > 8, "TLS to a database is not simulated: connect without it");
-            (self.startup, self.due) = (message.to_vec(), 1);
-            return message.len();
+            self.startup = message.to_vec();
+            self.due = 1;
+            return Some((message.len(), Content::LOGIN));
         }
-        let (mut end, mut length) = (0, 0);
+
+        let mut messages = Vec::new();
+        let mut end = 0;
+        // How many bytes and messages there are up to the end of the last whole request.
+        let mut whole = None;
         while let Some(size) = buffer.get(end + 1..).and_then(number)
-            && end + (size as usize) < buffer.len()
+            && let Some(body) = buffer.get(end + 5..end + 1 + size as usize)
         {
             let kind = buffer[end];
             assert!(kind != b'H', "a `Flush` without a `Sync` is not simulated");
+            messages.push((kind, body));
             end += 1 + size as usize;
+
             // A query, a `Sync` or a password.
             if matches!(kind, b'Q' | b'S' | b'p') {
-                (self.due, length) = (self.due + 1, end);
+                self.due += 1;
+                whole = Some((end, messages.len()));
             }
         }
-        length
+
+        let (length, count) = whole?;
+        Some((length, self.statements.content(&messages[..count])))
     }
 
     fn read_answers(&mut self, server: &mut Socket, into: &mut Vec<u8>) -> io::Result<bool> {
@@ -64,7 +74,10 @@ impl Protocol for Postgres {
                 b'G' | b'W' => {
                     return Err(io::Error::other("`COPY` to the server is not simulated"));
                 }
-                b'Z' => self.due -= 1,
+                b'Z' => {
+                    self.due -= 1;
+                    self.statements.in_transaction = body != b"I";
+                }
                 _ => {}
             }
         }

@@ -3,6 +3,10 @@
 use std::io::{self, BufRead, Read as _};
 
 use super::{Protocol, Socket};
+use crate::sim::Content;
+
+/// The commands with which a driver sets up its connection.
+const LOGIN: [&[u8]; 4] = [b"AUTH", b"CLIENT", b"HELLO", b"SELECT"];
 
 #[derive(Default)]
 pub(super) struct Redis {
@@ -11,12 +15,19 @@ pub(super) struct Redis {
 }
 
 impl Protocol for Redis {
-    fn take_requests(&mut self, buffer: &[u8]) -> usize {
-        let (mut rest, mut length) = (buffer, 0);
+    fn take_requests(&mut self, buffer: &[u8]) -> Option<(usize, Content)> {
+        let mut rest = buffer;
+        let mut length = 0;
+        let mut content = Content::LOGIN;
         while copy_value(&mut rest, &mut Vec::new()).is_ok() {
-            (self.due, length) = (self.due + 1, buffer.len() - rest.len());
+            if !is_login(&buffer[length..]) {
+                content = Content::Unknown;
+            }
+            self.due += 1;
+            length = buffer.len() - rest.len();
         }
-        length
+
+        (length > 0).then_some((length, content))
     }
 
     fn read_answers(&mut self, server: &mut Socket, into: &mut Vec<u8>) -> io::Result<bool> {
@@ -25,6 +36,12 @@ impl Protocol for Redis {
         }
         Ok(true)
     }
+}
+
+fn is_login(command: &[u8]) -> bool {
+    // The first two lines are the number of words, and the length of the first one.
+    let name = command.split(|byte| *byte == b'\n').nth(2).unwrap_or_default().trim_ascii_end();
+    LOGIN.iter().any(|login| name.eq_ignore_ascii_case(login))
 }
 
 fn copy_value(from: &mut impl BufRead, to: &mut Vec<u8>) -> io::Result<()> {

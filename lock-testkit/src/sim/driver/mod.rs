@@ -15,6 +15,7 @@ use leasehold::Timestamp;
 
 use super::{
     first_use::FIRST_USER,
+    jobs::Jobs,
     machine::{Host, Machine},
     network::Push,
     node::Node,
@@ -74,14 +75,13 @@ enum Stop {
 impl Driver<'_> {
     /// Runs the code of the clients until it ends: first with faults, then without.
     pub(super) fn run(&mut self) {
-        let (horizon, calm) = self.world.settings.phases();
         self.server.send_revocations_to(Arc::new(Push(Arc::downgrade(&self.world))));
-        let beginning = self.start_clients(horizon);
-        let mut stop = self.drive_until(beginning + horizon, true);
+        let mut stop = self.drive_with_faults();
         self.heal();
         if stop == Stop::Late {
-            stop = self.drive_until(self.world.now() + calm, true);
+            stop = self.drive_to_the_end();
         }
+
         self.world.state().count_unreleased(self.world.now());
         let at_ns = self.world.now().as_nanos();
         let clients: Vec<_> = self.bodies.keys().copied().collect();
@@ -101,6 +101,34 @@ impl Driver<'_> {
         }
         if self.executor.was_woken_from_elsewhere() {
             self.world.state().findings.insert(0, Finding::Thread);
+        }
+    }
+
+    fn drive_with_faults(&mut self) -> Stop {
+        let (horizon, _) = self.world.settings.phases();
+        let end = self.start_clients(horizon) + horizon;
+        let stop = self.drive_until(end, true);
+
+        // The jobs are known only now that the clients have started them.
+        let extra = self.world.settings.time_for_jobs(Jobs::extra_time_for_faults);
+        if stop == Stop::Late && !extra.is_zero() {
+            return self.drive_until(end + extra, true);
+        }
+        stop
+    }
+
+    /// Runs for the calm phase, and beyond it while a request may be waiting for a job's periods.
+    fn drive_to_the_end(&mut self) -> Stop {
+        let (_, calm) = self.world.settings.phases();
+        let mut end = self.world.now() + calm;
+        loop {
+            let stop = self.drive_until(end, true);
+
+            let allowed = self.world.settings.time_for_jobs(Jobs::time_for_a_request);
+            end = self.world.state().last_request + allowed;
+            if stop != Stop::Late || end <= self.world.now() {
+                return stop;
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use leasehold::{LockBackend, Runtime};
 use super::{
     choices::Choices,
     hunt::Attempt,
+    jobs::Jobs,
     node::Node,
     outcome::{Run, SimReplay},
     plan::FaultPlan,
@@ -49,6 +50,8 @@ pub struct Sim {
     start: Start,
     /// Whether a cycle of waits is a finding.
     deadlocks: bool,
+    /// Whether such a cycle may lead through a waiter that is ahead in a queue.
+    follows_queues: bool,
 }
 
 impl Sim {
@@ -65,6 +68,7 @@ impl Sim {
             drift_ppm: 5_000,
             start: memory(),
             deadlocks: false,
+            follows_queues: false,
         }
     }
 
@@ -139,6 +143,17 @@ impl Sim {
         self
     }
 
+    pub(crate) const fn follows_queues(mut self, follows: bool) -> Self {
+        self.follows_queues = follows;
+        self
+    }
+
+    /// Notes the jobs of the clients there, and gives them time for their periods.
+    pub(crate) fn jobs(mut self, jobs: Arc<Jobs>) -> Self {
+        self.settings.jobs = Some(jobs);
+        self
+    }
+
     /// The longest time that a message takes without faults.
     #[must_use]
     pub const fn latency(mut self, longest: Duration) -> Self {
@@ -175,7 +190,8 @@ impl Sim {
     }
 
     /// How long faults may happen, and how long the clients have afterwards to finish; default: 30
-    /// and 60 ttls, and on Redis at least 30 s and 60 s.
+    /// and 60 ttls, and on Redis at least 30 s and 60 s. Unless this is set, a harness adds time
+    /// for the periods of jobs.
     #[must_use]
     pub const fn phases(mut self, stormy: Duration, calm: Duration) -> Self {
         self.settings.phases = Some((stormy, calm));

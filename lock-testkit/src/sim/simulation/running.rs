@@ -6,9 +6,9 @@ use std::{
 };
 
 use leasehold::{
-    __internal::with_simulated_thread,
+    __internal::{with_period_listener, with_simulated_thread},
     LockBackend, Runtime, Timestamp,
-    runtime::{Entropy, SeededEntropy},
+    runtime::{Entropy, SeededEntropy, Spawn},
 };
 
 use super::{Sim, stage::Stage};
@@ -75,17 +75,25 @@ impl Sim {
         drop(state);
         let entropy = self.entropy(u64::from(client) << 32 | u64::from(life));
         let clocks = Arc::new(ClientClock { monotonic: clock.clone(), wall: wall.clone() });
+        let runtime_on = |spawner: Arc<dyn Spawn>| {
+            let runtime = Runtime::new(clocks, entropy, spawner);
+            match self.settings.jobs.clone() {
+                Some(jobs) => with_period_listener(runtime, jobs.listener()),
+                None => runtime,
+            }
+        };
+
         let (runtime, backend): (_, Arc<dyn LockBackend>) = match world.deployment.get() {
             Some(deployment) => {
                 let thread = Arc::new(Thread::new(tasks));
-                let runtime = Runtime::new(clocks, entropy, Arc::<Thread>::clone(&thread));
+                let runtime = runtime_on(Arc::<Thread>::clone(&thread));
                 let runtime = with_simulated_thread(runtime, thread);
                 let inner = deployment.backend(client, life, &runtime);
                 let world = Arc::clone(world);
                 (runtime, Arc::new(Watched { world, client, life, inner, listeners }))
             }
             None => {
-                let runtime = Runtime::new(clocks, entropy, Arc::new(tasks));
+                let runtime = runtime_on(Arc::new(tasks));
                 let backend = SimBackend {
                     world: Arc::clone(world),
                     client,

@@ -1,0 +1,87 @@
+//! The periodic jobs of a run. Their periods can be far longer than the ttls by which a run is
+//! measured, so a run with a job gets more time.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use leasehold::{
+    __internal::{Mutex, PeriodListener},
+    LockKey,
+};
+
+/// For how many periods a request may be open before its client counts as hanging.
+const PERIODS_PER_REQUEST: u32 = 5;
+
+/// For how many periods faults go on, if the run asks for that.
+const PERIODS_WITH_FAULTS: u32 = 2;
+
+/// A longer period adds no time, because a client that hangs would take minutes to simulate.
+const LONGEST_PERIOD: Duration = Duration::from_secs(86_400);
+
+/// What the jobs of one run have done, by their names.
+#[derive(Debug)]
+pub(crate) struct Jobs {
+    prolongs_faults: bool,
+    all: Mutex<BTreeMap<LockKey, JobNote>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct JobNote {
+    pub(crate) period: Duration,
+    /// Whether one process has taken part in two periods.
+    pub(crate) has_repeated: bool,
+}
+
+impl Jobs {
+    pub(crate) fn new(prolongs_faults: bool) -> Self {
+        Self { prolongs_faults, all: Mutex::default() }
+    }
+
+    pub(crate) fn notes(&self) -> BTreeMap<LockKey, JobNote> {
+        self.all.lock().clone()
+    }
+
+    /// The listener for the runtime of a process that starts.
+    pub(super) fn listener(self: Arc<Self>) -> Arc<dyn PeriodListener> {
+        Arc::new(Process { jobs: self, first_ids: Mutex::default() })
+    }
+
+    /// For how much longer than usual faults may happen.
+    pub(super) fn extra_time_for_faults(&self) -> Duration {
+        if self.prolongs_faults {
+            self.longest_period() * PERIODS_WITH_FAULTS
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// How long a request may take, whatever the usual length of a run.
+    pub(super) fn time_for_a_request(&self) -> Duration {
+        self.longest_period() * PERIODS_PER_REQUEST
+    }
+
+    fn longest_period(&self) -> Duration {
+        let all = self.all.lock();
+        let periods = all.values().map(|job| job.period);
+        periods.filter(|period| *period <= LONGEST_PERIOD).max().unwrap_or_default()
+    }
+}
+
+/// One life of one client.
+struct Process {
+    jobs: Arc<Jobs>,
+    /// For each job, the id of the first period that this process took part in.
+    first_ids: Mutex<BTreeMap<LockKey, String>>,
+}
+
+impl PeriodListener for Process {
+    fn note_period(&self, job: &LockKey, period: Duration, id: Option<&str>) {
+        let mut all = self.jobs.all.lock();
+        let note = all.entry(job.clone()).or_insert(JobNote { period, has_repeated: false });
+
+        if let Some(id) = id {
+            let mut first_ids = self.first_ids.lock();
+            note.has_repeated |=
+                first_ids.entry(job.clone()).or_insert_with(|| id.to_owned()) != id;
+        }
+    }
+}

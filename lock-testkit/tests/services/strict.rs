@@ -1,0 +1,290 @@
+//! What a strict harness finds, and the right services that look alike.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use leasehold::{Config, Election, Guard, Locker, Mode};
+#[cfg(feature = "redis")]
+use leasehold_testkit::harness::SimRedis;
+use leasehold_testkit::harness::{Case, Finding, Harness, Node, Scenario, Sim, SimStore, Subject};
+use tokio::time::sleep;
+
+use crate::{TTL, is_caught, once_each};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3_600);
+
+struct Service {
+    locker: Locker,
+    store: SimStore<()>,
+    election: Election,
+    guards: Mutex<BTreeMap<u8, Guard>>,
+}
+
+impl Service {
+    async fn work(&self) -> Option<()> {
+        self.store.try_access("write", |()| ()).await.ok()
+    }
+
+    async fn lock(&self, key: &str, mode: Mode) -> Option<Guard> {
+        self.locker.lock(key).mode(mode).keep_alive().await.ok()
+    }
+}
+
+/// A service whose requests are the numbers from 0 to 3.
+fn harness<F>(call: fn(Arc<Service>, u8) -> F) -> Harness<impl Subject<Op = u8>>
+where
+    F: Future<Output = Option<()>> + Send + 'static,
+{
+    let start = |node: Node, store| async move {
+        let locker = node.locker_with(Config::default());
+        Service { election: locker.election("leader"), locker, store, guards: Mutex::default() }
+    };
+    let call = move |service, request| futures::FutureExt::boxed(call(service, request));
+    Harness::new(Scenario::new(|| (), start, 0..4_u8, call)).ttl(TTL).points(&["write"]).unfenced()
+}
+
+fn case(plan: &str, programs: &[&[u8]]) -> Case<u8> {
+    let programs = programs.iter().map(|program| program.to_vec()).collect();
+    Case { seed: 0, plan: plan.parse().unwrap(), choices: None, programs }
+}
+
+async fn reads_twice_or_writes(service: Arc<Service>, request: u8) -> Option<()> {
+    let mode = if request < 2 { Mode::READ } else { Mode::Exclusive };
+    let _outer = service.lock("prices", mode).await?;
+    service.work().await?;
+    sleep(TTL / 15).await;
+    if mode == Mode::READ {
+        let _inner = service.lock("prices", mode).await?;
+    }
+    Some(())
+}
+
+#[test]
+fn a_reader_that_waits_for_itself_behind_a_writer_is_a_deadlock() {
+    let words = ["deadlock", r#"holds "prices" and waits for "prices""#, "waits to write"];
+    is_caught(&harness(reads_twice_or_writes).strict(), &words);
+
+    // Several seeds, because the cycle is over if the reader's answer arrives before the writer's.
+    let plan = "start all clients at 3s; start client 2 at 4s";
+    let fails = |harness: Harness<_>| {
+        (0..20).any(|seed| {
+            let ran = harness.run(&Case { seed, ..case(plan, &[&[0], &[2]]) });
+            matches!(ran.run.finding(), Some(Finding::Deadlock { .. }))
+        })
+    };
+    assert!(!fails(harness(reads_twice_or_writes)));
+    #[cfg(feature = "redis")]
+    assert!(fails(harness(reads_twice_or_writes).strict().on_redis(SimRedis::one_server())));
+}
+
+#[test]
+fn readers_of_two_keys_in_either_order_deadlock_behind_writers() {
+    let harness = harness(|service, request| async move {
+        let [first, second] = if request % 2 == 0 { ["a", "b"] } else { ["b", "a"] };
+        if request < 2 {
+            let _first = service.lock(first, Mode::READ).await?;
+            sleep(TTL / 30).await;
+            service.lock(second, Mode::READ).await.map(drop)
+        } else {
+            sleep(TTL / 60).await;
+            service.lock(first, Mode::Exclusive).await.map(drop)
+        }
+    });
+
+    let failure = harness.strict().clients(4).faults(0).hunt(0, 100).failure.unwrap();
+    let finding = failure.ran.run.finding();
+    assert!(
+        matches!(finding, Some(Finding::Deadlock { cycle, .. }) if cycle.len() == 4),
+        "{failure}"
+    );
+}
+
+#[test]
+fn readers_that_wait_behind_a_writer_for_a_slow_reader_are_no_deadlock() {
+    let slow = harness(|service, request| async move {
+        let mode = if request < 2 { Mode::READ } else { Mode::Exclusive };
+        let _guard = service.lock("prices", mode).await?;
+        sleep(TTL / 2).await;
+        service.work().await
+    });
+    slow.strict().faults(0).check(20);
+}
+
+async fn keeps_its_guard_in_a_map(service: Arc<Service>, request: u8) -> Option<()> {
+    let guard = service.lock("export", Mode::Exclusive).await?;
+    service.guards.lock().unwrap().insert(request, guard);
+    let done = service.work().await;
+    service.guards.lock().unwrap().remove(&request);
+    done
+}
+
+#[test]
+fn a_guard_that_a_dropped_request_leaves_in_a_map_is_a_leak() {
+    let leaky = || harness(keeps_its_guard_in_a_map);
+    is_caught(&leaky().strict(), &["leak: client", r#"holds "export""#, "was dropped"]);
+    leaky().strict().without_cancellations().check(10);
+
+    let plan = "start all clients at 3s; delay reply of write by 2s; cancel ask after 1s";
+    let dropped = case(plan, &[&[0]]);
+    assert_eq!(leaky().run(&dropped).run.findings, []);
+    #[cfg(feature = "redis")]
+    assert_eq!(
+        leaky().strict().on_redis(SimRedis::one_server()).run(&dropped).run.findings,
+        [Finding::Leak { client: 1, key: "export".to_owned() }]
+    );
+}
+
+#[test]
+fn a_guard_that_an_early_return_leaves_in_a_map_is_a_leak() {
+    let leaky = harness(|service, request| async move {
+        let guard = service.lock("export", Mode::READ).await?;
+        service.guards.lock().unwrap().insert(request, guard);
+        service.work().await?;
+        service.guards.lock().unwrap().remove(&request).map(drop)
+    });
+    is_caught(&leaky.strict().without_cancellations(), &["leak: client", "lose re"]);
+}
+
+#[test]
+fn a_leader_a_session_and_a_task_that_goes_on_are_no_leaks() {
+    let right = harness(|service, request| async move {
+        match request {
+            0 => drop(service.election.claim().await),
+            1 => {
+                let session = service.lock("session", Mode::Exclusive).await?;
+                service.guards.lock().unwrap().insert(0, session);
+            }
+            2 => drop(service.guards.lock().unwrap().remove(&0)),
+            _ => {
+                let guard = service.lock("mail", Mode::Exclusive).await?;
+                tokio::spawn(async move {
+                    sleep(TTL * 2).await;
+                    drop(guard);
+                });
+            }
+        }
+        service.work().await
+    })
+    .strict();
+
+    for request in 0..4 {
+        let dropped = case("delay reply of write by 2s; cancel ask after 1s", &[&[request]]);
+        assert_eq!(right.run(&dropped).run.findings, [], "{request}");
+    }
+    right.check(3);
+}
+
+/// A job numbers its reports, while each user stays for `visit`. If it `caches`, a host reads the
+/// number only in its first run.
+fn reports(period: Duration, visit: Duration, caches: bool) -> Harness<impl Subject<Op = u8>> {
+    let start = move |node: Node, store: SimStore<Vec<u32>>| async move {
+        let job = node.locker_with(Config::default()).job("report", period);
+        tokio::spawn(async move {
+            let cache = std::sync::OnceLock::new();
+            job.run(async |_lease, _start| {
+                let next = store.access("read", |all| all.last().map_or(0, |last| last + 1)).await;
+                let number = if caches { *cache.get_or_init(|| next) } else { next };
+                store.try_access("write", move |all| all.push(number)).await
+            })
+            .await
+        });
+    };
+    let user = move |_, _| async move {
+        sleep(visit).await;
+        Some(())
+    };
+
+    let scenario = Scenario::new(Vec::new, start, 0..1_u8, user).holds(|end| once_each(end.store));
+    Harness::new(scenario).ttl(TTL).unfenced().clients(2).operations(1)
+}
+
+#[test]
+fn an_hourly_job_gets_the_time_for_its_periods() {
+    let ran = reports(HOUR, HOUR * 2, false).clients(1).run(&case("nothing", &[&[0; 3]]));
+    assert_eq!(ran.run.findings, []);
+
+    reports(HOUR, HOUR + MINUTE, false).strict().check(1);
+}
+
+#[test]
+fn only_under_a_strict_harness_do_faults_reach_the_second_hour() {
+    let case = case("lose reply of write 2", &[&[0]]);
+    let hourly = || reports(HOUR, HOUR + MINUTE, false).clients(1);
+
+    assert_eq!(hourly().run(&case).run.missed.len(), 1);
+    assert_eq!(hourly().strict().run(&case).run.missed, []);
+}
+
+#[test]
+fn a_request_that_hangs_beside_a_job_is_still_found() {
+    let hanging = || reports(HOUR, HOUR * 1_000, false).clients(1);
+    let limited = hanging().simulation(Sim::new(0).ttl(TTL).phases(MINUTE, MINUTE));
+
+    for (harness, end) in [(hanging(), "at 18000s"), (limited, "at 120s")] {
+        let finding = harness.run(&case("nothing", &[&[0]])).run.findings[0].to_string();
+        assert!(finding.contains(end) && finding.contains("`Sim::phases`"), "{finding}");
+    }
+}
+
+#[test]
+fn a_job_that_never_reaches_its_second_period_is_a_gap() {
+    let gaps = reports(HOUR, MINUTE, false).strict().hunt(0, 5).gaps;
+    let gap = r#"the job "report" never reached its second period: shorten its period of 3600s"#;
+    assert!(matches!(&gaps[..], [only] if only.starts_with(gap)), "{gaps:?}");
+    reports(HOUR, MINUTE, false).check(5);
+
+    is_caught(&reports(MINUTE, MINUTE * 2, true).strict(), &["done twice"]);
+
+    #[cfg(feature = "redis")]
+    {
+        let brief = reports(HOUR, TTL / 10, false).strict().faults(0);
+        assert_eq!(brief.on_redis(SimRedis::one_server()).hunt(0, 1).gaps, gaps);
+    }
+}
+
+#[test]
+fn a_job_that_still_waits_for_its_first_period_is_a_gap() {
+    let waiting = harness(|service, _| async move {
+        let start = std::time::UNIX_EPOCH + HOUR * 1_000;
+        let job =
+            service.locker.job("report", HOUR).calendar(move |now| (now < start).then_some(start));
+        tokio::spawn(job.run(async |_, _| anyhow::Ok(())));
+
+        let _guard = service.lock("order", Mode::Exclusive).await?;
+        service.work().await
+    });
+
+    let gaps = waiting.strict().faults(0).hunt(0, 1).gaps;
+    assert!(matches!(&gaps[..], [only] if only.contains("its second period")), "{gaps:?}");
+}
+
+#[test]
+fn a_report_lists_the_answers_of_one_instant_in_the_order_of_the_trace() {
+    let start = |node: Node, _: SimStore<()>| async move { node.locker() };
+    let scenario = Scenario::new(
+        || (),
+        start,
+        0..1,
+        |locker, _| async move { locker.acquire("room").await.ok()?.finish().await.ok() },
+    );
+    let scenario = scenario.holds(|end| match end.outputs().count() {
+        0 | 1 => Ok(()),
+        _ => Err("booked twice".to_owned()),
+    });
+    let failure = Harness::new(scenario).operations(1).faults(0).hunt(0, 1).failure.unwrap();
+
+    let report = failure.to_string();
+    let are_grants = |is_answer: fn(&&str) -> bool| -> Vec<bool> {
+        report.lines().filter(is_answer).map(|line| line.contains("granted")).collect()
+    };
+    let summary = are_grants(|line| line.contains("0ns to client"));
+    assert_eq!(summary, [true, false, true, false], "{report}");
+    assert_eq!(
+        summary,
+        are_grants(|line| line.contains("is granted") || line.contains("is answered"))
+    );
+}
