@@ -3,9 +3,9 @@
 //! `cargo run -p leasehold-memory --example fenced_sql`
 //!
 //! Every row that a lock protects has two more columns, the newest fence: `token` and `owner`. A
-//! holder's first touch, a read too, raises them; a touch with an older fence changes no row, and
-//! that is how the caller knows. The rule is for exclusive leases: readers that hold a key together
-//! would refuse each other by it.
+//! holder's first statement raises them, even a read. A statement with an older fence changes no
+//! row, which tells its caller to stop. The rule is for exclusive leases: readers that hold a key
+//! together would refuse each other by it.
 #![allow(clippy::print_stdout, reason = "a program for people")]
 
 use leasehold::{Locker, fenced::Fence};
@@ -19,12 +19,12 @@ const SCHEMA: &str = "CREATE TABLE stock (
     owner TEXT    NOT NULL DEFAULT ''
 )";
 
-/// Shows the fence and reads: nothing comes back to a stale holder.
+/// Raises the fence and reads. A stale holder gets no row.
 const READ: &str = "UPDATE stock SET token = :token, owner = :owner
     WHERE name = :name AND (token < :token OR (token = :token AND owner = :owner))
     RETURNING items";
 
-/// Shows the fence and writes: a stale holder changes no row.
+/// Raises the fence and writes. A stale holder changes no row.
 const WRITE: &str = "UPDATE stock SET items = :items, token = :token, owner = :owner
     WHERE name = :name AND (token < :token OR (token = :token AND owner = :owner))";
 
@@ -38,21 +38,22 @@ impl Stock {
         Ok(Self(connection))
     }
 
-    /// `None`: the fence is stale, stop working (or there is no such row).
+    /// Returns `None` if the fence is stale, or if there is no such row.
     fn read(&self, name: &str, fence: Fence) -> rusqlite::Result<Option<i64>> {
         let (token, owner) = columns(fence);
-        let shown = named_params! { ":name": name, ":token": token, ":owner": owner };
-        // To the end of the statement, so that an error of its commit is seen: the fence would not
-        // be raised.
-        self.0.query_one(READ, shown, |row| row.get(0)).optional()
+        let parameters = named_params! { ":name": name, ":token": token, ":owner": owner };
+
+        // `query_one` runs the statement to its end, and so reports a commit that has failed to
+        // raise the fence.
+        self.0.query_one(READ, parameters, |row| row.get(0)).optional()
     }
 
-    /// `false`: the fence is stale, nothing was written.
+    /// Returns `false`, and writes nothing, if the fence is stale.
     fn write(&self, name: &str, fence: Fence, items: i64) -> rusqlite::Result<bool> {
         let (token, owner) = columns(fence);
-        let shown =
+        let parameters =
             named_params! { ":name": name, ":items": items, ":token": token, ":owner": owner };
-        Ok(self.0.execute(WRITE, shown)? == 1)
+        Ok(self.0.execute(WRITE, parameters)? == 1)
     }
 }
 
@@ -67,14 +68,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let locker = Locker::new(MemoryBackend::new());
     let stock = Stock::with("apples", 10)?;
 
-    // A holder reads, then is paused for longer than its lease lasts …
-    let paused = locker.acquire("apples").await?;
+    // A holder reads, and then loses its lease, as in a long pause …
+    let paused = locker.lock("apples").keep_alive().await?;
     let stale = paused.fence();
     let seen = stock.read("apples", stale)?.ok_or("the first read is not stale")?;
     locker.revoke("apples").await?;
 
     // … meanwhile another one sells an apple …
-    let next = locker.acquire("apples").await?;
+    let next = locker.lock("apples").keep_alive().await?;
     let left = stock.read("apples", next.fence())?.ok_or("the newest read is not stale")?;
     let sold = stock.write("apples", next.fence(), left - 1)?;
     println!("the new holder read {left} and wrote {}: {sold}", left - 1);
@@ -82,12 +83,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // … and the paused one wakes up and writes what it had computed.
     let overwritten = stock.write("apples", stale, seen - 1)?;
     println!("the paused holder wanted to write {}: {overwritten}", seen - 1);
+    if let Err(error) = paused.finish().await {
+        println!("the paused holder learns of its loss: {error}");
+    }
 
     let left = stock.read("apples", next.fence())?;
     println!("left: {left:?}");
+    next.finish().await?;
+
     if sold && !overwritten && left == Some(9) {
         Ok(())
     } else {
-        Err("the fence let it through".into())
+        Err("the fence admitted a stale write".into())
     }
 }

@@ -110,10 +110,12 @@ impl Keys {
                 self.new_entry()
             })
         };
+
         let now = clock.now();
         let (outcome, wakers) = act(&mut entry, now);
         drop(entry);
         drop(reading);
+
         wakers.wake();
         if is_new {
             self.review(now, key);
@@ -133,6 +135,7 @@ impl Keys {
         let (outcome, wakers) = act(&mut entry, clock.now());
         drop(entry);
         drop(reading);
+
         wakers.wake();
         Some(outcome)
     }
@@ -145,7 +148,8 @@ impl Keys {
         keys: &[LockKey],
         act: impl FnOnce(&mut [&mut State], Timestamp) -> T,
     ) -> T {
-        let alone = self.several.write().unwrap_or_else(PoisonError::into_inner);
+        let writing = self.several.write().unwrap_or_else(PoisonError::into_inner);
+
         // The map can't lend two entries of one shard at once, so all are taken out. No other
         // operation uses the map until they are back.
         let mut new = Vec::new();
@@ -156,14 +160,19 @@ impl Keys {
             })
         });
         let mut entries: Vec<_> = taken.collect();
+
         let mut states: Vec<_> = entries.iter_mut().map(|(_, entry)| &mut entry.state).collect();
         let now = clock.now();
         let outcome = act(&mut states, now);
+
         for (key, entry) in entries {
             self.map.insert(key, entry);
         }
-        drop(alone);
-        new.into_iter().for_each(|key| self.review(now, key));
+        drop(writing);
+
+        for key in new {
+            self.review(now, key);
+        }
         outcome
     }
 
@@ -187,8 +196,10 @@ impl Keys {
         {
             due.extend(reviews.pop().map(|Reverse((_at, key))| key));
         }
+
         reviews.push(Reverse((now + self.retention.time, new.clone())));
         drop(reviews);
+
         if due.is_empty() {
             return;
         }
@@ -210,6 +221,7 @@ impl Keys {
             again.is_none()
         });
         drop(reading);
+
         // The entry may own the waker of a task that was not polled for a long time. Dropping the
         // waker may drop the task, which locks the map.
         drop(forgotten);

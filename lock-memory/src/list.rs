@@ -12,6 +12,7 @@ pub(crate) fn list(keys: &Keys, clock: &dyn Clock, request: &ListRequest) -> Key
     let mut names = keys
         .names(|name| name.starts_with(request.prefix()) && after.is_none_or(|after| name > after));
     names.sort_unstable();
+
     let mut page = KeyPage::default();
     let mut names = names.into_iter();
     while page.keys.len() < request.page() {
@@ -24,6 +25,7 @@ pub(crate) fn list(keys: &Keys, clock: &dyn Clock, request: &ListRequest) -> Key
             page.keys.push(ListedKey { key, state });
         }
     }
+
     if names.next().is_some() {
         let last = page.keys.last().map(|listed: &ListedKey| listed.key.as_str());
         page.next = last.map(Cursor::new);

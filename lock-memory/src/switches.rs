@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use crate::MemoryBackend;
 
 /// A call that a [`MemoryBackend`] received. `Display` gives the operation and its keys:
-/// `acquire job`.
+/// `acquire report`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Call {
@@ -64,6 +64,7 @@ impl Switches {
         settings.down || settings.unreachable
     }
 
+    /// Locks the settings. From now on every call passes the switches.
     fn settings(&self) -> MutexGuard<'_, Settings> {
         self.used.store(true, Ordering::Release);
         self.settings.lock()
@@ -79,12 +80,14 @@ impl Switches {
     ) -> Option<Error> {
         let error = |message| Some(Error::new(ErrorKind::Unavailable, effect, message));
         loop {
+            // The wait is registered before the settings are read, so no comeback is missed.
             let comeback = self.comeback.notified();
             match *self.settings() {
                 Settings { down: true, .. } => return error("the backend is set down"),
                 Settings { unreachable: false, .. } => return None,
                 _ => {}
             }
+
             let end = *deadline.get_or_insert_with(|| runtime.now() + SILENCE);
             if timeout_at(runtime.clock(), end, comeback).await.is_none() {
                 return error("the backend is set unreachable");
@@ -103,12 +106,16 @@ impl Switches {
     ) -> Result<T> {
         let (latency, failure) = {
             let mut settings = self.settings();
-            settings.calls.iter_mut().for_each(|calls| calls.push(call.clone()));
+            if let Some(calls) = &mut settings.calls {
+                calls.push(call.clone());
+            }
             (settings.latency, settings.failures.pop_front())
         };
+
         if !latency.is_zero() {
             runtime.sleep(latency).await;
         }
+
         let failure = match failure {
             None => self.outage(runtime, deadline, Effect::None).await,
             failure => failure,
@@ -116,7 +123,7 @@ impl Switches {
         let error = match failure {
             Some(error) if error.effect() == Effect::None => error,
             Some(error) => {
-                let _lost = work(true).await;
+                let _lost_answer = work(true).await;
                 error
             }
             None => {
@@ -126,8 +133,12 @@ impl Switches {
                 error
             }
         };
+
         let error = error.with_operation(call.operation);
-        Err(call.keys.first().into_iter().fold(error, Error::with_key))
+        Err(match call.keys.first() {
+            Some(key) => error.with_key(key),
+            None => error,
+        })
     }
 }
 
@@ -144,13 +155,13 @@ impl Switches {
 /// let locker = Locker::new(backend.clone());
 ///
 /// backend.set_unreachable(true);
-/// assert!(locker.lock("job").keep_alive().await.is_err()); // after a wait of 10 s
+/// assert!(locker.lock("report").keep_alive().await.is_err()); // after a wait of 10 s
 /// backend.set_unreachable(false);
 ///
 /// backend.record_calls();
-/// locker.lock("job").keep_alive().await?.finish().await?;
+/// locker.lock("report").keep_alive().await?.finish().await?;
 /// let calls: Vec<_> = backend.calls().iter().map(ToString::to_string).collect();
-/// assert_eq!(calls, ["acquire job", "release job"]);
+/// assert_eq!(calls, ["acquire report", "release report"]);
 /// # Ok(()) }
 /// ```
 impl MemoryBackend {

@@ -50,54 +50,63 @@ impl<'a> Wait<'a> {
 
     /// Asks the key, and adds this task to its waiters if it has to wait.
     fn progress(&mut self, waker: &Waker) -> Progress {
-        let (request, deadline, before) = (self.request, self.deadline, self.id.take());
-        let id = before.unwrap_or_else(|| (request.id(), self.keys.waiter_number()));
-        let (mut ahead, mut handed_over) = (None, None);
-        let (progress, _dropped_unlocked) =
-            self.keys.with(self.clock, request.key(), |entry, now| {
-                let (turn, granted) = match before {
-                    None => entry.state.acquire(now, request, deadline),
-                    Some(id) => match entry.waiters.granted(id, now) {
-                        Some(grant) => {
-                            handed_over = Some(now.since(grant.since));
-                            (Ok(Turn::Granted(grant)), Vec::new())
-                        }
-                        None => entry.state.resume(now, request, deadline),
-                    },
-                };
-                let mut wakers = entry.waiters.wakers(&entry.state, &granted);
-                let (over, dropped) = match turn {
-                    Ok(Turn::Waiting) => {
-                        ahead = before.is_none().then_some(entry.waiters.len());
-                        let alarm = entry.state.next_wake().unwrap_or(deadline).min(deadline);
-                        let dropped = entry.waiters.insert(id, waker, alarm);
-                        return ((Progress::Until(alarm), dropped), wakers);
-                    }
-                    Ok(Turn::Granted(grant)) => {
-                        let removed = entry.remove(id);
-                        if handed_over.is_none() {
-                            wakers.0.extend(entry.waiters.share(request.id(), grant));
-                        }
-                        (Ok(Acquire::Granted(grant)), removed)
-                    }
-                    Ok(Turn::TimedOut(held)) => (Ok(Acquire::TimedOut(held)), entry.remove(id)),
-                    Err(refusal) => {
-                        let error = Error::from(refusal).with_operation("acquire");
-                        (Err(error.with_key(request.key())), entry.remove(id))
-                    }
-                };
-                // A new task that is refused for its terms does not disturb others that wait under
-                // the same id.
-                if over.is_ok() || before.is_some() {
-                    wakers.0.extend(entry.waiters.clear(request.id()));
+        let request = self.request;
+        let deadline = self.deadline;
+        let is_first_poll = self.id.is_none();
+        let id = self.id.take().unwrap_or_else(|| (request.id(), self.keys.waiter_number()));
+
+        // These are reported, and the old waker is dropped, only after the entry is unlocked.
+        let mut waiters_ahead = None;
+        let mut handoff_time = None;
+        let (progress, _old_waker) = self.keys.with(self.clock, request.key(), |entry, now| {
+            let (turn, granted) = if is_first_poll {
+                entry.state.acquire(now, request, deadline)
+            } else if let Some(grant) = entry.waiters.granted(id, now) {
+                handoff_time = Some(now.since(grant.since));
+                (Ok(Turn::Granted(grant)), Vec::new())
+            } else {
+                entry.state.resume(now, request, deadline)
+            };
+            let mut wakers = entry.waiters.wakers(&entry.state, &granted);
+
+            let outcome = match turn {
+                Ok(Turn::Waiting) => {
+                    waiters_ahead = is_first_poll.then_some(entry.waiters.len());
+                    let alarm = entry.state.next_wake().unwrap_or(deadline).min(deadline);
+                    let old_waker = entry.waiters.insert(id, waker, alarm);
+                    return ((Progress::Until(alarm), old_waker), wakers);
                 }
-                ((Progress::Over(over), dropped), wakers)
-            });
+                Ok(Turn::Granted(grant)) => Ok(Acquire::Granted(grant)),
+                Ok(Turn::TimedOut(held)) => Ok(Acquire::TimedOut(held)),
+                Err(refusal) => {
+                    Err(Error::from(refusal).with_operation("acquire").with_key(request.key()))
+                }
+            };
+            let old_waker = entry.remove(id);
+
+            // Other tasks that wait under the same id share the grant, or have to ask again. A new
+            // task that is refused for its terms does not disturb them.
+            if let Ok(Acquire::Granted(grant)) = outcome
+                && handoff_time.is_none()
+            {
+                wakers.0.extend(entry.waiters.share(request.id(), grant));
+            }
+            if outcome.is_ok() || !is_first_poll {
+                wakers.0.extend(entry.waiters.clear(request.id()));
+            }
+            ((Progress::Over(outcome), old_waker), wakers)
+        });
+
         if matches!(progress, Progress::Until(_)) {
             self.id = Some(id);
         }
-        ahead.into_iter().for_each(observe::backend::queued);
-        handed_over.into_iter().for_each(observe::backend::handed_over);
+
+        if let Some(count) = waiters_ahead {
+            observe::backend::queued(count);
+        }
+        if let Some(time) = handoff_time {
+            observe::backend::handed_over(time);
+        }
         progress
     }
 }
@@ -119,6 +128,7 @@ impl Future for Wait<'_> {
                 Progress::Over(outcome) => return Poll::Ready(outcome),
                 Progress::Until(alarm) => alarm,
             };
+
             let timer = match this.timer.take() {
                 Some((at, timer)) if at == alarm => timer,
                 _ => this.clock.sleep_until(alarm),
@@ -137,16 +147,19 @@ impl Drop for Wait<'_> {
         let Some(waiter) = self.id.take() else {
             return;
         };
-        let id = waiter.0;
+        let (id, _) = waiter;
+
         let dropped_unlocked =
             self.keys.with_existing(self.clock, self.request.key(), |entry, now| {
                 let removed = entry.waiters.remove(waiter);
+
                 // Another task may still wait under the same id, or have returned the lease of this
                 // id already. Then the id is not given up.
                 let ours = removed.as_ref().is_some_and(|waiter| !waiter.superseded);
                 if !ours || entry.waiters.of(id).next().is_some() {
                     return (removed, Wakers::default());
                 }
+
                 let granted = entry.state.leave(now, id);
                 (removed, entry.waiters.wakers(&entry.state, &granted))
             });

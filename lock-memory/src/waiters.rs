@@ -68,7 +68,8 @@ impl Waiters {
 
     fn of_mut(&mut self, id: LeaseId) -> impl Iterator<Item = &mut Waiter> {
         let table = self.0.iter_mut();
-        let waiters = table.flat_map(move |it| it.waiters.range_mut((id, 0)..=(id, u64::MAX)));
+        let waiters =
+            table.flat_map(move |table| table.waiters.range_mut((id, 0)..=(id, u64::MAX)));
         waiters.map(|(_, waiter)| waiter)
     }
 
@@ -81,6 +82,7 @@ impl Waiters {
     ) -> Option<Waker> {
         let table = self.0.get_or_insert_default();
         table.latest_alarm = table.latest_alarm.max(alarm);
+
         let waiter = Waiter { waker: waker.clone(), alarm, granted: None, superseded: false };
         table.waiters.insert(id, waiter).map(|before| before.waker)
     }
@@ -111,6 +113,7 @@ impl Waiters {
     /// wakers. Marks the others as superseded.
     pub(crate) fn clear(&mut self, id: LeaseId) -> Vec<Waker> {
         self.of_mut(id).for_each(|waiter| waiter.superseded = true);
+
         let waiting = self.of(id).filter(|(_, waiter)| waiter.granted.is_none());
         let waiting: Vec<_> = waiting.map(|(&id, _)| id).collect();
         let removed = waiting.into_iter().filter_map(|id| self.remove(id));
@@ -123,6 +126,7 @@ impl Waiters {
         let Some(table) = self.0.as_mut().filter(|table| next < table.latest_alarm) else {
             return;
         };
+
         table.latest_alarm = next;
         for waiter in table.waiters.values_mut().filter(|waiter| next < waiter.alarm) {
             waiter.alarm = next;
@@ -136,11 +140,13 @@ impl Waiters {
         if self.are_empty() {
             return Wakers::default();
         }
+
         let mut wakers = Wakers::default();
         for wake_up in granted {
             self.add_wakers_of(wake_up.id, &mut wakers);
-            self.of_mut(wake_up.id).for_each(|it| it.granted = Some(wake_up.grant));
+            self.of_mut(wake_up.id).for_each(|waiter| waiter.granted = Some(wake_up.grant));
         }
+
         if let Some(next) = state.next_wake() {
             self.advance_alarms(next, &mut wakers.0);
         }

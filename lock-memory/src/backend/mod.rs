@@ -191,9 +191,13 @@ impl MemoryBackend {
     }
 
     fn with_keys(runtime: Runtime, keys: Keys) -> Self {
-        let (revocation_listeners, switches) = Default::default();
-        let shared = Arc::new(Shared { runtime, keys, revocation_listeners, switches });
-        Self { shared, route: Route::Server }
+        let shared = Shared {
+            runtime,
+            keys,
+            revocation_listeners: RevocationListeners::default(),
+            switches: Switches::default(),
+        };
+        Self { shared: Arc::new(shared), route: Route::Server }
     }
 
     /// A backend and its clock, which moves only when you advance it. Two runs with the same seed
@@ -204,21 +208,19 @@ impl MemoryBackend {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use leasehold::{LockBackend, LockKey, Ttl, backend::AcquireRequest};
+    ///
+    /// use leasehold::Locker;
     /// use leasehold_memory::MemoryBackend;
     ///
-    /// # futures::executor::block_on(async {
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> leasehold::Result<()> {
     /// let (backend, clock) = MemoryBackend::manual(7);
-    /// let key = LockKey::new("job")?;
-    /// let ttl = Ttl::new(Duration::from_secs(30))?;
-    /// let request = AcquireRequest::new(key.clone(), backend.runtime().lease_id(), ttl);
+    /// let locker = Locker::new(backend);
     ///
-    /// backend.try_acquire(&request).await?;
-    /// assert!(backend.inspect(&key).await?.is_locked());
-    /// clock.advance(ttl.get()).await;
-    /// assert!(!backend.inspect(&key).await?.is_locked());
-    /// # Ok::<(), leasehold::Error>(())
-    /// # }).unwrap();
+    /// let guard = locker.lock("report").keep_alive().await?;
+    /// clock.advance(Duration::from_secs(600)).await; // stops at each renewal
+    /// guard.finish().await?;
+    /// # Ok(()) }
     /// ```
     #[must_use]
     pub fn manual(seed: u64) -> (Self, VirtualClock) {
@@ -231,6 +233,7 @@ impl MemoryBackend {
     ///
     /// For tests of a failover to a replica that lacks the last writes.
     #[must_use]
+    #[doc(alias = "copy")]
     pub fn fork(&self) -> Self {
         let Shared { runtime, keys, .. } = &*self.shared;
         Self::with_keys(runtime.clone(), keys.copy())
@@ -238,6 +241,7 @@ impl MemoryBackend {
 
     /// The former name of [`fork`](Self::fork): unlike a clone, a copy shares nothing.
     #[must_use]
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `fork`")]
     pub fn copy(&self) -> Self {
         self.fork()
@@ -293,7 +297,8 @@ impl MemoryBackend {
         Self { shared: Arc::clone(&self.shared), route }
     }
 
-    /// Boxed, so that the future of a call without switches stays small.
+    /// Passes a call through the switches. The future is boxed, so that the future of a call
+    /// without switches stays small.
     #[cold]
     fn switched<'a, 'k, T: Send + 'a, F: Future<Output = Result<T>> + Send + 'a>(
         &'a self,

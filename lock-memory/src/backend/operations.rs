@@ -20,6 +20,7 @@ use crate::{state, wait::Wait, waiters::Wakers};
 impl LockBackend for MemoryBackend {
     async fn try_acquire(&self, request: &AcquireRequest) -> Result<TryAcquire> {
         switched!(self.try_acquire(request), request.keys());
+
         let Shared { runtime, keys, .. } = &*self.shared;
         let outcome = if request.keys().len() > 1 {
             keys.with_all(runtime.clock(), request.keys(), |states, now| {
@@ -31,6 +32,7 @@ impl LockBackend for MemoryBackend {
                 (outcome, entry.waiters.wakers(&entry.state, &wake_ups))
             })
         };
+
         outcome.map_err(|refusal| {
             let error = Error::from(refusal).with_operation("try_acquire");
             error.with_key(request.key())
@@ -39,18 +41,21 @@ impl LockBackend for MemoryBackend {
 
     async fn acquire(&self, request: &AcquireRequest, deadline: Timestamp) -> Result<Acquire> {
         if self.is_switched() {
-            let work = |fails| async move {
-                let deadline = if fails { Timestamp::ORIGIN } else { deadline };
+            let work = |will_fail| async move {
+                let deadline = if will_fail { Timestamp::ORIGIN } else { deadline };
                 self.behind_switches().acquire(request, deadline).await
             };
             return self.switched("acquire", request.keys(), Some(deadline), work).await;
         }
+
         if request.keys().len() > 1 {
             return poll_acquire(self, request, deadline).await;
         }
+
         let Shared { runtime, keys, .. } = &*self.shared;
         let answer = Wait::new(keys, runtime.clock(), request, deadline).await;
-        // The first switch may have been set during the wait.
+
+        // An outage that began during the wait keeps the answer from its caller.
         if self.is_switched()
             && let Some(error) =
                 Box::pin(self.switches().outage(runtime, Some(deadline), Effect::Unknown)).await
@@ -62,6 +67,7 @@ impl LockBackend for MemoryBackend {
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
         switched!(self.extend(key, id, ttl), [key]);
+
         let Shared { runtime, keys, .. } = &*self.shared;
         let extension = keys.with_existing(runtime.clock(), key, |entry, now| {
             let (extension, wake_ups) = entry.state.extend(now, id, ttl);
@@ -72,6 +78,7 @@ impl LockBackend for MemoryBackend {
 
     async fn release(&self, key: &LockKey, id: LeaseId) -> Result<Release> {
         switched!(self.release(key, id), [key]);
+
         let Shared { runtime, keys, .. } = &*self.shared;
         Ok(keys.with(runtime.clock(), key, |entry, now| {
             let (outcome, wake_ups) = entry.state.release(now, id);
@@ -83,6 +90,7 @@ impl LockBackend for MemoryBackend {
 
     async fn inspect(&self, key: &LockKey) -> Result<KeyState> {
         switched!(self.inspect(key), [key]);
+
         let Shared { runtime, keys, .. } = &*self.shared;
         let state = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.inspect(now), Wakers::default())
@@ -92,6 +100,7 @@ impl LockBackend for MemoryBackend {
 
     async fn summary(&self, key: &LockKey) -> Result<KeySummary> {
         switched!(self.summary(key), [key]);
+
         let Shared { runtime, keys, .. } = &*self.shared;
         let summary = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.summary(now), Wakers::default())

@@ -32,10 +32,12 @@ impl BatchBackend for MemoryBackend {
             let answers = self.switched("extend_many", keys, None, work).await;
             return answers.unwrap_or_else(|error| vec![Err(error); leases.len()]);
         }
+
         let mut outcomes = Vec::with_capacity(leases.len());
         for lease in leases {
             outcomes.push(self.extend(&lease.key, lease.id, lease.ttl).await);
         }
+
         outcomes
     }
 }
@@ -44,6 +46,7 @@ impl BatchBackend for MemoryBackend {
 impl AdminBackend for MemoryBackend {
     async fn revoke(&self, key: &LockKey) -> Result<Revoked> {
         switched!(self.revoke(key), [key]);
+
         let revoked = self.end_leases(key);
         for id in &revoked {
             self.shared.revocation_listeners.notify_revoked_on(*id, key);
@@ -55,6 +58,7 @@ impl AdminBackend for MemoryBackend {
     /// asks for.
     async fn list(&self, request: &ListRequest) -> Result<KeyPage> {
         switched!(self.list(request), []);
+
         let Shared { runtime, keys, .. } = &*self.shared;
         Ok(list::list(keys, runtime.clock(), request))
     }
@@ -93,6 +97,7 @@ impl MemoryBackend {
             let (outcome, wake_ups) = change(&mut entry.state, now);
             (outcome, entry.waiters.wakers(&entry.state, &wake_ups))
         });
+
         outcome
             .unwrap_or(Ok(Downgrade::Lost))
             .map_err(|refusal| Error::from(refusal).with_operation("downgrade").with_key(key))
@@ -104,6 +109,7 @@ impl VotingBackend for MemoryBackend {
     /// Raises the fencing token of a lease.
     async fn raise(&self, key: &LockKey, id: LeaseId, token: FencingToken) -> Result<Raise> {
         switched!(self.raise(key, id, token), [key]);
+
         let Shared { runtime, keys, .. } = &*self.shared;
         let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.raise(now, id, token), Wakers::default())
@@ -121,10 +127,13 @@ impl HandoverBackend for MemoryBackend {
 
     async fn resume(&self, request: &ResumeRequest) -> Result<Resume> {
         switched!(self.resume(request), request.to().keys());
-        let (Shared { runtime, keys, .. }, key) = (&*self.shared, request.to().key());
+
+        let Shared { runtime, keys, .. } = &*self.shared;
+        let key = request.to().key();
         let outcome = keys.with_existing(runtime.clock(), key, |entry, now| {
             (entry.state.take_over(now, request), entry.waiters.wakers(&entry.state, &[]))
         });
+
         outcome
             .unwrap_or(Ok(Resume::Lost))
             .map_err(|refusal| Error::from(refusal).with_operation("resume").with_key(key))

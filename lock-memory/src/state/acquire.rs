@@ -1,7 +1,7 @@
 //! Acquiring a lease of one key.
 
 use leasehold::{
-    ContentionReason, Held, Holder, Limit, Timestamp,
+    Contention, ContentionReason, Holder, Limit, Timestamp,
     backend::{AcquireRequest, Grant, TryAcquire},
 };
 
@@ -11,7 +11,7 @@ use super::{
     queue::Waiter,
 };
 
-/// How many holders a [`Held`] names at most.
+/// How many holders a [`Contention`] names at most.
 const NAMED_HOLDERS: usize = 5;
 
 /// The state of a request's id on this key.
@@ -38,6 +38,7 @@ impl State {
             Ok(status) => status,
             Err(refusal) => return (Err(refusal), Vec::new()),
         };
+
         let mut wake_ups = Vec::new();
         let grant = match status {
             IdStatus::Live(_) => self.refresh(now, request),
@@ -51,6 +52,7 @@ impl State {
             }
             IdStatus::New | IdStatus::Queued | IdStatus::Released => None,
         };
+
         let outcome = match grant {
             Some(grant) => TryAcquire::Granted(grant),
             None => TryAcquire::Held(self.held(now, request)),
@@ -88,6 +90,7 @@ impl State {
             }
             Ok(IdStatus::Queued) => {}
         }
+
         self.resume(now, request, deadline)
     }
 
@@ -106,6 +109,7 @@ impl State {
     ) -> (Result<Turn, Refusal>, Vec<WakeUp>) {
         let mut wake_ups = self.tick(now);
         let id = request.id();
+
         let outcome = match self.look_up_id(now, request) {
             Ok(IdStatus::Live(grant)) => Ok(Turn::Granted(grant)),
             _ if now >= deadline => {
@@ -122,6 +126,7 @@ impl State {
             Ok(IdStatus::Released) => Err(Refusal::IdReused),
             Err(refusal) => Err(refusal),
         };
+
         // The outcome already tells this request about its grant.
         wake_ups.retain(|wake_up| wake_up.id != id);
         (outcome, wake_ups)
@@ -136,10 +141,12 @@ impl State {
         let id = request.id();
         let lease = self.leases.find(now, id);
         let waiter = self.queue.find(id);
+
         let claim = lease.map(|lease| &lease.claim).or(waiter.map(|waiter| &waiter.claim));
         if claim.is_some_and(|claim| !claim.same_terms(request)) {
             return Err(Refusal::IdReused);
         }
+
         match lease {
             Some(lease) if lease.released => Ok(IdStatus::Released),
             Some(lease) => Ok(IdStatus::Live(lease.grant())),
@@ -168,30 +175,20 @@ impl State {
     }
 
     /// What is in the way of the request: others in the queue, or leases.
-    pub(super) fn held(&self, now: Timestamp, request: &AcquireRequest) -> Held {
+    pub(super) fn held(&self, now: Timestamp, request: &AcquireRequest) -> Contention {
         let first = self.queue.waiting(now).next();
         let others_are_ahead = first.is_some_and(|waiter| waiter.claim.id != request.id());
-        let has_name = |holder: &&Holder| **holder != Holder::anonymous();
-        Held {
-            reason: if others_are_ahead {
-                ContentionReason::Queue
-            } else {
-                ContentionReason::Lease
-            },
-            retry_after: self
-                .leases
-                .live(now)
-                .map(|lease| lease.ends_at)
-                .min()
-                .map(|end| end.since(now)),
-            holders: self
-                .leases
-                .live(now)
-                .map(|lease| &lease.claim.holder)
-                .filter(has_name)
-                .take(NAMED_HOLDERS)
-                .cloned()
-                .collect(),
+        let reason =
+            if others_are_ahead { ContentionReason::Queue } else { ContentionReason::Lease };
+
+        let earliest_end = self.leases.live(now).map(|lease| lease.ends_at).min();
+        let holders = self.leases.live(now).map(|lease| &lease.claim.holder);
+        let named = holders.filter(|holder| **holder != Holder::anonymous());
+
+        Contention {
+            reason,
+            retry_after: earliest_end.map(|end| end.since(now)),
+            holders: named.take(NAMED_HOLDERS).cloned().collect(),
         }
     }
 

@@ -28,10 +28,14 @@ impl State {
         let Some(lease) = self.leases.find_unreleased(now, id) else {
             return (Ok(Downgrade::Lost), Vec::new());
         };
+
         match (lease.claim.mode, lease.claim.permits) {
             (Mode::READ, 1) => {}
             (Mode::Shared { .. }, _) => return (Err(Refusal::IdReused), Vec::new()),
-            (Mode::Exclusive, _) => (lease.claim.mode, lease.claim.permits) = (Mode::READ, 1),
+            (Mode::Exclusive, _) => {
+                lease.claim.mode = Mode::READ;
+                lease.claim.permits = 1;
+            }
         }
         (Ok(Downgrade::Downgraded), self.tick(now))
     }
@@ -50,6 +54,7 @@ impl State {
         if lease.claim.mode.is_exclusive() || lease.claim.permits < permits {
             return (Err(Refusal::IdReused), Vec::new());
         }
+
         lease.claim.permits = permits;
         (Ok(Downgrade::Downgraded), self.tick(now))
     }
@@ -61,6 +66,7 @@ impl State {
         let Some(lease) = lease.filter(|lease| lease.claim.mode.is_exclusive()) else {
             return Raise::Lost;
         };
+
         lease.token = lease.token.max(token);
         self.last_token = self.last_token.max(Some(lease.token));
         Raise::Raised
@@ -76,6 +82,7 @@ impl State {
             let granted = if waited { self.tick(now) } else { Vec::new() };
             return (Release::NotHeld, granted);
         };
+
         let held_until = lease.granted_at + lease.claim.min_hold.unwrap_or_default();
         lease.ends_at = held_until.max(now);
         lease.released = true;
@@ -93,6 +100,7 @@ impl State {
         if held {
             self.leases.remove(id);
         }
+
         let waited = self.queue.remove(id);
         self.tombstones.bury(now, id);
         if held || waited { self.tick(now) } else { Vec::new() }

@@ -39,6 +39,7 @@ impl State {
     ) -> Grant {
         self.leases.purge(now);
         self.last_token = Some(token);
+
         let lease = Lease {
             token,
             granted_at: now,
@@ -56,12 +57,14 @@ impl State {
     /// [`next_wake`](Self::next_wake).
     pub fn tick(&mut self, now: Timestamp) -> Vec<WakeUp> {
         self.leases.purge(now);
+
         let mut granted = Vec::new();
         while let Some(first) = self.queue.first() {
-            let (in_time, claim) = (first.is_waiting(now), &first.claim);
-            if in_time && !self.leases.admit(now, claim.mode, claim.permits) {
+            let in_time = first.is_waiting(now);
+            if in_time && !self.leases.admit(now, first.claim.mode, first.claim.permits) {
                 break;
             }
+
             let Some(waiter) = self.queue.pop() else {
                 break;
             };

@@ -19,7 +19,9 @@ impl State {
         now: Timestamp,
         request: &ResumeRequest,
     ) -> Result<Resume, Refusal> {
-        let (from, to) = (request.from(), request.to());
+        let from = request.from();
+        let to = request.to();
+
         match self.look_up_id(now, to)? {
             IdStatus::Live(grant) => Ok(Resume::Granted(self.refresh(now, to).unwrap_or(grant))),
             IdStatus::Released | IdStatus::Queued => Err(Refusal::IdReused),
@@ -28,6 +30,7 @@ impl State {
                 if !old.is_some_and(|lease| lease.claim.mode.is_exclusive()) {
                     return Ok(Resume::Lost);
                 }
+
                 self.leases.remove(from);
                 self.tombstones.bury(now, from);
                 Ok(Resume::Granted(self.grant(now, Claim::of(to))))

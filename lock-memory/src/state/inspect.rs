@@ -27,6 +27,7 @@ impl State {
                 summary.permits += u64::from(lease.claim.permits);
             }
         }
+
         summary.limit = self.limit_in_use(now);
         summary
     }

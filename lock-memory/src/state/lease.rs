@@ -112,6 +112,7 @@ impl Leases {
             }
             total += u64::from(lease.claim.permits);
         }
+
         let allowed = |mode: Mode| match mode {
             Mode::Exclusive => true,
             Mode::Shared { limit } => limit.allows(total),

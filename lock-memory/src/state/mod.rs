@@ -13,7 +13,7 @@
 //!
 //! let mut state = State::default();
 //! let ttl = Ttl::new(Duration::from_secs(1))?;
-//! let by = |id| Ok::<_, leasehold::Error>(AcquireRequest::new(LockKey::new("job")?, LeaseId::from_bytes([id; 16]), ttl));
+//! let by = |id| Ok::<_, leasehold::Error>(AcquireRequest::new(LockKey::new("report")?, LeaseId::from_bytes([id; 16]), ttl));
 //!
 //! let start = Timestamp::ORIGIN;
 //! let (first, _) = state.try_acquire(start, &by(1)?);
@@ -46,7 +46,7 @@ mod tombstones;
 
 use std::time::Duration;
 
-use leasehold::{Error, ErrorKind, FencingToken, Held, LeaseId, Timestamp, backend::Grant};
+use leasehold::{Contention, Error, ErrorKind, FencingToken, LeaseId, Timestamp, backend::Grant};
 
 pub use operation::{Operation, Outcome};
 pub use several::try_acquire_all;
@@ -80,7 +80,7 @@ pub enum Turn {
     /// It waits in the queue.
     Waiting,
     /// Its deadline has come: it holds nothing and waits no more.
-    TimedOut(Held),
+    TimedOut(Contention),
 }
 
 /// Why a request is invalid, whether or not the key is free. An invalid request changes nothing.

@@ -37,20 +37,24 @@ pub fn try_acquire_all(
             contention = Some(state.held(now, request));
         }
     }
+
     if !live.is_empty() {
         return repeat(now, request, states, &live);
     }
     if let Some(held) = contention {
         return Ok(TryAcquire::Held(held));
     }
+
     let tokens = states.iter().map(|state| mint(now, state.last_token));
     let Some(token) = tokens.max() else {
         return Err(Refusal::IdReused);
     };
-    let mut grants =
-        states.iter_mut().map(|state| state.grant_with(now, Claim::of(request), token));
-    let first = grants.next();
-    grants.for_each(drop);
+
+    let mut first = None;
+    for state in states {
+        let grant = state.grant_with(now, Claim::of(request), token);
+        first.get_or_insert(grant);
+    }
     first.map(TryAcquire::Granted).ok_or(Refusal::IdReused)
 }
 
@@ -66,8 +70,11 @@ fn repeat(
     if !whole {
         return Err(Refusal::IdReused);
     }
-    let mut refreshed = states.iter_mut().map(|state| state.refresh(now, request));
-    let first = refreshed.next().flatten();
-    refreshed.for_each(drop);
+
+    let mut first = None;
+    for state in states {
+        let grant = state.refresh(now, request);
+        first = first.or(grant);
+    }
     first.map(TryAcquire::Granted).ok_or(Refusal::IdReused)
 }

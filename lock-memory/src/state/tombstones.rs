@@ -95,10 +95,12 @@ impl Tombstones {
         if self.kept.ids == 0 {
             return;
         }
+
         let until = now + Duration::from_nanos(self.kept.nanos);
         let ids = self.ids.get_or_insert_default();
         ids.forget_past(now);
         ids.remember(until, id);
+
         if ids.by_age.len() > self.kept.ids as usize {
             ids.forget_oldest();
         }
@@ -123,6 +125,7 @@ impl Ids {
     fn remember(&mut self, until: Timestamp, id: LeaseId) {
         let Self { by_age, numbers, oldest, next } = self;
         let kept = |number: &u32| by_age[number.wrapping_sub(*oldest) as usize];
+
         match numbers.entry(hash(id), |number| kept(number).1 == id, |number| hash(kept(number).1))
         {
             Place::Occupied(place) if kept(place.get()).0 == until => return,
@@ -132,6 +135,7 @@ impl Ids {
                 place.insert(*next);
             }
         }
+
         by_age.push_back((until, id));
         *next = next.wrapping_add(1);
     }
@@ -146,6 +150,7 @@ impl Ids {
         let Some((_until, id)) = self.by_age.pop_front() else {
             return;
         };
+
         if let Ok(found) = self.numbers.find_entry(hash(id), |number| *number == self.oldest) {
             found.remove();
         }
