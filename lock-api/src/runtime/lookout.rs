@@ -22,7 +22,7 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Below this, a difference is the time between two readings, not a suspension.
 const NOISE: Duration = Duration::from_millis(1);
 
-/// The tasks that look, one on each executor that has sleepers.
+/// The tasks that check for a suspension, one on each executor that has sleepers.
 #[derive(Debug)]
 pub(super) struct Lookouts {
     all: Mutex<Vec<(Id, Weak<Notify>)>>,
@@ -35,10 +35,12 @@ impl Lookouts {
         Self { all: Mutex::default(), suspended }
     }
 
-    /// Is notified after each suspension from now on. Its task ends when nobody has this any more.
+    /// Returns a signal that is notified after each suspension from now on. The executor's lookout
+    /// ends when the last clone of the signal is dropped.
     pub(super) fn on(&self, executor: &Handle) -> Arc<Notify> {
         let mut all = self.all.lock();
         all.retain(|(_, resumed)| resumed.strong_count() > 0);
+
         let known = all.iter().find(|(id, _)| *id == executor.id());
         known.and_then(|(_, resumed)| resumed.upgrade()).unwrap_or_else(|| {
             let resumed = Arc::<Notify>::default();
@@ -49,12 +51,15 @@ impl Lookouts {
     }
 }
 
+/// Notifies `resumed` whenever the suspended time has grown beyond what is `known`.
 async fn look(resumed: Weak<Notify>, suspended: fn() -> Duration, mut known: Duration) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let (Some(resumed), now) = (resumed.upgrade(), suspended()) else { return };
-        if now > known + NOISE {
-            known = now;
+        let Some(resumed) = resumed.upgrade() else { return };
+
+        let total = suspended();
+        if total > known + NOISE {
+            known = total;
             resumed.notify_waiters();
         }
     }

@@ -46,8 +46,8 @@ impl SystemClock {
     /// A clock whose origin is now.
     #[must_use]
     pub fn new() -> Self {
-        // In this order: a pause between these two lines only makes later readings compare the
-        // clocks more often.
+        // The boot-time clock is read before tokio's. A pause between the two then hides no
+        // suspension, and only makes later readings compare the clocks more often.
         let suspension = Arc::new(Suspension::from_now());
         Self { origin: tokio::time::Instant::now(), suspension }
     }
@@ -65,7 +65,9 @@ impl Clock for SystemClock {
     }
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {
-        let (origin, suspension) = (self.origin, Arc::clone(&self.suspension));
+        let origin = self.origin;
+        let suspension = Arc::clone(&self.suspension);
+
         Box::pin(async move {
             let left = || deadline.since(suspension.now(|| origin.elapsed()));
             let Some(first) = first_part(left()) else { return };
@@ -83,6 +85,7 @@ impl Clock for SystemClock {
         let before = Instant::now();
         let tokios = tokio::time::Instant::now().into_std();
         let after = Instant::now();
+
         // Both differences are zero unless time is paused.
         SystemTime::now() + tokios.duration_since(after) - before.duration_since(tokios)
     }
@@ -111,9 +114,13 @@ async fn sleep<T: Future<Output = ()> + Send>(
 /// Tokio's sleep. If it is polled on another executor than the one on which it was made, it ends at
 /// once, because its timer may have ended with the old executor.
 async fn sleep_here(duration: Duration) {
+    // Outside of tokio, this panics with a clearer message than tokio's timer would.
     let _needed = super::spawn::here();
+
     let executor = || Handle::try_current().map(|handle| handle.id()).ok();
-    let (mut sleep, made_on) = (pin!(tokio::time::sleep(duration)), executor());
+    let mut sleep = pin!(tokio::time::sleep(duration));
+    let made_on = executor();
+
     poll_fn(|context| match executor() {
         Some(here) if Some(here) != made_on => Poll::Ready(()),
         _ => sleep.as_mut().poll(context),
@@ -137,10 +144,12 @@ struct Readings {
 
 impl BackgroundClock {
     pub(super) fn new(thread: Arc<Background>) -> Self {
-        let (boot_origin, lookouts) = (boot_time(), Lookouts::new(boot_ahead_of_monotonic));
+        let boot_origin = boot_time();
+        let lookouts = Lookouts::new(boot_ahead_of_monotonic);
         Self(Arc::new(Readings { boot_origin, origin: Instant::now(), thread, lookouts }))
     }
 
+    /// Sleeps with a timer of the background thread. In a forked child it ends at once.
     async fn timer(&self, duration: Duration) {
         let thread = self.0.thread.expect_thread();
         let mut sleep = pin!({
@@ -148,6 +157,7 @@ impl BackgroundClock {
             // Under a `block_on` within a task, tokio's budget is never refilled.
             unconstrained(tokio::time::sleep(duration))
         });
+
         poll_fn(|context| match thread.is_parents() {
             true => Poll::Ready(()),
             false => sleep.as_mut().poll(context),
@@ -159,9 +169,10 @@ impl BackgroundClock {
 impl Clock for BackgroundClock {
     fn now(&self) -> Timestamp {
         if self.0.thread.is_parents() {
-            // This process has no timers, and none of the leases. So every wait and lease is over.
+            // A forked child has no timers and no leases. So every wait and lease is over.
             return Timestamp::MAX;
         }
+
         // The boot-time clock is the monotonic one plus the suspended time, in one reading.
         match boot_time().zip(self.0.boot_origin) {
             Some((now, origin)) => {
@@ -176,8 +187,9 @@ impl Clock for BackgroundClock {
         Box::pin(async move {
             let Some(first) = first_part(deadline.since(clock.now())) else { return };
             clock.timer(first).await;
-            let (left, Readings { thread, lookouts, .. }) =
-                (|| deadline.since(clock.now()), &*clock.0);
+
+            let Readings { thread, lookouts, .. } = &*clock.0;
+            let left = || deadline.since(clock.now());
             let executor = || Handle::clone(&thread.expect_thread().executor);
             Box::pin(sleep(left, lookouts, executor, |duration| clock.timer(duration))).await;
         })
@@ -216,7 +228,7 @@ impl Suspension {
 
     /// The present instant: what has `elapsed` on a monotonic clock, plus the suspended time.
     fn now(&self, elapsed: impl FnOnce() -> Duration) -> Timestamp {
-        // Read first, for the reason given at `boot_ahead_of_monotonic`.
+        // The boot-time clock is read first, for the reason given at `boot_ahead_of_monotonic`.
         let boot = boot_time();
         let elapsed = elapsed();
         Timestamp::ORIGIN + (elapsed + self.total(boot, elapsed, boot_ahead_of_monotonic))
@@ -234,13 +246,14 @@ impl Suspension {
         let known = Duration::from_nanos(self.total_ns.load(Ordering::Relaxed));
         match boot.zip(self.boot_at_first) {
             Some((boot, first)) if boot.since(first) > elapsed + known + Self::NOISE => {
-                self.measured(ahead())
+                self.update(ahead())
             }
             Some(_) | None => known,
         }
     }
 
-    fn measured(&self, ahead: Duration) -> Duration {
+    /// Records that the boot-time clock is so far `ahead` now, and returns the new total.
+    fn update(&self, ahead: Duration) -> Duration {
         let slept = ahead.saturating_sub(self.ahead_at_first);
         if slept > Self::NOISE {
             let slept = u64::try_from(slept.as_nanos()).unwrap_or(u64::MAX);
@@ -256,7 +269,8 @@ fn boot_time() -> Option<Timestamp> {
     use rustix::time::{ClockId, clock_gettime};
 
     let time = clock_gettime(ClockId::Boottime);
-    let (seconds, nanos) = (u64::try_from(time.tv_sec).ok()?, u64::try_from(time.tv_nsec).ok()?);
+    let seconds = u64::try_from(time.tv_sec).ok()?;
+    let nanos = u64::try_from(time.tv_nsec).ok()?;
     Some(Timestamp::from_nanos(seconds * 1_000_000_000 + nanos))
 }
 

@@ -15,18 +15,22 @@ pub(super) fn at_work() -> bool {
     if executor.runtime_flavor() == RuntimeFlavor::CurrentThread {
         return false;
     }
-    let metrics = executor.metrics();
+
     // This count grows when a worker falls asleep and when it wakes, so it is even while the worker
     // is awake.
-    let turns =
+    let metrics = executor.metrics();
+    let counts =
         || (0..metrics.num_workers()).map(|worker| metrics.worker_park_unpark_count(worker));
+
     // One of the workers that are awake is this thread, unless it runs a future by `block_on`.
-    let this = usize::from(tokio::task::try_id().is_some());
-    let before: u64 = turns().sum();
-    // If the counts are the same as before, all of this was true at one instant.
+    let own_workers = usize::from(tokio::task::try_id().is_some());
+
+    // The sum is read first and last. If it has not changed, the queue was empty and the other
+    // workers were asleep at one instant.
+    let before: u64 = counts().sum();
     metrics.global_queue_depth() > 0
-        || turns().filter(|turns| turns % 2 == 0).count() > this
-        || turns().sum::<u64>() != before
+        || counts().filter(|count| count % 2 == 0).count() > own_workers
+        || counts().sum::<u64>() != before
 }
 
 /// Leaves the processor to the other threads.

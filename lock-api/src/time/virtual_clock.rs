@@ -13,11 +13,12 @@ use std::{
 };
 
 use super::{Clock, Sleep, Timestamp, others};
-use crate::runtime::yielding::yield_now;
-
-use crate::mutex::Mutex;
+use crate::{mutex::Mutex, runtime::yielding::yield_now};
 
 /// A clock that is advanced by hand, on any executor.
+///
+/// It does not move tokio's timers. To test code that calls tokio's `sleep` or `timeout`, use
+/// `leasehold_memory::MemoryBackend::paused`.
 ///
 /// It starts at its origin. [`advance`](Self::advance) moves it step by step: it stops at every
 /// deadline on the way, and lets the woken tasks run before it goes on. So a lease with a renewal
@@ -86,10 +87,12 @@ impl VirtualClock {
     pub async fn advance(&self, duration: Duration) {
         let end = self.now() + duration;
         self.settle().await;
+
         while let Some(deadline) = self.next_deadline().filter(|deadline| *deadline <= end) {
             self.jump_to(deadline);
             self.settle().await;
         }
+
         self.jump_to(end);
         self.settle().await;
     }
@@ -97,17 +100,22 @@ impl VirtualClock {
     /// Lets every task that can run do so, without moving time. It returns even if one of them runs
     /// for ever.
     pub async fn settle(&self) {
-        let (mut quiet, mut waits) = (0, 0);
+        let mut quiet = 0;
+        let mut waits = 0;
         let mut seen = self.activity();
+
         for _ in 0..MOST_ROUNDS {
             if quiet == QUIET_ROUNDS {
                 return;
             }
+
             yield_now().await;
             while waits < MOST_WAITS && others::at_work() {
-                (quiet, waits) = (0, waits + 1);
+                quiet = 0;
+                waits += 1;
                 others::let_work();
             }
+
             let activity = self.activity();
             quiet = if activity == seen { quiet + 1 } else { 0 };
             seen = activity;
@@ -120,13 +128,16 @@ impl VirtualClock {
     pub fn jump_to(&self, instant: Timestamp) {
         let mut timers = self.0.timers.lock();
         self.0.now.fetch_max(instant.as_nanos(), Ordering::AcqRel);
+
         let last_due = (self.look(), u64::MAX);
         if timers.pending.first_key_value().is_none_or(|(first, _)| *first > last_due) {
             return;
         }
+
         let later = timers.pending.split_off(&last_due);
         let due = std::mem::replace(&mut timers.pending, later);
         drop(timers);
+
         for waker in due.into_values() {
             waker.wake();
         }
@@ -187,12 +198,14 @@ impl Future for Timer {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let clock = self.clock.clone();
         let mut timers = clock.0.timers.lock();
+
         // Only the beginning and the end of a wait count as activity: a task that polls its timers
         // again and again must not keep the others from settling.
         if clock.look() >= self.deadline {
             clock.count_use();
             return Poll::Ready(());
         }
+
         let sequence = match self.sequence {
             Some(sequence) => sequence,
             None => {
