@@ -5,7 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{Clock, Config, Error, Runtime};
 pub use crate::{
-    backend::patience::{DIAL_INTERVAL, PROBE_DELAY, Patience, SILENCE, Timeout, respite},
+    backend::patience::{
+        DIAL_INTERVAL, PROBE_DELAY, PROMPT_REACTION, Patience, SILENCE, Timeout, respite,
+    },
     mutex::Mutex,
     opaque::Opaque,
     runtime::{

@@ -6,7 +6,7 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, ready, select_ok},
 };
-use leasehold::{__internal::Timeout, Clock as _, Result, runtime::SystemClock};
+use leasehold::{__internal::Timeout, Clock, Result, runtime::SystemClock};
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisResult,
     aio::MultiplexedConnection,
@@ -112,7 +112,13 @@ impl Transport {
 
     /// Sends a few bytes on a bare connection, and waits for an answer or for its end. That costs a
     /// server no handshake. A half close would not do: some proxies answer it, and some swallow it.
-    pub(super) async fn knock(&self, at: &ConnectionAddr) -> io::Result<()> {
+    ///
+    /// Returns how long the reaction has taken, without the time to resolve the name and connect.
+    pub(super) async fn knock(
+        &self,
+        at: &ConnectionAddr,
+        clock: &dyn Clock,
+    ) -> io::Result<Duration> {
         let mut socket: Socket = match (at, &self.machine) {
             (ConnectionAddr::Tcp(host, port), Some(machine)) => {
                 machine.connect_to_knock(host, *port).await?
@@ -127,10 +133,14 @@ impl Transport {
             _ => return Err(io::ErrorKind::Unsupported.into()),
         };
 
+        let sent = clock.now();
         let is_tls = matches!(at, ConnectionAddr::TcpTls { .. });
         socket.write_all(if is_tls { TLS_KNOCK } else { PLAIN_KNOCK }).await?;
         // A socket that is closed with unread bytes is reset, which proxies log as an error.
-        socket.read(&mut [0; 64]).await.map(drop)
+        match socket.read(&mut [0; 64]).await {
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
+            _answer_or_end => Ok(clock.now().since(sent)),
+        }
     }
 
     /// `None` if only the `redis` crate can open it.

@@ -7,6 +7,7 @@ use std::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use futures::future::{BoxFuture, pending};
@@ -131,14 +132,15 @@ impl Dialer {
         }
     }
 
-    /// Waits until something at this address reacts, at almost no cost to a server. A refusal is a
-    /// reaction too, and the dial that follows reports it.
-    pub(crate) async fn knock(&self, at: &ConnectionAddr) {
-        let knocked = Box::pin(self.transport.knock(at)).await;
-        // These are the errors of a TCP and a Unix socket whose server accepts no connections.
-        let unaccepted = [io::ErrorKind::TimedOut, io::ErrorKind::WouldBlock];
-        if knocked.is_err_and(|error| unaccepted.contains(&error.kind())) {
-            pending::<()>().await;
+    /// Waits until something at this address reacts, and returns how long it has taken for that. A
+    /// refusal is a prompt reaction, and the dial that follows reports it.
+    pub(crate) async fn knock(&self, at: &ConnectionAddr) -> Duration {
+        let knocked = Box::pin(self.transport.knock(at, self.real_time.clock())).await;
+        match knocked.map_err(|error| error.kind()) {
+            Ok(reaction) => reaction,
+            // These are the errors of a TCP and a Unix socket whose server accepts no connections.
+            Err(io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) => pending().await,
+            Err(_) => Duration::ZERO,
         }
     }
 

@@ -208,7 +208,8 @@ impl Failures {
     /// may refuse everything on an old connection, and serve a new one.
     fn note(&mut self, node: &Node, error: &Error, ended: Option<&Ended>) {
         observe::debug!(%error, "heartbeat failed");
-        if ended.is_none_or(Ended::has_ended) {
+        // A Cluster that is down needs its nodes for an election, and not for handshakes.
+        if ended.is_none_or(Ended::has_ended) || error.code() == Some("CLUSTERDOWN") {
             self.since = None;
             return;
         }

@@ -8,12 +8,16 @@ use std::{future::ready, time::Duration};
 use futures::{
     FutureExt as _, Stream, StreamExt as _, future::select_ok, stream::FuturesUnordered,
 };
-use leasehold::{Error, Result, Timestamp, observe};
+use leasehold::{
+    __internal::{DIAL_INTERVAL, PROMPT_REACTION},
+    Error, Result, Timestamp, observe,
+};
 use redis::ConnectionAddr;
 
 use super::{cluster::Cluster, report::Report, round::Round};
 use crate::{
     connection::{Commands, Socket},
+    node::Link,
     timing::PROMPT_ROUND_TRIP,
 };
 
@@ -44,7 +48,7 @@ impl Cluster {
     ) -> Round<'a, impl Stream<Item = Report> + Unpin + Send + 'a> {
         self.dismiss_informants();
         let asking: FuturesUnordered<_> =
-            addresses.iter().map(|address| self.ask_sparingly(address)).collect();
+            addresses.iter().map(|address| self.ask_sparingly(address).boxed()).collect();
         let reports = asking.filter_map(|report| {
             let failed = |error: &Error| observe::debug!(%error, "a Cluster node does not answer");
             ready(report.inspect_err(failed).ok())
@@ -52,37 +56,46 @@ impl Cluster {
 
         // A knock and a new connection take three answers or four, which may all be slow.
         let timeout = self.config.response_timeout.get();
-        Round::new(reports, self.runtime(), timeout, HEAD_START + timeout * 11)
+        Round::new(reports, self.runtime(), timeout, HEAD_START + DIAL_INTERVAL + timeout * 11)
     }
 
-    /// Asks a node on the connections that exist. Since those may be dead, it is also dialled if it
-    /// answers a knock first. The first useful report ends a search, mostly within the head start.
+    /// Asks a primary on its connection for locks, which replaces itself if it is dead. Any other
+    /// node is asked by its informant, and is dialled if that is missing or late. The first useful
+    /// report ends a search, mostly within the head start.
     async fn ask_sparingly(&self, at: &ConnectionAddr) -> Result<Report> {
-        let existing = self.connections_to(at);
-        let on_existing = existing.iter().map(|commands| self.ask_on(commands, at).boxed());
+        if let Some(link) = self.link_to(at) {
+            return self.ask_on(link.commands(), at).await;
+        }
 
-        let on_new = async {
-            self.runtime().sleep(HEAD_START).await;
-            self.dialer.knock(at).await;
-            let socket = self.dialer.open(at, None).await?;
-            self.keep_informant(at.clone(), socket.clone());
-            self.ask_on(&socket.commands, at).await
-        };
-
-        let (report, _slower) = select_ok(on_existing.chain([on_new.boxed()])).await?;
+        let informant = self.informant_at(at);
+        let on_informant = informant.iter().map(|socket| self.ask_on(&socket.commands, at).boxed());
+        let on_new = self.ask_new_informant(at).boxed();
+        let (report, _slower) = select_ok(on_informant.chain([on_new])).await?;
         Ok(report)
     }
 
-    /// The connections to this address: that for locks, and that of an earlier search.
-    pub(super) fn connections_to(&self, at: &ConnectionAddr) -> Vec<Commands> {
-        let links = self.nodes().into_iter().filter_map(|node| node.try_nth(0));
-        let links = links.filter(|link| link.address() == at);
-        let mut connections: Vec<_> = links.map(|link| link.commands().clone()).collect();
+    async fn ask_new_informant(&self, at: &ConnectionAddr) -> Result<Report> {
+        self.runtime().sleep(HEAD_START).await;
+        if self.dialer.knock(at).await > PROMPT_REACTION {
+            // The node is busy, so it is dialled only if no other has helped by then.
+            self.runtime().sleep(DIAL_INTERVAL).await;
+        }
 
+        let socket = self.dialer.open(at, None).await?;
+        self.keep_informant(at.clone(), socket.clone());
+        self.ask_on(&socket.commands, at).await
+    }
+
+    /// The connection for locks to the primary at this address, if there is one.
+    pub(super) fn link_to(&self, at: &ConnectionAddr) -> Option<Link> {
+        let mut links = self.nodes().into_iter().filter_map(|node| node.try_nth(0));
+        links.find(|link| link.address() == at)
+    }
+
+    fn informant_at(&self, at: &ConnectionAddr) -> Option<Socket> {
         let state = self.state.lock();
-        let informant = state.informants.iter().find(|informant| informant.address == *at);
-        connections.extend(informant.map(|informant| informant.socket.commands.clone()));
-        connections
+        let informant = state.informants.iter().find(|informant| informant.address == *at)?;
+        Some(informant.socket.clone())
     }
 
     fn keep_informant(&self, address: ConnectionAddr, socket: Socket) {

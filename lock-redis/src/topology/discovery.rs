@@ -161,9 +161,15 @@ impl Cluster {
             .filter(|address| address != suspect && !self.seeds.contains(address))
             .collect();
         members.sort_by_cached_key(|_| self.runtime().entropy().unit().to_bits());
-        // Those that are connected answer without a handshake.
-        members.sort_by_cached_key(|address| self.connections_to(address).is_empty());
-        let rest = members.split_off(FIRST_NODES.min(members.len()));
+
+        // Connected primaries answer without a handshake. But those connections may be dead, so as
+        // many other nodes are asked too.
+        let (mut members, mut others): (Vec<_>, Vec<_>) =
+            members.into_iter().partition(|address| self.link_to(address).is_some());
+        let mut rest = members.split_off((FIRST_NODES / 2).min(members.len()));
+        rest.extend(others.split_off((FIRST_NODES - members.len()).min(others.len())));
+
+        members.extend(others);
         members.extend(self.seeds.iter().filter(|seed| *seed != suspect).cloned());
         members.push(suspect.clone());
         (members, rest)

@@ -12,7 +12,7 @@ use std::{mem, pin::Pin, time::Duration};
 
 use self::{gauge::Gauge, probing::Diagnosis};
 pub use self::{
-    probing::{DIAL_INTERVAL, PROBE_DELAY, respite},
+    probing::{DIAL_INTERVAL, PROBE_DELAY, PROMPT_REACTION, respite},
     timeout::Timeout,
 };
 use crate::{
@@ -57,6 +57,8 @@ struct State {
     looks: u64,
     /// How long the last late answer has taken, or a quicker one since.
     latency: Duration,
+    /// How long the quickest answer has taken.
+    round_trip: Option<Duration>,
     /// Until when the server counts as slow.
     slow_until: Timestamp,
     /// Whether connecting is over, so that the connection is worth keeping through a stall.
@@ -174,6 +176,7 @@ impl Patience {
         let mut state = self.state.lock();
         state.answers += 1;
         state.latency = state.latency.min(took);
+        state.round_trip = Some(state.round_trip.map_or(took, |quickest| quickest.min(took)));
         state.diagnosis.change_to(Diagnosis::None);
     }
 

@@ -20,6 +20,10 @@ pub const PROBE_DELAY: Duration = Duration::from_millis(500);
 /// then, which an earlier dial never reaches.
 pub const DIAL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A server that reacts to a knock later than this, beyond what its distance explains, is busy. It
+/// may owe its other connections their answers, and handshakes would only put those off.
+pub const PROMPT_REACTION: Duration = Duration::from_millis(100);
+
 /// How many probes of a connection are under way at most.
 const MAX_PROBES: usize = 4;
 
@@ -130,9 +134,14 @@ impl Patience {
         }
     }
 
-    /// The first step of a probe: waits for the answer to `knock`, which takes two round trips, and
-    /// for a third. Returns whether this connection is still silent then, and so worth a handshake.
-    pub async fn await_knock(&self, clock: &dyn Clock, knock: impl Future + Send) -> bool {
+    /// The first step of a probe: waits for `knock`, which takes two round trips, and for a third.
+    /// The knock says how long the server has taken to react. Returns whether that was prompt and
+    /// this connection is still silent, so that it is worth a handshake.
+    pub async fn await_knock(
+        &self,
+        clock: &dyn Clock,
+        knock: impl Future<Output = Duration> + Send,
+    ) -> bool {
         let began = clock.now();
         let answers = {
             let mut state = self.state.lock();
@@ -142,7 +151,7 @@ impl Patience {
             state.answers
         };
 
-        knock.await;
+        let reaction = knock.await;
         respite(clock, clock.now().since(began) / 2).await;
 
         // On a connection that was slow before, a late answer to a knock is no sign of a stall.
@@ -154,7 +163,9 @@ impl Patience {
         if is_silent && state.diagnosis == Diagnosis::ServerIsSilent {
             state.diagnosis = Diagnosis::PassedOver { until };
         }
-        is_silent
+
+        let round_trip = state.round_trip.unwrap_or(state.latency);
+        is_silent && reaction <= PROMPT_REACTION + round_trip * 2
     }
 
     /// Whether the server answers neither this connection nor a knock.
@@ -192,6 +203,8 @@ mod tests {
         pin::pin,
         sync::atomic::{AtomicU32, Ordering::SeqCst},
     };
+
+    use futures::FutureExt as _;
 
     use super::{super::Timeout, *};
     use crate::Runtime;
@@ -251,7 +264,9 @@ mod tests {
                 patience.note_established();
                 patience.note_latency(latency);
                 let refused_probe = |_| async move {
-                    patience.await_knock(runtime.clock(), runtime.sleep(knock)).await;
+                    patience
+                        .await_knock(runtime.clock(), runtime.sleep(knock).map(|()| knock))
+                        .await;
                     false
                 };
                 assert_eq!(wait(patience, NEVER, refused_probe).await.1, tenths);
@@ -267,17 +282,30 @@ mod tests {
 
         let stall_end = runtime.now() + SECOND * 15;
         let probe = |_| async {
-            patience.await_knock(runtime.clock(), runtime.sleep_until(stall_end)).await;
+            patience
+                .await_knock(runtime.clock(), runtime.sleep_until(stall_end).map(|()| SECOND))
+                .await;
             pending().await
         };
         assert!(wait(&patience, SECOND * 17, probe).await.0);
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_busy_server_gets_no_probe_and_a_far_one_does() {
+        let runtime = Runtime::tokio();
+        for (round_trip, is_probed) in [(Duration::ZERO, false), (SECOND / 4, true)] {
+            let patience = Patience::new(DEFAULT);
+            wait(&patience, round_trip, |_| pending()).await;
+            let knock = async { SECOND / 4 };
+            assert_eq!(patience.await_knock(runtime.clock(), knock).await, is_probed);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn callers_give_up_on_a_slow_server_that_has_fallen_silent() {
         let runtime = Runtime::tokio();
         let patience = Patience::new(DEFAULT);
-        let knock = |_| patience.await_knock(runtime.clock(), pending::<()>());
+        let knock = |_| patience.await_knock(runtime.clock(), pending());
         assert_eq!(wait(&patience, NEVER, knock).await.1, 40, "as long as it is connecting");
         patience.note_established();
         wait(&patience, SECOND, knock).await;
