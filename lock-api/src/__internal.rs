@@ -15,6 +15,7 @@ pub use crate::{
         unawaited::is_unawaited,
         yielding::yield_now,
     },
+    this_thread::is_ending as is_thread_ending,
     time::timeout,
 };
 
@@ -23,10 +24,7 @@ pub mod event {
     pub use log::Level as LogLevel;
     pub use tracing;
 
-    pub use crate::{
-        observe::event::{copy, is_wanted, post},
-        this_thread::is_on_background_thread,
-    };
+    pub use crate::observe::event::{copy, is_wanted, must_post, post};
 }
 
 /// Says whether the error is a refused login to a server that has accepted this process before.
@@ -40,6 +38,13 @@ pub fn with_refused_relogin(error: Error, is_refused: bool) -> Error {
 #[must_use]
 pub fn with_clock(runtime: Runtime, clock: Arc<dyn Clock>) -> Runtime {
     runtime.with_clock(clock)
+}
+
+/// The same runtime for a simulation whose stored replay lines depend on each wake of a task. A
+/// late poll gets no extra time there, and a shutdown first lets requests end by themselves.
+#[must_use]
+pub const fn for_replays(runtime: Runtime) -> Runtime {
+    runtime.for_replays()
 }
 
 /// The same runtime with its tasks on a simulated background thread.

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     LeaseId, LockBackend, LockKey, Runtime, Timestamp, backend::RevocationListener, mutex::Mutex,
-    observe,
+    observe, runtime::Errand,
 };
 
 /// Renewals that are due within this time are sent together. Sending them together, and not the
@@ -60,6 +60,8 @@ struct Schedule {
     /// Whether the revocation of a held lease may have been missed.
     revocation_missed: bool,
     keeper_dropped: bool,
+    /// Makes the thread that has dropped the keeper wait until the task has let go of the backend.
+    errand: Option<Errand>,
 }
 
 #[derive(Debug)]
@@ -139,13 +141,6 @@ impl Keeper {
         }
     }
 
-    /// Whether a lease of this locker is on `key`.
-    pub(crate) fn holds(&self, key: &LockKey) -> bool {
-        let schedule = self.shared.schedule.lock();
-        let mut leases = schedule.leases.values().map(|entry| &entry.record);
-        leases.any(|it| it.keys().contains(key) && it.token().is_some() && it.ended().is_none())
-    }
-
     /// Every registered lease, the earliest first.
     pub(crate) fn leases(&self) -> Vec<Arc<Record>> {
         self.shared.schedule.lock().in_order()
@@ -154,8 +149,15 @@ impl Keeper {
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        self.shared.schedule.lock().keeper_dropped = true;
-        self.shared.wake.notify_one();
+        // Without a runtime, the task was never started.
+        let Some(runtime) = self.shared.runtime.get() else { return };
+        runtime.with_errand(|errand| {
+            let mut schedule = self.shared.schedule.lock();
+            schedule.keeper_dropped = true;
+            schedule.errand = errand;
+            drop(schedule);
+            self.shared.wake.notify_one();
+        });
     }
 }
 
@@ -317,7 +319,7 @@ async fn run(
         let due = shared.tick(now, &runtime);
         let to_confirm = shared.take_leases_to_confirm();
         if !due.is_empty() || !to_confirm.is_empty() {
-            let Some(backend) = backend.upgrade() else { return };
+            let Some(backend) = backend.upgrade() else { break };
             for batch in batches(due) {
                 renewals.push(renew_batch(&shared, Arc::clone(&backend), &runtime, batch));
             }
@@ -328,7 +330,7 @@ async fn run(
         let next_event = {
             let mut schedule = shared.schedule.lock();
             if schedule.keeper_dropped {
-                return;
+                break;
             }
             schedule.set_alarm(now)
         };
@@ -340,6 +342,9 @@ async fn run(
             () = alarm(&runtime, next_event) => {}
         }
     }
+
+    let errand = shared.schedule.lock().errand.take();
+    Errand::end_after_drop(errand, (renewals, confirmations));
 }
 
 /// Groups leases into batches. A batch has one timeout, so it has only leases whose renewals have

@@ -5,11 +5,9 @@ use std::{
         OnceLock,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
-    task::{Context, Poll},
     time::Duration,
 };
 
-use futures::task::AtomicWaker;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -38,8 +36,6 @@ pub(crate) struct Record {
     lost: OnceLock<CancellationToken>,
     /// As `lost`, but one token for all leases of the set that this one belongs to.
     any_lost: OnceLock<CancellationToken>,
-    /// Whether a shutdown has found this lease, and the task that waits for the grant.
-    closing: (AtomicBool, AtomicWaker),
     holding: Holding,
     downgraded: AtomicBool,
     /// Whether a shutdown has released the lease for its holder.
@@ -75,7 +71,6 @@ impl Record {
             changed: Notify::new(),
             lost: OnceLock::new(),
             any_lost: OnceLock::new(),
-            closing: Default::default(),
             holding: Holding::default(),
             downgraded: AtomicBool::new(false),
             taken_away: AtomicBool::new(false),
@@ -168,23 +163,6 @@ impl Record {
         lost
     }
 
-    /// Ends the wait for the grant, since the locker is being shut down.
-    pub(crate) fn close(&self) {
-        self.closing.0.store(true, Ordering::Release);
-        self.closing.1.wake();
-    }
-
-    /// Ready once [`close`](Self::close) was called. Only one task may wait for that.
-    pub(crate) fn poll_closed(&self, context: &Context<'_>) -> Poll<()> {
-        self.closing.1.register(context.waker());
-        if self.closing.0.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
-    }
-
-    /// Forgets the task that has waited for the grant.
-    pub(crate) fn end_wait(&self) {
-        self.closing.1.take();
-    }
-
     /// Notified whenever something about the life has changed.
     pub(crate) const fn changed(&self) -> &Notify {
         &self.changed
@@ -200,10 +178,34 @@ impl Record {
         terms.keep_alive.is_none().then_some(terms.ttl)
     }
 
-    pub(crate) fn granted(&self, grant: &Grant, arrived: Timestamp, early: impl FnOnce() -> f64) {
+    /// Records the grant, and returns `true`, unless the locker `is_closing`.
+    ///
+    /// That is one step for [`has_guard`](Self::has_guard): once a shutdown has found a record
+    /// without a guard, the record never gets one.
+    pub(crate) fn accept_grant(
+        &self,
+        grant: &Grant,
+        arrived: Timestamp,
+        early: impl FnOnce() -> f64,
+        is_closing: impl FnOnce() -> bool,
+    ) -> bool {
+        let life = self.life.lock();
+        if is_closing() {
+            return false;
+        }
         let _first = self.grant.set((grant.token, arrived));
+        drop(life);
+
+        // This calls the program's recorder of metrics, which must not hold up the keeper.
         self.holding.begin(grant.since, grant.token, self.name_in_metrics);
         self.life.lock().granted(grant, early);
+        true
+    }
+
+    /// Whether a grant was accepted. If another thread is accepting one, this waits for it.
+    pub(crate) fn has_guard(&self) -> bool {
+        let _life = self.life.lock();
+        self.token().is_some()
     }
 
     /// Called before an extension is sent, which may take effect even without an answer.

@@ -57,10 +57,15 @@ impl Worker {
         if elsewhere || executors.contains(&executor) {
             return;
         }
+
+        // The task is made before another thread can see this executor and go on. The keeper
+        // subscribes to revocations here, and no lease may be granted before that.
+        let task = task();
         executors.push(executor);
         drop(executors);
         self.0.latest.store(known, Ordering::Release);
-        let (present, task) = (Present { turns: Arc::clone(&self.0), executor }, task());
+
+        let present = Present { turns: Arc::clone(&self.0), executor };
         runtime.spawn(Box::pin(async move {
             let _turn = present.turns.turn().await;
             task.await;

@@ -1,20 +1,27 @@
 //! One acquisition, from its checked request to the guard or the error that its caller gets.
 
-use std::{pin::pin, sync::Arc};
+use std::{
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
 
-use futures::future::BoxFuture;
+use futures::FutureExt as _;
 use tracing::Instrument as _;
 
 use super::{
     Guard,
+    closing::closed,
     contention::{add_key_at_fault, quarantine_error},
     core::Core,
     options::wait_for_server,
+    parking::Closable,
     pending::{Decision, PendingAcquisition},
     request::CheckedRequest,
 };
 use crate::{
-    ContentionReason, Result,
+    ContentionReason, Effect, Result, Timestamp,
+    lease::record::Record,
     observe::{AcquisitionReport, Outcome},
 };
 
@@ -26,23 +33,68 @@ enum IfHeld {
     ReturnAtOnce,
 }
 
-impl CheckedRequest {
-    pub(super) fn acquire(self) -> BoxFuture<'static, Result<Guard>> {
-        let waits = self.waits();
-        let started = self.started;
-        Box::pin(self.ask_backend(IfHeld::FindKey, move |decision, core| {
-            let error = match decision {
-                Ok(Ok(guard)) => return Ok(guard),
-                Ok(Err(conflict)) => conflict.into_error(core, waits),
-                Err(error) => error,
-            };
-            Err(if waits { error.after_wait(core.runtime().now().since(started)) } else { error })
+/// The future of a request for one lease. It is not generic, so it is compiled in this crate.
+pub(super) struct Acquisition {
+    decision: Closable<Result<Decision<Guard>>>,
+    core: Arc<Core>,
+    record: Arc<Record>,
+    /// `None` if the request is tried once.
+    waits_since: Option<Timestamp>,
+}
+
+/// As [`Acquisition`], but a key that is held is no error.
+pub(super) struct SingleTry(Acquisition);
+
+impl Acquisition {
+    fn poll_decision(&mut self, context: &mut Context<'_>) -> Poll<Result<Decision<Guard>>> {
+        let decision = ready!(self.decision.poll_unpin(context));
+        let shut_down = || Err(closed(Effect::Unknown).with_key(self.record.request().key()));
+        Poll::Ready(decision.unwrap_or_else(shut_down))
+    }
+}
+
+impl Future for Acquisition {
+    type Output = Result<Guard>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let error = match ready!(self.poll_decision(context)) {
+            Ok(Ok(guard)) => return Poll::Ready(Ok(guard)),
+            Ok(Err(conflict)) => conflict.into_error(&self.core, self.waits_since.is_some()),
+            Err(error) => error,
+        };
+
+        Poll::Ready(Err(match self.waits_since {
+            Some(started) => error.after_wait(self.core.runtime().now().since(started)),
+            None => error,
         }))
     }
+}
 
-    pub(super) fn try_acquire(mut self) -> BoxFuture<'static, Result<Option<Guard>>> {
-        self.deadline = self.started; // does not wait
-        Box::pin(self.ask_backend(IfHeld::ReturnAtOnce, |decision, _| Ok(decision?.ok())))
+impl Future for SingleTry {
+    type Output = Result<Option<Guard>>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.poll_decision(context).map_ok(Decision::ok)
+    }
+}
+
+impl CheckedRequest {
+    pub(super) fn acquire(self) -> Acquisition {
+        self.into_acquisition(IfHeld::FindKey)
+    }
+
+    pub(super) fn try_acquire(mut self) -> SingleTry {
+        self.deadline = self.started;
+        SingleTry(self.into_acquisition(IfHeld::ReturnAtOnce))
+    }
+
+    fn into_acquisition(self, if_held: IfHeld) -> Acquisition {
+        let core = Arc::clone(&self.core);
+        let record = Arc::clone(&self.record);
+        let waits_since = self.waits().then_some(self.started);
+
+        let decision = core.closing.acquisitions.wrap(Box::pin(self.ask_backend(if_held)));
+        Acquisition { decision, core, record, waits_since }
     }
 
     /// Whether the request waits for a key that is held. Otherwise it is tried once.
@@ -51,17 +103,17 @@ impl CheckedRequest {
     }
 
     /// Asks the backend for the lease, and reports the acquisition in metrics and traces.
-    /// `answer` makes the caller's result: a future around this one would copy it, and it is large.
-    async fn ask_backend<T>(
-        self,
-        if_held: IfHeld,
-        answer: impl FnOnce(Result<Decision<Guard>>, &Core) -> Result<T>,
-    ) -> Result<T> {
+    async fn ask_backend(self, if_held: IfHeld) -> Result<Decision<Guard>> {
         let waits = self.waits();
         let Self { core, record, started, deadline, backoff, resumes } = self;
         let (keys, name_in_metrics) = (record.keys(), record.name_in_metrics());
-        let report =
-            AcquisitionReport::begin(core.runtime().clock(), keys, name_in_metrics, started, waits);
+        let clock = core.runtime().clock();
+        let mut reporting = Reporting {
+            report: AcquisitionReport::begin(clock, keys, name_in_metrics, started, waits),
+            core: &core,
+        };
+        let report = &mut reporting.report;
+
         // Pinned here, so that `instrument` wraps a pointer, not the whole future.
         let acquiring = pin!(async {
             let mut pending = PendingAcquisition::register(&core, Arc::clone(&record), started)?;
@@ -99,6 +151,21 @@ impl CheckedRequest {
             }
             Err(error) => report.end(now(), &Outcome::Failed(error)),
         }
-        answer(decision.map(|decision| decision.map(|(guard, _arrived)| guard)), &core)
+        decision.map(|decision| decision.map(|(guard, _arrived)| guard))
+    }
+}
+
+/// Reports an acquisition that a shutdown drops as failed, since its caller gets an error.
+struct Reporting<'a> {
+    report: AcquisitionReport<'a>,
+    core: &'a Core,
+}
+
+impl Drop for Reporting<'_> {
+    fn drop(&mut self) {
+        if !self.report.has_ended() && self.core.closing.has_begun() {
+            let error = closed(Effect::Unknown);
+            self.report.end(self.core.runtime().now(), &Outcome::Failed(&error));
+        }
     }
 }

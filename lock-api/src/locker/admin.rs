@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, slice};
 
 use futures::future::BoxFuture;
 
-use super::{Locker, pending::closed};
+use super::{Locker, closing::closed};
 use crate::{
     Effect, Error, HealthReport, IntoLockKey, KeyPage, KeyState, KeySummary, ListRequest,
     ListedKey, LockBackend, LockKey, Result, Revoked, backend::AdminBackend, lease::reaper::Keys,

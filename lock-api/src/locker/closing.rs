@@ -1,31 +1,58 @@
-//! Whether the shutdown of a locker has begun. Nothing is granted from then on.
+//! The beginning of a shutdown: all requests end, and nothing is granted from then on.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use super::Locker;
+use super::{Guard, LockRequest, Locker, SeveralRequest, parking::Parking, pending::Decision};
+use crate::{Effect, Error, ErrorKind, Result, Runtime};
+
+/// In a replay, a request counts as left if its task has not ended it within this time.
+const LEFT_AFTER: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Closing {
-    /// Every acquisition asks, and a token would take a mutex to answer.
+    /// The same as `begun`, for every acquisition to read: the token would take a mutex.
     has_begun: AtomicBool,
     begun: CancellationToken,
+    requests_dropped: CancellationToken,
+    /// The requests for one lease.
+    pub(super) acquisitions: Arc<Parking<Result<Decision<Guard>>>>,
+    /// The requests for several keys, which keep some leases while they wait for others.
+    sets: Arc<Parking<Result<Vec<Guard>>>>,
 }
 
 impl Closing {
     pub(super) fn begin(&self) {
         self.has_begun.store(true, Ordering::SeqCst);
         self.begun.cancel();
+        self.acquisitions.close();
+    }
+
+    /// Drops the futures of all requests, at the first poll.
+    ///
+    /// Stored replay lines depend on which task ends a request. So a replay leaves that to the
+    /// requests' own tasks, and this is ready only if one of them is not polled.
+    pub(super) async fn drop_requests(&self, runtime: &Runtime) {
+        if runtime.is_for_replays() {
+            self.acquisitions.still_used_after(LEFT_AFTER, runtime).await;
+        }
+
+        self.sets.close();
+        self.acquisitions.clear();
+        self.sets.clear();
+        self.requests_dropped.cancel();
     }
 
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun.load(Ordering::SeqCst)
-    }
-
-    /// Waits until it has begun.
-    pub(super) fn begun(&self) -> WaitForCancellationFutureOwned {
-        self.begun.clone().cancelled_owned()
     }
 }
 
@@ -36,6 +63,42 @@ impl Locker {
 
     /// Ready once the locker is being shut down.
     pub(crate) fn closing(&self) -> WaitForCancellationFutureOwned {
-        self.core.closing.begun()
+        self.core.closing.begun.clone().cancelled_owned()
     }
+}
+
+impl LockRequest {
+    /// Ready once a shutdown has dropped the requests, with the error for one that has sent
+    /// nothing.
+    pub(crate) fn closed(&self) -> impl Future<Output = Error> + use<> {
+        self.core.closing.requests_dropped.clone().cancelled_owned().map(|()| closed(Effect::None))
+    }
+}
+
+impl SeveralRequest {
+    /// Runs the future that `take_keys` makes. A shutdown drops it, with the guards that it has.
+    pub(crate) async fn until_shutdown(
+        self,
+        take_keys: fn(Self) -> BoxFuture<'static, Result<Vec<Guard>>>,
+    ) -> Result<Vec<Guard>> {
+        let core = Arc::clone(&self.core);
+        let first_key = self.target()?.iter().min().cloned();
+
+        match core.closing.sets.wrap(take_keys(self)).await {
+            // A shutdown on another thread may have taken the first keys away during the poll.
+            Some(Err(error)) if error.is_retryable() && core.closing.has_begun() => {}
+            Some(answer) => return answer,
+            None => {}
+        }
+
+        let error = closed(Effect::Unknown);
+        Err(match first_key {
+            Some(key) => error.with_key(&key),
+            None => error,
+        })
+    }
+}
+
+pub(super) fn closed(effect: Effect) -> Error {
+    Error::new(ErrorKind::Closed, effect, "the locker was shut down")
 }

@@ -52,15 +52,10 @@ impl Conflict {
             other.host().is_some() && (other.host(), other.pid()) == (own.host(), own.pid())
         };
         let by_whom = match &key {
-            Some(key) if held.holders.iter().any(same) => {
-                if core.keeper.holds(key) {
-                    ": by another task of this locker, or by the caller of this code (what a caller holds is taken again in a \
-                     `Locker::reentrant` scope)"
-                } else {
-                    ": under this host and process id, but not by this locker now. That is a lease that has just ended, another \
-                     locker of this process, a minimum hold after its release, or an earlier process that had the same id: its \
-                     lease ends by itself"
-                }
+            Some(_) if held.holders.iter().any(same) => {
+                ": by this very process, or by an earlier process with the same host and id. That may be another task, a \
+                 minimum hold after its release, or the caller of this code (what a caller holds is taken again in a \
+                 `Locker::reentrant` scope)"
             }
             _ if held.retry_after.is_none() && held.holders.iter().any(Holder::is_foreign) => {
                 ": by a client of another library, without an end. If that client is gone, delete the key on the server"
@@ -77,8 +72,7 @@ impl Conflict {
 }
 
 pub(super) fn quarantine_error(key: &LockKey, held: Held) -> Error {
-    let began =
-        "the server is in quarantine after a start or a failover, and grants no new locks yet";
+    let began = "the server is in quarantine after a start, a flush or a failover, and grants no new locks yet";
     let names: Vec<_> = held.holders.iter().map(ToString::to_string).collect();
     let message = if names.is_empty() {
         format!("{began}: it may have lost leases that are still held")

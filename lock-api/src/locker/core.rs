@@ -11,7 +11,7 @@ use crate::{
         reaper::{Job, Reaper, Unanswered},
         record::Record,
     },
-    observe, time,
+    observe,
 };
 
 /// How often to yield, at the most, while a task still uses a mock backend. The test may keep the
@@ -123,7 +123,8 @@ impl Core {
     }
 
     /// Runs one operation of the backend. No answer within `timeout` is an error with an unknown
-    /// effect. The backend's first attempt to connect does not count against it.
+    /// effect. The backend's first attempt to connect does not count against it, and a caller that
+    /// polls late gets a further `op_timeout`.
     pub(super) async fn within<T>(
         &self,
         timeout: Duration,
@@ -134,7 +135,8 @@ impl Core {
         if let Some(connecting) = self.backend.first_connection() {
             connecting.await;
         }
-        match time::timeout(self.runtime.clock(), timeout, future).await {
+        let extra_time = self.config.op_timeout().min(timeout);
+        match self.runtime.answer_within(timeout, extra_time, future).await {
             Some(result) => result.map_err(|error| error.with_operation(operation)),
             None => Err(Error::no_answer(operation, timeout)),
         }

@@ -196,7 +196,8 @@ impl Guard {
         let (record, timeout) = (&guard.lease.record, core.config().op_timeout());
         let (keys, id) = (record.keys(), record.id());
         let missed = || guard.miss_key();
-        let released = release_all(core.backend(), core.runtime(), keys, id, timeout, missed).await;
+        let released =
+            release_all(core.backend(), core.runtime(), keys, id, timeout, timeout, missed).await;
         guard.needs_release = released.as_ref().is_err_and(Error::is_retryable);
         let key = guard.key();
         if released.is_err() && !guard.needs_release {

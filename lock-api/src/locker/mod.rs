@@ -22,6 +22,7 @@ mod handover;
 mod lease;
 mod options;
 mod order;
+mod parking;
 mod pending;
 mod seen_tokens;
 mod sent;

@@ -2,17 +2,13 @@
 //! released in the background.
 
 use std::{
-    future::poll_fn,
     pin::{Pin, pin},
     sync::Arc,
-    task::Poll,
 };
 
-use futures::FutureExt as _;
-
-use super::{Guard, contention::Conflict, core::Core, handover};
+use super::{Guard, closing::closed, contention::Conflict, core::Core, handover};
 use crate::{
-    Backoff, ContentionReason, Effect, Error, ErrorKind, Held, LockKey, Result, Timestamp,
+    Backoff, ContentionReason, Effect, Error, ErrorKind, Held, LockKey, Result, Sleep, Timestamp,
     backend::{Acquire, Grant, ResumeRequest, TryAcquire},
     lease::{End, record::Record},
 };
@@ -49,14 +45,19 @@ impl<'a> PendingAcquisition<'a> {
         record: Arc<Record>,
         started: Timestamp,
     ) -> Result<Self> {
+        let refuse_if_closing = |record: &Record| match core.closing.has_begun() {
+            true => Err(closed(Effect::None).with_key(record.request().key())),
+            false => Ok(()),
+        };
+        refuse_if_closing(&record)?;
+
         core.start();
         core.keeper.register(Arc::clone(&record));
         let pending = Self { core, record, started, needs_release: false };
-        // Checked after the registration, so that a shutdown that begins later finds the lease and
-        // waits for its end.
-        if core.closing.has_begun() {
-            return Err(closed(Effect::None).with_key(pending.key()));
-        }
+
+        // Checked again after the registration, so that a shutdown either finds the record, or has
+        // begun before anything is sent.
+        refuse_if_closing(&pending.record)?;
         Ok(pending)
     }
 
@@ -81,7 +82,7 @@ impl<'a> PendingAcquisition<'a> {
                 tracing::warn!(key = %self.key(), "{RAN_OUT}: asking again");
             }
             self.change_id()?;
-            Box::pin(self.pause(missed, deadline)).await?;
+            self.pause(missed, deadline).await;
             missed = missed.saturating_add(1);
         }
     }
@@ -128,7 +129,7 @@ impl<'a> PendingAcquisition<'a> {
                 self.change_id()?;
                 unsure = false;
             } else if is_away && self.core.runtime().now() < deadline {
-                self.pause(failed, deadline).await?;
+                self.pause(failed, deadline).await;
                 failed = failed.saturating_add(1);
             } else {
                 let effect =
@@ -175,11 +176,10 @@ impl<'a> PendingAcquisition<'a> {
     }
 
     /// The pause after so many earlier ones. It ends at `deadline` at the latest.
-    async fn pause(&self, earlier: u32, deadline: Timestamp) -> Result<()> {
+    fn pause(&self, earlier: u32, deadline: Timestamp) -> Sleep {
         let runtime = self.core.runtime();
         let end = runtime.now() + Backoff::default().delay(earlier, runtime.entropy());
-        let pausing = pin!(runtime.sleep_until(end.min(deadline)).map(Ok));
-        unless_closing(&self.record, pausing).await.map_err(|it| it.with_key(self.key()))
+        runtime.sleep_until(end.min(deadline))
     }
 
     fn key(&self) -> &LockKey {
@@ -196,17 +196,18 @@ impl<'a> PendingAcquisition<'a> {
     /// Makes the guard, unless the grant can't be used.
     fn granted(&mut self, grant: &Grant, arrived: Timestamp) -> Result<TimedGuard> {
         self.needs_release = true;
-        // A shutdown that has already begun could miss a guard that is made now.
-        if self.core.closing.has_begun() {
-            return Err(closed(Effect::Unknown).with_key(self.key()));
-        }
         self.core.seen_tokens.check(self.record.request(), grant, self.started, arrived)?;
         if self.has_run_out(grant, arrived) {
             let error = Error::new(ErrorKind::Unavailable, Effect::Unknown, RAN_OUT);
             return Err(error.with_operation("acquire").with_key(self.key()));
         }
-        self.record
-            .granted(grant, arrived, || self.core.runtime().entropy().unit() * MAX_RENEWAL_JITTER);
+
+        let is_closing = || self.core.closing.has_begun();
+        let jitter = || self.core.runtime().entropy().unit() * MAX_RENEWAL_JITTER;
+        if !self.record.accept_grant(grant, arrived, jitter, is_closing) {
+            return Err(closed(Effect::Unknown).with_key(self.key()));
+        }
+
         self.core.keeper.granted(self.record.id(), grant.since);
         let guard = Guard::new(Arc::clone(self.core), Arc::clone(&self.record));
         Ok((guard, arrived))
@@ -219,13 +220,12 @@ impl<'a> PendingAcquisition<'a> {
 
 impl Drop for PendingAcquisition<'_> {
     fn drop(&mut self) {
-        self.record.end_wait();
         let has_guard = self.record.token().is_some();
         if has_guard {
             return;
         }
         // Makes a shutdown wait until the release below has been handed to the reaper.
-        let _pending = self.core.reaper.count_as_pending();
+        let _pending = self.needs_release.then(|| self.core.reaper.count_as_pending());
         self.core.keeper.forget(self.record.id());
         self.record.end(End::Released, self.core.runtime().now());
         // A backend that was never connected has sent nothing.
@@ -242,26 +242,10 @@ async fn receive<T>(
     answer: Pin<&mut (impl Future<Output = Result<T>> + Send)>,
 ) -> Result<T> {
     *needs_release = true;
-    unless_closing(record, answer).await.map_err(|error| {
+    answer.await.map_err(|error| {
         // If the backend has repeated the request, its first grant may have lost only some keys.
         let may_be_in_part = error.kind() == ErrorKind::IdReused && record.keys().len() > 1;
         *needs_release = error.effect() == Effect::Unknown || may_be_in_part;
         error.with_key_if_missing(record.request().key())
     })
-}
-
-/// Waits for the answer, or until the locker is shut down.
-fn unless_closing<T>(
-    record: &Record,
-    mut answer: Pin<&mut impl Future<Output = Result<T>>>,
-) -> impl Future<Output = Result<T>> {
-    // The shutdown is polled first, so that a closed locker receives no grant.
-    poll_fn(move |context| match record.poll_closed(context) {
-        Poll::Ready(()) => Poll::Ready(Err(closed(Effect::Unknown))),
-        Poll::Pending => answer.as_mut().poll(context),
-    })
-}
-
-pub(super) fn closed(effect: Effect) -> Error {
-    Error::new(ErrorKind::Closed, effect, "the locker was shut down")
 }

@@ -2,9 +2,13 @@
 
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
-use futures::future::{BoxFuture, ready};
-
-use super::{Guard, Typed, core::Core, options::Options, sent::Sent};
+use super::{
+    Guard, Typed,
+    acquiring::{Acquisition, SingleTry},
+    core::Core,
+    options::Options,
+    sent::Sent,
+};
 use crate::{
     Backoff, Capability, Error, Handover, LeaseId, Limit, LockBackend, LockKey, Mode, Result,
     Runtime, Timestamp, Ttl,
@@ -318,7 +322,8 @@ impl<B: ?Sized> LockRequest<B> {
     /// # Cancellation safety
     /// Nothing stays behind.
     pub async fn acquire(self) -> Result<Guard<B>> {
-        self.retype().acquire_boxed().await.map(Guard::retype)
+        let acquisition = self.retype().acquisition()?;
+        acquisition.await.map(Guard::retype)
     }
 
     /// Tries once: `None` if the key is held, or if others wait for it. The error of a
@@ -332,7 +337,8 @@ impl<B: ?Sized> LockRequest<B> {
     /// # Cancellation safety
     /// Nothing stays behind.
     pub async fn try_acquire(self) -> Result<Option<Guard<B>>> {
-        Ok(self.retype().try_acquire_boxed().await?.map(Guard::retype))
+        let single_try = self.retype().single_try()?;
+        Ok(single_try.await?.map(Guard::retype))
     }
 }
 
@@ -341,18 +347,13 @@ impl LockRequest {
         self.check(|key, id, ttl| Ok(AcquireRequest::new(key, id, ttl)))
     }
 
-    pub(super) fn acquire_boxed(self) -> BoxFuture<'static, Result<Guard>> {
-        match self.checked() {
-            Ok(request) => request.acquire(),
-            Err(error) => Box::pin(ready(Err(error))),
-        }
+    pub(super) fn acquisition(self) -> Result<Acquisition> {
+        Ok(self.checked()?.acquire())
     }
 
-    fn try_acquire_boxed(self) -> BoxFuture<'static, Result<Option<Guard>>> {
-        match self.refuse_wait().and_then(|()| self.checked()) {
-            Ok(request) => request.try_acquire(),
-            Err(error) => Box::pin(ready(Err(error))),
-        }
+    fn single_try(self) -> Result<SingleTry> {
+        self.refuse_wait()?;
+        Ok(self.checked()?.try_acquire())
     }
 }
 

@@ -8,7 +8,10 @@ use std::{
     task::{Context, Poll},
 };
 
-use futures::future::BoxFuture;
+use futures::{
+    FutureExt as _,
+    future::{Either, ready},
+};
 
 use super::{Guard, LockRequest};
 use crate::{Result, runtime::Exclusive};
@@ -18,8 +21,6 @@ use crate::{Result, runtime::Exclusive};
 #[derive(Debug, Default)]
 pub(super) struct Sent(Option<Box<dyn Any + Send + Sync>>);
 
-type Answer<A> = Exclusive<BoxFuture<'static, A>>;
-
 impl Sent {
     pub(super) const fn not_yet() -> Self {
         Self(None)
@@ -28,15 +29,15 @@ impl Sent {
 
 impl<B: ?Sized, T: Clone> LockRequest<B, T> {
     /// Polls the future that `send` makes. Requests of one type always pass the same `send`.
-    pub(crate) fn poll_answer<A: 'static>(
+    pub(crate) fn poll_answer<F: Future + Unpin + Send + 'static>(
         &mut self,
         context: &mut Context<'_>,
-        send: fn(Self) -> BoxFuture<'static, A>,
-    ) -> Poll<A> {
+        send: fn(Self) -> F,
+    ) -> Poll<F::Output> {
         loop {
             let sent = self.sent.0.as_mut();
-            if let Some(answer) = sent.and_then(|sent| sent.downcast_mut::<Answer<A>>()) {
-                return answer.get_mut().as_mut().poll(context);
+            if let Some(answer) = sent.and_then(|sent| sent.downcast_mut::<Exclusive<F>>()) {
+                return answer.get_mut().poll_unpin(context);
             }
             self.sent.0 = Some(Box::new(Exclusive::new(send(self.clone()))));
         }
@@ -47,8 +48,10 @@ impl<B: ?Sized> Future for LockRequest<B> {
     type Output = Result<Guard<B>>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.get_mut()
-            .poll_answer(context, |request| request.retype().acquire_boxed())
-            .map_ok(Guard::retype)
+        let send = |request: Self| match request.retype().acquisition() {
+            Ok(acquisition) => Either::Left(acquisition),
+            Err(error) => Either::Right(ready(Err(error))),
+        };
+        self.get_mut().poll_answer(context, send).map_ok(Guard::retype)
     }
 }

@@ -1,8 +1,8 @@
 //! Ends a locker in bounded time.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 
 use super::Locker;
 use crate::{
@@ -35,7 +35,10 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// Ends every acquisition, waits until all guards are dropped, and releases what is left.
     ///
     /// From this call on every acquisition fails with [`Closed`](crate::ErrorKind::Closed), also
-    /// one that waits already. Guards stay valid, and are renewed, until they are dropped or
+    /// one that waits already. Such a request need not be polled or dropped: the shutdown takes it
+    /// out of its queue, and gives back what it was granted.
+    ///
+    /// Guards stay valid, and are renewed, until they are dropped or
     /// `timeout` is near. Then the remaining leases are lost: [`Lease::lost`](crate::Lease::lost)
     /// notifies their holders, who have half an operation's timeout to stop before the leases are
     /// released, however short `timeout` is.
@@ -60,39 +63,51 @@ impl Locker {
             let core = &self.core;
             core.start();
             core.closing.begin();
-            core.keeper.leases().iter().for_each(|lease| lease.close());
-            let deadline = core.runtime().now() + timeout;
-            let before = core.reaper.unconfirmed();
-            let notice = deadline.before(core.config().op_timeout().min(timeout) / 2);
-            timeout_at(core.runtime().clock(), notice, self.guards_gone()).await;
-            let keys = self.end_the_rest();
-            if !keys.is_empty() {
-                // The next holders must not start while the old ones are still about to stop.
-                let stopped = core.runtime().now() + core.config().op_timeout() / 2;
-                core.runtime().sleep_until(stopped).await;
-            }
-            self.release_the_rest();
-            // If a pause of the machine used up the time, the releases still get some time to be
-            // sent.
-            let (op, now) = (core.config().op_timeout(), core.runtime().now());
-            let end = (deadline + op).max(now + op / 2);
-            self.drain(end).await;
-            // A sign-off may have to outlast a planned failover, as when a node is drained.
-            let soon = end.min(core.runtime().now() + op * 3 / 2);
-            // After a fork, it is the parent's to sign off.
-            if core.runtime().ready().is_ok() {
-                timeout_at(core.runtime().clock(), soon, core.backend().sign_off()).await;
-            }
-            core.reaper.end_errands();
-            let unconfirmed = core.reaper.pending() as u64 + core.reaper.unconfirmed() - before;
-            ShutdownReport {
-                taken_away: keys,
-                unconfirmed: usize::try_from(unconfirmed).unwrap_or(usize::MAX),
+
+            let dropping = pin!(core.closing.drop_requests(core.runtime()));
+            match select(dropping, pin!(self.end_leases(timeout))).await {
+                Either::Left(((), ending)) => ending.await,
+                Either::Right((report, _)) => report,
             }
         })
     }
 
-    async fn guards_gone(&self) {
+    /// Waits for the guards, releases what is left, and signs off.
+    async fn end_leases(&self, timeout: Duration) -> ShutdownReport {
+        let core = &self.core;
+        let deadline = core.runtime().now() + timeout;
+        let before = core.reaper.unconfirmed();
+        let notice = deadline.before(core.config().op_timeout().min(timeout) / 2);
+        timeout_at(core.runtime().clock(), notice, self.all_ended()).await;
+        let keys = self.end_the_rest();
+        if !keys.is_empty() {
+            // The next holders must not start while the old ones are still about to stop.
+            let stopped = core.runtime().now() + core.config().op_timeout() / 2;
+            core.runtime().sleep_until(stopped).await;
+        }
+        self.release_the_rest();
+        // If a pause of the machine used up the time, the releases still get some time to be
+        // sent.
+        let (op, now) = (core.config().op_timeout(), core.runtime().now());
+        let end = (deadline + op).max(now + op / 2);
+        self.drain(end).await;
+        // A sign-off may have to outlast a planned failover, as when a node is drained.
+        let soon = end.min(core.runtime().now() + op * 3 / 2);
+        // After a fork, it is the parent's to sign off.
+        if core.runtime().ready().is_ok() {
+            timeout_at(core.runtime().clock(), soon, core.backend().sign_off()).await;
+        }
+        core.reaper.end_errands();
+        let unconfirmed = core.reaper.pending() as u64 + core.reaper.unconfirmed() - before;
+        ShutdownReport {
+            taken_away: keys,
+            unconfirmed: usize::try_from(unconfirmed).unwrap_or(usize::MAX),
+        }
+    }
+
+    /// Waits until every guard is gone or lost, and every request has ended. Only requests that
+    /// other threads were polling have outlived the beginning of the shutdown.
+    async fn all_ended(&self) {
         loop {
             let mut leases = self.core.keeper.leases();
             leases.retain(|lease| lease.ended().is_none());
@@ -108,11 +123,10 @@ impl Locker {
     /// Ends the leases that are still held, and returns their keys.
     fn end_the_rest(&self) -> Vec<LockKey> {
         let (now, mut keys) = (self.core.runtime().now(), Vec::new());
-        for lease in self.core.keeper.leases() {
+        for lease in self.core.keeper.leases().iter().filter(|lease| lease.has_guard()) {
             let _first = lease.end(End::Lost(Loss::Shutdown), now);
-            // This includes leases that another shutdown ended. A record without a token is an
-            // acquisition that was not granted, so it has no guard.
-            if lease.loss() == Some(Loss::Shutdown) && lease.token().is_some() {
+            // This includes leases that another shutdown ended.
+            if lease.loss() == Some(Loss::Shutdown) {
                 keys.extend_from_slice(lease.keys());
             }
         }
@@ -135,7 +149,11 @@ impl Locker {
         // On other backends, each try ends by then anyway.
         let first_tries = runtime.now() + self.core.config().op_timeout();
         let first_tries = self.core.detects_silence.then_some(first_tries);
-        timeout_at(runtime.clock(), deadline, self.core.reaper.drained(runtime, first_tries)).await;
+        let draining = async {
+            self.all_ended().await;
+            self.core.reaper.drained(runtime, first_tries).await;
+        };
+        timeout_at(runtime.clock(), deadline, draining).await;
     }
 }
 

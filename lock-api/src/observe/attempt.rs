@@ -70,8 +70,12 @@ impl<'a> AcquisitionReport<'a> {
         self.span.clone()
     }
 
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.ended
+    }
+
     /// The acquisition ended at `now`.
-    pub(crate) fn end(mut self, now: Timestamp, outcome: &Outcome<'_>) {
+    pub(crate) fn end(&mut self, now: Timestamp, outcome: &Outcome<'_>) {
         self.ended = true;
         let elapsed = now.since(self.started);
         let name = match outcome {

@@ -19,13 +19,15 @@ use super::{
     emit::{self, series},
     outbox::{Outbox, Report},
 };
-use crate::this_thread::is_on_background_thread;
+use crate::this_thread::{Canary, is_on_background_thread};
 
 pub(super) static EVENTS: Outbox<Event> = Outbox::new();
 
 thread_local! {
     /// On a background thread, the span of the caller whose operation is being polled.
     static CALLERS_SPAN: RefCell<Parent> = const { RefCell::new(Parent(None)) };
+    /// First used with the thread's first event, as the thread-locals of a subscriber are.
+    static WITH_SUBSCRIBER: Canary = Canary::new();
 }
 
 /// The span in which events are emitted. To enter, clone or close a span calls its subscriber, so a
@@ -78,6 +80,13 @@ impl Report for Event {
 #[must_use]
 pub fn is_wanted(level: Level, in_log: log::Level) -> bool {
     level <= LevelFilter::current() || in_log <= log::max_level()
+}
+
+/// Whether this thread must not call the subscriber, which could block a background thread, or
+/// panic on a thread that is ending.
+#[must_use]
+pub fn must_post() -> bool {
+    is_on_background_thread() || Canary::is_gone(&WITH_SUBSCRIBER)
 }
 
 /// Has `emit` called on the thread that delivers events.
@@ -171,7 +180,7 @@ macro_rules! __event {
     ($level:ident $in_log:ident $($event:tt)+) => {{
         use $crate::__internal::event as __event;
         if __event::is_wanted(__event::tracing::Level::$level, __event::LogLevel::$in_log) {
-            if __event::is_on_background_thread() {
+            if __event::must_post() {
                 $crate::__post!($level [] $($event)+);
             } else {
                 __event::tracing::event!(__event::tracing::Level::$level, $($event)+);

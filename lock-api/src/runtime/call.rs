@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use tokio::{sync::mpsc, task::unconstrained};
 
 use super::background::Thread;
-use crate::{mutex::Mutex, observe::event::Parent};
+use crate::{mutex::Mutex, observe::event::Parent, this_thread};
 
 /// What the thread has to do, in this order. Spawning from another thread would take a system call
 /// for each task, even while this one is awake.
@@ -115,12 +115,12 @@ impl<T: Send + 'static> Due for Call<T> {
 }
 
 /// The caller's side of a call.
-struct Caller<'a, T> {
+struct Caller<'a, T: Send + 'static> {
     call: Arc<Call<T>>,
     thread: &'a Thread,
 }
 
-impl<T> Drop for Caller<'_, T> {
+impl<T: Send + 'static> Drop for Caller<'_, T> {
     /// The task or its output is dropped here and not later on the thread, so that it has cleaned
     /// up before whatever its caller does next.
     fn drop(&mut self) {
@@ -132,7 +132,15 @@ impl<T> Drop for Caller<'_, T> {
         let (task, output, _caller) = (state.task.take(), state.output.take(), state.caller.take());
         let _parent = std::mem::take(&mut state.parent);
         drop(state);
-        if task.is_some() || output.is_some() {
+        if task.is_none() && output.is_none() {
+            return;
+        }
+
+        // Their drop may need tokio's runtime, which a thread that is ending can't enter.
+        if this_thread::is_ending() {
+            let dropping = Box::pin(async move { drop((task, output)) });
+            let _received_while_there_is_a_sender = self.thread.jobs.send(Job::Spawn(dropping));
+        } else {
             let _entered = self.thread.executor.enter();
             drop((task, output));
         }

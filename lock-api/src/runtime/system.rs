@@ -61,7 +61,10 @@ impl Default for SystemClock {
 
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
-        self.suspension.now(|| self.origin.elapsed())
+        self.suspension.now(|| match crate::this_thread::is_ending() {
+            true => self.origin.into_std().elapsed(),
+            false => self.origin.elapsed(),
+        })
     }
 
     fn sleep_until(&self, deadline: Timestamp) -> Sleep {

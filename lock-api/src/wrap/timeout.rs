@@ -13,7 +13,6 @@ use crate::{
         ExtendRequest, HandoverBackend, Raise, Resume, ResumeRequest, RevocationListener,
         TryAcquire, VotingBackend, downgrader_of, handover_of,
     },
-    time::timeout_at,
 };
 
 /// Bounds how long each operation of a backend may take. After that it fails with
@@ -33,7 +32,7 @@ pub struct Timeout<B> {
 
 impl<B: LockBackend> Timeout<B> {
     /// Lets each operation of `inner` take at most `timeout`; an acquire that waits may take this
-    /// long after its deadline.
+    /// long after its deadline. A caller that polls late gets this time once more.
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a timeout of zero.
@@ -50,7 +49,8 @@ impl<B: LockBackend> Timeout<B> {
         deadline: Timestamp,
         future: impl Future<Output = Result<T>> + Send,
     ) -> Result<T> {
-        let bounded = timeout_at(self.runtime().clock(), deadline + self.timeout, future);
+        let timeout = (deadline + self.timeout).since(self.now());
+        let bounded = self.runtime().answer_within(timeout, self.timeout, future);
         bounded.await.unwrap_or_else(|| Err(Error::no_answer(operation, self.timeout)))
     }
 

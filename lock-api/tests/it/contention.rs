@@ -110,12 +110,15 @@ fn names_an_earlier_process(error: &Error) -> bool {
 }
 
 #[tokio::test]
-async fn a_scope_is_advised_only_where_this_locker_holds_the_key() {
+async fn a_scope_is_advised_only_where_this_process_holds_the_key() {
     let (locker, backend, clock) = shared();
     let guard = locker.acquire("k").await.unwrap();
     let asking = async |waits| locker.lock("k").wait(if waits { secs(1) } else { ms(0) }).await;
     for error in errors(asking, &clock).await {
-        assert!(advises_a_scope(&error) && !names_an_earlier_process(&error), "{error}");
+        assert!(
+            advises_a_scope(&error) && error.to_string().contains("this very process"),
+            "{error}"
+        );
     }
     guard.release().await.unwrap();
     bob_takes(&backend, "k", Mode::Exclusive).await;
@@ -133,18 +136,18 @@ async fn an_earlier_process_with_the_same_id_is_named_as_a_possibility() {
     let locker = Locker::new(memory);
     let asking = async |waits| locker.lock("k").wait(if waits { secs(1) } else { ms(0) }).await;
     for error in errors(asking, &clock).await {
-        assert!(!advises_a_scope(&error) && names_an_earlier_process(&error), "{error}");
+        assert!(names_an_earlier_process(&error), "{error}");
     }
 }
 
 /// A job that is done for this minute, asked for by the process that did it.
 #[tokio::test]
-async fn a_minimum_hold_after_the_release_is_no_task_of_this_locker() {
+async fn a_minimum_hold_after_the_release_is_named_as_a_possibility() {
     let (locker, _, _clock) = manual();
     let done = locker.lock("job").min_hold(secs(20)).await.unwrap();
     done.release().await.unwrap();
     let again = locker.lock("job").fail_fast().await.unwrap_err();
-    assert!(!advises_a_scope(&again) && again.to_string().contains("minimum hold"), "{again}");
+    assert!(again.to_string().contains("minimum hold"), "{again}");
 }
 
 /// The search for the key is a courtesy: it can fail, and the error is the same but for the key.

@@ -104,6 +104,8 @@ async fn a_release_that_failed_ahead_of_a_question_is_tried_again() {
     faults.blind.store(true, Ordering::SeqCst);
     assert!(poll_now(asking.as_mut()).is_none());
     clock.advance(secs(2)).await;
+    assert!(poll_now(asking.as_mut()).is_none(), "a late poll gets a further timeout");
+    clock.advance(secs(1)).await;
     asking.await.unwrap_err();
     faults.blind.store(false, Ordering::SeqCst);
     faults.freeze(false);

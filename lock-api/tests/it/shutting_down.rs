@@ -5,7 +5,9 @@ use std::{
     time::Duration,
 };
 
-use leasehold::{Effect, ErrorKind, Locker, Loss, Release, Timestamp};
+use leasehold::{
+    __internal::for_replays, Effect, ErrorKind, Locker, Loss, Release, Runtime, Timestamp,
+};
 use leasehold_memory::MemoryBackend;
 
 use crate::support::{assert_untouched, key, manual, ms, poll_now, secs, spawn};
@@ -253,4 +255,25 @@ async fn a_shutdown_waits_for_a_release_that_failed_in_its_guard() {
     clock.advance(secs(5)).await;
     assert!(shutdown.await.unwrap().is_clean());
     assert!(!locker.is_locked("k").await.unwrap());
+}
+
+#[tokio::test]
+async fn a_request_that_nobody_polls_does_not_delay_a_shutdown() {
+    for (is_replay, delay) in [(false, Duration::ZERO), (true, ms(1))] {
+        let (runtime, clock) = Runtime::manual(1);
+        let runtime = if is_replay { for_replays(runtime) } else { runtime };
+        let server = MemoryBackend::with_runtime(runtime);
+        let locker = Locker::new(server.clone());
+        let other = Locker::new(server);
+        let _holder = other.lock("k").await.unwrap();
+        let mut left = Box::pin(locker.lock("k").wait_forever());
+        assert!(poll_now(left.as_mut()).is_none());
+
+        let closing = spawn(async move { locker.shutdown(secs(10)).await });
+        clock.advance(delay).await;
+        assert!(closing.is_finished());
+        assert!(closing.await.unwrap().is_clean());
+        assert!(other.inspect("k").await.unwrap().waiters.is_empty());
+        assert_eq!(left.await.unwrap_err().kind(), ErrorKind::Closed);
+    }
 }

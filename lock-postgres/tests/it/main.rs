@@ -47,5 +47,7 @@ mod silence;
 #[cfg(feature = "__slow_tests")]
 mod slow;
 mod support;
+#[cfg(feature = "__slow_tests")]
+mod threads;
 mod tls;
 mod upgrade;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::join_all};
-use leasehold::{Backoff, LeaseId, LockKey, Result, Ttl, observe};
+use leasehold::{__internal::is_thread_ending, Backoff, LeaseId, LockKey, Result, Ttl, observe};
 
 use super::core::Core;
 use crate::{args::ReleaseKind, node::Resend};
@@ -19,7 +19,7 @@ pub(crate) fn leave(core: &Arc<Core>, key: LockKey, id: LeaseId, ttl: Ttl) {
     if core.runtime.can_spawn() {
         let own = Arc::clone(core);
         let mut leaving = Box::pin(async move { until_left(&own, &key, id, ttl).await });
-        if leaving.as_mut().now_or_never().is_none() {
+        if is_thread_ending() || leaving.as_mut().now_or_never().is_none() {
             core.runtime.spawn(leaving);
         }
     }

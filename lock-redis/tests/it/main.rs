@@ -69,6 +69,8 @@ mod stopped;
 #[cfg(feature = "__slow_tests")]
 mod summary_cost;
 mod support;
+#[cfg(feature = "__slow_tests")]
+mod threads;
 mod timers;
 mod tls;
 mod urls;

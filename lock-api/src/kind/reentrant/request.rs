@@ -3,12 +3,12 @@
 use std::{
     fmt,
     marker::PhantomData,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
 };
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 
 use super::{
     ReentrantGuard, ReentrantScope,
@@ -155,7 +155,14 @@ async fn enter(
     if let Some(joined) = join(slot, request).await? {
         return Ok(Entry::Joined(joined));
     }
-    let Some(lock) = lock.await else { return Ok(Entry::Busy) };
+
+    // The request that has the slot may never be polled again, so a shutdown ends this wait too.
+    let lock = match select(pin!(request.closed()), pin!(lock)).await {
+        Either::Left((closed, _)) => return Err(closed.with_key(&slot.key)),
+        Either::Right((None, _)) => return Ok(Entry::Busy),
+        Either::Right((Some(lock), _)) => lock,
+    };
+
     let joined = join(slot, request).await?;
     Ok(joined.map_or(Entry::Vacant(lock), Entry::Joined))
 }

@@ -27,7 +27,7 @@ use self::{
     one_by_one::{acquire_each, try_each},
 };
 use crate::{
-    ErrorKind, IntoLockKey, LockBackend, LockKey, LockRequest, Locker, Result,
+    ErrorKind, Guard, IntoLockKey, LockBackend, LockKey, LockRequest, Locker, Result,
     locker::{SeveralRequest, run_under},
 };
 
@@ -131,6 +131,17 @@ impl<B: ?Sized> LockRequest<B, Vec<LockKey>> {
 
 impl SeveralRequest {
     fn acquire_boxed(self) -> BoxFuture<'static, Result<GuardSet>> {
+        Box::pin(async move { self.until_shutdown(Self::wait_for_keys).await.map(GuardSet::new) })
+    }
+
+    fn try_acquire_boxed(self) -> BoxFuture<'static, Result<Option<GuardSet>>> {
+        Box::pin(async move {
+            let guards = self.until_shutdown(Self::try_keys).await?;
+            Ok((!guards.is_empty()).then(|| GuardSet::new(guards)))
+        })
+    }
+
+    fn wait_for_keys(self) -> BoxFuture<'static, Result<Vec<Guard>>> {
         Box::pin(async move {
             if self.can_take_together() {
                 let guards = if self.waits_in_turn() {
@@ -140,22 +151,23 @@ impl SeveralRequest {
                 };
                 match guards {
                     Err(error) if error.kind() == ErrorKind::Unsupported => {}
-                    guards => return Ok(GuardSet::new(guards?)),
+                    guards => return guards,
                 }
             }
-            Ok(GuardSet::new(acquire_each(self).await?))
+            acquire_each(self).await
         })
     }
 
-    fn try_acquire_boxed(self) -> BoxFuture<'static, Result<Option<GuardSet>>> {
+    /// Returns no guard if one of the keys is held.
+    fn try_keys(self) -> BoxFuture<'static, Result<Vec<Guard>>> {
         Box::pin(async move {
             if self.can_take_together() {
                 match self.clone().try_together().await {
                     Err(error) if error.kind() == ErrorKind::Unsupported => {}
-                    guard => return Ok(guard?.map(|guard| GuardSet::new(vec![guard]))),
+                    guard => return Ok(Vec::from_iter(guard?)),
                 }
             }
-            Ok(try_each(self).await?.map(GuardSet::new))
+            Ok(try_each(self).await?.unwrap_or_default())
         })
     }
 }

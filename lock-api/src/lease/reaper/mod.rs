@@ -32,7 +32,7 @@ use super::worker::{Worker, alarm};
 use crate::{
     Error, LeaseId, LockBackend, LockKey, Release, Result, Runtime, Timestamp, observe,
     runtime::{Exclusive, unawaited::unawaited},
-    time,
+    this_thread,
 };
 
 /// How many releases are sent at once. There are so many that a part of the backend that does not
@@ -65,11 +65,12 @@ impl Reaper {
     ///
     /// With a background thread, the release is polled once here. That only queues it at a server's
     /// backend, ahead of the caller's next operation, with which it may share a round trip. The
-    /// task sleeps on until the release wakes it: with its answer, or else through its timeout.
+    /// task sleeps on until the release wakes it: with its answer, or else through its timeout. A
+    /// thread that is ending can't set a timer, and leaves that poll to the task.
     pub(crate) fn hand_over(&self, mut job: Job, runtime: &Runtime) {
         let bell = &self.releases.bell;
         let (rings, mut will_ring) = (bell.rings(), false);
-        if runtime.is_background() {
+        if runtime.is_background() && !this_thread::is_ending() {
             let (mut releasing, waker) = (release(&job), Waker::from(Arc::clone(bell)));
             match releasing.poll_unpin(&mut Context::from_waker(&waker)) {
                 Poll::Ready(released) => releasing = Box::pin(ready(released)),
@@ -77,11 +78,13 @@ impl Reaper {
             }
             job.started = Some(Exclusive::new(releasing));
         }
-        self.releases.push(job, runtime.errand());
-        // The answer may have come before the job was in the queue.
-        if !will_ring || bell.rings() != rings {
-            bell.ring();
-        }
+        runtime.with_errand(|errand| {
+            self.releases.push(job, errand);
+            // The answer may have come before the job was in the queue.
+            if !will_ring || bell.rings() != rings {
+                bell.ring();
+            }
+        });
     }
 
     /// Whether the backend has every release that was handed over.
@@ -235,13 +238,15 @@ async fn reap(runtime: &Runtime, mut sending: Sending<'_>) {
 
 /// Releases an id on each of its keys, within one `timeout` for all. The answer is
 /// [`Release::Released`] if the lease was live on every key. `one_not_held` is called as soon as
-/// one of several keys says that it was not, since the others may fail or answer late.
+/// one of several keys says that it was not, since the others may fail or answer late. A
+/// caller that polls late gets `extra_time`.
 pub(crate) async fn release_all(
     backend: &dyn LockBackend,
     runtime: &Runtime,
     keys: &[LockKey],
     id: LeaseId,
     timeout: Duration,
+    extra_time: Duration,
     one_not_held: impl Fn() + Send + Sync,
 ) -> Result<Release> {
     runtime.ready()?;
@@ -250,7 +255,7 @@ pub(crate) async fn release_all(
         // In a box, this does not make the future of every release larger.
         _ => Box::pin(release_each(backend, keys, id, one_not_held)),
     };
-    let released = time::timeout(runtime.clock(), timeout, releasing).await;
+    let released = runtime.answer_within(timeout, extra_time, releasing).await;
     released.unwrap_or_else(|| Err(Error::no_answer("release", timeout)))
 }
 
@@ -282,9 +287,17 @@ fn release(job: &Job) -> Releasing {
     let (backend, keys, id, timeout) =
         (Arc::clone(&job.backend), job.keys.clone(), job.id, job.timeout);
     Box::pin(async move {
+        let no_extra_time = Duration::ZERO;
         // The first poll must send it, also if the task has used up the budget that tokio gives it.
-        let releasing =
-            unconstrained(release_all(&*backend, backend.runtime(), &keys, id, timeout, || ()));
+        let releasing = unconstrained(release_all(
+            &*backend,
+            backend.runtime(),
+            &keys,
+            id,
+            timeout,
+            no_extra_time,
+            || (),
+        ));
         // A backend that panics costs one release, not those of everybody after it.
         let mut releasing = pin!(AssertUnwindSafe(releasing).catch_unwind());
         poll_fn(|context| unawaited(|| releasing.poll_unpin(context))).await.ok()

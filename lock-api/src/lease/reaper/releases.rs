@@ -255,7 +255,11 @@ impl Sending<'_> {
     /// Ends the job, with the backend's answer, or with `None` if the release is given up.
     pub(super) fn done(mut self, answer: Option<Release>, runtime: &Runtime) {
         let Some(job) = self.job.take() else { return };
-        self.releases.queue.lock().retries.answered();
+        let errand = {
+            let mut queue = self.releases.queue.lock();
+            queue.retries.answered();
+            queue.errands.as_mut().and_then(|errands| errands.remove(&self.id))
+        };
         if answer.is_none() {
             self.releases.count.note_unconfirmed();
         }
@@ -263,6 +267,7 @@ impl Sending<'_> {
         if answer == Some(Release::NotHeld) && !job.tried && runtime.now() < job.valid_until {
             observe::over_before_released(&job.keys[0]);
         }
+        Errand::end_after_drop(errand, job);
     }
 
     /// Plans another try of this release, which failed.

@@ -1,20 +1,25 @@
 //! One question to several nodes at once.
 
-use std::{future::poll_fn, task::Poll, time::Duration};
+use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 use futures::future::BoxFuture;
 
+use super::MAX_NODE_TIMEOUT;
 use crate::{Result, Runtime, Timestamp, time::timeout_at};
 
 /// A question to one node, with its number.
 pub(super) type Question<T> = (usize, BoxFuture<'static, Result<T>>);
 
 /// Questions that are under way.
-pub(super) struct Asked<T>(Vec<Question<T>>);
+pub(super) struct Asked<T> {
+    questions: Vec<Question<T>>,
+    /// Until when the nodes may answer at least, because the caller has polled late.
+    end_of_extra_time: Option<Timestamp>,
+}
 
 impl<T: Send + 'static> Asked<T> {
     pub(super) fn new(questions: impl IntoIterator<Item = Question<T>>) -> Self {
-        Self(questions.into_iter().collect())
+        Self { questions: questions.into_iter().collect(), end_of_extra_time: None }
     }
 
     /// Waits for the next answers, and returns all that have arrived, in the order of the nodes.
@@ -29,18 +34,36 @@ impl<T: Send + 'static> Asked<T> {
         timeout_at(runtime.clock(), deadline, self.next_answers()).await.unwrap_or_default()
     }
 
+    /// As [`answers`](Self::answers), but a caller that polls late gives the nodes extra time.
+    pub(super) async fn answers_with_extra_time(
+        &mut self,
+        runtime: &Runtime,
+        deadline: Timestamp,
+    ) -> Vec<(usize, Result<T>)> {
+        let deadline = self.end_of_extra_time.map_or(deadline, |end| end.max(deadline));
+        let timeout = deadline.since(runtime.now());
+
+        let (answers, end) = {
+            let mut waiting =
+                pin!(runtime.answer_within(timeout, MAX_NODE_TIMEOUT, self.next_answers()));
+            (waiting.as_mut().await, waiting.end_of_extra_time())
+        };
+        self.end_of_extra_time = self.end_of_extra_time.max(end);
+        answers.unwrap_or_default()
+    }
+
     /// As [`answers`](Self::answers), without a deadline.
     pub(super) async fn next_answers(&mut self) -> Vec<(usize, Result<T>)> {
         poll_fn(|context| {
             let mut answers = Vec::new();
-            self.0.retain_mut(|(node, question)| match question.as_mut().poll(context) {
+            self.questions.retain_mut(|(node, question)| match question.as_mut().poll(context) {
                 Poll::Ready(answer) => {
                     answers.push((*node, answer));
                     false
                 }
                 Poll::Pending => true,
             });
-            if answers.is_empty() && !self.0.is_empty() {
+            if answers.is_empty() && !self.questions.is_empty() {
                 return Poll::Pending;
             }
             Poll::Ready(answers)
@@ -50,18 +73,18 @@ impl<T: Send + 'static> Asked<T> {
 
     /// The nodes that have not answered yet.
     pub(super) fn pending(&self) -> impl Iterator<Item = usize> {
-        self.0.iter().map(|(node, _)| *node)
+        self.questions.iter().map(|(node, _)| *node)
     }
 
     /// The questions that have no answer yet.
     pub(super) fn rest(self) -> Vec<Question<T>> {
-        self.0
+        self.questions
     }
 
     /// Lets the other questions go on in the background, for `within` at the most. Without an
     /// executor they are dropped: those that were sent may still take effect.
     pub(super) fn in_background(mut self, runtime: &Runtime, within: Duration) {
-        if self.0.is_empty() || !runtime.can_spawn() {
+        if self.questions.is_empty() || !runtime.can_spawn() {
             return;
         }
         let (background, deadline) = (runtime.clone(), runtime.now() + within);

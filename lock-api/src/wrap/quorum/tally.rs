@@ -95,7 +95,7 @@ impl Quorum {
         deadline: Timestamp,
         sort: fn(T) -> Result<Y, N>,
     ) -> bool {
-        let answers = asked.answers(&self.runtime, deadline).await;
+        let answers = asked.answers_with_extra_time(&self.runtime, deadline).await;
         let some = !answers.is_empty();
         if !some {
             asked.pending().for_each(|node| self.nodes[node].set_round_trip(Duration::ZERO));

@@ -93,7 +93,7 @@ impl Sim {
                 (runtime, Arc::new(Watched { world, client, life, inner, listeners }))
             }
             None => {
-                let runtime = runtime_on(Arc::new(tasks));
+                let runtime = leasehold::__internal::for_replays(runtime_on(Arc::new(tasks)));
                 let backend = SimBackend {
                     world: Arc::clone(world),
                     client,

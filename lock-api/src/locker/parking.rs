@@ -1,0 +1,165 @@
+//! Keeps the futures of requests between their polls, so that a shutdown can drop them.
+//!
+//! A caller may keep a request and never poll it again, as after a `select!` on a signal. Only the
+//! drop of its future gives up all that the request has: its place in a queue, a grant that nobody
+//! has received with its minimum hold, and the first of several keys.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    fmt,
+    future::poll_fn,
+    mem,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use foldhash::fast::RandomState;
+use futures::future::BoxFuture;
+
+use crate::{Runtime, Sleep, mutex::Mutex};
+
+/// The pending futures with the output `T` that nobody polls at this moment.
+///
+/// No future is polled or dropped under the mutex, since that calls the backend.
+pub(super) struct Parking<T>(Mutex<State<T>>);
+
+struct State<T> {
+    /// A future that was first parked later has a greater number.
+    parked: HashMap<u64, (BoxFuture<'static, T>, Waker), RandomState>,
+    last_number: u64,
+    is_closed: bool,
+    /// The timer of [`Parking::still_used_after`]. It is dropped with the last future.
+    timer: Option<Sleep>,
+}
+
+/// The caller's side of such a future. Its output is `None` if the future has to wait at or after
+/// [`Parking::close`].
+pub(super) struct Closable<T> {
+    parking: Arc<Parking<T>>,
+    stage: Stage<T>,
+}
+
+enum Stage<T> {
+    New(BoxFuture<'static, T>),
+    Parked(u64),
+    Ended,
+}
+
+impl<T> Parking<T> {
+    /// Makes `future` wait here whenever it is pending.
+    pub(super) fn wrap(self: &Arc<Self>, future: BoxFuture<'static, T>) -> Closable<T> {
+        Closable { parking: Arc::clone(self), stage: Stage::New(future) }
+    }
+
+    /// Wakes all callers, the oldest first. No parked future is polled again. A future that another
+    /// thread is polling is dropped by that thread, at the end of the poll.
+    pub(super) fn close(&self) {
+        let callers: BTreeMap<u64, Waker> = {
+            let mut state = self.0.lock();
+            state.is_closed = true;
+            state.parked.iter().map(|(number, (_, caller))| (*number, caller.clone())).collect()
+        };
+        callers.into_values().for_each(Waker::wake);
+    }
+
+    /// Drops all futures, the oldest first.
+    pub(super) fn clear(&self) {
+        let parked: BTreeMap<_, _> = self.0.lock().parked.drain().collect();
+        drop(parked);
+    }
+
+    /// Ready if a future is still parked after `delay`. Otherwise this never wakes its task.
+    pub(super) async fn still_used_after(&self, delay: Duration, runtime: &Runtime) {
+        poll_fn(|context| {
+            let mut state = self.0.lock();
+            if state.parked.is_empty() {
+                return Poll::Pending;
+            }
+            let polled =
+                state.timer.get_or_insert_with(|| runtime.sleep(delay)).as_mut().poll(context);
+            polled.map(|()| state.timer = None)
+        })
+        .await;
+    }
+
+    /// Returns the future's number, which it keeps if it has one. `None` if this is closed.
+    fn park(
+        &self,
+        number: Option<u64>,
+        future: BoxFuture<'static, T>,
+        caller: Waker,
+    ) -> Option<u64> {
+        let mut state = self.0.lock();
+        if state.is_closed {
+            return None;
+        }
+
+        state.last_number += 1;
+        let number = number.unwrap_or(state.last_number);
+        state.parked.insert(number, (future, caller));
+        Some(number)
+    }
+
+    /// Takes a future out. If this is closed, it drops the future and returns `None`.
+    fn take(&self, number: u64) -> Option<BoxFuture<'static, T>> {
+        let mut state = self.0.lock();
+        let (future, _caller) = state.parked.remove(&number)?;
+        let is_open = !state.is_closed;
+        if state.parked.is_empty() {
+            state.timer = None;
+        }
+        drop(state);
+
+        is_open.then_some(future)
+    }
+}
+
+impl<T> Future for Closable<T> {
+    type Output = Option<T>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
+        let (number, future) = match mem::replace(&mut self.stage, Stage::Ended) {
+            Stage::New(future) => (None, Some(future)),
+            Stage::Parked(number) => (Some(number), self.parking.take(number)),
+            Stage::Ended => panic!("a request for a lock was polled after its end"),
+        };
+        let Some(mut future) = future else { return Poll::Ready(None) };
+
+        if let Poll::Ready(output) = future.as_mut().poll(context) {
+            return Poll::Ready(Some(output));
+        }
+
+        let Some(number) = self.parking.park(number, future, context.waker().clone()) else {
+            return Poll::Ready(None);
+        };
+        self.stage = Stage::Parked(number);
+        Poll::Pending
+    }
+}
+
+impl<T> Drop for Closable<T> {
+    fn drop(&mut self) {
+        if let Stage::Parked(number) = self.stage {
+            drop(self.parking.take(number));
+        }
+    }
+}
+
+impl<T> Default for Parking<T> {
+    fn default() -> Self {
+        Self(Mutex::new(State {
+            parked: HashMap::default(),
+            last_number: 0,
+            is_closed: false,
+            timer: None,
+        }))
+    }
+}
+
+impl<T> fmt::Debug for Parking<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Parking").finish_non_exhaustive()
+    }
+}
