@@ -22,7 +22,10 @@ impl<T> Mutex<T> {
 impl<T: ?Sized> Mutex<T> {
     /// Waits for the lock.
     pub fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        pause_at_random();
+        let guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pause_at_random();
+        guard
     }
 
     /// The value, without locking.
@@ -36,3 +39,29 @@ impl<T: ?Sized + fmt::Debug> fmt::Debug for Mutex<T> {
         self.0.fmt(f)
     }
 }
+
+/// If `LEASEHOLD_PAUSES` is set, now and then sleeps for up to 2.5 ms. Races between threads then
+/// show within a few rounds of a test: `./test pauses`.
+#[cfg(feature = "__pauses")]
+#[expect(clippy::disallowed_methods, reason = "it acts as the system's scheduler")]
+fn pause_at_random() {
+    use std::{
+        hash::{BuildHasher as _, RandomState},
+        time::Duration,
+    };
+
+    const ONE_IN: u64 = 16;
+    const LONGEST_MICROS: u64 = 2_500;
+    static IS_ON: sync::LazyLock<bool> =
+        sync::LazyLock::new(|| std::env::var_os("LEASEHOLD_PAUSES").is_some());
+
+    // Unlike an `Entropy`, this takes no mutex.
+    let random_below = |bound: u64| RandomState::new().hash_one(()) % bound;
+    if *IS_ON && random_below(ONE_IN) == 0 {
+        std::thread::sleep(Duration::from_micros(random_below(LONGEST_MICROS)));
+    }
+}
+
+#[cfg(not(feature = "__pauses"))]
+#[inline]
+const fn pause_at_random() {}
