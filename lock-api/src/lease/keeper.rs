@@ -73,7 +73,8 @@ struct Entry {
 }
 
 impl Keeper {
-    /// Makes sure that the task runs on this executor. `detects_silence` is true of the backend.
+    /// Makes sure that the task runs on this executor. `detects_silence` is the backend's
+    /// capability.
     pub(crate) fn start(
         &self,
         backend: &Arc<dyn LockBackend>,
@@ -115,11 +116,13 @@ impl Keeper {
         let mut schedule = self.shared.schedule.lock();
         let revocation_missed = since < schedule.listening_since;
         schedule.revocation_missed |= revocation_missed;
+
         let wake_sooner = schedule.update(id);
         if wake_sooner {
             schedule.alarm = schedule.first_event();
         }
         drop(schedule);
+
         if wake_sooner || revocation_missed {
             self.shared.wake.notify_one();
         }
@@ -182,7 +185,9 @@ impl Shared {
     /// Handles the events that are due, and returns the leases to renew now.
     fn tick(&self, now: Timestamp, runtime: &Runtime) -> Vec<Arc<Record>> {
         let mut renewals = self.tick_within(now, TICK);
-        // Only a batch that is sent anyway looks further, or each wake would read all those leases.
+
+        // A batch that is sent anyway also takes the renewals that are due a little later. Looking
+        // that far ahead at every wake would read the same leases again and again.
         if runtime.has_thread()
             && let Some(keep_alive) = renewals.first().and_then(|first| first.terms().keep_alive)
         {
@@ -212,6 +217,7 @@ impl Shared {
         if !std::mem::take(&mut schedule.revocation_missed) {
             return Vec::new();
         }
+
         let mut held = schedule.in_order();
         held.retain(|record| record.token().is_some());
         held
@@ -236,7 +242,8 @@ impl RevocationListener for Shared {
 
     fn may_have_missed(&self) {
         let mut schedule = self.schedule.lock();
-        (schedule.listening_since, schedule.revocation_missed) = (self.now(), true);
+        schedule.listening_since = self.now();
+        schedule.revocation_missed = true;
         drop(schedule);
         self.wake.notify_one();
     }
@@ -247,6 +254,7 @@ impl RevocationListener for Shared {
             record.clock_stepped(by, seen);
             self.schedule.lock().update(record.id());
         }
+
         // The task notifies the holders whose leases are over now.
         self.wake.notify_one();
     }
@@ -274,10 +282,12 @@ impl Schedule {
         let Some(entry) = self.leases.get_mut(&id) else {
             return false;
         };
+
         let next_event = entry.record.next_event();
         if let Some(before) = std::mem::replace(&mut entry.next_event, next_event) {
             self.events.remove(&(before, entry.number));
         }
+
         let Some(at) = next_event else {
             return false;
         };
@@ -313,7 +323,9 @@ async fn run(
     detects_silence: bool,
 ) {
     shared.schedule.lock().resume();
-    let (mut renewals, mut confirmations) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut renewals = FuturesUnordered::new();
+    let mut confirmations = FuturesUnordered::new();
+
     loop {
         let now = runtime.now();
         let due = shared.tick(now, &runtime);
@@ -327,6 +339,7 @@ async fn run(
                 confirmations.push(confirm(backend, &runtime, to_confirm, detects_silence));
             }
         }
+
         let next_event = {
             let mut schedule = shared.schedule.lock();
             if schedule.keeper_dropped {
@@ -334,6 +347,7 @@ async fn run(
             }
             schedule.set_alarm(now)
         };
+
         tokio::select! {
             biased;
             () = shared.wake.notified() => {}
@@ -353,7 +367,7 @@ fn batches(due: Vec<Arc<Record>>) -> Vec<Vec<Arc<Record>>> {
     let mut by_timeout: BTreeMap<Option<Duration>, Vec<Arc<Record>>> = BTreeMap::new();
     for record in due {
         let keep_alive = record.terms().keep_alive;
-        by_timeout.entry(keep_alive.map(|it| it.timeout)).or_default().push(record);
+        by_timeout.entry(keep_alive.map(|keep_alive| keep_alive.timeout)).or_default().push(record);
     }
     by_timeout.values().flat_map(|leases| leases.chunks(BATCH)).map(<[_]>::to_vec).collect()
 }
@@ -370,6 +384,7 @@ async fn renew_batch(
         // A panic of the backend must not end the task, which renews every lease of the locker.
         batch.iter().for_each(|record| record.renewal_failed(runtime.now()));
     }
+
     let mut schedule = shared.schedule.lock();
     for record in batch {
         schedule.update(record.id());

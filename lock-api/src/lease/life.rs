@@ -105,6 +105,7 @@ impl Life {
         if !matches!(self.phase, Phase::Registered) {
             return;
         }
+
         let renewal = self.terms.keep_alive.map(|keep_alive| Renewing {
             next: self.renewal_due(grant.since, keep_alive.interval.mul_f64(1.0 - early())),
             in_flight: false,
@@ -125,7 +126,8 @@ impl Life {
         let valid_until = self.certain_end(since, ttl);
         if let Phase::Held(holding) = &mut self.phase {
             if valid_until > holding.valid_until {
-                (holding.valid_until, holding.since) = (valid_until, since);
+                holding.valid_until = valid_until;
+                holding.since = since;
             }
             holding.warned = false;
         }
@@ -137,6 +139,7 @@ impl Life {
     pub(crate) fn clock_stepped(&mut self, by: Duration, seen: Timestamp) {
         let before = self.stepped.map_or(Duration::ZERO, |(_, before)| before);
         self.stepped = Some((seen, before.saturating_add(by)));
+
         if let Phase::Held(holding) = &mut self.phase
             && holding.since < seen
         {
@@ -159,7 +162,8 @@ impl Life {
         self.step_after(since).map_or(planned, |(seen, by)| brought_forward(planned, by, seen))
     }
 
-    /// The steps that the answer to a request may not reflect, which was sent at `since`.
+    /// The clock steps that were seen after a request was sent at `since`. Its answer may not
+    /// reflect them.
     fn step_after(&self, since: Timestamp) -> Option<(Timestamp, Duration)> {
         self.stepped.filter(|(seen, _)| since < *seen)
     }
@@ -173,6 +177,7 @@ impl Life {
         let until = keep_alive.max_lifetime.map_or(Timestamp::MAX, |life| now + life);
         // Counted from the last grant or extension, because little of the lease may be left.
         let next = self.renewal_due(since, keep_alive.interval).max(now);
+
         let Phase::Held(holding) = &mut self.phase else { return };
         if let Some(renewal) = &mut holding.renewal {
             if renewal.until <= now {
@@ -235,8 +240,10 @@ impl Life {
         let Phase::Held(holding) = &mut self.phase else {
             return Due::default();
         };
+
         let expiring = !holding.warned && now >= holding.valid_until.before(expiring_before);
         holding.warned |= expiring;
+
         holding.renewal.take_if(|renewal| now >= renewal.until);
         let early = keep_alive.map_or(Duration::ZERO, |keep_alive| keep_alive.max_lead());
         let renew = holding.renewal.as_mut().is_some_and(|renewal| {
@@ -245,6 +252,7 @@ impl Life {
             renewal.in_flight |= due;
             first
         });
+
         Due { renew, expiring, lost: false }
     }
 
@@ -262,12 +270,16 @@ impl Life {
         let Phase::Held(holding) = &self.phase else {
             return None;
         };
+
         let mut next = holding.valid_until;
         if !holding.warned {
             next = next.min(holding.valid_until.before(self.terms.expiring_before));
         }
+
         let renewal = holding.renewal.as_ref();
-        if let Some(renewal) = renewal.filter(|it| !it.in_flight && it.next < it.until) {
+        if let Some(renewal) =
+            renewal.filter(|renewal| !renewal.in_flight && renewal.next < renewal.until)
+        {
             next = next.min(renewal.next);
         }
         Some(next)
@@ -319,7 +331,8 @@ mod tests {
     }
 
     fn requested(keep_alive: Option<KeepAlive>) -> Life {
-        let (ttl, drift) = (Ttl::saturating(SECOND * 30), DriftAllowance::default());
+        let ttl = Ttl::saturating(SECOND * 30);
+        let drift = DriftAllowance::default();
         Life::new(Terms { ttl, drift, expiring_before: SECOND, keep_alive })
     }
 

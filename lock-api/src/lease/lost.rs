@@ -68,11 +68,12 @@ impl Lost {
             let Some(end) = self.record.certain_end() else {
                 return;
             };
+
             if alarm.is_none() && !self.runtime.clock().can_sleep() {
                 return;
             }
-            let set = alarm.get_or_insert_with(|| self.runtime.sleep_until(end));
-            if set.as_mut().poll(context).is_pending() {
+            let timer = alarm.get_or_insert_with(|| self.runtime.sleep_until(end));
+            if timer.as_mut().poll(context).is_pending() {
                 return;
             }
             *alarm = None;
@@ -119,6 +120,7 @@ impl Expiring {
                 let Some(at) = record.expiring_at().filter(|at| runtime.now() < *at) else {
                     return;
                 };
+
                 if runtime.clock().can_sleep() {
                     select(pin!(changed), runtime.sleep_until(at)).await;
                 } else {
@@ -126,6 +128,7 @@ impl Expiring {
                 }
             }
         });
+
         Self { background, expires: Exclusive::new(expires) }
     }
 }

@@ -290,23 +290,27 @@ impl Record {
         }
     }
 
+    /// Wakes the holders, and reports the end in the log and in metrics.
     fn notify(&self, end: End, now: Timestamp) {
         let loss = match end {
             End::Lost(loss) => Some(loss),
             End::Released => None,
         };
         let fixed_ttl = loss.and_then(|_| self.fixed_ttl());
+
         // On a program's thread the report may block in the log, so there the holders come first.
         let report = || self.holding.end(self.lost_key(), loss, fixed_ttl, now);
         let never_blocks = is_on_background_thread();
         if never_blocks {
             report();
         }
+
         if loss.is_some() {
             let tokens = [&self.lost, &self.any_lost].into_iter().filter_map(OnceLock::get);
             tokens.for_each(CancellationToken::cancel);
         }
         self.changed.notify_waiters();
+
         if !never_blocks {
             report();
         }

@@ -16,24 +16,29 @@ use crate::{
 /// while that runs.
 pub(super) const BATCH: usize = 512;
 
-/// How long the backend may take to say whether leases are still held, the same for one that
-/// detects silence, and the pause before it is asked again.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
-const IF_IT_DETECTS_SILENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(200);
+/// How long the backend may take to confirm that leases are still held.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The same for a backend that detects a silent server by itself.
+const LONG_CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The pause before a confirmation without an answer is repeated.
+const CONFIRM_PAUSE: Duration = Duration::from_millis(200);
 
 /// Renews these leases, whose tries all have the same timeout, and writes the answers into their
 /// records.
 pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: &[Arc<Record>]) {
     let keep_alive = leases.first().and_then(|lease| lease.terms().keep_alive);
-    let timeout = keep_alive.map_or(Duration::ZERO, |it| it.timeout);
+    let timeout = keep_alive.map_or(Duration::ZERO, |keep_alive| keep_alive.timeout);
+
     let since = runtime.now();
     let answers = ask(backend, runtime, leases, |lease| lease.terms().ttl, timeout).await;
+
     let now = runtime.now();
     for (lease, answer) in leases.iter().zip(answers) {
         let renewal = match answer {
             Answer::Held => {
-                // Its holder may have seen it end, so an answer after that revives nothing.
+                // A late answer revives no lease, since the holder may have seen it run out.
                 lease.tick_loss(now);
                 lease.renewed(since);
                 Renewal::Renewed
@@ -42,7 +47,8 @@ pub(super) async fn renew(backend: &dyn LockBackend, runtime: &Runtime, leases: 
                 lease.renewal_failed(now);
                 Renewal::Unknown
             }
-            // Its own release may have overtaken it. The answer to that shows a loss.
+            // The lease's release may have overtaken this renewal. A real loss shows in the answer
+            // to that release.
             Answer::Lost(_) if lease.ended() == Some(End::Released) => continue,
             Answer::Lost(key) => {
                 lease.lose_on(key, Loss::Refused, now);
@@ -60,28 +66,30 @@ pub(super) async fn confirm(
     mut leases: Vec<Arc<Record>>,
     detects_silence: bool,
 ) {
-    let timeout = if detects_silence { IF_IT_DETECTS_SILENCE } else { ANSWERED_WITHIN };
+    let timeout = if detects_silence { LONG_CONFIRM_TIMEOUT } else { CONFIRM_TIMEOUT };
     loop {
         leases.retain(|lease| lease.ended().is_none());
-        let mut open = Vec::new();
-        for some in leases.chunks(BATCH) {
-            let asking = ask(&*backend, runtime, some, |_| Ttl::MIN, timeout);
+        let mut unanswered = Vec::new();
+        for batch in leases.chunks(BATCH) {
+            let asking = ask(&*backend, runtime, batch, |_| Ttl::MIN, timeout);
             // A panic of the backend must not end the task that renews every lease of the locker.
             let answers = AssertUnwindSafe(asking).catch_unwind().await;
-            let answers = answers.unwrap_or_else(|_| vec![Answer::Unknown; some.len()]);
-            for (lease, answer) in some.iter().zip(answers) {
+            let answers = answers.unwrap_or_else(|_| vec![Answer::Unknown; batch.len()]);
+
+            for (lease, answer) in batch.iter().zip(answers) {
                 match answer {
                     Answer::Held => {}
-                    Answer::Unknown => open.push(Arc::clone(lease)),
+                    Answer::Unknown => unanswered.push(Arc::clone(lease)),
                     Answer::Lost(key) => lease.lose_on(key, Loss::Refused, runtime.now()),
                 }
             }
         }
-        if open.is_empty() {
+
+        if unanswered.is_empty() {
             return;
         }
-        leases = open;
-        runtime.sleep(PAUSE).await;
+        leases = unanswered;
+        runtime.sleep(CONFIRM_PAUSE).await;
     }
 }
 
@@ -112,11 +120,13 @@ async fn ask<'a>(
     ttl: impl Fn(&Record) -> Ttl,
     timeout: Duration,
 ) -> Vec<Answer<'a>> {
-    let of_each = leases.iter().flat_map(|lease| {
-        let (id, ttl) = (lease.id(), ttl(lease));
+    let requests = leases.iter().flat_map(|lease| {
+        let id = lease.id();
+        let ttl = ttl(lease);
         lease.keys().iter().map(move |key| ExtendRequest { key: key.clone(), id, ttl })
     });
-    let answers = extend_all(backend, runtime, &of_each.collect::<Vec<_>>(), timeout).await;
+    let answers = extend_all(backend, runtime, &requests.collect::<Vec<_>>(), timeout).await;
+
     let mut answers = answers.into_iter();
     let each = leases.iter().map(|lease| {
         let each = lease.keys().iter().map(|key| {
@@ -143,6 +153,7 @@ pub(crate) async fn extend_all(
     // arrive.
     let extending = extend(backend, requests, since + timeout * 7 / 8);
     let answers = timeout_at(runtime.clock(), since + timeout, extending).await;
+
     let mut answers = answers.unwrap_or_default();
     // An answer that the backend left out counts as no answer.
     answers.resize_with(requests.len(), || Err(Error::no_answer("extend", timeout)));
@@ -157,6 +168,7 @@ async fn extend(
     if let Some(batch) = backend.batch() {
         return batch.extend_many(requests, deadline).await;
     }
+
     let clock = backend.runtime().clock();
     let timeout = deadline.since(clock.now());
     let each = requests.iter().map(async |lease| {
@@ -232,7 +244,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_backend_that_panics_at_a_confirmation_is_asked_again() {
-        let (runtime, ttl, drift) = (Runtime::tokio(), Ttl::MAX, DriftAllowance::default());
+        let runtime = Runtime::tokio();
+        let ttl = Ttl::MAX;
+        let drift = DriftAllowance::default();
         let request = AcquireRequest::new(LockKey::new("k").unwrap(), runtime.lease_id(), ttl);
         let terms = Terms { ttl, drift, expiring_before: Duration::ZERO, keep_alive: None };
         let lease = Arc::new(Record::new(request, terms, None, 1));

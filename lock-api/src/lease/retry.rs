@@ -1,4 +1,4 @@
-//! Jobs that failed and are tried again.
+//! Releases that failed and are tried again.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -6,56 +6,56 @@ use crate::{Backoff, Timestamp};
 
 const PAUSES: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(2));
 
-/// Jobs that wait for their next try. They share one pause, because the cause is not a single job:
-/// the backend can't be reached. The pauses grow until it answers again.
+/// Releases that wait for their next try. They share one pause, because the cause is not a single
+/// release: the backend can't be reached. The pauses grow until it answers again.
 #[derive(Debug)]
 pub(super) struct Retries<T> {
-    jobs: VecDeque<T>,
-    /// When the jobs are tried again.
+    releases: VecDeque<T>,
+    /// When the releases are tried again.
     at: Timestamp,
     /// How many pauses there were since the backend last answered.
     pauses: u32,
 }
 
 impl<T> Retries<T> {
-    pub(super) fn push(&mut self, job: T, now: Timestamp) {
+    pub(super) fn push(&mut self, release: T, now: Timestamp) {
         if now >= self.at {
             self.at = now + PAUSES.longest_delay(self.pauses);
             self.pauses = self.pauses.saturating_add(1);
         }
-        self.jobs.push_back(job);
+        self.releases.push_back(release);
     }
 
-    /// Makes the next pause short again, because the backend answered a job.
+    /// Makes the next pause short again, because the backend answered a release.
     pub(super) fn answered(&mut self) {
-        // Not if other jobs still wait: then a part of the backend can't be reached.
-        if self.jobs.is_empty() {
+        // Not if other releases still wait: then a part of the backend can't be reached.
+        if self.releases.is_empty() {
             self.pauses = 0;
         }
     }
 
-    /// A job, if the pause is over. The clock is read only if there are jobs.
+    /// A release, if the pause is over. The clock is read only if there are releases.
     pub(super) fn next(&mut self, now: impl FnOnce() -> Timestamp) -> Option<T> {
-        if self.jobs.is_empty() || now() < self.at { None } else { self.jobs.pop_front() }
+        if self.releases.is_empty() || now() < self.at { None } else { self.releases.pop_front() }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.jobs.iter()
+        self.releases.iter()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.jobs.len()
+        self.releases.len()
     }
 
     /// When the next try is; `None` if there is none to come.
     pub(super) fn due(&self) -> Option<Timestamp> {
-        (!self.jobs.is_empty()).then_some(self.at)
+        (!self.releases.is_empty()).then_some(self.at)
     }
 }
 
 impl<T> Default for Retries<T> {
     fn default() -> Self {
-        Self { jobs: VecDeque::new(), at: Timestamp::ORIGIN, pauses: 0 }
+        Self { releases: VecDeque::new(), at: Timestamp::ORIGIN, pauses: 0 }
     }
 }
 
@@ -69,7 +69,8 @@ mod tests {
 
     #[test]
     fn what_fails_together_is_tried_again_together_and_ever_more_slowly() {
-        let (mut retries, mut now) = (Retries::default(), Timestamp::ORIGIN + LONGEST_PAUSE);
+        let mut retries = Retries::default();
+        let mut now = Timestamp::ORIGIN + LONGEST_PAUSE;
         let mut pauses = Vec::new();
         retries.push('a', now);
         retries.push('b', now);

@@ -18,10 +18,10 @@ use crate::{Runtime, Timestamp, mutex::Mutex};
 /// for example as a `static` in tests. The task then ends with that executor, and the task on
 /// another one continues its work.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Worker(Arc<Turns>);
+pub(crate) struct Worker(Arc<Shared>);
 
 #[derive(Debug, Default)]
-struct Turns {
+struct Shared {
     working: AtomicBool,
     ended: Notify,
     /// The executors that have a task.
@@ -52,6 +52,7 @@ impl Worker {
         if self.0.latest.load(Ordering::Acquire) == known {
             return;
         }
+
         let mut executors = self.0.executors.lock();
         let elsewhere = !executors.is_empty() && !runtime.can_spawn();
         if elsewhere || executors.contains(&executor) {
@@ -65,31 +66,32 @@ impl Worker {
         drop(executors);
         self.0.latest.store(known, Ordering::Release);
 
-        let present = Present { turns: Arc::clone(&self.0), executor };
+        let present = Present { shared: Arc::clone(&self.0), executor };
         runtime.spawn(Box::pin(async move {
-            let _turn = present.turns.turn().await;
+            let _working = present.shared.lock_work().await;
             task.await;
         }));
     }
 }
 
-impl Turns {
-    /// Waits until no other task is at work. The turn goes to whichever task runs first, because
-    /// the executor of another may be blocked.
-    async fn turn(&self) -> Turn<'_> {
+impl Shared {
+    /// Waits until no other task is at work. The work lock goes to whichever task runs first,
+    /// because the executor of another may be blocked.
+    async fn lock_work(&self) -> WorkGuard<'_> {
         loop {
             let ended = self.ended.notified();
             if !self.working.swap(true, Ordering::AcqRel) {
-                return Turn(self);
+                return WorkGuard(self);
             }
             ended.await;
         }
     }
 }
 
-struct Turn<'a>(&'a Turns);
+/// Held by the one task that is at work.
+struct WorkGuard<'a>(&'a Shared);
 
-impl Drop for Turn<'_> {
+impl Drop for WorkGuard<'_> {
     fn drop(&mut self) {
         self.0.working.store(false, Ordering::Release);
         self.0.ended.notify_waiters();
@@ -98,16 +100,17 @@ impl Drop for Turn<'_> {
 
 /// An executor's task, at work or not.
 struct Present {
-    turns: Arc<Turns>,
+    shared: Arc<Shared>,
     executor: u64,
 }
 
 impl Drop for Present {
     fn drop(&mut self) {
-        self.turns.executors.lock().retain(|other| *other != self.executor);
+        self.shared.executors.lock().retain(|other| *other != self.executor);
+
         let known = self.executor.wrapping_add(1);
         let _other =
-            self.turns.latest.compare_exchange(known, 0, Ordering::AcqRel, Ordering::Relaxed);
+            self.shared.latest.compare_exchange(known, 0, Ordering::AcqRel, Ordering::Relaxed);
     }
 }
 

@@ -106,7 +106,9 @@ impl CheckedRequest {
     async fn ask_backend(self, if_held: IfHeld) -> Result<Decision<Guard>> {
         let waits = self.waits();
         let Self { core, record, started, deadline, backoff, resumes } = self;
-        let (keys, name_in_metrics) = (record.keys(), record.name_in_metrics());
+
+        let keys = record.keys();
+        let name_in_metrics = record.name_in_metrics();
         let clock = core.runtime().clock();
         let mut reporting = Reporting {
             report: AcquisitionReport::begin(clock, keys, name_in_metrics, started, waits),
@@ -127,6 +129,7 @@ impl CheckedRequest {
                 pending.try_once().await
             }
         });
+
         let decision = match acquiring.instrument(report.span()).await {
             // After a start or a failover the server is in quarantine: for a while it grants no new
             // locks, even if nobody holds the key. The caller gets an error. If told that the key
@@ -142,6 +145,7 @@ impl CheckedRequest {
             Err(error) => Err(Box::pin(add_key_at_fault(&core, record.request(), error)).await),
             decision => decision,
         };
+
         let now = || core.runtime().now();
         match &decision {
             Ok(Ok((guard, arrived))) => report.end(*arrived, &Outcome::Granted(guard.token())),
@@ -151,6 +155,7 @@ impl CheckedRequest {
             }
             Err(error) => report.end(now(), &Outcome::Failed(error)),
         }
+
         decision.map(|decision| decision.map(|(guard, _arrived)| guard))
     }
 }

@@ -148,6 +148,7 @@ impl Locker {
             if core.closing.has_begun() {
                 return Err(closed(Effect::None).with_operation("health"));
             }
+
             let checking = core.backend().check_health();
             let checked = core.within(core.config().op_timeout(), "health", checking).await;
             checked.map_err(|error| error.with_effect(Effect::None))
@@ -170,6 +171,7 @@ impl Locker {
         Box::pin(async move {
             let admin = self.admin("this backend can't revoke");
             let admin = admin.map_err(|error| error.with_key(&key))?;
+
             let revoked = self.send("revoke", only(&key), admin.revoke(&key)).await;
             revoked.inspect(|revoked| observe::revoked(&key, *revoked))
         })
@@ -178,7 +180,9 @@ impl Locker {
     fn list_boxed(self, prefix: String) -> BoxFuture<'static, Result<Vec<ListedKey>>> {
         Box::pin(async move {
             let first = ListRequest::new(prefix)?.page_size(ListRequest::MAX_PAGE)?;
-            let (mut found, mut request) = (BTreeMap::new(), first.clone());
+            let mut found = BTreeMap::new();
+            let mut request = first.clone();
+
             loop {
                 let KeyPage { keys, next } = self.list_page(&request).await?;
                 found.extend(keys.into_iter().map(|listed| (listed.key, listed.state)));
@@ -187,6 +191,7 @@ impl Locker {
                     None => break,
                 }
             }
+
             let listed = found.into_iter();
             Ok(listed.map(|(key, state)| ListedKey { key, state }).collect())
         })
@@ -210,8 +215,8 @@ impl Locker {
         self.core.within_op_timeout(operation, call).await
     }
 
-    fn admin(&self, or: &'static str) -> Result<&dyn AdminBackend> {
-        self.core.backend().admin().ok_or_else(|| Error::unsupported(or))
+    fn admin(&self, if_unsupported: &'static str) -> Result<&dyn AdminBackend> {
+        self.core.backend().admin().ok_or_else(|| Error::unsupported(if_unsupported))
     }
 }
 

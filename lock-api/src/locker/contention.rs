@@ -21,8 +21,8 @@ const NAMED_HOLDERS: usize = 5;
 
 impl Conflict {
     pub(super) fn of(request: &AcquireRequest, held: Held) -> Self {
-        let only = request.keys().len() == 1;
-        Self { key: only.then(|| request.key().clone()), held }
+        let has_one_key = request.keys().len() == 1;
+        Self { key: has_one_key.then(|| request.key().clone()), held }
     }
 
     /// Finds out which of several keys was held. If none of them is held any more, `key` stays
@@ -31,7 +31,8 @@ impl Conflict {
         if self.key.is_some() {
             return self;
         }
-        let states = look(core, request).await.into_iter();
+
+        let states = inspect_each(core, request).await.into_iter();
         let mut found = states.filter_map(|(key, state)| {
             Some(Self { key: Some(key.clone()), held: held_by(&state.ok()?, request)? })
         });
@@ -47,12 +48,13 @@ impl Conflict {
             (true, None) => "timed out waiting for the keys: one or another of them was held",
             (false, None) => "one of the keys was held, or others waited for it",
         };
+
         let own = core.config().holder();
-        let same = |other: &Holder| {
+        let is_this_process = |other: &Holder| {
             other.host().is_some() && (other.host(), other.pid()) == (own.host(), own.pid())
         };
         let by_whom = match &key {
-            Some(_) if held.holders.iter().any(same) => {
+            Some(_) if held.holders.iter().any(is_this_process) => {
                 ": by this very process, or by an earlier process with the same host and id. That may be another task, a \
                  minimum hold after its release, or the caller of this code (what a caller holds is taken again in a \
                  `Locker::reentrant` scope)"
@@ -62,6 +64,7 @@ impl Conflict {
             }
             _ => "",
         };
+
         let error = Error::new(ErrorKind::Contended, Effect::None, format!("{what}{by_whom}"));
         let error = error.with_operation("acquire").with_held(held);
         match key {
@@ -83,6 +86,7 @@ pub(super) fn quarantine_error(key: &LockKey, held: Held) -> Error {
             names.join(", ")
         )
     };
+
     let error = Error::new(ErrorKind::Unavailable, Effect::None, message);
     error.with_operation("acquire").with_key(key).with_held(held)
 }
@@ -94,19 +98,20 @@ pub(super) async fn add_key_at_fault(core: &Core, request: &AcquireRequest, erro
     if request.keys().len() == 1 || !is_about_one_key {
         return error;
     }
-    let states = look(core, request).await;
-    let about = |state: &Result<KeyState>| match state {
-        Ok(state) => state.leases.iter().any(|lease| differ(lease.mode, request.mode())),
-        Err(its) => its.kind() == error.kind(),
+
+    let states = inspect_each(core, request).await;
+    let is_at_fault = |state: &Result<KeyState>| match state {
+        Ok(state) => state.leases.iter().any(|lease| limits_differ(lease.mode, request.mode())),
+        Err(of_key) => of_key.kind() == error.kind(),
     };
-    match states.iter().find(|(_, state)| about(state)) {
+    match states.iter().find(|(_, state)| is_at_fault(state)) {
         Some((key, _)) => error.with_key(key),
         None => error,
     }
 }
 
 /// Whether both modes have a finite limit, and the limits differ.
-fn differ(one: Mode, other: Mode) -> bool {
+fn limits_differ(one: Mode, other: Mode) -> bool {
     match (one, other) {
         (Mode::Shared { limit: one }, Mode::Shared { limit: other }) => {
             one.get().zip(other.get()).is_some_and(|(one, other)| one != other)
@@ -116,7 +121,7 @@ fn differ(one: Mode, other: Mode) -> bool {
 }
 
 /// Reads the state of each key. The result is empty if that takes too long.
-async fn look<'a>(
+async fn inspect_each<'a>(
     core: &Core,
     request: &'a AcquireRequest,
 ) -> Vec<(&'a LockKey, Result<KeyState>)> {
@@ -134,6 +139,7 @@ fn held_by(state: &KeyState, request: &AcquireRequest) -> Option<Held> {
     } else {
         return None;
     };
+
     let holders = state.leases.iter().map(|lease| &lease.holder);
     let named = holders.filter(|holder| **holder != Holder::anonymous());
     Some(Held {
@@ -143,9 +149,11 @@ fn held_by(state: &KeyState, request: &AcquireRequest) -> Option<Held> {
     })
 }
 
+/// Whether these leases leave room for the request.
 fn admits(leases: &[LeaseInfo], request: &AcquireRequest) -> bool {
     let Mode::Shared { limit } = request.mode() else { return leases.is_empty() };
-    let taken = leases.iter().fold(request.permits(), |sum, it| sum.saturating_add(it.permits));
+    let taken =
+        leases.iter().fold(request.permits(), |sum, lease| sum.saturating_add(lease.permits));
     leases.iter().all(|lease| !lease.mode.is_exclusive())
         && limit.get().is_none_or(|limit| taken <= limit)
 }

@@ -8,7 +8,7 @@ use crate::{
     lease::{
         Background,
         keeper::Keeper,
-        reaper::{Job, Reaper, Unanswered},
+        reaper::{PendingRelease, Reaper, Unanswered},
         record::Record,
     },
     observe,
@@ -40,6 +40,7 @@ impl Core {
         observe::describe();
         let capabilities = backend.capabilities();
         config.compare_with(&capabilities);
+
         Self {
             keeper: Keeper::default(),
             reaper: Reaper::default(),
@@ -76,19 +77,23 @@ impl Core {
     /// Releases a lease that nobody holds, in the background: no caller got it, or a shutdown ended
     /// it.
     pub(super) fn release_orphaned(&self, lease: &Record) {
-        let (never_valid, tried) = (Timestamp::ORIGIN, false);
+        let never_valid = Timestamp::ORIGIN;
+        let tried = false;
         self.release_later(lease, never_valid, tried);
     }
 
     /// Releases a lease in the background. `valid_until` is what the lease had, or the clock's
     /// origin if nobody held it. `tried`: a release may have been sent before.
     pub(super) fn release_later(&self, lease: &Record, valid_until: Timestamp, tried: bool) {
-        let (op_timeout, ttl) = (self.config.op_timeout(), lease.longest_ttl());
+        let op_timeout = self.config.op_timeout();
+        let ttl = lease.longest_ttl();
         let timeout = if self.detects_silence { ttl + op_timeout } else { op_timeout };
-        // A request that was sent may take effect late.
+        // An acquire that was sent may take effect late, so its lease may end later than a ttl from
+        // now.
         let until = self.runtime.now() + ttl + op_timeout;
+
         let keys = lease.keys().into();
-        let job = Job {
+        let release = PendingRelease {
             backend: Arc::clone(&self.backend),
             id: lease.id(),
             timeout,
@@ -99,13 +104,15 @@ impl Core {
             keys,
             started: None,
         };
-        self.reaper.hand_over(job, &self.runtime);
+
+        self.reaper.hand_over(release, &self.runtime);
         self.resume();
     }
 
     /// How long one try may take for a lease of `ttl`, if its caller waits until `deadline`.
     pub(super) fn try_timeout(&self, ttl: Ttl, deadline: Option<Timestamp>) -> Duration {
-        let left = deadline.filter(|_| self.detects_silence).map(|it| it.since(self.runtime.now()));
+        let left =
+            deadline.filter(|_| self.detects_silence).map(|end| end.since(self.runtime.now()));
         let timeout = left.unwrap_or_default().saturating_add(self.config.op_timeout_for(ttl));
         timeout.max(self.config.min_try_timeout)
     }
@@ -135,6 +142,7 @@ impl Core {
         if let Some(connecting) = self.backend.first_connection() {
             connecting.await;
         }
+
         let extra_time = self.config.op_timeout().min(timeout);
         match self.runtime.answer_within(timeout, extra_time, future).await {
             Some(result) => result.map_err(|error| error.with_operation(operation)),
@@ -148,12 +156,14 @@ impl Drop for Core {
     /// the mock is dropped here, unless the test keeps it. Any other backend is dropped with the
     /// locker too, unless releases are left to send.
     fn drop(&mut self) {
-        // This may be the end of `main`, and not every system lets the main thread wait after that.
+        // This drop may be the end of `main`, after which not every system lets its thread wait.
         self.runtime.wait_for_errands();
+
         if !self.runtime.is_for_mocks() {
             return;
         }
         self.reaper.finish(&self.runtime);
+
         // A task on another thread may be using the backend at this moment.
         for _ in 0..MOST_YIELDS {
             if Arc::strong_count(&self.backend) == 1 {
@@ -166,8 +176,8 @@ impl Drop for Core {
 
 impl Background for Core {
     fn resume(&self) {
-        let run = self.keeper.is_running() && self.reaper.is_running();
-        if !run && self.runtime.can_spawn() {
+        let are_running = self.keeper.is_running() && self.reaper.is_running();
+        if !are_running && self.runtime.can_spawn() {
             self.start();
         }
     }

@@ -21,7 +21,8 @@ impl Lease {
                     "exclusive, or a read lock already: a permit of a semaphore can't become one";
                 return Err(self.refused(Error::invalid("mode", value, bound)));
             }
-            self.lessen(|backend, key, id| backend.downgrade(key, id)).await
+
+            self.reduce(|backend, key, id| backend.downgrade(key, id)).await
         })
     }
 
@@ -33,15 +34,17 @@ impl Lease {
                 let bound = format!("at least 1, and at most the {held} that are held");
                 return Err(self.refused(Error::invalid("permits", permits, bound)));
             }
+
             // A lease with all permits of a resizable semaphore has all backend permits, also those
             // that their division by the limit leaves over. `permits * per_permit` would give the
             // latter back.
             if permits == held {
-                let held = self.record.is_valid(self.core.runtime().now());
-                return Ok(if held { Downgrade::Downgraded } else { Downgrade::Lost });
+                let is_valid = self.record.is_valid(self.core.runtime().now());
+                return Ok(if is_valid { Downgrade::Downgraded } else { Downgrade::Lost });
             }
+
             let kept =
-                self.lessen(|backend, key, id| backend.keep_permits(key, id, permits * per_permit));
+                self.reduce(|backend, key, id| backend.keep_permits(key, id, permits * per_permit));
             let kept = kept.await?;
             if kept == Downgrade::Downgraded {
                 self.record.keep_permits(permits);
@@ -55,7 +58,7 @@ impl Lease {
     }
 
     /// Sends `ask` for each key. The lease is lost if any answer is [`Downgrade::Lost`].
-    async fn lessen(
+    async fn reduce(
         &self,
         ask: impl for<'a> Fn(
             &'a dyn DowngradeBackend,
@@ -69,17 +72,20 @@ impl Lease {
         let Some(backend) = core.backend().downgrader() else {
             return Err(Error::unsupported("this backend can't downgrade").with_key(self.key()));
         };
+
         let now = || core.runtime().now();
         core.start();
         record.tick_loss(now());
         if !record.is_valid(now()) {
             return Ok(Downgrade::Lost);
         }
+
         let each = record.keys().iter().map(async |key| {
             let asked = core.within_op_timeout("downgrade", ask(backend, key, record.id()));
             (key, asked.await.map_err(|error| error.with_key_if_missing(key)))
         });
         let answers = join_all(each).await;
+
         let lost = |(_, answer): &&(_, _)| matches!(answer, Ok(Downgrade::Lost));
         if let Some((key, _)) = answers.iter().find(lost) {
             record.lose_on(key, Loss::Refused, now());
@@ -87,6 +93,7 @@ impl Lease {
             return Ok(Downgrade::Lost);
         }
         answers.into_iter().try_for_each(|(_, answer)| answer.map(drop))?;
+
         record.downgraded();
         Ok(if record.is_valid(now()) { Downgrade::Downgraded } else { Downgrade::Lost })
     }

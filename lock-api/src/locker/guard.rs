@@ -155,21 +155,26 @@ impl<B: ?Sized> Guard<B> {
 impl Guard {
     fn finish_boxed(self) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
-            let (core, record) = (Arc::clone(&self.lease.core), Arc::clone(&self.lease.record));
-            let (valid_until, was_valid) = (self.valid_until(), self.is_valid());
-            // A repeated release, or one that a part of a quorum answers, may not show such an end.
+            let core = Arc::clone(&self.lease.core);
+            let record = Arc::clone(&self.lease.record);
+            let valid_until = self.valid_until();
+            let was_valid = self.is_valid();
+            // The backend may answer `Released` for a lease that was over: to a repeated release,
+            // or if only a part of a quorum answers.
             let was_over = !was_valid && record.is_certainly_over();
             let ran_out_meanwhile = || core.runtime().now() >= valid_until;
+
             let was_held = match self.send_release().await {
                 Ok(Release::Released) => !was_over,
                 _ if record.has_missed_key() => false,
                 Ok(Release::NotHeld) => was_valid && ran_out_meanwhile(),
                 Err(_) => was_valid,
             };
+
             let outcome = if was_held { Release::Released } else { Release::NotHeld };
             outcome.or_lost().map_err(|mut error| {
                 // The keeper may not have noticed the end yet.
-                let ran_out = !was_valid && record.loss().is_none_or(|it| it == Loss::Expired);
+                let ran_out = !was_valid && record.loss().is_none_or(|loss| loss == Loss::Expired);
                 if let Some(ttl) = record.fixed_ttl().filter(|_| ran_out) {
                     let message =
                         format!("{}: {}", error.message(), Loss::Expired.explain(Some(ttl)));
@@ -187,18 +192,25 @@ impl Guard {
     async fn send_release(self) -> Result<Release> {
         let core = Arc::clone(&self.lease.core);
         core.start();
+
         let pending = core.reaper.count_as_pending();
         // Declared after `pending`, and so dropped first: the reaper gets an unfinished release
         // before `pending` stops counting it.
         let mut guard = self;
         let valid_until = guard.stop();
         guard.release_tried = Some(valid_until);
-        let (record, timeout) = (&guard.lease.record, core.config().op_timeout());
-        let (keys, id) = (record.keys(), record.id());
+
+        let record = &guard.lease.record;
+        let timeout = core.config().op_timeout();
+        let extra_time = timeout;
+        let keys = record.keys();
+        let id = record.id();
         let missed = || guard.miss_key();
         let released =
-            release_all(core.backend(), core.runtime(), keys, id, timeout, timeout, missed).await;
+            release_all(core.backend(), core.runtime(), keys, id, timeout, extra_time, missed)
+                .await;
         guard.needs_release = released.as_ref().is_err_and(Error::is_retryable);
+
         let key = guard.key();
         if released.is_err() && !guard.needs_release {
             pending.note_unconfirmed();
@@ -210,6 +222,7 @@ impl Guard {
         {
             observe::over_before_released(key);
         }
+
         let released =
             released.map_err(|error| error.with_operation("release").with_key_if_missing(key));
         observe::report_error("release", Some(key), released)

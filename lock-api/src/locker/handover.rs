@@ -65,20 +65,22 @@ impl Guard {
     }
 
     async fn detach_from_backend(&self) -> Result<()> {
-        let (core, record) = (&self.core, &self.record);
+        let core = &self.core;
+        let record = &self.record;
         check_movable(record.request())?;
         if record.is_shared() {
             return Err(not_exclusive());
         }
         let backend = handover_of(core.backend())?;
         if self.loss().is_some() {
-            return Err(over());
+            return Err(lease_is_over());
         }
+
         let ttl = record.terms().ttl;
         let detaching = backend.detach(self.key(), self.id(), ttl);
         match core.within(core.config().op_timeout_for(ttl), "detach", detaching).await? {
             Extension::Extended => Ok(()),
-            Extension::Lost => Err(over()),
+            Extension::Lost => Err(lease_is_over()),
         }
     }
 
@@ -86,11 +88,12 @@ impl Guard {
         let held = self.core.runtime().now().since(self.record.granted_by());
         let hold = self.minimum_hold().saturating_sub(held);
         let handover = Handover::new(self.key().clone(), self.id(), hold);
-        if self.disown() { Ok(handover) } else { Err(over()) }
+
+        if self.disown() { Ok(handover) } else { Err(lease_is_over()) }
     }
 }
 
-fn over() -> Error {
+fn lease_is_over() -> Error {
     let message = "the lease was over before it could be handed over";
     Error::new(ErrorKind::LeaseLost, Effect::None, message)
 }
@@ -121,7 +124,8 @@ pub(super) async fn resume(
     deadline: Timestamp,
     policy: Backoff,
 ) -> Result<Grant> {
-    let (backend, runtime) = (handover_of(core.backend())?, core.runtime());
+    let backend = handover_of(core.backend())?;
+    let runtime = core.runtime();
     let try_once = || async {
         let timeout = core.try_timeout(request.to().ttl(), Some(deadline));
         match core.within(timeout, "resume", backend.resume(request)).await? {
@@ -129,6 +133,7 @@ pub(super) async fn resume(
             Resume::Lost => Err(stale()),
         }
     };
+
     let Tries { last, unsure } =
         try_until(runtime, deadline, &policy, pending::<()>, try_once).await;
     match last {

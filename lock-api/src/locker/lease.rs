@@ -217,10 +217,12 @@ impl Lease {
             let ttl = self.core.config().checked_ttl(ttl)?;
             let since = self.core.runtime().now();
             self.core.start();
+
             self.record.tick_loss(since);
             if !self.record.is_valid(since) {
                 return Ok(Extension::Lost);
             }
+
             self.record.extending(ttl);
             let answers = self.extend_keys(ttl).await;
             let lost = |(_, answer): &&(_, _)| matches!(answer, Ok(Extension::Lost));
@@ -230,6 +232,7 @@ impl Lease {
                 return Ok(Extension::Lost);
             }
             answers.into_iter().try_for_each(|(_, answer)| answer.map(drop))?;
+
             self.record.extended(since, ttl);
             self.core.keeper.reschedule(self.id());
             let still_valid = self.record.is_valid(self.core.runtime().now());
@@ -239,8 +242,11 @@ impl Lease {
 
     /// Extends all keys at once. One after the other, the last key could be extended too late.
     async fn extend_keys(&self, ttl: Ttl) -> Vec<(&LockKey, Result<Extension>)> {
-        let (core, id, keys) = (&self.core, self.id(), self.keys());
+        let core = &self.core;
+        let id = self.id();
+        let keys = self.keys();
         let timeout = core.config().op_timeout_for(ttl);
+
         let answers = match keys {
             [key] => {
                 let extending = core.backend().extend(key, id, ttl);
@@ -252,11 +258,12 @@ impl Lease {
                 extend_all(core.backend(), core.runtime(), &each, timeout).await
             }
         };
-        let seen = |(key, answer): (_, Result<_>)| {
+
+        let report = |(key, answer): (_, Result<_>)| {
             let answer = answer.map_err(|error| error.with_key_if_missing(key));
             (key, observe::report_error("extend", Some(key), answer))
         };
-        keys.iter().zip(answers).map(seen).collect()
+        keys.iter().zip(answers).map(report).collect()
     }
 }
 

@@ -24,9 +24,10 @@ impl Core {
         &'a self,
         request: &'a AcquireRequest,
     ) -> BoxFuture<'a, Result<TryAcquire>> {
-        let (keys, try_once) =
-            (Keys::These(request.keys()), || self.backend().try_acquire(request));
+        let keys = Keys::These(request.keys());
+        let try_once = || self.backend().try_acquire(request);
         let Some(earlier) = self.earlier(keys) else { return self.send_behind(keys, try_once()) };
+
         let trying = async move {
             let effect = match try_once().await {
                 Ok(TryAcquire::Held(held)) if held.reason != ContentionReason::Quarantine => {
@@ -35,6 +36,7 @@ impl Core {
                 Err(error) if error.kind() == ErrorKind::LimitMismatch => error.effect(),
                 answer => return answer,
             };
+
             self.wait_for(earlier, self.config().op_timeout_for(request.ttl())).await;
             // A copy of the first try that had no answer may still take effect.
             let unsure = |error: Error| match effect {
@@ -43,6 +45,7 @@ impl Core {
             };
             try_once().await.map_err(unsure)
         };
+
         self.send_behind(keys, trying.boxed())
     }
 
@@ -51,15 +54,18 @@ impl Core {
     pub(super) fn wait_in_order<'a>(
         &'a self,
         request: &'a AcquireRequest,
-        [began, deadline]: [Timestamp; 2],
+        began: Timestamp,
+        deadline: Timestamp,
         backoff: Option<&'a Backoff>,
     ) -> BoxFuture<'a, Result<Acquire>> {
         let waiting = match backoff {
             Some(policy) => poll_acquire_with(self.backend(), request, deadline, policy).boxed(),
             None => self.backend().acquire(request, deadline),
         };
-        // Most waits can pass a release, and get the key from it. But a short one may be over with
-        // its first answer, attempts may run out, and another limit is refused at once.
+
+        // Most waits may pass a release, since they get the key when that arrives. Three kinds may
+        // not: a short wait can end with its first answer, a backoff can run out of attempts, and a
+        // request with another limit is refused at once.
         let op_timeout = self.config().op_timeout_for(request.ttl());
         let has_limit = matches!(request.mode(), Mode::Shared { limit } if limit.get().is_some());
         if deadline.since(began) < op_timeout || backoff.is_some() || has_limit {

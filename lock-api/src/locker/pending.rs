@@ -74,10 +74,12 @@ impl<'a> PendingAcquisition<'a> {
                 Acquire::Granted(grant) => grant,
                 Acquire::TimedOut(held) => return Ok(Err(self.not_granted(held))),
             };
+
             let now = self.core.runtime().now();
             if !self.has_run_out(&grant, now) || now >= deadline {
                 return self.granted(&grant, now).map(Ok);
             }
+
             if missed == 0 {
                 tracing::warn!(key = %self.key(), "{RAN_OUT}: asking again");
             }
@@ -92,10 +94,12 @@ impl<'a> PendingAcquisition<'a> {
         deadline: Timestamp,
         backoff: Option<&Backoff>,
     ) -> Result<Acquire> {
-        let (core, request) = (self.core, self.record.request());
+        let core = self.core;
+        let request = self.record.request();
         let wait = deadline.since(self.started);
         let op_timeout = core.config().op_timeout_for(request.ttl());
-        let acquiring = core.wait_in_order(request, [self.started, deadline], backoff);
+
+        let acquiring = core.wait_in_order(request, self.started, deadline, backoff);
         let answer = pin!(core.within(wait + op_timeout, "acquire", acquiring));
         receive(&self.record, &mut self.needs_release, answer).await
     }
@@ -112,8 +116,10 @@ impl<'a> PendingAcquisition<'a> {
         &mut self,
         deadline: Timestamp,
     ) -> Result<Decision<TimedGuard>> {
+        let mut failed = 0;
         // Whether a try that had no answer may still take effect.
-        let (mut failed, mut unsure) = (0, false);
+        let mut unsure = false;
+
         loop {
             let answer = self.send_try(Some(deadline)).await;
             let kind = answer.as_ref().err().map(Error::kind);
@@ -123,8 +129,10 @@ impl<'a> PendingAcquisition<'a> {
                 Ok(TryAcquire::Held(held)) => held.reason == ContentionReason::Quarantine,
                 _ => kind == Some(ErrorKind::Unavailable),
             };
+
             unsure |= answer.is_err() && self.needs_release;
             self.needs_release = unsure;
+
             if id_is_spent {
                 self.change_id()?;
                 unsure = false;
@@ -142,7 +150,8 @@ impl<'a> PendingAcquisition<'a> {
     }
 
     async fn send_try(&mut self, deadline: Option<Timestamp>) -> Result<TryAcquire> {
-        let (core, request) = (self.core, self.record.request());
+        let core = self.core;
+        let request = self.record.request();
         let timeout = core.try_timeout(request.ttl(), deadline);
         let answer = pin!(core.within(timeout, "acquire", core.try_in_order(request)));
         receive(&self.record, &mut self.needs_release, answer).await
@@ -161,7 +170,8 @@ impl<'a> PendingAcquisition<'a> {
         deadline: Timestamp,
         backoff: Option<&Backoff>,
     ) -> Result<Decision<TimedGuard>> {
-        let (core, policy) = (self.core, backoff.copied().unwrap_or_default());
+        let core = self.core;
+        let policy = backoff.copied().unwrap_or_default();
         let resuming = pin!(handover::resume(core, request, deadline, policy));
         let grant = receive(&self.record, &mut self.needs_release, resuming).await?;
         self.decide(TryAcquire::Granted(grant))
@@ -169,13 +179,15 @@ impl<'a> PendingAcquisition<'a> {
 
     /// Gives the id up, and goes on under a new one.
     fn change_id(&mut self) -> Result<()> {
-        let (core, runtime) = (self.core, self.core.runtime());
+        let core = self.core;
+        let runtime = self.core.runtime();
         let record = Arc::new(self.record.with_id(runtime.lease_id()));
         *self = Self::register(core, record, runtime.now())?;
         Ok(())
     }
 
-    /// The pause after so many earlier ones. It ends at `deadline` at the latest.
+    /// Sleeps between two tries, the longer the more `earlier` pauses there were, but not beyond
+    /// `deadline`.
     fn pause(&self, earlier: u32, deadline: Timestamp) -> Sleep {
         let runtime = self.core.runtime();
         let end = runtime.now() + Backoff::default().delay(earlier, runtime.entropy());
@@ -224,10 +236,12 @@ impl Drop for PendingAcquisition<'_> {
         if has_guard {
             return;
         }
+
         // Makes a shutdown wait until the release below has been handed to the reaper.
         let _pending = self.needs_release.then(|| self.core.reaper.count_as_pending());
         self.core.keeper.forget(self.record.id());
         self.record.end(End::Released, self.core.runtime().now());
+
         // A backend that was never connected has sent nothing.
         if self.needs_release && self.core.backend().first_connection().is_none() {
             self.core.release_orphaned(&self.record);

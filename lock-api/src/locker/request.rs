@@ -175,11 +175,11 @@ impl<B: ?Sized, T> LockRequest<B, T> {
     /// The same request for another target.
     pub(crate) fn map_target<U>(
         self,
-        aim: impl FnOnce(Result<T>) -> Result<U>,
+        convert: impl FnOnce(Result<T>) -> Result<U>,
     ) -> LockRequest<B, U> {
         LockRequest {
             core: self.core,
-            target: aim(self.target),
+            target: convert(self.target),
             options: self.options,
             sent: Sent::not_yet(),
             backend: PhantomData,
@@ -247,10 +247,13 @@ impl<B: ?Sized, T> LockRequest<B, T> {
     ) -> Result<CheckedRequest> {
         let started = self.core.runtime().now();
         let Self { core, target, options, .. } = self;
-        let (config, target) = (core.config(), target?);
+        let config = core.config();
+        let target = target?;
+
         let deadline = started + options.effective_wait(config);
         let ttl = options.ttl.map_or(Ok(config.ttl()), |ttl| config.checked_ttl(ttl))?;
         let keep_alive = options.renewals(config, ttl, core.detects_silence);
+
         let holder = match &options.label {
             Some(label) => config.holder().clone().with_label(label)?,
             None => config.holder().clone(),
@@ -264,6 +267,7 @@ impl<B: ?Sized, T> LockRequest<B, T> {
             Some(handover) => Some(Box::new(ResumeRequest::new(handover.id(), request.clone())?)),
             None => None,
         };
+
         let terms = Terms {
             ttl,
             drift: config.drift(),
@@ -366,7 +370,7 @@ pub(super) struct CheckedRequest {
     pub(super) started: Timestamp,
     /// When the wait ends. If this is `started`, the request is tried once.
     pub(super) deadline: Timestamp,
-    /// Boxed, as the next: they are rare, and a future has several copies of this.
+    /// Boxed, as is `resumes`: both are rare, and a future has several copies of this struct.
     pub(super) backoff: Option<Box<Backoff>>,
     /// What to send instead of an acquire, if the lease is handed over.
     pub(super) resumes: Option<Box<ResumeRequest>>,

@@ -57,6 +57,7 @@ impl SeenTokens {
             // who share the key may have got greater tokens after that.
             Mode::Shared { .. } => first_sent,
         };
+
         for key in request.keys() {
             self.note(key, grant.token, earliest_grant, now).map_err(|greater| {
                 let message = format!(
@@ -83,6 +84,7 @@ impl SeenTokens {
         let mut seen = self.0.lock();
         let Generations { newer, older } = &mut *seen;
         let arrived = Seen { token, at: now };
+
         if let Some(greatest) = newer.get_mut(key) {
             if greatest.contradicts(token, earliest_grant) {
                 return Err(greatest.token);
@@ -92,12 +94,14 @@ impl SeenTokens {
             }
             return Ok(());
         }
+
         let before = older.get(key).copied();
         if let Some(greatest) =
             before.filter(|greatest| greatest.contradicts(token, earliest_grant))
         {
             return Err(greatest.token);
         }
+
         if newer.len() >= GENERATION {
             // The table is kept, so that it does not grow again step by step.
             std::mem::swap(older, newer);

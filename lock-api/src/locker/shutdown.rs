@@ -75,32 +75,40 @@ impl Locker {
     /// Waits for the guards, releases what is left, and signs off.
     async fn end_leases(&self, timeout: Duration) -> ShutdownReport {
         let core = &self.core;
+
+        // Holders may finish until shortly before the deadline.
         let deadline = core.runtime().now() + timeout;
-        let before = core.reaper.unconfirmed();
+        let unconfirmed_before = core.reaper.unconfirmed();
         let notice = deadline.before(core.config().op_timeout().min(timeout) / 2);
         timeout_at(core.runtime().clock(), notice, self.all_ended()).await;
-        let keys = self.end_the_rest();
-        if !keys.is_empty() {
+
+        let taken_away = self.end_the_rest();
+        if !taken_away.is_empty() {
             // The next holders must not start while the old ones are still about to stop.
             let stopped = core.runtime().now() + core.config().op_timeout() / 2;
             core.runtime().sleep_until(stopped).await;
         }
         self.release_the_rest();
+
         // If a pause of the machine used up the time, the releases still get some time to be
         // sent.
-        let (op, now) = (core.config().op_timeout(), core.runtime().now());
-        let end = (deadline + op).max(now + op / 2);
+        let op_timeout = core.config().op_timeout();
+        let now = core.runtime().now();
+        let end = (deadline + op_timeout).max(now + op_timeout / 2);
         self.drain(end).await;
+
         // A sign-off may have to outlast a planned failover, as when a node is drained.
-        let soon = end.min(core.runtime().now() + op * 3 / 2);
+        let sign_off_deadline = end.min(core.runtime().now() + op_timeout * 3 / 2);
         // After a fork, it is the parent's to sign off.
         if core.runtime().ready().is_ok() {
-            timeout_at(core.runtime().clock(), soon, core.backend().sign_off()).await;
+            timeout_at(core.runtime().clock(), sign_off_deadline, core.backend().sign_off()).await;
         }
+
         core.reaper.end_errands();
-        let unconfirmed = core.reaper.pending() as u64 + core.reaper.unconfirmed() - before;
+        let unconfirmed =
+            core.reaper.pending() as u64 + core.reaper.unconfirmed() - unconfirmed_before;
         ShutdownReport {
-            taken_away: keys,
+            taken_away,
             unconfirmed: usize::try_from(unconfirmed).unwrap_or(usize::MAX),
         }
     }
@@ -114,6 +122,7 @@ impl Locker {
             if leases.is_empty() {
                 return;
             }
+
             for lease in leases {
                 ended(&lease).await;
             }
@@ -122,7 +131,8 @@ impl Locker {
 
     /// Ends the leases that are still held, and returns their keys.
     fn end_the_rest(&self) -> Vec<LockKey> {
-        let (now, mut keys) = (self.core.runtime().now(), Vec::new());
+        let now = self.core.runtime().now();
+        let mut keys = Vec::new();
         for lease in self.core.keeper.leases().iter().filter(|lease| lease.has_guard()) {
             let _first = lease.end(End::Lost(Loss::Shutdown), now);
             // This includes leases that another shutdown ended.
@@ -144,11 +154,13 @@ impl Locker {
         }
     }
 
+    /// Waits for the answers to the releases, until `deadline` at the latest.
     async fn drain(&self, deadline: Timestamp) {
         let runtime = self.core.runtime();
-        // On other backends, each try ends by then anyway.
+        // Only a backend that detects silence lets a release wait for longer than `op_timeout`.
         let first_tries = runtime.now() + self.core.config().op_timeout();
         let first_tries = self.core.detects_silence.then_some(first_tries);
+
         let draining = async {
             self.all_ended().await;
             self.core.reaper.drained(runtime, first_tries).await;

@@ -36,6 +36,7 @@ impl Locker {
             Ok(TryAcquire::Held(held)) => Ok(Some(held)),
             Err(error) => Err(error.with_key_if_missing(key)),
         };
+
         if !refusal.as_ref().is_err_and(|error| error.effect() == Effect::Unknown) {
             cleanup.dismiss();
         }

@@ -87,6 +87,7 @@ pub(crate) async fn run_under<T>(
 ) -> Result<T> {
     let (stopped, release) = held.split();
     let output = unless(stopped, body).await?;
+
     // An output is kept, whatever the answer to the release is.
     log_release(&release.await);
     Ok(output)

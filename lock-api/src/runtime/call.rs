@@ -23,9 +23,9 @@ use crate::{mutex::Mutex, observe::event::Parent, this_thread};
 
 /// What the thread has to do, in this order. Spawning from another thread would take a system call
 /// for each task, even while this one is awake.
-pub(super) type Jobs = mpsc::UnboundedSender<Job>;
+pub(super) type Commands = mpsc::UnboundedSender<Command>;
 
-pub(super) enum Job {
+pub(super) enum Command {
     Spawn(BoxFuture<'static, ()>),
     Poll(Arc<dyn Due>),
 }
@@ -36,12 +36,12 @@ pub(super) trait Due: Send + Sync {
     fn poll(self: Arc<Self>) -> Option<Waker>;
 }
 
-/// A call is its task's waker: waking it puts it among the jobs of the thread.
+/// A call is its task's waker: waking it puts it among the commands of the thread.
 struct Call<T> {
     state: Mutex<State<T>>,
     is_queued: AtomicBool,
     /// Weak, since a waker that is left on the thread must not keep the thread running.
-    jobs: Weak<Jobs>,
+    commands: Weak<Commands>,
 }
 
 struct State<T> {
@@ -56,32 +56,41 @@ struct State<T> {
 /// Has `task` polled by `thread`, as [`Runtime::run`](super::Runtime::run) says.
 pub(super) async fn call<T: Send + 'static>(task: BoxFuture<'static, T>, thread: &Thread) -> T {
     let caller = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-    let (caller, parent) = (Some(caller), Parent::current());
+    let caller = Some(caller);
+    let parent = Parent::current();
     let state = Mutex::new(State { task: Some(task), output: None, caller, parent });
-    let call =
-        Arc::new(Call { state, is_queued: false.into(), jobs: Arc::downgrade(&thread.jobs) });
-    let (caller, mut is_sent) = (Caller { call, thread }, false);
+    let call = Arc::new(Call {
+        state,
+        is_queued: false.into(),
+        commands: Arc::downgrade(&thread.commands),
+    });
+
+    let caller = Caller { call, thread };
+    let mut is_sent = false;
     let output = poll_fn(|context| {
-        // Without a look at the state, which the thread is about to lock.
+        // The first poll only queues the call. It leaves the mutex to the thread, which needs it
+        // next.
         if !std::mem::replace(&mut is_sent, true) {
             caller.call.wake_by_ref();
             return Poll::Pending;
         }
+
         let mut state = caller.call.state.lock();
         if let Some(waker) = &mut state.caller {
             waker.clone_from(context.waker());
         }
         state.output.take().map_or(Poll::Pending, Poll::Ready)
     });
+
     output.await.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 impl<T: Send + 'static> Wake for Call<T> {
     fn wake(self: Arc<Self>) {
         if !self.is_queued.swap(true, Ordering::AcqRel)
-            && let Some(jobs) = self.jobs.upgrade()
+            && let Some(commands) = self.commands.upgrade()
         {
-            let _received_while_there_is_a_sender = jobs.send(Job::Poll(self));
+            let _received_while_there_is_a_sender = commands.send(Command::Poll(self));
         }
     }
 }
@@ -92,7 +101,8 @@ impl<T: Send + 'static> Due for Call<T> {
         self.is_queued.swap(false, Ordering::AcqRel);
         let waker = Waker::from(Arc::clone(&self));
         let state = &mut *self.state.lock();
-        // Taken out, so that a panic of its drop is caught too.
+
+        // The task is taken out, so that a panic of its drop is caught too.
         let mut task = state.task.take()?;
         let poll = AssertUnwindSafe(|| {
             // All calls share the budget of one task of tokio. A call that found it used up could
@@ -105,6 +115,7 @@ impl<T: Send + 'static> Due for Call<T> {
             }
             polled
         });
+
         state.output = Some(match state.parent.around(|| catch_unwind(poll)) {
             Ok(Poll::Pending) => return None,
             Ok(Poll::Ready(output)) => Ok(output),
@@ -128,8 +139,11 @@ impl<T: Send + 'static> Drop for Caller<'_, T> {
             // The task may have sockets, which this process shares with its parent.
             return std::mem::forget(Arc::clone(&self.call));
         }
+
         let mut state = self.call.state.lock();
-        let (task, output, _caller) = (state.task.take(), state.output.take(), state.caller.take());
+        let task = state.task.take();
+        let output = state.output.take();
+        let _caller = state.caller.take();
         let _parent = std::mem::take(&mut state.parent);
         drop(state);
         if task.is_none() && output.is_none() {
@@ -139,7 +153,8 @@ impl<T: Send + 'static> Drop for Caller<'_, T> {
         // Their drop may need tokio's runtime, which a thread that is ending can't enter.
         if this_thread::is_ending() {
             let dropping = Box::pin(async move { drop((task, output)) });
-            let _received_while_there_is_a_sender = self.thread.jobs.send(Job::Spawn(dropping));
+            let _received_while_there_is_a_sender =
+                self.thread.commands.send(Command::Spawn(dropping));
         } else {
             let _entered = self.thread.executor.enter();
             drop((task, output));

@@ -111,6 +111,7 @@ impl Errands {
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         *state = State { generation: state.generation + 1, ..State::default() };
         drop(state);
+
         observe::flush(timeout);
     }
 }
@@ -121,6 +122,7 @@ impl Drop for Errand {
         if state.generation != self.generation {
             return;
         }
+
         state.open -= 1;
         if state.open == 0 && state.is_awaited {
             self.errands.none_open.notify_one();

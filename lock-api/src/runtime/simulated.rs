@@ -29,7 +29,8 @@ pub(super) fn call<T: Send + 'static>(
 ) -> BoxFuture<'static, T> {
     let output = Arc::new(Mutex::new(None));
     let slot = Arc::clone(&output);
-    let called = thread.call(Box::pin(task.map(move |it| *slot.lock() = Some(it))));
+    let called = thread.call(Box::pin(task.map(move |value| *slot.lock() = Some(value))));
+
     // Without an output, the simulated process has crashed.
     Box::pin(
         called.then(move |()| {

@@ -16,12 +16,12 @@ pub(super) struct Count {
 /// A release that a guard sends itself, or that is about to be handed to the reaper. It counts as
 /// pending until this value is dropped.
 #[must_use]
-pub(crate) struct PendingRelease<'a>(&'a Count);
+pub(crate) struct CountedRelease<'a>(&'a Count);
 
 impl Count {
-    pub(super) fn count_as_pending(&self) -> PendingRelease<'_> {
+    pub(super) fn count_as_pending(&self) -> CountedRelease<'_> {
         self.elsewhere.fetch_add(1, Ordering::SeqCst);
-        PendingRelease(self)
+        CountedRelease(self)
     }
 
     pub(super) fn elsewhere(&self) -> usize {
@@ -48,14 +48,14 @@ impl Count {
     }
 }
 
-impl PendingRelease<'_> {
+impl CountedRelease<'_> {
     /// Counts this release as one that ended without an answer.
     pub(crate) fn note_unconfirmed(self) {
         self.0.note_unconfirmed();
     }
 }
 
-impl Drop for PendingRelease<'_> {
+impl Drop for CountedRelease<'_> {
     fn drop(&mut self) {
         if self.0.elsewhere.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.0.one_ended();

@@ -22,8 +22,8 @@ use futures::{
 use tokio::task::unconstrained;
 
 pub(crate) use self::{
-    count::PendingRelease,
-    releases::Job,
+    count::CountedRelease,
+    releases::PendingRelease,
     unanswered::{Earlier, Keys, Unanswered},
 };
 
@@ -61,26 +61,30 @@ impl Reaper {
         self.worker.is_running()
     }
 
-    /// Hands over an id; never blocks.
+    /// Hands over a release. This blocks only a thread that is ending, which waits for it.
     ///
     /// With a background thread, the release is polled once here. That only queues it at a server's
     /// backend, ahead of the caller's next operation, with which it may share a round trip. The
     /// task sleeps on until the release wakes it: with its answer, or else through its timeout. A
     /// thread that is ending can't set a timer, and leaves that poll to the task.
-    pub(crate) fn hand_over(&self, mut job: Job, runtime: &Runtime) {
+    pub(crate) fn hand_over(&self, mut release: PendingRelease, runtime: &Runtime) {
         let bell = &self.releases.bell;
-        let (rings, mut will_ring) = (bell.rings(), false);
+        let rings = bell.rings();
+        let mut will_ring = false;
+
         if runtime.is_background() && !this_thread::is_ending() {
-            let (mut releasing, waker) = (release(&job), Waker::from(Arc::clone(bell)));
+            let mut releasing = try_once(&release);
+            let waker = Waker::from(Arc::clone(bell));
             match releasing.poll_unpin(&mut Context::from_waker(&waker)) {
                 Poll::Ready(released) => releasing = Box::pin(ready(released)),
                 Poll::Pending => will_ring = true,
             }
-            job.started = Some(Exclusive::new(releasing));
+            release.started = Some(Exclusive::new(releasing));
         }
+
         runtime.with_errand(|errand| {
-            self.releases.push(job, errand);
-            // The answer may have come before the job was in the queue.
+            self.releases.push(release, errand);
+            // The answer may have come before the release was in the queue.
             if !will_ring || bell.rings() != rings {
                 bell.ring();
             }
@@ -102,7 +106,8 @@ impl Reaper {
         operation: BoxFuture<'_, T>,
     ) -> T {
         let new = self.releases.take_new(keys).into_iter();
-        let releasing = join_all(new.filter_map(|job| begin(runtime, job)));
+        let releasing = join_all(new.filter_map(|sending| begin(runtime, sending)));
+
         loop {
             let one_sent = self.releases.count.next_end();
             if !self.releases.is_starting(keys) {
@@ -110,6 +115,7 @@ impl Reaper {
             }
             one_sent.await;
         }
+
         match select(releasing, operation).await {
             Either::Left((_, operation)) => operation.await,
             // Releases without an answer go back to the queue, and the task sends them once more.
@@ -119,8 +125,8 @@ impl Reaper {
 
     /// Sends the releases that are left, once, and drops those that are not answered at once.
     pub(crate) fn finish(&self, runtime: &Runtime) {
-        for job in self.releases.take_all_new() {
-            let _unanswered = begin(runtime, job);
+        for sending in self.releases.take_all_new() {
+            let _unanswered = begin(runtime, sending);
         }
         self.releases.forget();
         self.end_errands();
@@ -130,11 +136,13 @@ impl Reaper {
     /// run out, one try is enough, and that is awaited only until `first_tries`.
     pub(crate) async fn drained(&self, runtime: &Runtime, first_tries: Option<Timestamp>) {
         loop {
-            let (one_ended, now) = (self.releases.count.next_end(), runtime.now());
-            if !self.releases.matter(now, first_tries.unwrap_or(Timestamp::MAX)) {
+            let one_ended = self.releases.count.next_end();
+            let now = runtime.now();
+            if !self.releases.are_worth_waiting_for(now, first_tries.unwrap_or(Timestamp::MAX)) {
                 return;
             }
-            select(pin!(one_ended), pin!(alarm(runtime, first_tries.filter(|it| now < *it)))).await;
+            select(pin!(one_ended), pin!(alarm(runtime, first_tries.filter(|end| now < *end))))
+                .await;
         }
     }
 
@@ -145,7 +153,7 @@ impl Reaper {
 
     /// Counts a release as pending until the returned value is dropped. Call this before the keeper
     /// forgets the lease, so that a shutdown misses no release.
-    pub(crate) fn count_as_pending(&self) -> PendingRelease<'_> {
+    pub(crate) fn count_as_pending(&self) -> CountedRelease<'_> {
         self.releases.count.count_as_pending()
     }
 
@@ -166,27 +174,32 @@ impl Drop for Reaper {
     }
 }
 
+/// The reaper's task. It ends when the reaper is dropped and no release is left.
 async fn run(left: Left, runtime: Runtime) {
-    let (releases, mut on_their_way) = (&left.releases, FuturesUnordered::new());
+    let releases = &left.releases;
+    let mut in_flight = FuturesUnordered::new();
+
     loop {
         // Read before the queue: if the reaper is closed, every release that was handed over is in
         // the queue by now.
         let closed = releases.is_closed();
-        while on_their_way.len() < IN_FLIGHT
-            && let Some(job) = releases.next(&runtime)
+        while in_flight.len() < IN_FLIGHT
+            && let Some(sending) = releases.next(&runtime)
         {
-            on_their_way.extend(begin(&runtime, job));
+            in_flight.extend(begin(&runtime, sending));
         }
+
         let next_tries = releases.due();
-        if closed && on_their_way.is_empty() && next_tries.is_none() {
+        if closed && in_flight.is_empty() && next_tries.is_none() {
             return;
         }
+
         // With no room for another try, there is nothing to wake for but an answer.
-        let next_tries = next_tries.filter(|_| on_their_way.len() < IN_FLIGHT);
+        let next_tries = next_tries.filter(|_| in_flight.len() < IN_FLIGHT);
         tokio::select! {
             biased;
             () = releases.bell.rung() => {}
-            Some(()) = on_their_way.next() => {}
+            Some(()) = in_flight.next() => {}
             () = alarm(&runtime, next_tries) => {}
         }
     }
@@ -210,23 +223,25 @@ impl Drop for Left {
 
 /// Polls a release at once, which sends it: the next request for the key waits until then. Returns
 /// the rest of the try, unless that is over.
-fn begin<'a>(runtime: &'a Runtime, mut job: Sending<'a>) -> Option<BoxFuture<'a, ()>> {
-    let _starting = job.starting.take();
-    let mut reaping = reap(runtime, job).boxed();
+fn begin<'a>(runtime: &'a Runtime, mut sending: Sending<'a>) -> Option<BoxFuture<'a, ()>> {
+    let _starting = sending.starting.take();
+    let mut reaping = reap(runtime, sending).boxed();
     let answered = reaping.as_mut().now_or_never();
     answered.is_none().then_some(reaping)
 }
 
 /// Sends a release once, and plans another try if that may help.
 async fn reap(runtime: &Runtime, mut sending: Sending<'_>) {
-    let Some(job) = sending.job.as_mut() else { return };
-    let mut releasing = job.started.take().unwrap_or_else(|| Exclusive::new(release(job)));
+    let Some(release) = sending.release.as_mut() else { return };
+    let mut releasing = release.started.take().unwrap_or_else(|| Exclusive::new(try_once(release)));
     let mut released = releasing.get_mut().await;
-    let Job { keys, until, tried, .. } = &*job;
+
+    let PendingRelease { keys, until, tried, .. } = &*release;
     if !tried {
         // Only the first try is reported here. `observe::reaped` reports the last.
-        released = released.map(|it| observe::report_error("release", keys.first(), it));
+        released = released.map(|answer| observe::report_error("release", keys.first(), answer));
     }
+
     match released {
         Some(Err(error)) if error.is_retryable() && runtime.now() < *until => {
             sending.retry(runtime.now());
@@ -255,6 +270,7 @@ pub(crate) async fn release_all(
         // In a box, this does not make the future of every release larger.
         _ => Box::pin(release_each(backend, keys, id, one_not_held)),
     };
+
     let released = runtime.answer_within(timeout, extra_time, releasing).await;
     released.unwrap_or_else(|| Err(Error::no_answer("release", timeout)))
 }
@@ -273,22 +289,27 @@ async fn release_each(
         answer.map_err(|error| error.with_key_if_missing(key))
     });
     let answers = join_all(each).await;
+
     // The error decides whether the release is repeated, so one that may pass goes first.
     let errors = answers.iter().filter_map(|answer| answer.as_ref().err());
     if let Some(error) = errors.min_by_key(|error| !error.is_retryable()) {
         return Err(error.clone());
     }
+
     let all_released = answers.iter().all(|answer| matches!(answer, Ok(Release::Released)));
     Ok(if all_released { Release::Released } else { Release::NotHeld })
 }
 
-/// One try of a job.
-fn release(job: &Job) -> Releasing {
-    let (backend, keys, id, timeout) =
-        (Arc::clone(&job.backend), job.keys.clone(), job.id, job.timeout);
+/// One try of a release.
+fn try_once(release: &PendingRelease) -> Releasing {
+    let backend = Arc::clone(&release.backend);
+    let keys = release.keys.clone();
+    let id = release.id;
+    let timeout = release.timeout;
+
     Box::pin(async move {
         let no_extra_time = Duration::ZERO;
-        // The first poll must send it, also if the task has used up the budget that tokio gives it.
+        // The first poll must send the release, also if the task has used up tokio's budget.
         let releasing = unconstrained(release_all(
             &*backend,
             backend.runtime(),
@@ -298,6 +319,7 @@ fn release(job: &Job) -> Releasing {
             no_extra_time,
             || (),
         ));
+
         // A backend that panics costs one release, not those of everybody after it.
         let mut releasing = pin!(AssertUnwindSafe(releasing).catch_unwind());
         poll_fn(|context| unawaited(|| releasing.poll_unpin(context))).await.ok()

@@ -39,23 +39,25 @@ pub(super) struct Releases {
 
 #[derive(Debug)]
 struct Queue {
-    jobs: VecDeque<Job>,
-    /// Jobs that failed, and are tried again later.
-    retries: Retries<Job>,
-    /// How many jobs were taken from the queue and have no answer yet.
+    /// Releases that the task takes as soon as it has room.
+    ready: VecDeque<PendingRelease>,
+    /// Releases that failed, and are tried again later.
+    retries: Retries<PendingRelease>,
+    /// How many releases were taken from the queue and have no answer yet.
     running: usize,
-    /// The latest `valid_until` of a job since none was running.
+    /// The latest `valid_until` of a release since none was running.
     running_until: Timestamp,
-    /// The jobs that were taken from the queue, but not sent to the backend yet, with their keys.
+    /// The releases that were taken from the queue, but not sent to the backend yet, with their
+    /// keys.
     starting: VecDeque<(LeaseId, KeyList)>,
-    /// Each keeps the process from ending before the first try of a job has.
+    /// Each keeps the process from ending before the first try of a release has.
     /// `None` after a shutdown.
     errands: Option<HashMap<LeaseId, Errand, RandomState>>,
 }
 
-/// An id to release. The job keeps the backend alive until then.
+/// An id that is still to be released. This keeps the backend alive until then.
 #[derive(Debug)]
-pub(crate) struct Job {
+pub(crate) struct PendingRelease {
     pub(crate) backend: Arc<dyn LockBackend>,
     pub(crate) keys: KeyList,
     pub(crate) id: LeaseId,
@@ -77,21 +79,21 @@ pub(crate) struct Job {
 pub(super) type Releasing = BoxFuture<'static, Option<Result<Release>>>;
 
 impl Releases {
-    /// Adds a job. The caller sees to it that the bell rings.
-    pub(super) fn push(&self, job: Job, errand: Option<Errand>) {
+    /// Adds a release. The caller sees to it that the bell rings.
+    pub(super) fn push(&self, release: PendingRelease, errand: Option<Errand>) {
         let mut queue = self.queue.lock();
         if let (Some(errands), Some(errand)) = (&mut queue.errands, errand) {
-            errands.insert(job.id, errand);
+            errands.insert(release.id, errand);
         }
-        queue.jobs.push_back(job);
+        queue.ready.push_back(release);
     }
 
-    /// Ends the errands of all jobs, also of later ones. The jobs go on.
+    /// Ends the errands of all releases, also of later ones. The releases go on.
     pub(super) fn end_errands(&self) {
         self.queue.lock().errands = None;
     }
 
-    /// Notes that no more jobs will be handed over.
+    /// Notes that no more releases will be handed over.
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.bell.ring();
@@ -101,45 +103,50 @@ impl Releases {
         self.closed.load(Ordering::Acquire)
     }
 
-    /// The next job to send: one that was not tried yet, or a failed one whose pause is over.
+    /// The next release to send: one that was not tried yet, or a failed one whose pause is over.
     pub(super) fn next(&self, runtime: &Runtime) -> Option<Sending<'_>> {
         let mut queue = self.queue.lock();
-        let Queue { jobs, retries, .. } = &mut *queue;
-        let job = jobs.pop_front().or_else(|| retries.next(|| runtime.now()))?;
-        Some(self.send(&mut queue, job))
+        let Queue { ready, retries, .. } = &mut *queue;
+        let release = ready.pop_front().or_else(|| retries.next(|| runtime.now()))?;
+        Some(self.send(&mut queue, release))
     }
 
-    /// Takes the jobs for these keys that were not sent yet.
+    /// Takes the releases for these keys that were not sent yet.
     pub(super) fn take_new(&self, keys: Keys<'_>) -> Vec<Sending<'_>> {
         let mut queue = self.queue.lock();
-        let new = std::mem::take(&mut queue.jobs).into_iter();
-        let (theirs, others): (Vec<_>, _) = new
-            .partition(|job| job.started.is_none() && job.keys.iter().any(|key| keys.include(key)));
-        queue.jobs = others.into();
-        theirs.into_iter().map(|job| self.send(&mut queue, job)).collect()
+        let new = std::mem::take(&mut queue.ready).into_iter();
+        let (theirs, others): (Vec<_>, _) = new.partition(|release| {
+            release.started.is_none() && release.keys.iter().any(|key| keys.include(key))
+        });
+        queue.ready = others.into();
+
+        theirs.into_iter().map(|release| self.send(&mut queue, release)).collect()
     }
 
-    /// Takes all jobs that were not sent yet.
+    /// Takes all releases that were not sent yet.
     pub(super) fn take_all_new(&self) -> Vec<Sending<'_>> {
         let mut queue = self.queue.lock();
-        let new = std::mem::take(&mut queue.jobs);
-        new.into_iter().map(|job| self.send(&mut queue, job)).collect()
+        let new = std::mem::take(&mut queue.ready);
+        new.into_iter().map(|release| self.send(&mut queue, release)).collect()
     }
 
-    fn send(&self, queue: &mut Queue, job: Job) -> Sending<'_> {
-        let starting = job.started.is_none().then(|| {
-            queue.starting.push_back((job.id, job.keys.clone()));
-            Starting { releases: self, id: job.id }
+    fn send(&self, queue: &mut Queue, release: PendingRelease) -> Sending<'_> {
+        let starting = release.started.is_none().then(|| {
+            queue.starting.push_back((release.id, release.keys.clone()));
+            Starting { releases: self, id: release.id }
         });
+
         let others = if queue.running > 0 { queue.running_until } else { Timestamp::ORIGIN };
-        (queue.running, queue.running_until) = (queue.running + 1, others.max(job.valid_until));
-        Sending { releases: self, id: job.id, starting, job: Some(job) }
+        queue.running += 1;
+        queue.running_until = others.max(release.valid_until);
+
+        Sending { releases: self, id: release.id, starting, release: Some(release) }
     }
 
     /// Whether every release was sent to the backend.
     pub(super) fn all_sent(&self) -> bool {
         let queue = self.queue.lock();
-        queue.jobs.iter().all(|job| job.started.is_some()) && queue.starting.is_empty()
+        queue.ready.iter().all(|release| release.started.is_some()) && queue.starting.is_empty()
     }
 
     /// Whether another thread is about to send a release for one of these keys.
@@ -155,7 +162,7 @@ impl Releases {
     /// Notes that the release of `id` was sent to the backend.
     fn sent(&self, id: LeaseId) {
         let mut queue = self.queue.lock();
-        // Mostly the first, also of very many.
+        // The id is mostly the first, so this search is short even in a long list.
         if let Some(at) = queue.starting.iter().position(|(other, _)| *other == id) {
             queue.starting.remove(at);
         }
@@ -178,14 +185,18 @@ impl Releases {
 
     /// Whether a release could still free its key before the lease runs out. Until `first_tries`,
     /// any release that is under way counts.
-    pub(super) fn matter(&self, now: Timestamp, first_tries: Timestamp) -> bool {
+    pub(super) fn are_worth_waiting_for(&self, now: Timestamp, first_tries: Timestamp) -> bool {
         let elsewhere = self.count.elsewhere();
         let queue = self.queue.lock();
-        let under_way = queue.jobs.len() + queue.running > 0;
+        let under_way = queue.ready.len() + queue.running > 0;
         elsewhere > 0
             || (under_way && now < first_tries)
             || (queue.running > 0 && now < queue.running_until)
-            || queue.jobs.iter().chain(queue.retries.iter()).any(|job| now < job.valid_until)
+            || queue
+                .ready
+                .iter()
+                .chain(queue.retries.iter())
+                .any(|release| now < release.valid_until)
     }
 
     /// How many releases the reaper has, without those that guards send themselves.
@@ -196,23 +207,22 @@ impl Releases {
     /// Drops the releases that are left.
     pub(super) fn forget(&self) {
         let mut queue = self.queue.lock();
-        let left = (std::mem::take(&mut queue.jobs), std::mem::take(&mut queue.retries));
+        let left = (std::mem::take(&mut queue.ready), std::mem::take(&mut queue.retries));
         drop(queue);
-        // The last job may drop the backend, so the queue is not locked here.
+        // The last release may drop the backend, so the queue is not locked here.
         drop(left);
     }
 }
 
 impl Default for Releases {
     fn default() -> Self {
-        let (jobs, retries, starting) = (VecDeque::new(), Retries::default(), VecDeque::new());
         Self {
             queue: Mutex::new(Queue {
-                jobs,
-                retries,
+                ready: VecDeque::new(),
+                retries: Retries::default(),
                 running: 0,
                 running_until: Timestamp::ORIGIN,
-                starting,
+                starting: VecDeque::new(),
                 errands: Some(HashMap::default()),
             }),
             bell: Arc::default(),
@@ -224,11 +234,11 @@ impl Default for Releases {
 
 impl Queue {
     fn len(&self) -> usize {
-        self.jobs.len() + self.retries.len() + self.running
+        self.ready.len() + self.retries.len() + self.running
     }
 }
 
-/// Holds up the requests for the keys of a job until it is dropped, which a panic does too.
+/// Holds up the requests for the keys of a release until it is dropped, which a panic does too.
 pub(super) struct Starting<'a> {
     releases: &'a Releases,
     id: LeaseId,
@@ -240,41 +250,44 @@ impl Drop for Starting<'_> {
     }
 }
 
-/// A job that is being sent. If that is cut off, for example by the end of the executor, the job
-/// goes back to the queue.
+/// A release that is being sent. If that is cut off, for example by the end of the executor, the
+/// release goes back to the queue.
 pub(super) struct Sending<'a> {
     releases: &'a Releases,
     id: LeaseId,
     /// To be dropped as soon as the backend has the release.
     pub(super) starting: Option<Starting<'a>>,
-    /// `None` once the job is done.
-    pub(super) job: Option<Job>,
+    /// `None` once the release is done.
+    pub(super) release: Option<PendingRelease>,
 }
 
 impl Sending<'_> {
-    /// Ends the job, with the backend's answer, or with `None` if the release is given up.
+    /// Ends the release, with the backend's answer, or with `None` if the release is given up.
     pub(super) fn done(mut self, answer: Option<Release>, runtime: &Runtime) {
-        let Some(job) = self.job.take() else { return };
+        let Some(release) = self.release.take() else { return };
         let errand = {
             let mut queue = self.releases.queue.lock();
             queue.retries.answered();
             queue.errands.as_mut().and_then(|errands| errands.remove(&self.id))
         };
+
         if answer.is_none() {
             self.releases.count.note_unconfirmed();
         }
-        observe::reaped(&job.keys[0], answer, job.valid_until > Timestamp::ORIGIN);
-        if answer == Some(Release::NotHeld) && !job.tried && runtime.now() < job.valid_until {
-            observe::over_before_released(&job.keys[0]);
+        observe::reaped(&release.keys[0], answer, release.valid_until > Timestamp::ORIGIN);
+        if answer == Some(Release::NotHeld) && !release.tried && runtime.now() < release.valid_until
+        {
+            observe::over_before_released(&release.keys[0]);
         }
-        Errand::end_after_drop(errand, job);
+
+        Errand::end_after_drop(errand, release);
     }
 
     /// Plans another try of this release, which failed.
     pub(super) fn retry(mut self, now: Timestamp) {
-        if let Some(mut job) = self.job.take() {
-            job.tried = true;
-            self.releases.queue.lock().retries.push(job, now);
+        if let Some(mut release) = self.release.take() {
+            release.tried = true;
+            self.releases.queue.lock().retries.push(release, now);
             // A caller may have sent this try, while the task sleeps without a timer.
             self.releases.bell.ring();
         }
@@ -283,16 +296,18 @@ impl Sending<'_> {
 
 impl Drop for Sending<'_> {
     fn drop(&mut self) {
-        let cut_off = self.job.take().map(|job| Job { tried: true, ..job });
+        let cut_off = self.release.take().map(|release| PendingRelease { tried: true, ..release });
         let wake = cut_off.is_some();
+
         let mut queue = self.releases.queue.lock();
         queue.running -= 1;
-        if let Some(job) = cut_off {
-            queue.jobs.push_back(job);
+        if let Some(release) = cut_off {
+            queue.ready.push_back(release);
         } else if let Some(errands) = &mut queue.errands {
             errands.remove(&self.id);
         }
         drop(queue);
+
         if wake {
             self.releases.bell.ring();
         }

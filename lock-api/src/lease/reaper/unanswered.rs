@@ -33,7 +33,7 @@ impl Keys<'_> {
 #[derive(Debug, Default)]
 pub(crate) struct Unanswered {
     releases: Mutex<Releases>,
-    /// How many keys have any. Mostly none, and then a request takes no lock.
+    /// How many keys have such releases. Mostly none, and then a request takes no lock.
     count: AtomicUsize,
     ended: Notify,
 }
@@ -45,7 +45,7 @@ struct Releases {
     next: u64,
 }
 
-/// One of them, until this is dropped.
+/// Counts one release as unanswered, until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Entry {
     all: Arc<Unanswered>,
@@ -53,7 +53,7 @@ pub(crate) struct Entry {
     number: u64,
 }
 
-/// Those on the keys of a request that began before it.
+/// The unanswered releases that are older than a request, and on its keys.
 pub(crate) struct Earlier<'a> {
     all: &'a Unanswered,
     keys: Keys<'a>,
@@ -65,16 +65,18 @@ impl Unanswered {
         let Releases { by_key, next } = &mut *self.releases.lock();
         let number = *next;
         *next += 1;
+
         keys.iter().for_each(|key| by_key.entry(key.clone()).or_default().push(number));
         self.count.store(by_key.len(), Ordering::Relaxed);
         Entry { all: Arc::clone(self), keys: keys.clone(), number }
     }
 
-    /// `None` if there is none on these keys.
+    /// The releases on these keys that have no answer now; `None` if there are none.
     pub(crate) fn on<'a>(&'a self, keys: Keys<'a>) -> Option<Earlier<'a>> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
         }
+
         let releases = self.releases.lock();
         let earlier = Earlier { all: self, keys, below: releases.next };
         earlier.are_among(&releases).then_some(earlier)
@@ -86,7 +88,7 @@ impl Earlier<'_> {
         let is_earlier = |numbers: &[u64]| numbers.iter().any(|number| *number < self.below);
         match self.keys {
             Keys::These(keys) => {
-                keys.iter().filter_map(|key| by_key.get(key)).any(|it| is_earlier(it))
+                keys.iter().filter_map(|key| by_key.get(key)).any(|numbers| is_earlier(numbers))
             }
             Keys::WithPrefix(_) => {
                 by_key.iter().any(|(key, numbers)| self.keys.include(key) && is_earlier(numbers))
@@ -119,6 +121,7 @@ impl Drop for Entry {
         }
         self.all.count.store(releases.by_key.len(), Ordering::Relaxed);
         drop(releases);
+
         self.all.ended.notify_waiters();
     }
 }
