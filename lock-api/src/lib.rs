@@ -5,14 +5,14 @@
 //! | You want | Look at |
 //! |---|---|
 //! | to learn it step by step | the [`guide`] |
-//! | to take a lock | [`Locker`] |
+//! | to run work under a lock | [`Locker::lock`], then [`keep_alive`](LockRequest::keep_alive) and [`with`](LockRequest::with) |
 //! | to lock a function | `#[with_lock]` (feature `macros`) |
 //! | a periodic job on one host, or one leader | [`Job`], [`Election`] |
 //! | to see what goes on: metrics, traces | [`observe`] |
 //! | a resource that refuses stale holders | [`fenced`] |
 //! | to write a backend | [`backend`] |
 //! | to know what can go wrong | [`Error`], [`ErrorKind`], [`Effect`] |
-//! | tests without waiting | `leasehold_memory::MemoryBackend::manual`, on a [`VirtualClock`] |
+//! | tests without waiting | `leasehold_memory::MemoryBackend::paused`, on tokio's paused time |
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![allow(unexpected_cfgs, reason = "`semver` is set by the check of the released interfaces")]
 
@@ -62,8 +62,8 @@ pub use lease::{Expiring, Loss, Lost};
 pub use leasehold_macros::with_lock;
 pub use locker::{Guard, Lease, LockRequest, Locker, ShutdownReport};
 pub use outcome::{
-    Contention, ContentionReason, Downgrade, Extension, Held, KeyState, LeaseInfo, Release,
-    Revoked, WaiterInfo,
+    Contention, ContentionReason, Downgrade, Extension, KeyState, LeaseInfo, Release, Revoked,
+    WaiterInfo,
 };
 pub use runtime::Runtime;
 pub use summary::KeySummary;
@@ -81,7 +81,12 @@ pub use backend::{
     poll_acquire, poll_acquire_with, poll_acquire_woken,
 };
 
+// The first name of `Contention`.
+#[cfg_attr(not(semver), doc(hidden))]
+pub use outcome::Held;
+
 // Not a type alias, through which variants could not be imported.
+#[cfg_attr(not(semver), doc(hidden))]
 #[deprecated(note = "renamed to `ContentionReason`")]
 pub use outcome::ContentionReason as HeldReason;
 

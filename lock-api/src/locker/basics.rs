@@ -1,26 +1,28 @@
 //! Making a locker, and taking one key.
 
-use std::{any::Any, marker::PhantomData, sync::Arc};
+use std::sync::Arc;
 
-use super::{Guard, Lease, LockRequest, Locker, core::Core};
-use crate::{Capabilities, Config, IntoLockKey, LockBackend, Result, Runtime};
+use super::{Guard, Lease, LockRequest, Locker};
+use crate::{Config, IntoLockKey, LockBackend, Result};
 
 impl Locker {
     /// A locker over any backend, with the default [`Config`].
+    #[doc(alias = "typed")]
     #[must_use]
     pub fn new(backend: impl LockBackend) -> Self {
         Self::with_config(backend, Config::default())
     }
 
-    /// A locker over any backend.
+    /// A locker over any backend, with your own defaults and bounds.
     #[must_use]
     pub fn with_config(backend: impl LockBackend, config: Config) -> Self {
         Self::over(Arc::new(backend), config)
     }
 }
 
+#[cfg_attr(not(semver), doc(hidden))]
 impl<B: LockBackend> Locker<B> {
-    /// A locker that keeps the backend's type.
+    /// As [`Locker::new`], with the backend's type as a label.
     #[must_use]
     pub fn typed(backend: B) -> Self {
         Self::over(Arc::new(backend), Config::default())
@@ -28,20 +30,17 @@ impl<B: LockBackend> Locker<B> {
 }
 
 impl<B: LockBackend + ?Sized> Locker<B> {
-    /// A locker over a shared backend.
-    #[must_use]
-    pub fn from_arc(backend: Arc<B>, config: Config) -> Self {
-        // A trait object is taken as it is. Any other `B` may be unsized, so its `Arc` is wrapped.
-        let erased = (&backend as &dyn Any).downcast_ref::<Arc<dyn LockBackend>>().cloned();
-        Self::over(erased.unwrap_or_else(|| Arc::new(backend)), config)
-    }
-
-    fn over(backend: Arc<dyn LockBackend>, config: Config) -> Self {
-        Self { core: Arc::new(Core::new(backend, config)), backend: PhantomData }
-    }
-
-    /// Starts a request for `key`; await it for a [`Guard`]. A bad key is reported when the request
-    /// is awaited.
+    /// Starts a request for `key`. Run work under it with [`with`](LockRequest::with), or await it
+    /// for a [`Guard`]. A bad key is reported when the request is awaited.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
+    /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
+    /// # async fn write_report(_token: leasehold::FencingToken) {}
+    /// let lock = locker.lock("report:daily").keep_alive();
+    /// lock.with(async |lease| write_report(lease.token()).await).await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use = "a request does nothing until it is awaited"]
     pub fn lock(&self, key: impl IntoLockKey) -> LockRequest<B> {
         self.request(key.into_lock_key())
@@ -52,40 +51,12 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         LockRequest::new(Arc::clone(&self.core), target)
     }
 
-    /// Waits for `key` with the defaults.
+    /// Runs `body` under `key` with the defaults. **By default the lease is not renewed**, so a
+    /// body that takes longer than the ttl is stopped. Prefer [`lock`](Self::lock) with
+    /// [`keep_alive`](LockRequest::keep_alive) and [`with`](LockRequest::with).
     ///
-    /// # Errors
-    /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait;
-    /// else as [`LockRequest::acquire`].
-    ///
-    /// # Cancellation safety
-    /// Nothing stays behind.
-    pub fn acquire<K: IntoLockKey>(
-        &self,
-        key: K,
-    ) -> impl Future<Output = Result<Guard<B>>> + use<B, K> {
-        self.lock(key).acquire()
-    }
-
-    /// Tries `key` once with the defaults: `None` if it is held, or if others wait for it. `None`
-    /// is no error: after `try_acquire(key).await?` the code goes on without the lock. For work
-    /// that needs the lock, use `lock(key).fail_fast().await?`: it fails if the key is held, and
-    /// the compiler warns if its guard is not kept.
-    ///
-    /// # Errors
-    /// As [`LockRequest::try_acquire`].
-    ///
-    /// # Cancellation safety
-    /// Nothing stays behind.
-    pub fn try_acquire<K: IntoLockKey>(
-        &self,
-        key: K,
-    ) -> impl Future<Output = Result<Option<Guard<B>>>> + use<B, K> {
-        self.lock(key).try_acquire()
-    }
-
-    /// Runs `body` under `key` with the defaults; see [`LockRequest::with`]. The future owns all it
-    /// needs, so it can be spawned, unless the key or the body borrows something.
+    /// The future owns all it needs, so it can be spawned, unless the key or the body borrows
+    /// something.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -113,21 +84,39 @@ impl<B: LockBackend + ?Sized> Locker<B> {
         self.lock(key).with(body)
     }
 
-    /// What the backend can do.
-    #[must_use]
-    pub fn capabilities(&self) -> Capabilities {
-        self.core.backend().capabilities()
+    /// Waits for `key` with the defaults. **By default the lease is not renewed**, and its guard
+    /// does not stop your work when it runs out. Prefer [`lock`](Self::lock) with
+    /// [`keep_alive`](LockRequest::keep_alive).
+    ///
+    /// # Errors
+    /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait;
+    /// else as [`LockRequest::acquire`].
+    ///
+    /// # Cancellation safety
+    /// Nothing stays behind.
+    pub fn acquire<K: IntoLockKey>(
+        &self,
+        key: K,
+    ) -> impl Future<Output = Result<Guard<B>>> + use<B, K> {
+        self.lock(key).acquire()
     }
 
-    /// The defaults and bounds.
-    #[must_use]
-    pub fn config(&self) -> &Config {
-        self.core.config()
-    }
-
-    /// The clock, randomness and tasks of the backend, which the locker uses too.
-    #[must_use]
-    pub fn runtime(&self) -> &Runtime {
-        self.core.runtime()
+    /// Tries `key` once with the defaults: `None` if it is held, or if others wait for it. **By
+    /// default the lease is not renewed.**
+    ///
+    /// `None` is no error: after `try_acquire(key).await?` the code goes on without the lock. For
+    /// work that needs the lock, use `lock(key).keep_alive().fail_fast().await?`: it fails if the
+    /// key is held, and the compiler warns if its guard is not kept.
+    ///
+    /// # Errors
+    /// As [`LockRequest::try_acquire`].
+    ///
+    /// # Cancellation safety
+    /// Nothing stays behind.
+    pub fn try_acquire<K: IntoLockKey>(
+        &self,
+        key: K,
+    ) -> impl Future<Output = Result<Option<Guard<B>>>> + use<B, K> {
+        self.lock(key).try_acquire()
     }
 }

@@ -13,13 +13,14 @@ use crate::{
 
 /// Holds a lease; dropping it releases the lease in the background, without blocking.
 ///
+/// A guard does not stop your work when its lease is lost: [`with`](crate::LockRequest::with) does.
 /// It derefs to the [`Lease`], which has the token, the validity, and the futures that report a
 /// loss.
 ///
 /// | To end the lease | |
 /// |---|---|
 /// | [`finish`](Self::finish) | when the work is done: fails if the lease ended before the work did |
-/// | [`release`](Self::release) | waits until the key is released |
+/// | [`release`](Self::release) | waits until the key is released, but does not fail if the lease was lost |
 /// | [`detach`](Self::detach) | keeps the key locked, for another process to resume |
 /// | drop the guard | does not wait. With a [background](crate::Runtime::background) runtime, as on Redis, the end of `main` waits a moment for the release |
 ///
@@ -50,6 +51,40 @@ impl<B: ?Sized> Guard<B> {
         let needs_release = std::mem::take(&mut self.needs_release);
         let lease = self.lease.clone().retype();
         Guard { lease, needs_release, release_tried: self.release_tried }
+    }
+
+    /// Ends the work under the lease, and releases it. This fails only if the lease was over
+    /// before: then somebody else may have worked at the same time.
+    ///
+    /// A failed release is no error here, because it says nothing about the work. It is logged and
+    /// tried again in the background, and the lease ends with its ttl at the latest.
+    ///
+    /// # Errors
+    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call: always
+    /// after [`Revoked`](crate::Loss::Revoked) or [`Refused`](crate::Loss::Refused), and after
+    /// another [`loss`](Lease::loss) unless the backend says that it still had the lease.
+    ///
+    /// # Cancellation safety
+    /// As [`release`](Self::release).
+    pub async fn finish(self) -> Result<()> {
+        self.retype().finish_boxed().await
+    }
+
+    /// Releases the lease and waits for the answer. **A lost lease is no error here**, so
+    /// `release().await?` hides that somebody else may have had the key. To end work, use
+    /// [`finish`](Self::finish).
+    ///
+    /// The answer is [`Release::NotHeld`] if the lease had ended before. Keep-alive stops before
+    /// the release is sent.
+    ///
+    /// # Errors
+    /// The backend failed. If the effect is unknown, the lease may still be held. If the error
+    /// [`is_retryable`](Error::is_retryable), the release is tried again in the background.
+    ///
+    /// # Cancellation safety
+    /// The release goes on in the background.
+    pub async fn release(self) -> Result<Release> {
+        self.retype().release_boxed().await
     }
 
     /// The view to hand to the code that works under the lease.
@@ -90,7 +125,7 @@ impl<B: ?Sized> Guard<B> {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
     /// let gpus = locker.semaphore("gpu", 4);
-    /// let mut training = gpus.acquire_many(4).await?;
+    /// let mut training = gpus.permits(4).keep_alive().await?;
     /// // … and to write the result one is enough.
     /// training.keep_permits(1).await?.or_lost()?;
     /// assert_eq!(gpus.available().await?, 3);
@@ -106,39 +141,6 @@ impl<B: ?Sized> Guard<B> {
     /// The lease may have only `permits` left.
     pub async fn keep_permits(&mut self, permits: u32) -> Result<Downgrade> {
         self.erased().keep_permits_boxed(permits).await
-    }
-
-    /// Ends the work under the lease, and releases it. This fails only if the lease was over
-    /// before: then somebody else may have worked at the same time.
-    ///
-    /// A failed release is no error here, because it says nothing about the work. It is logged and
-    /// tried again in the background, and the lease ends with its ttl at the latest.
-    ///
-    /// # Errors
-    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call: always
-    /// after [`Revoked`](crate::Loss::Revoked) or [`Refused`](crate::Loss::Refused), and after
-    /// another [`loss`](Lease::loss) unless the backend says that it still had the lease.
-    ///
-    /// # Cancellation safety
-    /// As [`release`](Self::release).
-    pub async fn finish(self) -> Result<()> {
-        self.retype().finish_boxed().await
-    }
-
-    /// Releases the lease and waits for the answer: [`Release::NotHeld`] if the lease had ended
-    /// before.
-    ///
-    /// Keep-alive stops before the release is sent. To end finished work, prefer
-    /// [`finish`](Self::finish).
-    ///
-    /// # Errors
-    /// The backend failed. If the effect is unknown, the lease may still be held. If the error
-    /// [`is_retryable`](Error::is_retryable), the release is tried again in the background.
-    ///
-    /// # Cancellation safety
-    /// The release goes on in the background.
-    pub async fn release(self) -> Result<Release> {
-        self.retype().release_boxed().await
     }
 
     /// Ends the lease in this process: no renewal and no notification from here on. Returns the

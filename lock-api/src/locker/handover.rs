@@ -27,7 +27,7 @@ impl<B: ?Sized> Guard<B> {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
     /// # let server = leasehold_memory::MemoryBackend::new();
     /// # let (web, worker) = (leasehold::Locker::new(server.clone()), leasehold::Locker::new(server));
-    /// let guard = web.acquire("export:7").await?;
+    /// let guard = web.lock("export:7").keep_alive().await?;
     /// let message = guard.detach().await?.to_string();
     ///
     /// // In the worker, which got the message:

@@ -15,17 +15,16 @@ use crate::{
 };
 
 /// A view of a lease, without its [`Guard`](crate::Guard): what the body of
-/// [`Locker::with`](crate::Locker::with) gets. Cloning is cheap, and a clone does not keep the
+/// [`with`](LockRequest::with) gets. Cloning is cheap, and a clone does not keep the
 /// lease from being released.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
 /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-/// let guard = locker.acquire("account:7").await?;
-/// // Send the token along with every read and write: the resource refuses a lower one than it has seen.
-/// let fence = guard.token().get();
-/// assert!(guard.is_valid() && guard.remaining() > std::time::Duration::from_secs(20));
-/// # let _ = fence;
+/// # async fn debit(_account: u32, _token: u64) {}
+/// // Send the token with every read and write: the resource refuses a lower one than it has seen.
+/// let lock = locker.lock("account:7").keep_alive();
+/// lock.with(async |lease| debit(7, lease.token().get()).await).await?;
 /// # Ok(()) }
 /// ```
 pub struct Lease<B: ?Sized = dyn LockBackend> {
@@ -48,6 +47,12 @@ impl<B: ?Sized> Lease<B> {
 
     pub(crate) fn erased(&self) -> Lease {
         self.clone().retype()
+    }
+
+    /// The fencing token, for the resource to check.
+    #[must_use]
+    pub const fn token(&self) -> FencingToken {
+        self.token
     }
 
     /// What is locked; the first of several keys.
@@ -92,12 +97,6 @@ impl<B: ?Sized> Lease<B> {
         self.record.id()
     }
 
-    /// The fencing token, for the resource to check.
-    #[must_use]
-    pub const fn token(&self) -> FencingToken {
-        self.token
-    }
-
     /// The name to pass to a fence with the token, such as `leasehold.fence` in PostgreSQL: the
     /// [`key`](Self::key) with the prefixes of the backend. All who contend for the lock have the
     /// same name, also if their keys differ by a [`Prefix`](crate::wrap::Prefix).
@@ -109,7 +108,8 @@ impl<B: ?Sized> Lease<B> {
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
     /// # use leasehold::{Locker, wrap::Prefix};
     /// let shop = Locker::new(Prefix::new(leasehold_memory::MemoryBackend::new(), "shop:")?);
-    /// assert_eq!(shop.acquire("report").await?.fence_name(), "shop:report");
+    /// let name = shop.lock("report").keep_alive().with(async |lease| lease.fence_name()).await?;
+    /// assert_eq!(name, "shop:report");
     /// # Ok(()) }
     /// ```
     #[must_use]

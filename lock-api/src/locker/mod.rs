@@ -9,7 +9,7 @@
 // The API docs list methods in the order of the modules, so what everybody needs comes first.
 mod basics;
 mod guard;
-mod request;
+mod shutdown;
 mod with;
 
 mod acquiring;
@@ -23,10 +23,11 @@ mod lease;
 mod options;
 mod order;
 mod parking;
+mod parts;
 mod pending;
+mod request;
 mod seen_tokens;
 mod sent;
-mod shutdown;
 mod touch;
 
 use std::{fmt, marker::PhantomData, sync::Arc};
@@ -50,9 +51,8 @@ pub(crate) type Typed<B> = PhantomData<fn(&B) -> &B>;
 
 /// Takes locks on a backend.
 ///
-/// Cloning is cheap. Clones are the same locker: they share the task that renews leases, the task
-/// that releases dropped ones, and the shutdown. A `Locker` without a parameter holds any backend.
-/// [`Locker::typed`] keeps the backend's type.
+/// Ask for a key with [`lock`](Self::lock), have its lease renewed with
+/// [`keep_alive`](LockRequest::keep_alive), and pass the work to [`with`](LockRequest::with).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
@@ -62,24 +62,25 @@ pub(crate) type Typed<B> = PhantomData<fn(&B) -> &B>;
 ///
 /// let locker = Locker::new(MemoryBackend::new());
 ///
-/// let guard = locker.lock("payment:order-123").keep_alive().await?;
-/// assert!(guard.is_valid());
-/// assert!(locker.try_acquire("payment:order-123").await?.is_none());
-/// guard.release().await?;
+/// // If the lease is lost, `with` stops the work at its next await and returns an error.
+/// let payment = locker.lock("payment:order-123").keep_alive();
+/// payment.with(async |lease| println!("paying with token {}", lease.token())).await?;
 ///
-/// let report = locker
-///     .lock("report:daily")
-///     .ttl(Duration::from_secs(20))
-///     .wait(Duration::from_secs(5))
-///     .label("worker-7")
-///     .await?;
-/// # drop(report);
+/// // A guard does not stop the work, but `finish` fails if the lease was lost meanwhile.
+/// let guard = locker.lock("report:daily").keep_alive().wait(Duration::from_secs(5)).await?;
+/// println!("writing with token {}", guard.token());
+/// guard.finish().await?;
 /// # Ok(()) }
 /// ```
 ///
+/// Cloning is cheap. Clones are the same locker: they share the task that renews leases, the task
+/// that releases dropped ones, and the [shutdown](Self::shutdown). Write the type as `Locker`,
+/// which holds any backend. Its parameter is only a label.
+///
 /// # Cancellation safety
 /// Every future of a locker may be dropped at any await. An acquisition that is dropped leaves
-/// nothing behind: a lease that it may have got is released in the background.
+/// nothing behind: a lease that it may have got is released in the background. Drop a request
+/// that you no longer poll: until then it can be granted the key, and keep it for a ttl.
 ///
 /// # Dropping
 /// The last clone may be dropped while guards live; they keep working.

@@ -20,6 +20,9 @@ use crate::{
 /// [`Config`](crate::Config); then it is awaited. Nothing is checked or sent before. The request is
 /// a future that owns all it needs: it can be spawned, joined with others, or given a tracing span.
 ///
+/// Most work needs [`keep_alive`](Self::keep_alive), without which the lease by default ends after
+/// its ttl, and [`with`](Self::with), which stops the work if the lease is lost.
+///
 /// `T` is what it locks: a key, several keys, or a key within a
 /// [`ReentrantScope`](crate::ReentrantScope).
 #[must_use = "a request does nothing until it is awaited"]
@@ -39,6 +42,18 @@ pub(crate) type SeveralRequest = LockRequest<dyn LockBackend, Vec<LockKey>>;
 impl<B: ?Sized, T> LockRequest<B, T> {
     pub(super) const fn new(core: Arc<Core>, target: Result<T>) -> Self {
         Self { core, target, options: Options::new(), sent: Sent::not_yet(), backend: PhantomData }
+    }
+
+    /// Renews the lease until its guard is gone.
+    ///
+    /// A task of the locker renews it. With a server, that task is on a
+    /// [thread of its own](Runtime::background), so work that blocks keeps its lease, and so does
+    /// work that hangs: bound that with [`max_lifetime`](Self::max_lifetime). In memory, and with
+    /// [`Runtime::tokio`], the task is on the executor that used the locker first, where one
+    /// blocked thread can stop all renewals.
+    pub const fn keep_alive(mut self) -> Self {
+        self.options.keep_alive = Some(true);
+        self
     }
 
     /// How long the lease lasts from its grant. The ttl must be above the drift allowance, and at
@@ -123,18 +138,6 @@ impl<B: ?Sized, T> LockRequest<B, T> {
     /// key: each name is another time series.
     pub const fn family(mut self, name: &'static str) -> Self {
         self.options.family = Some(name);
-        self
-    }
-
-    /// Renews the lease until its guard is gone.
-    ///
-    /// A task of the locker renews it. With a server, that task is on a
-    /// [thread of its own](Runtime::background), so work that blocks keeps its lease, and so does
-    /// work that hangs: bound that with [`max_lifetime`](Self::max_lifetime). In memory, and with
-    /// [`Runtime::tokio`], the task is on the executor that used the locker first, where one
-    /// blocked thread can stop all renewals.
-    pub const fn keep_alive(mut self) -> Self {
-        self.options.keep_alive = Some(true);
         self
     }
 
@@ -314,7 +317,8 @@ impl SeveralRequest {
 }
 
 impl<B: ?Sized> LockRequest<B> {
-    /// Waits for the lock. Awaiting the request does the same.
+    /// Waits for the lock. Awaiting the request does the same. The guard does not stop your work if
+    /// the lease is lost, so end it with [`finish`](Guard::finish), which reports that.
     ///
     /// # Errors
     /// [`Contended`](crate::ErrorKind::Contended) if somebody else had the key for all of the wait,

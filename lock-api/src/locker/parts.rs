@@ -1,0 +1,38 @@
+//! What a locker is made of: a backend, a configuration and a runtime.
+
+use std::{any::Any, marker::PhantomData, sync::Arc};
+
+use super::{Locker, core::Core};
+use crate::{Capabilities, Config, LockBackend, Runtime};
+
+impl<B: LockBackend + ?Sized> Locker<B> {
+    /// What the backend can do.
+    #[must_use]
+    pub fn capabilities(&self) -> Capabilities {
+        self.core.backend().capabilities()
+    }
+
+    /// The defaults and bounds.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        self.core.config()
+    }
+
+    /// The clock, randomness and tasks of the backend, which the locker uses too.
+    #[must_use]
+    pub fn runtime(&self) -> &Runtime {
+        self.core.runtime()
+    }
+
+    /// A locker over a shared backend.
+    #[must_use]
+    pub fn from_arc(backend: Arc<B>, config: Config) -> Self {
+        // A trait object is taken as it is. Any other `B` may be unsized, so its `Arc` is wrapped.
+        let erased = (&backend as &dyn Any).downcast_ref::<Arc<dyn LockBackend>>().cloned();
+        Self::over(erased.unwrap_or_else(|| Arc::new(backend)), config)
+    }
+
+    pub(super) fn over(backend: Arc<dyn LockBackend>, config: Config) -> Self {
+        Self { core: Arc::new(Core::new(backend, config)), backend: PhantomData }
+    }
+}
