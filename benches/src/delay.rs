@@ -3,7 +3,7 @@
 
 use std::{
     io::{self, Read as _, Write as _},
-    net::{SocketAddr, TcpListener, TcpStream},
+    net::{Shutdown, SocketAddr, TcpListener, TcpStream},
     sync::mpsc,
     thread,
     time::{Duration, Instant},
@@ -24,7 +24,11 @@ fn serve(mut client: TcpStream, port: u16, delay: Duration) -> io::Result<()> {
 
     let mut from_client = client.try_clone()?;
     let mut to_server = server.try_clone()?;
-    thread::spawn(move || io::copy(&mut from_client, &mut to_server));
+    thread::spawn(move || {
+        let _closed_or_broken = io::copy(&mut from_client, &mut to_server);
+        // The server must learn that its client is gone. This also ends the other two threads.
+        to_server.shutdown(Shutdown::Both)
+    });
 
     let (line, under_way) = mpsc::channel();
     thread::spawn(move || {
