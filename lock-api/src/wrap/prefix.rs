@@ -27,8 +27,12 @@ use crate::{
 /// let server = Arc::new(MemoryBackend::new());
 /// let a = Locker::new(Prefix::new(Arc::clone(&server), "tenant-a:")?);
 /// let b = Locker::new(Prefix::new(server, "tenant-b:")?);
-/// let both = (a.acquire("report").await?, b.acquire("report").await?);
-/// # drop(both);
+///
+/// // Both tenants hold their own "report" at the same time.
+/// let report_of_a = a.lock("report").keep_alive().await?;
+/// let report_of_b = b.lock("report").keep_alive().await?;
+/// report_of_a.finish().await?;
+/// report_of_b.finish().await?;
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug)]
@@ -158,8 +162,9 @@ impl<B: LockBackend> BatchBackend for Prefix<B> {
         deadline: Timestamp,
     ) -> Vec<Result<Extension>> {
         let Some(inner) = self.inner.batch() else {
-            return vec_of(leases, || Error::unsupported("the inner backend has no batches"));
+            return fail_each(leases, || Error::unsupported("the inner backend has no batches"));
         };
+
         let renamed: Result<Vec<_>> = leases
             .iter()
             .map(|lease| Ok(ExtendRequest { key: self.key(&lease.key)?, ..lease.clone() }))
@@ -169,12 +174,14 @@ impl<B: LockBackend> BatchBackend for Prefix<B> {
                 let answers = inner.extend_many(&renamed, deadline).await;
                 answers.into_iter().map(|answer| self.unprefixed(answer)).collect()
             }
-            Err(error) => vec_of(leases, || Error::invalid("key", &error, "valid with its prefix")),
+            Err(error) => {
+                fail_each(leases, || Error::invalid("key", &error, "valid with its prefix"))
+            }
         }
     }
 }
 
-fn vec_of(leases: &[ExtendRequest], error: impl Fn() -> Error) -> Vec<Result<Extension>> {
+fn fail_each(leases: &[ExtendRequest], error: impl Fn() -> Error) -> Vec<Result<Extension>> {
     leases.iter().map(|_| Err(error())).collect()
 }
 
@@ -192,6 +199,7 @@ impl<B: LockBackend> AdminBackend for Prefix<B> {
             return Err(Error::unsupported("the inner backend can't list"));
         };
         let KeyPage { keys, next } = admin.list(&request.prefixed(&self.prefix)?).await?;
+
         // A key of `inner` that is only the prefix is no key of this wrapper.
         let own = |listed: ListedKey| Some(ListedKey { key: self.own(&listed.key)?, ..listed });
         Ok(KeyPage { keys: keys.into_iter().filter_map(own).collect(), next })

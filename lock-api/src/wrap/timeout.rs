@@ -151,6 +151,7 @@ impl<B: LockBackend> BatchBackend for Timeout<B> {
             let error = || Err(Error::unsupported("the inner backend has no batches"));
             return leases.iter().map(|_| error()).collect();
         };
+
         // The inner backend stops a little sooner, so that the answers that it has by then still
         // arrive.
         let deadline = deadline.min(self.now() + self.timeout / 8 * 7);

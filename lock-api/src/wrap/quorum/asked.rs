@@ -87,7 +87,9 @@ impl<T: Send + 'static> Asked<T> {
         if self.questions.is_empty() || !runtime.can_spawn() {
             return;
         }
-        let (background, deadline) = (runtime.clone(), runtime.now() + within);
+
+        let background = runtime.clone();
+        let deadline = runtime.now() + within;
         runtime.spawn(Box::pin(async move {
             while !self.answers(&background, deadline).await.is_empty() {}
         }));

@@ -17,7 +17,7 @@ pub(super) struct Backlog(Mutex<Votes>);
 #[derive(Default)]
 struct Votes {
     open: BTreeMap<LeaseId, Arc<Vote>>,
-    /// Alive while the task is. That may also end with its executor.
+    /// Can be upgraded while the task lives. A flag would stay set if its executor dropped it.
     worker: Weak<()>,
 }
 
@@ -30,6 +30,7 @@ impl Backlog {
         if votes.worker.strong_count() > 0 {
             return None;
         }
+
         let alive = Arc::new(());
         votes.worker = Arc::downgrade(&alive);
         Some(alive)
@@ -42,6 +43,7 @@ impl Backlog {
             votes.worker = Weak::new();
             return None;
         }
+
         let next = || votes.open.pop_first().map(|(_, vote)| vote);
         Some(std::iter::from_fn(next).take(most).collect())
     }

@@ -7,33 +7,37 @@ use futures::future::FutureExt as _;
 use super::{
     Quorum,
     asked::Asked,
-    leases::{Lease, Place, given_up},
+    leases::{AcquisitionId, Lease, given_up},
     node_timeout,
     tally::Tally,
     vote::Vote,
 };
 use crate::{
-    ContentionReason, Effect, FencingToken, Held, Result, Ttl,
+    Contention, ContentionReason, Effect, FencingToken, Result, Ttl,
     backend::{AcquireRequest, Grant, Raise, TryAcquire},
 };
 
-/// How many holders a [`Held`] names.
+/// How many holders a [`Contention`] names at most.
 const NAMED_HOLDERS: usize = 5;
 
 /// One try to get a lease.
 pub(super) struct Ballot<'a> {
     quorum: &'a Quorum,
     /// The acquisition that this try belongs to: its id, and its key.
-    pub(super) place: &'a Place,
+    pub(super) acquisition_id: &'a AcquisitionId,
     pub(super) vote: Arc<Vote>,
     pub(super) ttl: Ttl,
 }
 
 impl<'a> Ballot<'a> {
-    pub(super) fn new(quorum: &'a Quorum, place: &'a Place, request: &AcquireRequest) -> Self {
+    pub(super) fn new(
+        quorum: &'a Quorum,
+        acquisition_id: &'a AcquisitionId,
+        request: &AcquireRequest,
+    ) -> Self {
         let vote = Arc::new(Vote::new(quorum.runtime.lease_id(), request, quorum.runtime.now()));
-        quorum.leases.asks(place, Arc::clone(&vote));
-        Self { quorum, place, vote, ttl: request.ttl() }
+        quorum.leases.add_vote(acquisition_id, Arc::clone(&vote));
+        Self { quorum, acquisition_id, vote, ttl: request.ttl() }
     }
 
     /// Asks all nodes for their votes, then writes the token back to them. The lease is granted if
@@ -41,31 +45,36 @@ impl<'a> Ballot<'a> {
     pub(super) async fn hold(self) -> Result<TryAcquire> {
         let Self { quorum, ref vote, ttl, .. } = self;
         let since = quorum.runtime.now();
+
+        // First round: collect the votes.
         let mut asked = quorum.ask(|node| node.vote(Arc::clone(vote), ttl));
         let mut votes = Tally::default();
         let granted = |answer| match answer {
             TryAcquire::Granted(grant) => Ok(grant.token),
             TryAcquire::Held(held) => Err(held),
         };
-        // If the votes are split between several requests, none of these may keep its votes for
-        // long.
-        let answered = quorum.hear(&mut votes, &mut asked, node_timeout(ttl), granted).await;
+        // Rivals may have split the votes. Then each must give its own back soon, so a node that is
+        // away is not waited for.
+        let answered =
+            quorum.count_majority(&mut votes, &mut asked, node_timeout(ttl), granted).await;
         if votes.yes.len() < quorum.needed {
             // The other answers still show whether there is anything to release.
             asked.in_background(&quorum.runtime, ttl.get());
             return self.too_few_votes(votes, answered).await;
         }
 
+        // Second round: write the greatest token back. Every later majority then has a node that
+        // grants only greater ones.
         let greatest = votes.yes.iter().map(|(_, token)| *token).max();
         let token = greatest.unwrap_or(FencingToken::LEAST);
-        let at = |number: usize| (Arc::clone(&quorum.nodes[number]), Arc::clone(vote));
+        let node_and_vote = |number: usize| (Arc::clone(&quorum.nodes[number]), Arc::clone(vote));
         let early = votes.yes.iter().map(|(number, own)| {
-            let (node, vote) = at(*number);
+            let (node, vote) = node_and_vote(*number);
             (*number, node.raise(vote, Some(*own), token).boxed())
         });
         // Nodes that vote late get the token, too.
         let late = asked.rest().into_iter().map(|(number, answer)| {
-            let (node, vote) = at(number);
+            let (node, vote) = node_and_vote(number);
             let question = async move {
                 match answer.await? {
                     TryAcquire::Granted(grant) => node.raise(vote, Some(grant.token), token).await,
@@ -74,15 +83,18 @@ impl<'a> Ballot<'a> {
             };
             (number, question.boxed())
         });
+
         let mut raising = Asked::new(early.chain(late));
         let mut raised = Tally { failed: votes.failed, ..Tally::default() };
         raised.no.extend(votes.no.iter().map(|(node, _)| (*node, ())));
         quorum.count(&mut raised, &mut raising, node_timeout(ttl), raised_or_lost).await;
         raising.in_background(&quorum.runtime, ttl.get());
+
         if raised.yes.len() < quorum.needed {
             let effect = self.give_back(|node| raised.said_yes(node)).await;
             return Err(quorum.unanswered(raised, effect));
         }
+
         if self.win(token, raised.yes.iter().map(|(node, ())| *node)).is_none() {
             return Err(given_up(self.give_back(|node| raised.said_yes(node)).await));
         }
@@ -98,19 +110,20 @@ impl<'a> Ballot<'a> {
     ) -> Option<Lease> {
         voters.for_each(|node| self.vote.set_confirmed_at(node, true));
         let lease = Lease { vote: Arc::clone(&self.vote), token };
-        self.quorum.leases.won(self.place, lease.clone()).then_some(lease)
+        self.quorum.leases.record_win(self.acquisition_id, lease.clone()).then_some(lease)
     }
 
     /// Gives the votes back, because they are too few, and returns who has the others.
     async fn too_few_votes(
         &self,
-        votes: Tally<FencingToken, Held>,
+        votes: Tally<FencingToken, Contention>,
         answered: bool,
     ) -> Result<TryAcquire> {
         let effect = self.give_back(|node| votes.said_yes(node)).await;
         if !answered {
             return Err(self.quorum.unanswered(votes, effect));
         }
+
         let missing = self.quorum.needed - votes.yes.len();
         let held = votes.no.into_iter().map(|(_, held)| held).collect();
         Ok(TryAcquire::Held(contention(held, missing)))
@@ -119,8 +132,10 @@ impl<'a> Ballot<'a> {
     /// Gives the votes back, and waits for the nodes that are `awaited`. The effect of the try is
     /// unknown unless every node that may have voted has answered by then.
     pub(super) async fn give_back(&self, awaited: impl Fn(usize) -> bool) -> Effect {
-        let Self { quorum, place, vote, ttl } = self;
-        let (mut releasing, mut released) = (quorum.withdraw(&[Arc::clone(vote)]), 0);
+        let Self { quorum, acquisition_id, vote, ttl } = self;
+        let mut releasing = quorum.withdraw(&[Arc::clone(vote)]);
+        let mut released = 0;
+
         let now = quorum.runtime.now();
         loop {
             // The releases are sent even if no answer is awaited.
@@ -133,9 +148,11 @@ impl<'a> Ballot<'a> {
             released += answers.iter().filter(|(_, answer)| answer.is_ok()).count();
         }
         quorum.finish_releasing(releasing);
-        // Otherwise they may keep the key taken, and the next try or release must answer for them.
+
+        // The vote is forgotten only once a majority has released it. Until then it may keep the
+        // key taken, so the next try or release must withdraw it again.
         if released >= quorum.needed {
-            quorum.leases.returned(place, vote);
+            quorum.leases.remove_vote(acquisition_id, vote);
         }
         if released == quorum.nodes.len() { Effect::None } else { Effect::Unknown }
     }
@@ -155,15 +172,17 @@ pub(super) const fn raised_or_lost(answer: Raise) -> Result<(), ()> {
 }
 
 /// Combines what the nodes answered. The request can succeed once `missing` of them grant the key.
-fn contention(mut held: Vec<Held>, missing: usize) -> Held {
+fn contention(mut held: Vec<Contention>, missing: usize) -> Contention {
     held.sort_by_key(|held| held.retry_after.unwrap_or(Duration::MAX));
+
     let mut holders = Vec::new();
     for holder in held.iter().flat_map(|held| &held.holders) {
         if !holders.contains(holder) && holders.len() < NAMED_HOLDERS {
             holders.push(holder.clone());
         }
     }
-    Held {
+
+    Contention {
         reason: held.iter().map(|held| held.reason).min().unwrap_or(ContentionReason::Lease),
         retry_after: held.get(missing - 1).and_then(|held| held.retry_after),
         holders,

@@ -8,7 +8,7 @@ use super::{
     POLLING, Quorum,
     asked::{Asked, Question},
     ballot::raised_or_lost,
-    leases::{Lease, Place},
+    leases::{AcquisitionId, Lease},
     node::Node,
     node_timeout,
     tally::Tally,
@@ -25,31 +25,42 @@ impl Quorum {
     /// A minority that does not have the lease is asked for its votes again: in the background if
     /// the others are enough, and otherwise at once, as long as the lease is valid. So a lease
     /// outlives nodes that are away in turn, but one that is over never comes back.
-    pub(super) async fn extend(&self, place: &Place, lease: &Lease, ttl: Ttl) -> Result<Extension> {
-        let (vote, since) = (&lease.vote, self.runtime.now());
+    pub(super) async fn extend(
+        &self,
+        acquisition_id: &AcquisitionId,
+        lease: &Lease,
+        ttl: Ttl,
+    ) -> Result<Extension> {
+        let vote = &lease.vote;
+        let since = self.runtime.now();
         let mut asked = self.ask(|node| extend_at(node, Arc::clone(vote), ttl));
         let mut tally = Tally::default();
-        let sort = |answer| match answer {
+        let extended_or_lost = |answer| match answer {
             Extension::Extended => Ok(()),
             Extension::Lost => Err(()),
         };
-        self.count(&mut tally, &mut asked, node_timeout(ttl), sort).await;
+        self.count(&mut tally, &mut asked, node_timeout(ttl), extended_or_lost).await;
+
         if tally.no.len() > self.dispensable() {
             // The releases are sent from here: the holder's next request must not pass them, and
             // its own release no longer finds the vote.
             let mut releasing = self.withdraw(&[Arc::clone(vote)]);
             let _answered_at_once = releasing.next_answers().now_or_never();
             self.finish_releasing(releasing);
-            self.leases.returned(place, vote);
+            self.leases.remove_vote(acquisition_id, vote);
             return Ok(Extension::Lost);
         }
+
         let now = self.runtime.now();
         if tally.yes.len() >= self.needed {
-            vote.certainly_lasts(since, ttl);
+            vote.record_majority_ttl(since, ttl);
             let regaining = self.regain(lease, ttl, &tally, asked.rest(), now);
             regaining.in_background(&self.runtime, ttl.get());
             return Ok(Extension::Extended);
         }
+
+        // Neither answer has a majority. The lease is saved only if enough nodes vote for it again
+        // while it is still valid.
         let deadline = vote.valid_until().min(now + node_timeout(ttl));
         if tally.yes.len() + tally.no.len() < self.needed || now >= deadline {
             return Err(self.unanswered(tally, Effect::Unknown));
@@ -59,10 +70,11 @@ impl Quorum {
         let mut regained = Tally { failed: tally.failed, ..Tally::default() };
         self.count(&mut regained, &mut regaining, deadline.since(now), raised_or_lost).await;
         regaining.in_background(&self.runtime, ttl.get());
+
         if regained.yes.len() < self.needed || self.runtime.now() >= vote.valid_until() {
             return Err(self.unanswered(regained, Effect::Unknown));
         }
-        vote.certainly_lasts(since, ttl);
+        vote.record_majority_ttl(since, ttl);
         Ok(Extension::Extended)
     }
 
@@ -79,7 +91,8 @@ impl Quorum {
         let extended = tally.yes.iter().map(|(node, ())| (*node, ok(Extension::Extended).boxed()));
         let lost = tally.no.iter().map(|(node, ())| (*node, ok(Extension::Lost).boxed()));
         Asked::new(extended.chain(lost).chain(rest).map(|(number, answer)| {
-            let (node, lease) = (Arc::clone(&self.nodes[number]), lease.clone());
+            let node = Arc::clone(&self.nodes[number]);
+            let lease = lease.clone();
             let question =
                 async move { regain_at(node, answer.await?, lease, ttl, deadline).await };
             (number, question.boxed())
@@ -94,6 +107,7 @@ async fn extend_at(node: Arc<Node>, vote: Arc<Vote>, ttl: Ttl) -> Result<Extensi
     if answer == Extension::Lost {
         vote.set_confirmed_at(node.number(), false);
     }
+
     let counts = vote.is_confirmed_at(node.number()) || node.runtime.now() < vote.valid_until();
     Ok(if counts { answer } else { Extension::Lost })
 }

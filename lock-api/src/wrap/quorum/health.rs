@@ -10,17 +10,24 @@ impl Quorum {
     /// new locks. The other nodes are waited for only if they can shorten that.
     pub(super) async fn health(&self) -> Result<HealthReport> {
         let mut asked = self.ask(|node| async move { node.server.check_health().await });
-        let (mut tally, deadline) = (Tally::default(), self.runtime.now() + MAX_NODE_TIMEOUT);
-        let grants = |it: HealthReport| if it.quarantine.is_zero() { Ok(it) } else { Err(it) };
+        let mut tally = Tally::default();
+        let deadline = self.runtime.now() + MAX_NODE_TIMEOUT;
+        let grants = |report: HealthReport| {
+            if report.quarantine.is_zero() { Ok(report) } else { Err(report) }
+        };
         while tally.yes.len() < self.needed
-            && self.take(&mut tally, &mut asked, deadline, grants).await
+            && self.count_next(&mut tally, &mut asked, deadline, grants).await
         {}
-        let least = |of: fn(&HealthReport) -> _| {
-            let mut all: Vec<_> = tally.yes.iter().chain(&tally.no).map(|(_, it)| of(it)).collect();
+
+        // The least value that enough nodes stay within.
+        let among_needed = |field: fn(&HealthReport) -> _| {
+            let mut all: Vec<_> =
+                tally.yes.iter().chain(&tally.no).map(|(_, report)| field(report)).collect();
             all.sort_unstable();
             all.get(self.needed - 1).copied()
         };
-        match least(|it| it.round_trip).zip(least(|it| it.quarantine)) {
+        match among_needed(|report| report.round_trip).zip(among_needed(|report| report.quarantine))
+        {
             Some((round_trip, quarantine)) => Ok(HealthReport::new(round_trip, quarantine)),
             None => Err(self.unanswered(tally, Effect::None)),
         }

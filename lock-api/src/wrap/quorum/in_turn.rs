@@ -7,7 +7,7 @@ use futures::future::{Either, join_all, select};
 use super::{
     MOST_NODES, Quorum, QuorumBackend,
     ballot::Ballot,
-    leases::{Place, given_up},
+    leases::{AcquisitionId, given_up},
     node_timeout,
 };
 use crate::{
@@ -47,6 +47,7 @@ impl QuorumBackend {
         if !(2..=MOST_NODES).contains(&nodes.len()) {
             return Err(Error::invalid("nodes", nodes.len(), "2 to 9"));
         }
+
         let needed = nodes.len();
         Ok(Self::with(nodes, needed, true))
     }
@@ -56,15 +57,16 @@ impl Quorum {
     /// One try. If there is a deadline, it waits at each node.
     pub(super) async fn try_in_turn(
         &self,
-        place: &Place,
+        acquisition_id: &AcquisitionId,
         request: &AcquireRequest,
         deadline: Option<Timestamp>,
     ) -> Result<TryAcquire> {
-        let ballot = Ballot::new(self, place, request);
+        let ballot = Ballot::new(self, acquisition_id, request);
         let answer = self.ask_in_turn(&ballot, deadline).await;
         if matches!(answer, Ok(TryAcquire::Granted(_))) {
             return answer;
         }
+
         let effect = ballot.give_back(|_| true).await;
         answer.map_err(|error| error.with_effect(effect))
     }
@@ -91,14 +93,16 @@ impl Quorum {
         ballot: &Ballot<'_>,
         deadline: Option<Timestamp>,
     ) -> Result<TryAcquire> {
-        let (node, vote) = (Arc::clone(&self.nodes[number]), Arc::clone(&ballot.vote));
+        let node = Arc::clone(&self.nodes[number]);
+        let vote = Arc::clone(&ballot.vote);
         let Some(deadline) = deadline else {
             let limit = node_timeout(ballot.ttl);
             let tried = timeout(self.runtime.clock(), limit, node.vote(vote, ballot.ttl)).await;
             return tried.unwrap_or_else(|| Err(Error::no_answer("acquire", limit)));
         };
+
         let waiting = pin!(node.wait_for_vote(vote, ballot.ttl, deadline));
-        match select(waiting, pin!(self.keep(number, ballot))).await {
+        match select(waiting, pin!(self.extend_until_lost(number, ballot))).await {
             Either::Left((answer, _)) => answer,
             Either::Right(((), _)) => Err(lost_meanwhile()),
         }
@@ -106,14 +110,16 @@ impl Quorum {
 
     /// Extends the votes of the first `nodes` nodes again and again. Returns when one of them is
     /// lost.
-    async fn keep(&self, nodes: usize, Ballot { vote, ttl, .. }: &Ballot<'_>) {
+    async fn extend_until_lost(&self, nodes: usize, Ballot { vote, ttl, .. }: &Ballot<'_>) {
         loop {
             self.runtime.sleep(ttl.get() / 3).await;
             // The node that is waited for may grant the vote at any time.
-            vote.may_last(self.runtime.now(), *ttl);
-            let extend = self.nodes[..nodes].iter();
-            let extend = extend.map(|node| Arc::clone(node).extend(Arc::clone(vote), *ttl));
-            if join_all(extend).await.iter().any(|answer| matches!(answer, Ok(Extension::Lost))) {
+            vote.record_sent_ttl(self.runtime.now(), *ttl);
+
+            let voters = self.nodes[..nodes].iter();
+            let extensions = voters.map(|node| Arc::clone(node).extend(Arc::clone(vote), *ttl));
+            let answers = join_all(extensions).await;
+            if answers.iter().any(|answer| matches!(answer, Ok(Extension::Lost))) {
                 return;
             }
         }
@@ -122,14 +128,16 @@ impl Quorum {
     /// All nodes have voted: writes the token to each, and extends the lease, which counts from now
     /// on.
     async fn complete(&self, ballot: &Ballot<'_>, token: FencingToken) -> Result<Grant> {
-        let Ballot { place, ref vote, ttl, .. } = *ballot;
+        let Ballot { acquisition_id, ref vote, ttl, .. } = *ballot;
         let raise =
             self.nodes.iter().map(|node| Arc::clone(node).raise(Arc::clone(vote), None, token));
         join_all(raise).await.into_iter().collect::<Result<Vec<_>>>()?;
+
         let lease = ballot.win(token, 0..self.nodes.len());
         let lease = lease.ok_or_else(|| given_up(Effect::Unknown))?;
+
         let since = self.runtime.now();
-        match self.extend(place, &lease, ttl).await? {
+        match self.extend(acquisition_id, &lease, ttl).await? {
             Extension::Extended => Ok(Grant { token, ttl, since }),
             Extension::Lost => Err(lost_meanwhile()),
         }

@@ -25,7 +25,7 @@ use crate::{
     mutex::Mutex,
 };
 
-/// From one attempt to connect to the next.
+/// The pause between two attempts to connect.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Connects to one server.
@@ -70,47 +70,55 @@ impl QuorumBackend {
     /// Not generic, and so compiled here and not in the caller's crate.
     fn connect_boxed(connects: Vec<Connect>) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
-            let (count, needed) = (connects.len(), majority(connects.len())?);
+            let count = connects.len();
+            let needed = majority(connects.len())?;
             let mut asked = Asked::new(connects.iter().map(|connect| connect()).enumerate());
             let mut tally: Tally<Arc<dyn LockBackend>> = Tally::default();
+
             // Once enough servers are connected, the others have only a moment.
             let mut last_call = None;
             while tally.yes.len() + tally.failed.len() < count {
                 let answers = match (&last_call, tally.yes.first()) {
-                    (Some(last_call), Some((_, come))) => {
-                        asked.answers(come.runtime(), *last_call).await
+                    (Some(last_call), Some((_, server))) => {
+                        asked.answers(server.runtime(), *last_call).await
                     }
                     _ => asked.next_answers().await,
                 };
                 if answers.is_empty() {
                     break;
                 }
+
                 for (node, answer) in answers {
                     match answer {
-                        Ok(come) => tally.yes.push((node, come)),
+                        Ok(server) => tally.yes.push((node, server)),
                         Err(error) if error.is_retryable() => tally.failed.push((node, error)),
                         Err(error) => {
                             return Err(error.with_context(format_args!("node {}", node + 1)));
                         }
                     }
                 }
-                if let (None, Some((_, come))) = (last_call, tally.yes.get(needed - 1)) {
-                    last_call = Some(come.runtime().now() + MAX_NODE_TIMEOUT);
+
+                if let (None, Some((_, server))) = (last_call, tally.yes.get(needed - 1)) {
+                    last_call = Some(server.runtime().now() + MAX_NODE_TIMEOUT);
                 }
             }
-            let Some((_, like)) = tally.yes.get(needed - 1) else {
+
+            let Some((_, peer)) = tally.yes.get(needed - 1) else {
                 return Err(unanswered(needed, count, tally, Effect::None));
             };
-            let come = |node| tally.yes.iter().find(|(number, _)| *number == node);
-            let why = |node| tally.failed.iter().find(|(number, _)| *number == node);
-            let nodes = connects.into_iter().enumerate().map(|(node, connect)| match come(node) {
-                Some((_, come)) => Arc::clone(come),
-                None => {
-                    let slow = || Error::no_answer("connect", MAX_NODE_TIMEOUT);
-                    let why = why(node).map_or_else(slow, |(_, error)| error.clone());
-                    Absent::awaited(connect, why, &**like)
-                }
-            });
+
+            // A server that is not connected gets a placeholder, which goes on trying.
+            let connected = |node| tally.yes.iter().find(|(number, _)| *number == node);
+            let failure = |node| tally.failed.iter().find(|(number, _)| *number == node);
+            let nodes =
+                connects.into_iter().enumerate().map(|(node, connect)| match connected(node) {
+                    Some((_, server)) => Arc::clone(server),
+                    None => {
+                        let slow = || Error::no_answer("connect", MAX_NODE_TIMEOUT);
+                        let why = failure(node).map_or_else(slow, |(_, error)| error.clone());
+                        Absent::start_connecting(connect, why, &**peer)
+                    }
+                });
             Self::of(nodes.collect())
         })
     }
@@ -131,7 +139,7 @@ where
 /// A server that could not be reached yet. Until it is, each call fails with the reason.
 pub(super) struct Absent {
     /// The server, once it is connected.
-    come: OnceLock<Arc<dyn LockBackend>>,
+    server: OnceLock<Arc<dyn LockBackend>>,
     /// Why the last attempt to connect failed.
     why: Mutex<Error>,
     /// The capabilities of another server, which are assumed to be the same.
@@ -141,21 +149,27 @@ pub(super) struct Absent {
 
 impl Absent {
     /// Tries to connect again and again, until the returned value is dropped.
-    fn awaited(connect: Connect, why: Error, like: &dyn LockBackend) -> Arc<dyn LockBackend> {
-        let runtime = like.runtime().clone();
+    fn start_connecting(
+        connect: Connect,
+        why: Error,
+        peer: &dyn LockBackend,
+    ) -> Arc<dyn LockBackend> {
+        let runtime = peer.runtime().clone();
         let absent = Arc::new(Self {
-            come: OnceLock::new(),
+            server: OnceLock::new(),
             why: Mutex::new(why),
-            capabilities: like.capabilities(),
+            capabilities: peer.capabilities(),
             runtime: runtime.clone(),
         });
+
         let waited_for = Arc::downgrade(&absent);
-        runtime.spawn(Box::pin(wait_for(waited_for, connect, runtime.clone())));
+        runtime.spawn(Box::pin(keep_connecting(waited_for, connect, runtime.clone())));
         absent
     }
 
+    /// The server, or the reason why it is not connected yet.
     pub(super) fn reach(&self) -> Result<&dyn LockBackend> {
-        self.come.get().map(|come| &**come).ok_or_else(|| {
+        self.server.get().map(|server| &**server).ok_or_else(|| {
             let why = self.why.lock().clone();
             Error::new(ErrorKind::Unavailable, Effect::None, why.message().to_owned())
                 .with_source(why)
@@ -163,17 +177,18 @@ impl Absent {
     }
 }
 
-async fn wait_for(absent: Weak<Absent>, connect: Connect, runtime: Runtime) {
+async fn keep_connecting(absent: Weak<Absent>, connect: Connect, runtime: Runtime) {
     loop {
         runtime.sleep(PAUSE).await;
         if absent.strong_count() == 0 {
             return;
         }
+
         let connected = connect().await;
         let Some(absent) = absent.upgrade() else { return };
         match connected {
-            Ok(come) => {
-                let _first = absent.come.set(come);
+            Ok(server) => {
+                let _first = absent.server.set(server);
                 return;
             }
             Err(error) => {
@@ -216,7 +231,7 @@ impl LockBackend for Absent {
     }
 
     fn capabilities(&self) -> Capabilities {
-        self.come.get().map_or_else(|| self.capabilities.clone(), |come| come.capabilities())
+        self.server.get().map_or_else(|| self.capabilities.clone(), |server| server.capabilities())
     }
 
     fn runtime(&self) -> &Runtime {
@@ -224,15 +239,15 @@ impl LockBackend for Absent {
     }
 
     fn batch(&self) -> Option<&dyn BatchBackend> {
-        self.come.get()?.batch()
+        self.server.get()?.batch()
     }
 
     fn admin(&self) -> Option<&dyn AdminBackend> {
-        self.come.get()?.admin()
+        self.server.get()?.admin()
     }
 
     fn downgrader(&self) -> Option<&dyn DowngradeBackend> {
-        self.come.get()?.downgrader()
+        self.server.get()?.downgrader()
     }
 
     async fn check_health(&self) -> Result<HealthReport> {
@@ -240,16 +255,16 @@ impl LockBackend for Absent {
     }
 
     fn fence_name(&self, key: &LockKey) -> String {
-        self.come.get().map_or_else(|| key.as_str().to_owned(), |come| come.fence_name(key))
+        self.server.get().map_or_else(|| key.as_str().to_owned(), |server| server.fence_name(key))
     }
 
     fn first_connection(&self) -> Option<Connecting<'_>> {
-        self.come.get()?.first_connection()
+        self.server.get()?.first_connection()
     }
 
     async fn sign_off(&self) {
-        if let Some(come) = self.come.get() {
-            come.sign_off().await;
+        if let Some(server) = self.server.get() {
+            server.sign_off().await;
         }
     }
 
@@ -262,7 +277,7 @@ impl LockBackend for Absent {
     }
 
     fn inner_backend(&self) -> Option<&dyn LockBackend> {
-        self.come.get().map(|come| &**come)
+        self.server.get().map(|server| &**server)
     }
 }
 
@@ -278,6 +293,6 @@ impl VotingBackend for Absent {
 
 impl fmt::Debug for Absent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Absent").field(&self.come.get()).finish()
+        f.debug_tuple("Absent").field(&self.server.get()).finish()
     }
 }

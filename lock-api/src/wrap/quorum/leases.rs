@@ -25,11 +25,11 @@ pub(super) struct Leases {
 }
 
 /// An acquisition: its id, and its key.
-pub(super) type Place = (LeaseId, LockKey);
+pub(super) type AcquisitionId = (LeaseId, LockKey);
 
 #[derive(Debug, Default)]
 struct Known {
-    acquisitions: HashMap<Place, Acquisition, RandomState>,
+    acquisitions: HashMap<AcquisitionId, Acquisition, RandomState>,
     /// When acquisitions that no longer matter are removed next.
     sweep: Timestamp,
 }
@@ -75,8 +75,8 @@ impl Leases {
         Self { known: Mutex::default(), runtime }
     }
 
-    pub(super) fn state(&self, place: &Place) -> State {
-        match self.known().acquisitions.get(place) {
+    pub(super) fn state(&self, acquisition_id: &AcquisitionId) -> State {
+        match self.known().acquisitions.get(acquisition_id) {
             Some(Acquisition { given_up: Some(_), .. }) => State::GivenUp,
             Some(Acquisition { lease: Some(lease), .. }) => State::Held(lease.clone()),
             Some(_) | None => State::Open,
@@ -84,13 +84,13 @@ impl Leases {
     }
 
     /// Notes that this vote is about to be requested.
-    pub(super) fn asks(&self, place: &Place, vote: Arc<Vote>) {
-        self.known().acquisitions.entry(place.clone()).or_default().votes.push(vote);
+    pub(super) fn add_vote(&self, acquisition_id: &AcquisitionId, vote: Arc<Vote>) {
+        self.known().acquisitions.entry(acquisition_id.clone()).or_default().votes.push(vote);
     }
 
     /// The votes of tries that have ended before they had won, or had given most of them back.
-    pub(super) fn left_over(&self, place: &Place) -> Vec<Arc<Vote>> {
-        match self.known().acquisitions.get(place) {
+    pub(super) fn left_over(&self, acquisition_id: &AcquisitionId) -> Vec<Arc<Vote>> {
+        match self.known().acquisitions.get(acquisition_id) {
             Some(Acquisition { votes, lease: None, given_up: None }) => {
                 votes.iter().filter(|vote| vote.is_try_over()).cloned().collect()
             }
@@ -99,42 +99,47 @@ impl Leases {
     }
 
     /// Notes that this vote was withdrawn, and no longer belongs to the acquisition.
-    pub(super) fn returned(&self, place: &Place, vote: &Vote) {
+    pub(super) fn remove_vote(&self, acquisition_id: &AcquisitionId, vote: &Vote) {
         let mut known = self.known();
-        let Some(acquisition) = known.acquisitions.get_mut(place) else { return };
+        let Some(acquisition) = known.acquisitions.get_mut(acquisition_id) else { return };
         acquisition.votes.retain(|other| other.id != vote.id);
         acquisition.lease.take_if(|lease| lease.vote.id == vote.id);
+
         if acquisition.votes.is_empty() && acquisition.given_up.is_none() {
-            known.acquisitions.remove(place);
+            known.acquisitions.remove(acquisition_id);
         }
     }
 
     /// Notes that a majority voted for the lease. Returns false if the acquisition was given up in
     /// the meantime.
-    pub(super) fn won(&self, place: &Place, lease: Lease) -> bool {
+    pub(super) fn record_win(&self, acquisition_id: &AcquisitionId, lease: Lease) -> bool {
         let mut known = self.known();
-        let acquisition = known.acquisitions.get_mut(place);
-        let acquisition = acquisition.filter(|acquisition| acquisition.given_up.is_none());
-        acquisition.map(|acquisition| acquisition.lease = Some(lease)).is_some()
+        match known.acquisitions.get_mut(acquisition_id) {
+            Some(acquisition) if acquisition.given_up.is_none() => {
+                acquisition.lease = Some(lease);
+                true
+            }
+            Some(_) | None => false,
+        }
     }
 
     /// Gives the acquisition up for good. Returns the votes that nodes may have.
-    pub(super) fn give_up(&self, place: &Place) -> Vec<Arc<Vote>> {
+    pub(super) fn give_up(&self, acquisition_id: &AcquisitionId) -> Vec<Arc<Vote>> {
         let mut known = self.known();
-        let acquisition = known.acquisitions.entry(place.clone()).or_default();
+        let acquisition = known.acquisitions.entry(acquisition_id.clone()).or_default();
         acquisition.given_up = Some(self.runtime.now());
         acquisition.votes.clone()
     }
 
     /// Notes that a majority has answered the release of an acquisition.
-    pub(super) fn settled(&self, place: &Place) {
-        if let Some(acquisition) = self.known().acquisitions.get_mut(place) {
+    pub(super) fn record_release(&self, acquisition_id: &AcquisitionId) {
+        if let Some(acquisition) = self.known().acquisitions.get_mut(acquisition_id) {
             let given_up = Some(self.runtime.now());
             *acquisition = Acquisition { given_up, ..Acquisition::default() };
         }
     }
 
-    /// The acquisitions that still matter, and perhaps a few older ones.
+    /// Locks the acquisitions. If a sweep is due, it first removes those that no longer matter.
     fn known(&self) -> MutexGuard<'_, Known> {
         let now = self.runtime.now();
         let mut known = self.known.lock();

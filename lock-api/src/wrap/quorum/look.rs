@@ -9,9 +9,10 @@ impl Quorum {
         let mut asked = self.ask(|node| node.summary(key.clone()));
         let mut tally = Tally::default();
         let is_free = |shown: KeySummary| if shown.is_locked() { Err(shown) } else { Ok(()) };
-        if !self.hear(&mut tally, &mut asked, MAX_NODE_TIMEOUT, is_free).await {
+        if !self.count_majority(&mut tally, &mut asked, MAX_NODE_TIMEOUT, is_free).await {
             return Err(self.unanswered(tally, Effect::None));
         }
+
         if tally.yes.len() >= self.needed {
             return Ok(KeySummary::default());
         }
@@ -20,9 +21,10 @@ impl Quorum {
             // and how long the next look must wait for it.
             asked.in_background(&self.runtime, MAX_NODE_TIMEOUT);
         }
+
         let shown: Vec<_> = tally.no.into_iter().map(|(_, shown)| shown).collect();
         let leases: Vec<_> = shown.iter().filter_map(|shown| shown.exclusive.as_ref()).collect();
-        Ok(match self.together(&leases) {
+        Ok(match self.leading_lease(&leases) {
             Some(lease) => KeySummary { exclusive: Some(lease), ..KeySummary::default() },
             // Others use the key on single nodes, without the quorum.
             None => shown.into_iter().next().unwrap_or_default(),
@@ -31,12 +33,13 @@ impl Quorum {
 
     /// The lease of the holder with the most votes, with the values that a majority shows. At a
     /// minority of the nodes the lease may end sooner or later, or have a greater token.
-    fn together(&self, leases: &[&LeaseInfo]) -> Option<LeaseInfo> {
+    fn leading_lease(&self, leases: &[&LeaseInfo]) -> Option<LeaseInfo> {
         let votes =
-            |lease: &LeaseInfo| leases.iter().filter(|it| it.holder == lease.holder).count();
-        let most = leases.iter().max_by_key(|lease| votes(lease))?;
-        let same: Vec<_> = leases.iter().filter(|lease| lease.holder == most.holder).collect();
-        let mut shown = LeaseInfo::clone(most);
+            |lease: &LeaseInfo| leases.iter().filter(|other| other.holder == lease.holder).count();
+        let leading = leases.iter().max_by_key(|lease| votes(lease))?;
+        let same: Vec<_> = leases.iter().filter(|lease| lease.holder == leading.holder).collect();
+
+        let mut shown = LeaseInfo::clone(leading);
         shown.token = self.agreed(same.iter().map(|lease| lease.token))?;
         shown.remaining = self.agreed(same.iter().map(|lease| lease.remaining))?;
         shown.age = self.agreed(same.iter().map(|lease| lease.age))?;
@@ -47,7 +50,7 @@ impl Quorum {
     fn agreed<T: Ord>(&self, values: impl Iterator<Item = T>) -> Option<T> {
         let mut values: Vec<_> = values.collect();
         values.sort_unstable();
-        let place = values.len().saturating_sub(self.needed);
-        values.into_iter().nth(place)
+        let index = values.len().saturating_sub(self.needed);
+        values.into_iter().nth(index)
     }
 }

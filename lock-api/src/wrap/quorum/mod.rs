@@ -51,8 +51,11 @@ const POLLING: Backoff = Backoff::doubling(Duration::from_millis(5), Duration::f
 ///
 /// let nodes = [MemoryBackend::new(), MemoryBackend::new(), MemoryBackend::new()];
 /// let locker = Locker::new(QuorumBackend::new(nodes)?);
-/// let guard = locker.acquire("report:daily").await?;
-/// # drop(guard);
+///
+/// let report = locker.lock("report:daily").keep_alive().with(|lease| async move {
+///     format!("written under token {}", lease.token())
+/// }).await?;
+/// # drop(report);
 /// # Ok(()) }
 /// ```
 ///
@@ -140,23 +143,27 @@ impl QuorumBackend {
     ) -> Result<TryAcquire> {
         let Self(quorum) = self;
         check(request)?;
-        let place = (request.id(), request.key().clone());
-        quorum.release_left_over(&place, request.ttl()).await?;
+
+        let acquisition_id = (request.id(), request.key().clone());
+        quorum.release_left_over(&acquisition_id, request.ttl()).await?;
+
         loop {
-            match quorum.leases.state(&place) {
+            match quorum.leases.state(&acquisition_id) {
                 State::GivenUp => return Err(given_up(Effect::None)),
                 // The same id again gets the same token, and the lease ends no sooner than before.
                 State::Held(lease) => {
                     let since = quorum.runtime.now();
-                    if quorum.extend(&place, &lease, request.ttl()).await? == Extension::Extended {
+                    if quorum.extend(&acquisition_id, &lease, request.ttl()).await?
+                        == Extension::Extended
+                    {
                         let grant = Grant { token: lease.token, ttl: request.ttl(), since };
                         return Ok(TryAcquire::Granted(grant));
                     }
                 }
                 State::Open if quorum.in_turn => {
-                    return quorum.try_in_turn(&place, request, deadline).await;
+                    return quorum.try_in_turn(&acquisition_id, request, deadline).await;
                 }
-                State::Open => return Ballot::new(quorum, &place, request).hold().await,
+                State::Open => return Ballot::new(quorum, &acquisition_id, request).hold().await,
             }
         }
     }
@@ -223,11 +230,11 @@ impl LockBackend for QuorumBackend {
 
     async fn extend(&self, key: &LockKey, id: LeaseId, ttl: Ttl) -> Result<Extension> {
         let Self(quorum) = self;
-        let place = (id, key.clone());
-        let State::Held(lease) = quorum.leases.state(&place) else {
+        let acquisition_id = (id, key.clone());
+        let State::Held(lease) = quorum.leases.state(&acquisition_id) else {
             return Ok(Extension::Lost);
         };
-        let extended = quorum.extend(&place, &lease, ttl).await;
+        let extended = quorum.extend(&acquisition_id, &lease, ttl).await;
         extended.map_err(|error| error.with_operation("extend").with_key(key))
     }
 
@@ -251,6 +258,7 @@ impl LockBackend for QuorumBackend {
         let resolution = nodes.iter().map(Capabilities::expiry_resolution).max();
         let plain = Capabilities::new(resolution.unwrap_or_default())
             .reordering(nodes.iter().any(Capabilities::may_reorder));
+
         let longest = nodes.iter().filter_map(Capabilities::longest_ttl).min();
         longest.map_or(plain.clone(), |longest| plain.with_longest_ttl(longest))
     }
@@ -281,7 +289,9 @@ impl LockBackend for QuorumBackend {
         if self.0.in_turn {
             return names.swap_remove(0);
         }
-        // A node that has not been reached yet does not know its name. A majority has the middle.
+
+        // A node that has not been reached yet may give a wrong name. The name that a majority
+        // gives is in the middle of the sorted list.
         names.sort_unstable();
         names.swap_remove(names.len() / 2)
     }
@@ -296,6 +306,7 @@ impl LockBackend for QuorumBackend {
             node.server.sign_off().await;
             Ok(())
         });
+
         let deadline = quorum.runtime.now() + MAX_NODE_TIMEOUT;
         while !leaving.answers(&quorum.runtime, deadline).await.is_empty() {}
     }

@@ -26,7 +26,7 @@ const BATCH: usize = 128;
 pub(super) struct Node {
     pub(super) server: Arc<dyn LockBackend>,
     number: u8,
-    /// That of the quorum. The server may have another clock.
+    /// The quorum's runtime. The server's own may have another clock.
     pub(super) runtime: Runtime,
     backlog: Backlog,
     round_trip: Mutex<Duration>,
@@ -86,8 +86,10 @@ impl Node {
         if !vote.request_at(self.number()) {
             return Err(given_up(Effect::None));
         }
-        vote.may_last(self.runtime.now(), ttl);
+
+        vote.record_sent_ttl(self.runtime.now(), ttl);
         let answer = request.await;
+
         let may_have_voted = match &answer {
             Ok(answer) => matches!(answer, TryAcquire::Granted(_)),
             Err(error) => error.effect() == Effect::Unknown,
@@ -96,7 +98,7 @@ impl Node {
             vote.no_effect_at(self.number());
         } else if vote.is_withdrawn() {
             // The release was sent while this request was under way, and may have overtaken it.
-            vote.may_last(self.runtime.now(), ttl);
+            vote.record_sent_ttl(self.runtime.now(), ttl);
             self.release_later(Arc::clone(vote));
         }
         answer
@@ -116,6 +118,7 @@ impl Node {
             }
             Some(_) | None => Raise::Raised,
         };
+
         if raised == Raise::Raised && self.runtime.now() < vote.valid_until() {
             vote.set_confirmed_at(self.number(), true);
         }
@@ -123,7 +126,7 @@ impl Node {
     }
 
     pub(super) async fn extend(self: Arc<Self>, vote: Arc<Vote>, ttl: Ttl) -> Result<Extension> {
-        vote.may_last(self.runtime.now(), ttl);
+        vote.record_sent_ttl(self.runtime.now(), ttl);
         self.timed(self.server.extend(&vote.key, self.id(&vote), ttl)).await
     }
 
@@ -143,6 +146,7 @@ impl Node {
         if !self.runtime.can_spawn() {
             return;
         }
+
         let Some(alive) = self.backlog.push(vote) else { return };
         let node = Arc::clone(self);
         self.runtime.spawn(Box::pin(async move {
@@ -151,6 +155,7 @@ impl Node {
         }));
     }
 
+    /// Releases the votes of the backlog until none is left, with growing pauses after failures.
     async fn work_off_backlog(&self) {
         let mut failures = 0;
         while let Some(batch) = self.backlog.next_batch(if failures == 0 { BATCH } else { 1 }) {
@@ -162,9 +167,12 @@ impl Node {
                 failures = 0;
                 continue;
             }
+
             self.backlog.put_back(failed);
             self.runtime.sleep(PAUSES.delay(failures, self.runtime.entropy())).await;
             failures = failures.saturating_add(1);
+
+            // A vote that has run out, or that the node never gave, needs no release.
             let now = self.runtime.now();
             self.backlog.retain(|vote| vote.may_be_at(self.number()) && now < vote.expires());
         }
@@ -174,6 +182,7 @@ impl Node {
         self.timed(self.server.summary(&key)).await
     }
 
+    /// Awaits `call`, and records its [round trip](Self::round_trip).
     async fn timed<T>(&self, call: impl Future<Output = Result<T>> + Send) -> Result<T> {
         let sent = self.runtime.now();
         let answer = call.await;

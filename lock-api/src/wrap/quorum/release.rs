@@ -7,7 +7,7 @@ use futures::future::join_all;
 use super::{
     MAX_NODE_TIMEOUT, Quorum,
     asked::Asked,
-    leases::Place,
+    leases::AcquisitionId,
     node::{Node, RELEASE_TIMEOUT},
     node_timeout,
     tally::Tally,
@@ -17,28 +17,34 @@ use crate::{Effect, Error, Release, Result, Timestamp, Ttl};
 
 impl Quorum {
     /// Gives the acquisition up, with all votes that it has or may have.
-    pub(super) async fn release(&self, place: &Place) -> Result<Release> {
-        let votes = self.leases.give_up(place);
+    pub(super) async fn release(&self, acquisition_id: &AcquisitionId) -> Result<Release> {
+        let votes = self.leases.give_up(acquisition_id);
         if votes.is_empty() {
             return Ok(Release::NotHeld);
         }
+
         let now = self.runtime.now();
         let was_valid = votes.iter().any(|vote| now < vote.valid_until());
-        let (mut releasing, mut tally) = (self.withdraw(&votes), Tally::default());
+
+        let mut releasing = self.withdraw(&votes);
+        let mut tally = Tally::default();
         let was_held = |answer| match answer {
             Release::Released => Ok(()),
             Release::NotHeld => Err(()),
         };
-        let heard = self.hear(&mut tally, &mut releasing, MAX_NODE_TIMEOUT, was_held).await;
+        let answered =
+            self.count_majority(&mut tally, &mut releasing, MAX_NODE_TIMEOUT, was_held).await;
         self.finish_releasing(releasing);
-        if !heard {
+        if !answered {
             return Err(self.unanswered(tally, Effect::Unknown));
         }
-        self.leases.settled(place);
+
+        self.leases.record_release(acquisition_id);
+
         // Nodes that did not answer are taken to have had the other votes, but only of a lease that
         // was still valid. Later they may have voted for another.
-        let is_likely = was_valid && tally.no.len() <= self.dispensable();
-        Ok(if tally.yes.len() >= self.needed || is_likely {
+        let was_likely_held = was_valid && tally.no.len() <= self.dispensable();
+        Ok(if tally.yes.len() >= self.needed || was_likely_held {
             Release::Released
         } else {
             Release::NotHeld
@@ -47,18 +53,25 @@ impl Quorum {
 
     /// Releases the votes that earlier tries of the acquisition have left. The nodes know them
     /// under other ids, and would refuse its next try.
-    pub(super) async fn release_left_over(&self, place: &Place, ttl: Ttl) -> Result<()> {
-        let votes = self.leases.left_over(place);
+    pub(super) async fn release_left_over(
+        &self,
+        acquisition_id: &AcquisitionId,
+        ttl: Ttl,
+    ) -> Result<()> {
+        let votes = self.leases.left_over(acquisition_id);
         if votes.is_empty() {
             return Ok(());
         }
-        let (mut releasing, mut tally) = (self.withdraw(&votes), Tally::<()>::default());
+
+        let mut releasing = self.withdraw(&votes);
+        let mut tally = Tally::<()>::default();
         self.count(&mut tally, &mut releasing, node_timeout(ttl), |_| Ok(())).await;
         self.finish_releasing(releasing);
         if tally.yes.len() < self.needed {
             return Err(self.unanswered(tally, Effect::Unknown));
         }
-        votes.iter().for_each(|vote| self.leases.returned(place, vote));
+
+        votes.iter().for_each(|vote| self.leases.remove_vote(acquisition_id, vote));
         Ok(())
     }
 
@@ -82,14 +95,15 @@ impl Quorum {
 async fn release_at(node: Arc<Node>, votes: Vec<Arc<Vote>>, began: Timestamp) -> Result<Release> {
     let number = node.number();
     let open = votes.iter().filter(|vote| vote.may_be_at(number) && !vote.is_released_at(number));
-    let each = open.map(|vote| async {
+    let releases = open.map(|vote| async {
         let answer = node.release(vote).await;
         if answer.as_ref().is_err_and(Error::is_retryable) && vote.may_be_at(number) {
             node.release_later(Arc::clone(vote));
         }
         answer
     });
-    join_all(each).await.into_iter().collect::<Result<()>>()?;
+    join_all(releases).await.into_iter().collect::<Result<()>>()?;
+
     let counts = |vote: &Vote| vote.is_confirmed_at(number) || began < vote.valid_until();
     let had_one = votes.iter().any(|vote| vote.is_released_at(number) && counts(vote));
     Ok(if had_one { Release::Released } else { Release::NotHeld })

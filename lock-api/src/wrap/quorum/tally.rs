@@ -21,12 +21,12 @@ impl<Y, N> Default for Tally<Y, N> {
 
 impl<Y, N> Tally<Y, N> {
     pub(super) fn said_yes(&self, node: usize) -> bool {
-        self.yes.iter().any(|(it, _)| *it == node)
+        self.yes.iter().any(|(number, _)| *number == node)
     }
 
     /// Whether the node has said neither yes nor no.
     fn is_silent(&self, node: usize) -> bool {
-        !self.said_yes(node) && self.no.iter().all(|(it, _)| *it != node)
+        !self.said_yes(node) && self.no.iter().all(|(number, _)| *number != node)
     }
 }
 
@@ -35,42 +35,43 @@ const LAST_CALL: Duration = Duration::from_millis(5);
 
 impl Quorum {
     /// Counts answers until enough nodes have said yes or no to decide, or until no more come in
-    /// time. `sort` tells a yes from a no.
+    /// time. `classify` returns `Ok` for a yes and `Err` for a no.
     pub(super) async fn count<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
         asked: &mut Asked<T>,
         limit: Duration,
-        sort: fn(T) -> Result<Y, N>,
+        classify: fn(T) -> Result<Y, N>,
     ) {
         let deadline = self.runtime.now() + limit;
         while tally.yes.len() < self.needed
             && tally.no.len() <= self.dispensable()
-            && self.take(tally, asked, deadline, sort).await
+            && self.count_next(tally, asked, deadline, classify).await
         {}
     }
 
     /// As [`count`](Self::count), but a majority whose answers differ is enough, too. After that a
     /// node is waited for only while it can decide and its answer is to be expected: so a slow
     /// node counts, and one that is away holds nobody up. False if no majority answered.
-    pub(super) async fn hear<T: Send + 'static, Y: Send, N: Send>(
+    pub(super) async fn count_majority<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
         asked: &mut Asked<T>,
         limit: Duration,
-        sort: fn(T) -> Result<Y, N>,
+        classify: fn(T) -> Result<Y, N>,
     ) -> bool {
         let began = self.runtime.now();
         while !self.has_answered(tally) {
-            if !self.take(tally, asked, began + limit, sort).await {
+            if !self.count_next(tally, asked, began + limit, classify).await {
                 return false;
             }
         }
+
         let took = self.runtime.now().since(began);
         while self.is_open(tally) {
             let slowest = asked.pending().map(|node| self.nodes[node].round_trip()).max();
             let last_call = (took + took.max(LAST_CALL)).max(2 * slowest.unwrap_or_default());
-            if !self.take(tally, asked, began + last_call.min(limit), sort).await {
+            if !self.count_next(tally, asked, began + last_call.min(limit), classify).await {
                 break;
             }
         }
@@ -87,27 +88,29 @@ impl Quorum {
         tally.yes.len() + tally.no.len() >= self.needed || tally.no.len() > self.dispensable()
     }
 
-    /// Takes the next answers. False if there are none until the deadline.
-    pub(super) async fn take<T: Send + 'static, Y: Send, N: Send>(
+    /// Adds the next answers to the tally. Returns false if none come by the deadline, and from
+    /// then on expects no answer of the silent nodes.
+    pub(super) async fn count_next<T: Send + 'static, Y: Send, N: Send>(
         &self,
         tally: &mut Tally<Y, N>,
         asked: &mut Asked<T>,
         deadline: Timestamp,
-        sort: fn(T) -> Result<Y, N>,
+        classify: fn(T) -> Result<Y, N>,
     ) -> bool {
         let answers = asked.answers_with_extra_time(&self.runtime, deadline).await;
-        let some = !answers.is_empty();
-        if !some {
+        let has_answers = !answers.is_empty();
+        if !has_answers {
             asked.pending().for_each(|node| self.nodes[node].set_round_trip(Duration::ZERO));
         }
+
         for (node, answer) in answers {
-            match answer.map(sort) {
+            match answer.map(classify) {
                 Ok(Ok(yes)) => tally.yes.push((node, yes)),
                 Ok(Err(no)) => tally.no.push((node, no)),
                 Err(error) => tally.failed.push((node, error)),
             }
         }
-        some
+        has_answers
     }
 
     /// The error if too few nodes answered.
@@ -130,10 +133,12 @@ pub(super) fn unanswered<Y, N>(
         let why = failed.map_or("no answer in time", |(_, error)| error.message());
         let _infallible = write!(message, "; node {}: {why}", node + 1);
     }
+
     // Trying again helps if enough of the failed nodes can come back without anybody's help.
     let mut lasting = tally.failed.iter().filter(|(_, error)| !error.is_retryable());
     let kind = lasting.clone().nth(nodes - needed).and(lasting.next());
     let kind = kind.map_or(ErrorKind::Unavailable, |(_, error)| error.kind());
+
     let error = Error::new(kind, effect, message);
     match tally.failed.into_iter().next() {
         Some((_, first)) => error.with_source(first),

@@ -42,22 +42,24 @@ struct AtNode {
 impl Vote {
     /// The vote of a try that begins `now`.
     pub(super) fn new(id: LeaseId, request: &AcquireRequest, now: Timestamp) -> Self {
-        let (key, holder) = (request.key().clone(), request.holder().clone());
+        let key = request.key().clone();
+        let holder = request.holder().clone();
         let vote = Self { id, key, holder, state: Mutex::default() };
-        vote.may_last(now, request.ttl());
-        vote.certainly_lasts(now, request.ttl());
+        vote.record_sent_ttl(now, request.ttl());
+        vote.record_majority_ttl(now, request.ttl());
         vote
     }
 
     /// Notes that this ttl is sent to a node `now`.
-    pub(super) fn may_last(&self, now: Timestamp, ttl: Ttl) {
+    pub(super) fn record_sent_ttl(&self, now: Timestamp, ttl: Ttl) {
         let mut state = self.state.lock();
         state.expires = state.expires.max(now + ttl.get());
     }
 
     /// Notes that a majority keeps the vote for this ttl, which was sent no earlier than `since`.
-    pub(super) fn certainly_lasts(&self, since: Timestamp, ttl: Ttl) {
-        let (mut state, drift) = (self.state.lock(), DriftAllowance::default());
+    pub(super) fn record_majority_ttl(&self, since: Timestamp, ttl: Ttl) {
+        let mut state = self.state.lock();
+        let drift = DriftAllowance::default();
         state.valid_until = state.valid_until.max(drift.valid_until(since, ttl));
     }
 

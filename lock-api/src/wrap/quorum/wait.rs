@@ -7,7 +7,7 @@ use std::{
 
 use super::{POLLING, QuorumBackend, leases::State};
 use crate::{
-    ContentionReason, Held, Result, Timestamp,
+    Contention, ContentionReason, Result, Timestamp,
     backend::{Acquire, AcquireRequest, TryAcquire, wait_by_trying},
 };
 
@@ -30,18 +30,21 @@ impl QuorumBackend {
                 Some(held) => TryAcquire::Held(held),
                 None => self.ask_for(request, Some(deadline)).await?,
             };
+
             was_held.store(!self.0.in_turn, Relaxed);
             Ok(answer)
         };
+
         wait_by_trying(self, request, deadline, &POLLING, pending::<()>, try_once).await
     }
 
     /// Who is in the way of the request, if a look at the key shows that.
-    async fn holder(&self, request: &AcquireRequest) -> Result<Option<Held>> {
+    async fn holder(&self, request: &AcquireRequest) -> Result<Option<Contention>> {
         if !matches!(self.0.leases.state(&(request.id(), request.key().clone())), State::Open) {
             return Ok(None);
         }
-        Ok(self.0.look(request.key()).await?.exclusive.map(|lease| Held {
+
+        Ok(self.0.look(request.key()).await?.exclusive.map(|lease| Contention {
             reason: ContentionReason::Lease,
             retry_after: lease.known_remaining(),
             holders: vec![lease.holder],
