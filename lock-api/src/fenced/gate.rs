@@ -87,6 +87,7 @@ impl FenceGate {
         if let Some(newer) = bound.filter(|seen| !is_current(fence, *seen)) {
             return Admission::Refused(StaleFence { shown: fence.token, newest: newer.token });
         }
+
         if self.newest.is_none_or(|newest| newest.token < fence.token) {
             self.newest = Some(fence);
         }
@@ -103,6 +104,7 @@ impl FenceGate {
     }
 }
 
+/// Whether `fence` is newer than `seen`, or belongs to the same lease.
 fn is_current(fence: Fence, seen: Fence) -> bool {
     fence.token > seen.token || (fence.token, fence.owner) == (seen.token, seen.owner)
 }

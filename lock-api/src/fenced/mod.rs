@@ -85,14 +85,15 @@ impl From<StaleFence> for crate::Error {
 /// let locker = Locker::new(MemoryBackend::new());
 /// let stock = FencedMemory::new();
 ///
-/// let first = locker.acquire("stock").await?;
-/// let paused = first.fence();
-/// first.release().await?;
+/// let first = locker.lock("stock").keep_alive().await?;
+/// let stale = first.fence();
+/// first.finish().await?;
 ///
-/// let second = locker.acquire("stock").await?;
+/// let second = locker.lock("stock").keep_alive().await?;
 /// assert_eq!(stock.read("apples", second.fence()).await?, FencedAccess::Done(None));
-/// assert!(matches!(stock.write("apples", paused, b"10").await?, FencedAccess::Stale(_)));
+/// assert!(matches!(stock.write("apples", stale, b"10").await?, FencedAccess::Stale(_)));
 /// assert_eq!(stock.write("apples", second.fence(), b"9").await?, FencedAccess::Done(()));
+/// second.finish().await?;
 /// # Ok(()) }
 /// ```
 // With `track_caller` here, the testkit's store can name its caller also behind a `dyn`.

@@ -5,6 +5,8 @@ use crate::{IntoLockKey, LockBackend, LockRequest, Locker, Mode};
 impl<B: LockBackend + ?Sized> Locker<B> {
     /// Starts a request to read what `key` protects: beside other readers, never beside a writer.
     ///
+    /// **By default the lease is not renewed**: add [`keep_alive`](LockRequest::keep_alive).
+    ///
     /// Each reader has its own lease, so a crashed reader keeps writers out for its ttl at the
     /// most. A reader that comes after a waiting writer waits behind it, so that writers don't
     /// starve. Therefore a holder of a read lock that asks for a second one can wait for itself;
@@ -13,13 +15,15 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-    /// let (one, another) = (locker.read("doc:9").await?, locker.read("doc:9").await?);
+    /// let one = locker.read("doc:9").keep_alive().await?;
+    /// let another = locker.read("doc:9").keep_alive().await?;
     /// assert!(locker.write("doc:9").try_acquire().await?.is_none());
+    /// one.finish().await?;
+    /// another.finish().await?;
     ///
-    /// drop((one, another));
-    /// let writer = locker.write("doc:9").label("editor").await?;
+    /// let writer = locker.write("doc:9").label("editor").keep_alive().await?;
     /// assert!(locker.read("doc:9").try_acquire().await?.is_none());
-    /// # drop(writer);
+    /// writer.finish().await?;
     /// # Ok(()) }
     /// ```
     pub fn read(&self, key: impl IntoLockKey) -> LockRequest<B> {
@@ -37,11 +41,13 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
     /// use leasehold::Downgrade;
     ///
-    /// let mut document = locker.write("doc:9").await?;
+    /// let mut document = locker.write("doc:9").keep_alive().await?;
     /// assert_eq!(document.downgrade().await?, Downgrade::Downgraded);
-    /// let reader = locker.read("doc:9").await?;
+    ///
+    /// let reader = locker.read("doc:9").keep_alive().await?;
     /// assert!(locker.write("doc:9").try_acquire().await?.is_none());
-    /// # drop((document, reader));
+    /// reader.finish().await?;
+    /// document.finish().await?;
     /// # Ok(()) }
     /// ```
     pub fn write(&self, key: impl IntoLockKey) -> LockRequest<B> {

@@ -26,14 +26,14 @@ use crate::{
 /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
 /// let gpus = locker.semaphore("gpu", 4);
 ///
-/// let one = gpus.acquire().await?;
+/// let one = gpus.permits(1).keep_alive().await?;
 /// let two = gpus.permits(2).ttl(Duration::from_secs(20)).label("training").keep_alive().await?;
 /// assert_eq!(gpus.available().await?, 1);
 /// assert!(gpus.permits(2).try_acquire().await?.is_none());
 ///
-/// two.release().await?;
+/// two.finish().await?;
 /// assert_eq!(gpus.available().await?, 3);
-/// # drop(one);
+/// one.finish().await?;
 /// # Ok(()) }
 /// ```
 pub struct Semaphore<B: LockBackend + ?Sized = dyn LockBackend> {
@@ -56,12 +56,21 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// used.
     #[must_use]
     pub fn semaphore(&self, key: impl IntoLockKey, limit: u32) -> Semaphore<B> {
-        let (key, limit) = (key.into_lock_key(), Limit::new(limit));
+        let key = key.into_lock_key();
+        let limit = Limit::new(limit);
         Semaphore { locker: self.clone(), key, limit, resizable: false }
     }
 }
 
 impl<B: LockBackend + ?Sized> Semaphore<B> {
+    /// Starts a request for one lease with this many permits, at least 1 and at most the limit.
+    /// Add [`keep_alive`](LockRequest::keep_alive) to have it renewed. Then run your work in
+    /// [`with`](LockRequest::with), or await the request for a [`Guard`].
+    #[doc(alias = "acquire_many")]
+    pub fn permits(&self, permits: u32) -> LockRequest<B> {
+        self.request(permits).unwrap_or_else(|error| self.locker.request(Err(error)))
+    }
+
     /// The same semaphore, whose limit can be changed in a rolling deployment: processes with
     /// different limits share it, and there are never more holders than the largest of these limits
     /// allows. Every process must call this, from the first deployment on. If some don't, requests
@@ -75,12 +84,14 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
     /// ```
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
     /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-    /// let (before, after) = (locker.semaphore("gpu", 2).resizable(), locker.semaphore("gpu", 4).resizable());
+    /// let before = locker.semaphore("gpu", 2).resizable();
+    /// let after = locker.semaphore("gpu", 4).resizable();
     ///
-    /// let old = before.acquire().await?;
-    /// let new = (after.acquire().await?, after.acquire().await?);
+    /// let old = before.permits(1).keep_alive().await?;
+    /// let new = after.permits(2).keep_alive().await?;
     /// assert!(after.try_acquire().await?.is_none());
-    /// # drop((old, new));
+    /// old.finish().await?;
+    /// new.finish().await?;
     /// # Ok(()) }
     /// ```
     #[must_use]
@@ -94,12 +105,6 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
         });
         self.resizable = true;
         self
-    }
-
-    /// Starts a request for one lease with this many permits, at least 1 and at most the limit.
-    /// Await it for a [`Guard`].
-    pub fn permits(&self, permits: u32) -> LockRequest<B> {
-        self.request(permits).unwrap_or_else(|error| self.locker.request(Err(error)))
     }
 
     fn request(&self, permits: u32) -> Result<LockRequest<B>> {
@@ -119,13 +124,16 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
             let bound = format!("at most the limit of {all}");
             return Err(Error::invalid("permits", permits, bound));
         }
-        // All permits together also take the rest.
+
+        // Shares are rounded down. A request for all permits also takes the remainder.
         let converted =
             if permits == all { BACKEND_LIMIT } else { permits * (BACKEND_LIMIT / all) };
         Ok((converted, Limit::new(BACKEND_LIMIT)?))
     }
 
-    /// Waits for a permit with the defaults.
+    /// Waits for a permit with the defaults. **By default the lease is not renewed**, and its guard
+    /// does not stop your work when it runs out. Prefer [`permits`](Self::permits) with
+    /// [`keep_alive`](LockRequest::keep_alive).
     ///
     /// # Errors
     /// As [`LockRequest::acquire`]; [`LimitMismatch`](crate::ErrorKind::LimitMismatch) while
@@ -145,12 +153,14 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
+    #[cfg_attr(not(semver), doc(hidden))]
     pub fn acquire_many(&self, permits: u32) -> impl Future<Output = Result<Guard<B>>> + use<B> {
         self.permits(permits).acquire()
     }
 
     /// Waits for a permit, runs `body` under it, gives it back, and returns what the body returned;
-    /// see [`Locker::with`].
+    /// see [`Locker::with`]. **By default the lease is not renewed**, so the body is stopped when
+    /// the ttl is over.
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire); [`LeaseLost`](crate::ErrorKind::LeaseLost) if the body was
@@ -167,6 +177,7 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
     }
 
     /// Tries once for a permit with the defaults: `None` if there is none, or somebody waits ahead.
+    /// **By default the lease is not renewed.**
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), without the timeout.
@@ -196,12 +207,15 @@ impl<B: LockBackend + ?Sized> Semaphore<B> {
 impl Semaphore {
     fn available_boxed(self) -> BoxFuture<'static, Result<u32>> {
         Box::pin(async move {
-            let (limit, key) = (self.limit.clone()?, self.key.clone()?);
+            let limit = self.limit.clone()?;
+            let key = self.key.clone()?;
             let (per_permit, backend_limit) = self.at_backend(1, limit)?;
+
             let summary = self.locker.summary(&key).await?;
             summary
                 .check(backend_limit)
                 .map_err(|error| error.with_operation("available").with_key(&key))?;
+
             if summary.exclusive.is_some() {
                 return Ok(0);
             }

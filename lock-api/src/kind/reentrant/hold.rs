@@ -29,27 +29,32 @@ impl Hold {
 
     /// Makes sure that the lease does what `request` asks for, if need be by an extension. Fails if
     /// it can't.
-    pub(super) async fn covers(&self, request: &LockRequest) -> Result<()> {
-        let (wanted, share) = (request.share(), *self.share.lock());
+    pub(super) async fn prepare_for(&self, request: &LockRequest) -> Result<()> {
+        let wanted = request.share();
+        let share = *self.share.lock();
         if share.0 != Mode::Exclusive && share != wanted {
             let bound = format!("{:?} of {}, as this scope holds the key", share.0, share.1);
             let error = Error::invalid("mode", format!("{:?} of {}", wanted.0, wanted.1), bound);
             return Err(self.for_key(error));
         }
-        let (hold, lasts) = (self.guard.minimum_hold(), request.effective_ttl());
+
+        let hold = self.guard.minimum_hold();
+        let ttl = request.effective_ttl();
         if request.minimum_hold() > hold {
             let value = format_args!("{:?}", request.minimum_hold()).to_string();
             let bound = format!("at most {hold:?}, as this scope took the key: say it there");
             return Err(self.for_key(Error::invalid("min_hold", value, bound)));
         }
+
         if let Some(loss) = self.guard.loss() {
             return Err(self.lost(&loss));
         }
+
         self.guard.renew_as(request);
-        if self.guard.is_renewed_for(lasts) || self.guard.remaining() >= lasts {
+        if self.guard.is_renewed_for(ttl) || self.guard.remaining() >= ttl {
             return Ok(());
         }
-        match self.guard.extend(lasts).await {
+        match self.guard.extend(ttl).await {
             Ok(Extension::Extended) => Ok(()),
             Ok(Extension::Lost) => Err(self.lost(&"it could not be extended")),
             // The lease is still valid, though it was not extended.
@@ -62,6 +67,7 @@ impl Hold {
         Box::pin(async move {
             // Set first, so that from here on nobody joins the lease to write.
             let before = std::mem::replace(&mut *self.share.lock(), (Mode::READ, 1));
+
             let depth = Arc::strong_count(self);
             let downgraded = if depth == 1 {
                 self.guard.erased().downgrade_boxed().await
@@ -69,6 +75,8 @@ impl Hold {
                 let bound = "the only guard of its scope on the key: the others may write";
                 Err(self.for_key(Error::invalid("guard", format!("1 of {depth}"), bound)))
             };
+
+            // The scope may write again only if the lease is certainly unchanged.
             if downgraded.as_ref().is_err_and(|error| error.effect() == Effect::None) {
                 *self.share.lock() = before;
             }
@@ -131,6 +139,18 @@ impl<B: ?Sized> ReentrantGuard<B> {
         ReentrantGuard { hold: self.hold, lease: self.lease.retype() }
     }
 
+    /// Ends the work under the lease; the last guard releases it, as [`Guard::finish`] does.
+    ///
+    /// # Errors
+    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call, and no
+    /// other guard holds it.
+    ///
+    /// # Cancellation safety
+    /// The release goes on in the background.
+    pub async fn finish(self) -> Result<()> {
+        self.hold.finish().await
+    }
+
     /// The view to hand to the code that works under the lease.
     #[must_use]
     pub fn lease(&self) -> &Lease<B> {
@@ -156,20 +176,10 @@ impl<B: ?Sized> ReentrantGuard<B> {
         self.hold.downgrade().await
     }
 
-    /// Ends the work under the lease; the last guard releases it, as [`Guard::finish`] does.
+    /// Drops this guard. **A lost lease is no error here**: prefer [`finish`](Self::finish).
     ///
-    /// # Errors
-    /// [`LeaseLost`](crate::ErrorKind::LeaseLost) if the lease was over before this call, and no
-    /// other guard holds it.
-    ///
-    /// # Cancellation safety
-    /// The release goes on in the background.
-    pub async fn finish(self) -> Result<()> {
-        self.hold.finish().await
-    }
-
-    /// Drops this guard. The last guard releases the lease, and waits for the answer. `None` if
-    /// other guards still hold the lease.
+    /// The last guard releases the lease, and waits for the answer. `None` if other guards still
+    /// hold the lease.
     ///
     /// # Errors
     /// As [`Guard::release`].

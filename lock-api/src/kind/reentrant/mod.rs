@@ -29,16 +29,15 @@ use crate::{
 /// # use leasehold::{Locker, ReentrantScope};
 /// # let locker = Locker::new(leasehold_memory::MemoryBackend::new());
 /// async fn close(scope: &ReentrantScope, account: &str) -> leasehold::Result<()> {
-///     let held = scope.acquire(account).await?;
+///     let held = scope.lock(account).keep_alive().await?;
 ///     pay_out(scope, account).await?; // takes the same key, and does not wait for itself
-///     held.release().await?;
-///     Ok(())
+///     held.finish().await
 /// }
 ///
 /// async fn pay_out(scope: &ReentrantScope, account: &str) -> leasehold::Result<()> {
-///     let held = scope.acquire(account).await?;
+///     let held = scope.lock(account).keep_alive().await?;
 ///     assert_eq!(held.depth(), 2);
-///     Ok(())
+///     held.finish().await
 /// }
 ///
 /// close(&locker.reentrant(), "account:7").await?;
@@ -52,7 +51,7 @@ use crate::{
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
 /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
 /// let scope = locker.reentrant();
-/// let held = scope.acquire("report").await?;
+/// let held = scope.lock("report").keep_alive().await?;
 ///
 /// let same = scope.clone();
 /// let inner = tokio::spawn(async move { same.acquire("report").await.map(|again| again.token()) });
@@ -61,6 +60,7 @@ use crate::{
 /// let other = locker.reentrant();
 /// let stranger = tokio::spawn(async move { other.try_acquire("report").await });
 /// assert!(stranger.await.unwrap()?.is_none());
+/// held.finish().await?;
 /// # Ok(()) }
 /// ```
 pub struct ReentrantScope<B: LockBackend + ?Sized = dyn LockBackend> {
@@ -108,7 +108,22 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         self.lock(key).one_of(Limit::new(limit))
     }
 
-    /// Waits for `key` with the defaults.
+    /// Starts a request for all of `keys` or none, as [`Locker::lock_all`]. If this scope already
+    /// holds one of the keys, or is about to take it, the request fails with
+    /// [`Invalid`](crate::ErrorKind::Invalid), because it would wait for itself. While the keys are
+    /// held, a request of the scope for one of them fails, too: several keys can't be joined.
+    #[doc(alias = "acquire_all")]
+    pub fn lock_all<K: IntoLockKey>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> LockRequest<B, InScope<B, Vec<LockKey>>> {
+        let keys: Result<_> = keys.into_iter().map(IntoLockKey::into_lock_key).collect();
+        self.locker.request(keys.map(|keys| InScope::new(self.erased(), keys)))
+    }
+
+    /// Waits for `key` with the defaults. **By default the lease is not renewed**, and its guard
+    /// does not stop your work when it runs out. Prefer [`lock`](Self::lock) with
+    /// [`keep_alive`](LockRequest::keep_alive).
     ///
     /// # Errors
     /// As [`LockRequest::acquire`] within a scope.
@@ -123,6 +138,7 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
     }
 
     /// Tries `key` once with the defaults: `None` if somebody outside of this scope holds it.
+    /// **By default the lease is not renewed.**
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire), without the timeout.
@@ -136,8 +152,10 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         self.lock(key).try_acquire()
     }
 
-    /// Runs `body` under `key` with the defaults; see [`Locker::with`]. Functions that the body
-    /// calls can take the same key again with this scope.
+    /// Runs `body` under `key` with the defaults, as [`Locker::with`]. **By default the lease is
+    /// not renewed**, so the body is stopped when the ttl is over.
+    ///
+    /// Functions that the body calls can take the same key again with this scope.
     ///
     /// # Errors
     /// As [`LockRequest::with`] within a scope.
@@ -157,18 +175,6 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
         self.lock(key).with(body)
     }
 
-    /// Starts a request for all of `keys` or none, as [`Locker::lock_all`]. If this scope already
-    /// holds one of the keys, or is about to take it, the request fails with
-    /// [`Invalid`](crate::ErrorKind::Invalid), because it would wait for itself. While the keys are
-    /// held, a request of the scope for one of them fails, too: several keys can't be joined.
-    pub fn lock_all<K: IntoLockKey>(
-        &self,
-        keys: impl IntoIterator<Item = K>,
-    ) -> LockRequest<B, InScope<B, Vec<LockKey>>> {
-        let keys: Result<_> = keys.into_iter().map(IntoLockKey::into_lock_key).collect();
-        self.locker.request(keys.map(|keys| InScope::new(self.erased(), keys)))
-    }
-
     /// Waits for all of `keys` with the defaults.
     ///
     /// # Errors
@@ -177,6 +183,7 @@ impl<B: LockBackend + ?Sized> ReentrantScope<B> {
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
+    #[cfg_attr(not(semver), doc(hidden))]
     pub async fn acquire_all<K: IntoLockKey>(
         &self,
         keys: impl IntoIterator<Item = K>,

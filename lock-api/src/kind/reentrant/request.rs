@@ -40,13 +40,33 @@ type Untyped<T> = LockRequest<dyn LockBackend, InScope<dyn LockBackend, T>>;
 
 impl<B: ?Sized, C: ?Sized, T> LockRequest<B, InScope<C, T>> {
     fn untyped(self) -> Untyped<T> {
-        self.retype().map_target(|scoped| scoped.map(|it| InScope::new(it.scope, it.target)))
+        self.retype()
+            .map_target(|target| target.map(|scoped| InScope::new(scoped.scope, scoped.target)))
     }
 }
 
 impl<B: ?Sized> LockRequest<B, InScope<B>> {
+    /// Waits for the key, or joins the lease that the scope holds, runs `body` under it, and drops
+    /// its guard. As without a scope, the body is stopped as soon as the lease is lost.
+    ///
+    /// # Errors
+    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
+    /// stopped.
+    ///
+    /// # Cancellation safety
+    /// The body is dropped, and its guard with it.
+    pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
+    where
+        F: FnOnce(Lease<B>) -> Fut,
+        Fut: Future<Output = T>,
+    {
+        let guard = self.acquire().await?;
+        let body = Box::pin(body(guard.lease().clone()));
+        run_under(guard, body).await
+    }
+
     /// Waits for the key, or joins the lease that the scope holds. Awaiting the request does the
-    /// same.
+    /// same. The guard does not stop your work when the lease is lost; [`with`](Self::with) does.
     ///
     /// # Errors
     /// [`Contended`](ErrorKind::Contended) if somebody outside of the scope held it for all of the
@@ -72,25 +92,6 @@ impl<B: ?Sized> LockRequest<B, InScope<B>> {
     pub async fn try_acquire(self) -> Result<Option<ReentrantGuard<B>>> {
         Ok(self.untyped().try_acquire_boxed().await?.map(ReentrantGuard::retype))
     }
-
-    /// Waits for the key, or joins the lease that the scope holds, runs `body` under it, and drops
-    /// its guard. As without a scope, the body is stopped as soon as the lease is lost.
-    ///
-    /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
-    /// stopped.
-    ///
-    /// # Cancellation safety
-    /// The body is dropped, and its guard with it.
-    pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
-    where
-        F: FnOnce(Lease<B>) -> Fut,
-        Fut: Future<Output = T>,
-    {
-        let guard = self.acquire().await?;
-        let body = Box::pin(body(guard.lease().clone()));
-        run_under(guard, body).await
-    }
 }
 
 impl Untyped<LockKey> {
@@ -100,12 +101,14 @@ impl Untyped<LockKey> {
             let after_wait = self.time_wait();
             let runtime = self.runtime().clone();
             let (slot, request) = self.with_slots()?;
+
             let lock = timeout_at(runtime.clock(), deadline, slot.lock());
             let _lock = match enter(&slot, &request, lock).await? {
                 Entry::Joined(guard) => return Ok(guard),
                 Entry::Busy => return Err(after_wait(busy(&slot.key))),
                 Entry::Vacant(lock) => lock,
             };
+
             let share = request.share();
             let guard =
                 request.wait(deadline.since(runtime.now())).acquire().await.map_err(after_wait)?;
@@ -122,6 +125,7 @@ impl Untyped<LockKey> {
                 Entry::Busy => return Ok(None),
                 Entry::Vacant(lock) => lock,
             };
+
             let share = request.share();
             let guard = request.try_acquire().await?;
             Ok(guard.map(|guard| ReentrantGuard::new(Hold::new(guard, slot, share))))
@@ -130,7 +134,8 @@ impl Untyped<LockKey> {
 
     fn with_slots(self) -> Result<(SlotRef, LockRequest)> {
         let InScope { scope, target, .. } = self.target()?;
-        let (slot, key) = (scope.slots.slot(target), target.clone());
+        let slot = scope.slots.slot(target);
+        let key = target.clone();
         Ok((slot, self.map_target(|_| Ok(key))))
     }
 }
@@ -163,6 +168,7 @@ async fn enter(
         Either::Right((Some(lock), _)) => lock,
     };
 
+    // Another task of the scope may have taken the key during the wait.
     let joined = join(slot, request).await?;
     Ok(joined.map_or(Entry::Vacant(lock), Entry::Joined))
 }
@@ -172,12 +178,31 @@ async fn join(slot: &SlotRef, request: &LockRequest) -> Result<Option<ReentrantG
     let Some(hold) = slot.hold().map_err(|()| nested(&slot.key))? else {
         return Ok(None);
     };
-    hold.covers(request).await?;
+    hold.prepare_for(request).await?;
     Ok(Some(ReentrantGuard::new(hold)))
 }
 
 impl<B: ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
+    /// Waits for all of the keys, runs `body` under them, and releases them; as without a scope.
+    ///
+    /// # Errors
+    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
+    /// stopped.
+    ///
+    /// # Cancellation safety
+    /// The body is dropped and the leases released in the background.
+    pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
+    where
+        F: FnOnce(LeaseSet<B>) -> Fut,
+        Fut: Future<Output = T>,
+    {
+        let guards = self.acquire().await?;
+        let body = Box::pin(body(guards.leases().clone()));
+        run_under(guards, body).await
+    }
+
     /// Waits for all of the keys. Awaiting the request does the same.
+    /// The guards don't stop your work when a lease is lost; [`with`](Self::with) does.
     ///
     /// # Errors
     /// As without a scope; [`Invalid`](ErrorKind::Invalid) if the scope holds one of the keys, or
@@ -199,24 +224,6 @@ impl<B: ?Sized> LockRequest<B, InScope<B, Vec<LockKey>>> {
     /// Nothing stays behind.
     pub async fn try_acquire(self) -> Result<Option<GuardSet<B>>> {
         Ok(self.untyped().try_acquire_boxed().await?.map(GuardSet::retype))
-    }
-
-    /// Waits for all of the keys, runs `body` under them, and releases them; as without a scope.
-    ///
-    /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
-    /// stopped.
-    ///
-    /// # Cancellation safety
-    /// The body is dropped and the leases released in the background.
-    pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
-    where
-        F: FnOnce(LeaseSet<B>) -> Fut,
-        Fut: Future<Output = T>,
-    {
-        let guards = self.acquire().await?;
-        let body = Box::pin(body(guards.leases().clone()));
-        run_under(guards, body).await
     }
 }
 
@@ -250,13 +257,14 @@ impl Untyped<Vec<LockKey>> {
 
 /// Locks all slots at once. Fails if the scope holds one of the keys, or is taking it.
 fn lock_all_slots(refs: &[SlotRef]) -> Result<Vec<SlotLock>> {
-    let each = refs.iter().map(|slot| {
+    let locks = refs.iter().map(|slot| {
         let lock = slot.try_lock().filter(|_| !slot.is_taken());
         lock.ok_or_else(|| nested(&slot.key))
     });
-    each.collect()
+    locks.collect()
 }
 
+/// Records in each slot that the scope holds its key, for as long as `guards` live.
 fn occupy_all(refs: Vec<SlotRef>, guards: GuardSet) -> GuardSet {
     let refs = Arc::new(refs);
     for slot in &*refs {

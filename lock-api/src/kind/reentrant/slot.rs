@@ -62,7 +62,7 @@ impl Slots {
     pub(super) fn holds(&self, key: &str) -> bool {
         let slots = self.slots();
         let slot = slots.iter().find(|(held, _)| held.as_str() == key);
-        slot.is_some_and(|(_, in_use)| lock(&in_use.slot.occupant).is_there())
+        slot.is_some_and(|(_, in_use)| in_use.slot.occupant.lock().is_alive())
     }
 
     pub(super) fn keys(&self) -> Vec<LockKey> {
@@ -70,7 +70,7 @@ impl Slots {
     }
 
     fn slots(&self) -> MutexGuard<'_, BTreeMap<LockKey, InUse>> {
-        lock(&self.0)
+        self.0.lock()
     }
 }
 
@@ -88,24 +88,24 @@ impl SlotRef {
 
     /// The lease to join, if there is one; `Err` if there is one that can't be joined.
     pub(super) fn hold(&self) -> Result<Option<Arc<Hold>>, ()> {
-        match &*lock(&self.slot.occupant) {
+        match &*self.slot.occupant.lock() {
             Occupant::One(hold) => Ok(hold.upgrade()),
-            there if there.is_there() => Err(()),
+            occupant if occupant.is_alive() => Err(()),
             Occupant::Nobody | Occupant::OneOfSeveral(_) => Ok(None),
         }
     }
 
     pub(super) fn is_taken(&self) -> bool {
-        lock(&self.slot.occupant).is_there()
+        self.slot.occupant.lock().is_alive()
     }
 
     pub(super) fn occupy(&self, by: Occupant) {
-        *lock(&self.slot.occupant) = by;
+        *self.slot.occupant.lock() = by;
     }
 }
 
 impl Occupant {
-    fn is_there(&self) -> bool {
+    fn is_alive(&self) -> bool {
         match self {
             Self::Nobody => false,
             Self::One(hold) => hold.strong_count() > 0,
@@ -131,8 +131,4 @@ impl Default for InUse {
         let slot = Slot { lock: Arc::default(), occupant: Mutex::new(Occupant::Nobody) };
         Self { refs: 0, slot: Arc::new(slot) }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

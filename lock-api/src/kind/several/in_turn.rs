@@ -21,57 +21,74 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Waits for all keys. While it waits in the queue of a key, it keeps only keys that come before
 /// that key in the canonical order. So two requests never wait for each other.
 pub(super) async fn acquire_in_turn(request: SeveralRequest) -> Result<Vec<Guard>> {
-    let (runtime, deadline) = (request.runtime().clone(), request.deadline());
+    let runtime = request.runtime().clone();
+    let deadline = request.deadline();
     let after_wait = request.time_wait();
     let at_once = AT_ONCE.min(deadline.since(runtime.now()) / 4);
+
     let keys = AcquireRequest::in_order(request.target()?.clone())?;
-    let aim = request.map_target(|_| Ok(()));
-    let (mut kept, mut timeout) = (Kept::new(&runtime, aim.effective_ttl()), FIRST_TIMEOUT);
+    let template = request.map_target(|_| Ok(()));
+    let mut kept = Kept::new(&runtime, template.effective_ttl());
+    let mut timeout = FIRST_TIMEOUT;
+
     // Whether `error` only means that a wait until `until` is over, with time left for another.
     // Before `until`, the error is the backend's own decision, and the request ends.
     let goes_on = |error: &crate::Error, until: Timestamp| {
         error.is_retryable() && runtime.now() >= until && until < deadline
     };
+
     loop {
         let now = runtime.now();
         let missing: Vec<_> = keys.iter().filter(|key| !kept.holds(key)).cloned().collect();
         if missing.is_empty() {
             return kept.into_guards().await;
         }
+
+        // Ask for all missing keys in one step.
         let until = match missing.len() {
             // Others may wait for the keys that are kept, so the rest is tried only once.
             _ if !kept.guards.is_empty() => now,
             1 => deadline,
             _ => deadline.min(now + at_once),
         };
-        let rest = aim.clone().map_target(|_| Ok(missing)).wait(until.since(now));
+        let rest = template.clone().map_target(|_| Ok(missing)).wait(until.since(now));
         let contended_key = match kept.while_waiting(rest.acquire_together()).await {
             Ok(guard) => {
                 kept.push(guard).await;
                 return kept.into_guards().await;
             }
-            Err(error) if kept.lets_go_on(&error) || goes_on(&error, until) => {
+            Err(error) => {
+                kept.record_error(&error);
+                if !kept.has_lost_lease() && !goes_on(&error, until) {
+                    return kept.give_back(Err(after_wait(error))).await;
+                }
                 error.key().filter(|_| error.is_contended()).cloned()
             }
-            Err(error) => return kept.give_back(Err(after_wait(error))).await,
         };
         let Some(key) = contended_key else {
             kept.begin_again().await?;
             continue;
         };
+
+        // No request waits for a key while it holds a later one. That rules out a deadlock.
         if kept.guards.iter().any(|guard| *guard.key() > key) {
             kept.begin_again().await?;
         }
+
+        // Wait in the queue of the busy key.
         let holds_nothing = kept.guards.is_empty();
         let until = if holds_nothing { deadline } else { deadline.min(runtime.now() + timeout) };
-        let next = aim.clone().map_target(|_| Ok(key)).wait(until.since(runtime.now()));
+        let next = template.clone().map_target(|_| Ok(key)).wait(until.since(runtime.now()));
         match kept.while_waiting(next.acquire()).await {
             Ok(guard) => kept.push(guard).await,
-            Err(error) if kept.lets_go_on(&error) || goes_on(&error, until) => {
+            Err(error) => {
+                kept.record_error(&error);
+                if !kept.has_lost_lease() && !goes_on(&error, until) {
+                    return kept.give_back(Err(after_wait(error))).await;
+                }
                 kept.begin_again().await?;
                 timeout *= 2;
             }
-            Err(error) => return kept.give_back(Err(after_wait(error))).await,
         }
     }
 }

@@ -36,9 +36,11 @@ impl Kept {
     pub(super) async fn push(&mut self, guard: Guard) {
         let now = self.runtime.now();
         if self.guards.is_empty() {
-            (self.since, self.renew_at) = (now, now + self.ttl / 3);
+            self.since = now;
+            self.renew_at = now + self.ttl / 3;
         }
         self.guards.push(guard);
+
         // The end of the wait may have cut off a renewal.
         if now >= self.renew_at {
             self.renew().await;
@@ -53,6 +55,7 @@ impl Kept {
         if self.guards.is_empty() {
             return next.await;
         }
+
         let lost = select_all(self.guards.iter().map(|guard| guard.lost()));
         let keys: Vec<_> = self.guards.iter().map(|guard| guard.key().clone()).collect();
         let renewing = async {
@@ -61,6 +64,7 @@ impl Kept {
                 self.renew().await;
             }
         };
+
         // Not tokio's `select!`, which hangs under a `block_on` within a task without budget.
         match select(lost, select(pin!(next), pin!(renewing))).await {
             // The request for the next key may still take effect.
@@ -74,8 +78,8 @@ impl Kept {
     /// Extends each lease once. The guards report a loss themselves. A failed extension is repeated
     /// with the next renewal.
     async fn renew(&mut self) {
-        let each = self.guards.iter().map(|guard| guard.extend(self.ttl));
-        for answer in join_all(each).await {
+        let extensions = self.guards.iter().map(|guard| guard.extend(self.ttl));
+        for answer in join_all(extensions).await {
             if let Err(error) = answer {
                 tracing::debug!(%error, "renewal failed while waiting for the next key");
             }
@@ -89,6 +93,7 @@ impl Kept {
         if self.runtime.now().since(self.since) > self.ttl / 10 {
             self.renew().await;
         }
+
         let lost = self.guards.iter().find_map(|guard| Some((guard.key().clone(), guard.loss()?)));
         match lost {
             Some((key, loss)) => self.give_back(Err(lost_early(&key, loss, Effect::None))).await,
@@ -96,10 +101,13 @@ impl Kept {
         }
     }
 
-    /// Notes the error of a wait. Returns whether one of the kept leases was lost: then the request
-    /// can begin again.
-    pub(super) fn lets_go_on(&mut self, error: &Error) -> bool {
+    /// Records the error of a wait. If its effect is unknown, so is that of the whole request.
+    pub(super) fn record_error(&mut self, error: &Error) {
         self.unsure |= error.effect() == Effect::Unknown;
+    }
+
+    /// Whether one of the kept leases was lost. The request can then begin again.
+    pub(super) fn has_lost_lease(&self) -> bool {
         self.guards.iter().any(|guard| guard.loss().is_some())
     }
 
@@ -129,6 +137,7 @@ impl Kept {
                 answer = Err(reported.with_effect(Effect::Unknown));
             }
         }
+
         answer.map_err(|error| if self.unsure { error.with_effect(Effect::Unknown) } else { error })
     }
 }

@@ -44,6 +44,21 @@ impl<B: LockBackend + ?Sized> Locker<B> {
     /// Otherwise (also if the keys lie in different slots of a cluster) the keys are taken one by
     /// one, in order. The leases that the request already has are renewed while it waits for the
     /// next key. If it can't get all keys, it releases everything.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
+    /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
+    /// let both = locker.lock_all(["account:b", "account:a"]).keep_alive().await?;
+    /// assert!(locker.try_acquire("account:a").await?.is_none());
+    /// for (account, token) in both.tokens() {
+    ///     println!("write to {account} with token {token}");
+    /// }
+    ///
+    /// both.finish().await?;
+    /// assert!(locker.try_acquire("account:a").await?.is_some());
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "acquire_all")]
     pub fn lock_all<K: IntoLockKey>(
         &self,
         keys: impl IntoIterator<Item = K>,
@@ -53,25 +68,13 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 
     /// Waits for all of `keys` with the defaults.
     ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> leasehold::Result<()> {
-    /// # let locker = leasehold::Locker::new(leasehold_memory::MemoryBackend::new());
-    /// let both = locker.acquire_all(["account:b", "account:a"]).await?;
-    /// assert!(locker.try_acquire("account:a").await?.is_none());
-    /// for (account, token) in both.tokens() {
-    ///     println!("write to {account} with token {token}");
-    /// }
-    /// both.release().await?;
-    /// assert!(locker.try_acquire("account:a").await?.is_some());
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     /// [`Contended`](ErrorKind::Contended) if one of them was held for all of the wait; else as
     /// [`LockRequest::acquire`].
     ///
     /// # Cancellation safety
     /// Nothing stays behind.
+    #[cfg_attr(not(semver), doc(hidden))]
     pub async fn acquire_all<K: IntoLockKey>(
         &self,
         keys: impl IntoIterator<Item = K>,
@@ -82,7 +85,28 @@ impl<B: LockBackend + ?Sized> Locker<B> {
 }
 
 impl<B: ?Sized> LockRequest<B, Vec<LockKey>> {
+    /// Waits for all of the keys, runs `body` under them, releases them, and returns what the body
+    /// returned; as [`LockRequest::with`] for one key: the body is stopped as soon as any of them
+    /// is lost.
+    ///
+    /// # Errors
+    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
+    /// stopped.
+    ///
+    /// # Cancellation safety
+    /// The body is dropped and the leases released in the background.
+    pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
+    where
+        F: FnOnce(LeaseSet<B>) -> Fut,
+        Fut: Future<Output = T>,
+    {
+        let guards = self.acquire().await?;
+        let body = Box::pin(body(guards.leases().clone()));
+        run_under(guards, body).await
+    }
+
     /// Waits for all of the keys. Awaiting the request does the same.
+    /// The guards don't stop your work when a lease is lost; [`with`](Self::with) does.
     ///
     /// # Errors
     /// [`Contended`](ErrorKind::Contended) if one of them was held for all of the wait;
@@ -106,26 +130,6 @@ impl<B: ?Sized> LockRequest<B, Vec<LockKey>> {
     /// Nothing stays behind.
     pub async fn try_acquire(self) -> Result<Option<GuardSet<B>>> {
         Ok(self.retype().try_acquire_boxed().await?.map(GuardSet::retype))
-    }
-
-    /// Waits for all of the keys, runs `body` under them, releases them, and returns what the body
-    /// returned; as [`LockRequest::with`] for one key: the body is stopped as soon as any of them
-    /// is lost.
-    ///
-    /// # Errors
-    /// Those of [`acquire`](Self::acquire); [`LeaseLost`](ErrorKind::LeaseLost) if the body was
-    /// stopped.
-    ///
-    /// # Cancellation safety
-    /// The body is dropped and the leases released in the background.
-    pub async fn with<T, F, Fut>(self, body: F) -> Result<T>
-    where
-        F: FnOnce(LeaseSet<B>) -> Fut,
-        Fut: Future<Output = T>,
-    {
-        let guards = self.acquire().await?;
-        let body = Box::pin(body(guards.leases().clone()));
-        run_under(guards, body).await
     }
 }
 
@@ -154,6 +158,7 @@ impl SeveralRequest {
                     guards => return guards,
                 }
             }
+
             acquire_each(self).await
         })
     }
@@ -167,6 +172,7 @@ impl SeveralRequest {
                     guard => return Ok(Vec::from_iter(guard?)),
                 }
             }
+
             Ok(try_each(self).await?.unwrap_or_default())
         })
     }

@@ -7,11 +7,13 @@ use crate::{Error, Guard, LockRequest, Result, backend::AcquireRequest, locker::
 /// Waits for each key in turn, and renews the leases that it already has. If this future is
 /// dropped, so are their guards. If it fails, it has released them before.
 pub(super) async fn acquire_each(request: SeveralRequest) -> Result<Vec<Guard>> {
-    let (runtime, deadline) = (request.runtime().clone(), request.deadline());
+    let runtime = request.runtime().clone();
+    let deadline = request.deadline();
     let after_wait = request.time_wait();
     let mut kept = Kept::new(&runtime, request.effective_ttl());
-    for each in each_key(request)? {
-        let next = each.wait(deadline.since(runtime.now())).acquire();
+
+    for single in each_key(request)? {
+        let next = single.wait(deadline.since(runtime.now())).acquire();
         match kept.while_waiting(next).await {
             Ok(guard) => kept.push(guard).await,
             Err(error) => return kept.give_back(Err(after_wait(error))).await,
@@ -23,8 +25,8 @@ pub(super) async fn acquire_each(request: SeveralRequest) -> Result<Vec<Guard>> 
 /// Tries each key in turn, until one is held by somebody else.
 pub(super) async fn try_each(request: SeveralRequest) -> Result<Option<Vec<Guard>>> {
     let mut kept = Kept::new(request.runtime(), request.effective_ttl());
-    for each in each_key(request)? {
-        match each.try_acquire().await {
+    for single in each_key(request)? {
+        match single.try_acquire().await {
             Ok(Some(guard)) => kept.push(guard).await,
             Ok(None) => return kept.give_back(Ok(None)).await,
             Err(error) => return kept.give_back(Err(error)).await,
@@ -39,7 +41,8 @@ fn each_key(request: SeveralRequest) -> Result<Vec<LockRequest>> {
         // The keys that were taken could not be given back at once if another can't be had.
         return Err(Error::unsupported("a minimum hold on keys that are taken one by one"));
     }
+
     let keys = AcquireRequest::in_order(request.target()?.clone())?;
-    let aim = request.map_target(|_| Ok(()));
-    Ok(keys.into_iter().map(|key| aim.clone().map_target(|_| Ok(key))).collect())
+    let template = request.map_target(|_| Ok(()));
+    Ok(keys.into_iter().map(|key| template.clone().map_target(|_| Ok(key))).collect())
 }

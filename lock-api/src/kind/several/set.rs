@@ -64,8 +64,8 @@ impl<B: ?Sized> GuardSet<B> {
         self.erased().downgrade_boxed().await
     }
 
-    /// Gives all keys up and waits for the answers: [`Release::NotHeld`] if any had been lost
-    /// before.
+    /// Gives all keys up and waits for the answers. **A lost lease is no error here**, but the
+    /// answer [`Release::NotHeld`]: prefer [`finish`](Self::finish).
     ///
     /// # Errors
     /// The backend failed for a key. If the effect is unknown, its lease may last until its ttl.
@@ -164,9 +164,9 @@ impl<B: ?Sized> LeaseSet<B> {
     /// Each key in order, with the fencing token for the resource behind it. Keys that were taken
     /// in one step share one token.
     pub fn tokens(&self) -> impl Iterator<Item = (&LockKey, FencingToken)> {
-        let each = self.0.iter();
-        let each = each.flat_map(|lease| lease.keys().iter().map(|key| (key, lease.token())));
-        in_order(each.collect()).into_iter()
+        let leases = self.0.iter();
+        let tokens = leases.flat_map(|lease| lease.keys().iter().map(|key| (key, lease.token())));
+        in_order(tokens.collect()).into_iter()
     }
 
     /// Token and id of the lease that holds this key, for a resource that checks both; see
@@ -256,6 +256,7 @@ impl LeaseSet {
             if lost {
                 return Ok(Extension::Lost);
             }
+
             answers.into_iter().collect::<Result<Vec<_>>>()?;
             Ok(Extension::Extended)
         })
@@ -267,13 +268,14 @@ impl LeaseSet {
             if answers.iter().any(|answer| matches!(answer, Ok(Downgrade::Lost))) {
                 return Ok(Downgrade::Lost);
             }
+
             answers.into_iter().collect::<Result<Vec<_>>>()?;
             Ok(Downgrade::Downgraded)
         })
     }
 }
 
-/// Not generic, since a sort is much code.
+/// Sorts by key. It is not generic, so that the sort is compiled once, and not in each caller.
 fn in_order(mut tokens: Vec<(&LockKey, FencingToken)>) -> Vec<(&LockKey, FencingToken)> {
     tokens.sort_unstable();
     tokens
