@@ -85,6 +85,7 @@ pub fn semaphore<B: LockBackend + ?Sized, T>(
     request.one_of(Limit::new(limit))
 }
 
+/// Refuses a constant that has a placeholder, such as `{order.id}`, for one of `arguments`.
 fn no_template(option: &'static str, text: &str, arguments: &[&str]) -> Result<()> {
     let mut places = text.split('{').skip(1).filter_map(|after| Some(after.split_once('}')?.0));
     if places.any(|place| place.split('.').next().is_some_and(|name| arguments.contains(&name))) {

@@ -37,6 +37,7 @@ pub enum Acquire {
 /// Why a key could not be granted, and who holds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[doc(alias = "Held")]
 pub struct Contention {
     /// Why it was not granted.
     pub reason: ContentionReason,
@@ -80,6 +81,7 @@ impl fmt::Display for Contention {
     derive(serde::Serialize, serde::Deserialize),
     serde(rename_all = "snake_case")
 )]
+#[doc(alias = "HeldReason")]
 pub enum ContentionReason {
     /// A live lease is not compatible with the request.
     Lease,
@@ -180,7 +182,8 @@ impl Downgrade {
 }
 
 impl Release {
-    /// An error unless the lease was held until its release: `guard.release().await?.or_lost()?`.
+    /// An error unless the lease was held until its release. To end work under a guard, prefer
+    /// [`Guard::finish`](crate::Guard::finish), which does not fail if only the release does.
     ///
     /// # Errors
     /// [`LeaseLost`](ErrorKind::LeaseLost) if the lease was over before: somebody else may have

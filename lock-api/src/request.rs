@@ -63,6 +63,7 @@ impl AcquireRequest {
     pub(crate) fn in_order(mut keys: Vec<LockKey>) -> Result<Vec<LockKey>> {
         keys.sort_unstable();
         keys.dedup();
+
         if keys.is_empty() {
             return Err(Error::invalid("keys", 0, "at least 1"));
         }
@@ -110,6 +111,7 @@ impl AcquireRequest {
             }
             Mode::Exclusive | Mode::Shared { .. } => {}
         }
+
         self.mode = mode;
         self.permits = permits;
         Ok(self)
@@ -129,6 +131,7 @@ impl AcquireRequest {
                 "at most 30 days",
             ));
         }
+
         self.min_hold = (!min_hold.is_zero()).then_some(min_hold);
         Ok(self)
     }

@@ -95,9 +95,11 @@ pub fn read<T: Setting>(
 /// It can't be read, or is larger than 16 MiB: then the path is wrong, and may be that of a device
 /// without an end.
 pub fn read_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
-    let (mut content, most) = (Vec::new(), MAX_FILE_MIB << 20);
-    File::open(path)?.take(most + 1).read_to_end(&mut content)?;
-    if content.len() as u64 > most {
+    let mut content = Vec::new();
+    let max_bytes = MAX_FILE_MIB << 20;
+    File::open(path)?.take(max_bytes + 1).read_to_end(&mut content)?;
+
+    if content.len() as u64 > max_bytes {
         let message = format!("it is larger than the limit of {MAX_FILE_MIB} MiB");
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
     }
@@ -144,6 +146,7 @@ impl Setting for Duration {
         if let Ok(seconds) = text.parse() {
             return Self::try_from_secs_f64(seconds).map_err(|_out_of_range| BOUND);
         }
+
         match humantime::parse_duration(&text.to_ascii_lowercase()) {
             Ok(_) if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") => {
                 Err("a duration with `m` for minutes or `months` for months, since `M` can be both")

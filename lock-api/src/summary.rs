@@ -38,6 +38,7 @@ impl From<&KeyState> for KeySummary {
         let shared = state.leases.iter().filter(|lease| !lease.mode.is_exclusive());
         let modes = state.leases.iter().map(|lease| lease.mode);
         let mut modes = modes.chain(state.waiters.iter().map(|waiter| waiter.mode));
+
         Self {
             exclusive: state.leases.iter().find(|lease| lease.mode.is_exclusive()).cloned(),
             permits: shared.map(|lease| u64::from(lease.permits)).sum(),

@@ -26,6 +26,7 @@ impl<'a> Body<'a> {
             };
             return Ok(Self { block, returned: Some(returned) });
         }
+
         let last = match block.stmts.last_mut() {
             Some(Stmt::Expr(last, None)) => async_block(last),
             _ => None,
@@ -35,7 +36,9 @@ impl<'a> Body<'a> {
                            `#[tokio::main]` does, put `#[with_lock]` above that one";
             return Err(Error::new_spanned(sig.fn_token, message));
         };
+
         block.stmts.iter_mut().for_each(allow_unused_rebinding);
+
         let mut output = FutureOutput(None);
         output.visit_return_type(&sig.output);
         Ok(Self { block, returned: output.0 })

@@ -27,15 +27,18 @@ pub(crate) fn expand(options: &Options, mut function: ItemFn) -> Result<ItemFn> 
     let name = function.sig.ident.clone();
     let Body { block, returned } = Body::of(&mut function)?;
     check_returned(options, returned.as_ref(), &name)?;
+
     let at_returned = returned.as_ref().map_or_else(|| at(&name), at);
     let request = request(options, &names)?;
     let lease = lease(options, &names)?;
     let contended = contended(options, at_returned)?;
     let failed = failed(options, at_returned);
+
     let mut inner = block.clone();
-    if let Some(guide) = returned.and_then(guide) {
-        inner.stmts.insert(0, Stmt::Expr(Expr::Verbatim(guide), None));
+    if let Some(return_type_hint) = returned.and_then(return_type_hint) {
+        inner.stmts.insert(0, Stmt::Expr(Expr::Verbatim(return_type_hint), None));
     }
+
     let krate = options.krate(Span::mixed_site());
     // A separate statement: what an option's expression borrows or locks must be free again in the
     // body.
@@ -54,6 +57,7 @@ pub(crate) fn expand(options: &Options, mut function: ItemFn) -> Result<ItemFn> 
         };
         #failed
     };
+
     block.stmts = vec![Stmt::Expr(Expr::Verbatim(locked), None)];
     Ok(function)
 }
@@ -75,7 +79,7 @@ fn check_returned(options: &Options, returned: Option<&Type>, name: &Ident) -> R
 }
 
 /// Makes every `return` of an async block convert to the declared type, as those of a function do.
-fn guide(mut returned: Type) -> Option<TokenStream> {
+fn return_type_hint(mut returned: Type) -> Option<TokenStream> {
     Inferred.visit_type_mut(&mut returned);
     if matches!(returned, Type::Infer(_)) {
         return None;
@@ -98,15 +102,19 @@ fn guide(mut returned: Type) -> Option<TokenStream> {
 /// The expression that makes the request, beginning with the locker.
 fn request(options: &Options, names: &Names) -> Result<TokenStream> {
     let mixed = Span::mixed_site();
-    let (locker, key) = (options.locker()?, options.key()?);
-    let (krate, located) = (options.krate(mixed), options.krate(at(locker)));
+    let locker = options.locker()?;
+    let key = options.key()?;
+    let krate = options.krate(mixed);
+    let located = options.krate(at(locker));
     let arguments = names.quoted();
+
     let mut text_of_key = text("key", key, names)?;
     if is_constant(key, names) {
         text_of_key = quote_spanned! {mixed=>
             #krate::__private::constant_key(#text_of_key, &[#(#arguments),*])
         };
     }
+
     // The locker is bound to a name first: as an argument, an expression with `?` or a `match`
     // would have to have the type that is expected there.
     let mut request = quote_spanned! {at(locker)=>
@@ -114,30 +122,36 @@ fn request(options: &Options, names: &Names) -> Result<TokenStream> {
         #located::__private::locker(locker)
     };
     request.extend(quote_spanned! {mixed=> .lock(#text_of_key) });
-    let mut step = |name: &str, value: Option<TokenStream>| {
+
+    let mut append_call = |name: &str, value: Option<TokenStream>| {
         let method = Ident::new(name, mixed);
         if let Some(value) = value {
             request.extend(quote_spanned! {mixed=> .#method(#value) });
         }
     };
     let times = Times::read(options)?;
-    step("ttl", times.ttl);
-    step("wait", times.wait);
-    step("min_hold", times.min_hold);
-    step("max_lifetime", times.max_lifetime);
+    append_call("ttl", times.ttl);
+    append_call("wait", times.wait);
+    append_call("min_hold", times.min_hold);
+    append_call("max_lifetime", times.max_lifetime);
+
     match options.keep_alive()? {
         None => {}
-        Some(true) => step("keep_alive", Some(TokenStream::new())),
-        Some(false) => step("without_keep_alive", Some(TokenStream::new())),
+        Some(true) => append_call("keep_alive", Some(TokenStream::new())),
+        Some(false) => append_call("without_keep_alive", Some(TokenStream::new())),
     }
+
     match options.mode()? {
         None => {}
-        Some(Shares::Read) => step("mode", Some(quote_spanned! {mixed=> #krate::Mode::READ })),
-        Some(Shares::As(mode)) => step("mode", Some(mode.to_token_stream())),
+        Some(Shares::Read) => {
+            append_call("mode", Some(quote_spanned! {mixed=> #krate::Mode::READ }));
+        }
+        Some(Shares::As(mode)) => append_call("mode", Some(mode.to_token_stream())),
         Some(Shares::Semaphore(limit)) => {
             request = quote_spanned! {mixed=> #krate::__private::semaphore({ #request }, #limit) };
         }
     }
+
     let Some(label) = &options.label else { return Ok(quote_spanned! {mixed=> { #request } }) };
     let text = text("label", label, names)?;
     Ok(if is_constant(label, names) {
@@ -156,6 +170,7 @@ fn lease(options: &Options, names: &Names) -> Result<Option<TokenStream>> {
         let message = format!("invalid lease: `{lease}` is an argument already");
         return Err(Error::new(lease.span(), message));
     }
+
     let krate = options.krate(Span::mixed_site());
     Ok(Some(quote_spanned! {Span::mixed_site()=> let #lease = #krate::__private::lease(&guard); }))
 }

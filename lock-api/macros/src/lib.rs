@@ -23,6 +23,7 @@ pub fn with_lock(options: TokenStream, function: TokenStream) -> TokenStream {
     let function = parse_macro_input!(function as ItemFn);
     let expanded = syn::parse::<Options>(options)
         .and_then(|options| expand::expand(&options, function.clone()));
+
     match expanded {
         Ok(expanded) => expanded.into_token_stream().into(),
         Err(error) => {

@@ -7,6 +7,7 @@ pub(crate) fn page(name: &str) -> io::Result<String> {
     let package = env::var("CARGO_MANIFEST_DIR").map_err(io::Error::other)?;
     let file = |name: &str| Path::new(&package).join(format!("src/guide/{name}.markdown"));
     let text = fs::read_to_string(file(name))?;
+
     let mut rest = text.as_str();
     let mut page = String::new();
     while let Some((before, after)) = rest.split_once("](")
@@ -26,6 +27,7 @@ fn link(words: &str, target: &str, is_page: impl Fn(&str) -> bool) -> String {
     if file.contains("://") {
         return format!("[{words}]({target})");
     }
+
     // Rustdoc keeps this id for itself, and numbers the heading.
     let anchor = if anchor == "#settings" { "#settings-1" } else { anchor };
     match file.strip_suffix(".md").filter(|name| is_page(name)) {

@@ -80,6 +80,7 @@ impl Options {
         let Some(path) = &self.krate else {
             return quote_spanned! {span=> ::leasehold };
         };
+
         let located = path.to_token_stream().into_iter().map(|mut token| {
             token.set_span(token.span().located_at(span));
             token
@@ -108,6 +109,7 @@ impl Options {
                 return Ok(None);
             }
         }
+
         match given {
             Expr::Call(ExprCall { func, args, .. })
                 if name(func).is_some_and(|word| word == "semaphore") =>
@@ -156,6 +158,7 @@ impl Options {
                 return Ok(OnContention::Skip);
             }
         }
+
         match given {
             Expr::Call(ExprCall { func, args, .. })
                 if name(func).is_some_and(|word| word == "skip") =>
@@ -180,6 +183,7 @@ impl Parse for Options {
         while !input.is_empty() {
             let name = input.call(Ident::parse_any)?;
             let given_twice = || Error::new(name.span(), format!("`{name}` is given twice"));
+
             if name == "crate" {
                 if options.krate.replace(path(input)?).is_some() {
                     return Err(given_twice());
@@ -187,10 +191,12 @@ impl Parse for Options {
                 comma(input)?;
                 continue;
             }
+
             let slot = options.slot(&name)?;
             if slot.is_some() {
                 return Err(given_twice());
             }
+
             *slot = Some(if name == "keep_alive" && !input.peek(Token![=]) {
                 let yes = LitBool::new(true, name.span());
                 parse_quote!(#yes)

@@ -58,10 +58,12 @@ pub(crate) fn parse(template: &str) -> Result<Vec<Piece<'_>>, Flaw<'_>> {
     let mut pieces = Vec::new();
     let mut text = String::new();
     let mut rest = template;
+
     while let Some(found) = rest.find(['{', '}']) {
         let at = template.len() - rest.len() + found;
         let (before, brace) = rest.split_at(found);
         text.push_str(before);
+
         if let Some(after) = brace.strip_prefix("{{") {
             text.push('{');
             rest = after;
@@ -81,6 +83,7 @@ pub(crate) fn parse(template: &str) -> Result<Vec<Piece<'_>>, Flaw<'_>> {
             return Err(Flaw { at, kind: FlawKind::Unopened });
         }
     }
+
     text.push_str(rest);
     push_text(&mut pieces, &mut text);
     if pieces.is_empty() { Err(Flaw { at: 0, kind: FlawKind::Empty }) } else { Ok(pieces) }
@@ -100,6 +103,7 @@ fn place(inside: &str) -> Result<Vec<&str>, FlawKind<'_>> {
     if inside.contains(':') {
         return Err(FlawKind::Format(inside));
     }
+
     let names: Vec<_> = inside.split('.').collect();
     match names.split_first() {
         Some((argument, _)) if is_index(argument) => Err(FlawKind::Position(inside)),

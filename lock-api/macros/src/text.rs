@@ -15,6 +15,7 @@ pub(crate) fn text(option: &str, given: &Expr, names: &Names) -> Result<TokenStr
     let Some(literal) = string_literal(given) else {
         return Ok(given.to_token_stream());
     };
+
     let template = literal.value();
     let pieces = template::parse(&template)
         .map_err(|flaw| Error::new(literal.span(), format!("invalid {option}: {flaw}")))?;
@@ -22,14 +23,17 @@ pub(crate) fn text(option: &str, given: &Expr, names: &Names) -> Result<TokenStr
         let message = format!("invalid {option}: it has a control character");
         return Err(Error::new(literal.span(), message));
     }
+
     if let [Piece::Text(text)] = pieces.as_slice() {
         return Ok(LitStr::new(text, literal.span()).into_token_stream());
     }
+
     let touching = |pair: &[Piece<'_>]| matches!(pair, [Piece::Place(_), Piece::Place(_)]);
     if option == "key" && pieces.windows(2).any(touching) {
         let message = "invalid key: two places touch, so that different calls can mean the same key: put something between them";
         return Err(Error::new(literal.span(), message));
     }
+
     let mut format = String::new();
     let mut values = Vec::new();
     for piece in &pieces {
@@ -41,6 +45,7 @@ pub(crate) fn text(option: &str, given: &Expr, names: &Names) -> Result<TokenStr
             }
         }
     }
+
     let mut format = Literal::string(&format);
     format.set_span(Span::mixed_site());
     Ok(quote_spanned! {Span::mixed_site()=> ::std::format!(#format, #(#values),*) })
@@ -107,10 +112,12 @@ fn value(option: &str, path: &[&str], names: &Names, span: Span) -> Result<Token
             format!("invalid {option}: unknown name `{argument}`; {list}"),
         ));
     };
+
     let mut name = name.clone();
     // This changes only where errors are reported. The name still means the argument, even if a
     // macro wrote only the function or only the attribute.
     name.set_span(name.span().located_at(span));
+
     let mut value = name.into_token_stream();
     for field in fields {
         let field = member(option, field, span)?;
@@ -123,6 +130,7 @@ fn member(option: &str, field: &str, span: Span) -> Result<TokenStream> {
     if let Ok(index) = field.parse::<u32>() {
         return Ok(Index { index, span }.into_token_stream());
     }
+
     let parsed = syn::parse_str::<Ident>(field)
         .or_else(|_keyword| syn::parse_str::<Ident>(&format!("r#{field}")))
         .map_err(|_| Error::new(span, format!("invalid {option}: `{field}` is not a field")))?;

@@ -26,10 +26,12 @@ impl Times {
         for time in [&ttl, &min_hold, &max_lifetime].into_iter().flatten() {
             time.above_zero()?;
         }
+
         let skips =
             matches!(options.on_contention()?, OnContention::Skip | OnContention::SkipWith(_));
         let no_wait = || skips.then(|| quote! { ::core::time::Duration::ZERO });
         let tokens = |time: Option<Given<'_>>| time.map(ToTokens::into_token_stream);
+
         Ok(Self {
             ttl: tokens(ttl),
             wait: tokens(wait).or_else(no_wait),
@@ -83,7 +85,8 @@ impl ToTokens for Given<'_> {
         match self.known {
             None => self.given.to_tokens(tokens),
             Some(duration) => {
-                let (seconds, nanos) = (duration.as_secs(), duration.subsec_nanos());
+                let seconds = duration.as_secs();
+                let nanos = duration.subsec_nanos();
                 tokens.extend(quote! { ::core::time::Duration::new(#seconds, #nanos) });
             }
         }

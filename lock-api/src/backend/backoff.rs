@@ -55,6 +55,7 @@ impl Backoff {
             let bound = format!("at least the first wait of {first:?}");
             return Err(Error::invalid("backoff.cap", format_args!("{cap:?}"), bound));
         }
+
         Ok(Self::doubling(first, cap))
     }
 
@@ -116,16 +117,16 @@ impl Backoff {
     /// attempts does not apply.
     #[must_use]
     pub fn delay(&self, n: u32, entropy: &dyn Entropy) -> Duration {
-        self.delay_less(n, entropy.unit())
+        self.jittered_delay(n, entropy.unit())
     }
 
     /// The `n`-th wait without jitter.
     pub(crate) fn longest_delay(&self, n: u32) -> Duration {
-        self.delay_less(n, 0.0)
+        self.jittered_delay(n, 0.0)
     }
 
-    /// The `n`-th wait, less this `share` of its jitter.
-    fn delay_less(&self, n: u32, share: f64) -> Duration {
+    /// The `n`-th wait, shortened by `share` (0 to 1) of the most that jitter may take from it.
+    fn jittered_delay(&self, n: u32, share: f64) -> Duration {
         let growth = self.multiplier.powi(n.try_into().unwrap_or(i32::MAX));
         let whole = (self.first.as_secs_f64() * growth).min(self.cap.as_secs_f64());
         let wait = Duration::try_from_secs_f64(whole - whole * self.jitter * share);
@@ -156,7 +157,8 @@ struct Written {
 impl Default for Written {
     fn default() -> Self {
         let Backoff { first, cap, multiplier, jitter, attempts } = Backoff::default();
-        let (first, cap) = (WrittenDuration(first), WrittenDuration(cap));
+        let first = WrittenDuration(first);
+        let cap = WrittenDuration(cap);
         Self { first, cap, multiplier, jitter, attempts }
     }
 }
@@ -189,6 +191,7 @@ impl Iterator for BackoffDelays<'_> {
         if self.policy.attempts.is_some_and(|attempts| self.waits >= attempts) {
             return None;
         }
+
         Some(self.policy.delay(self.waits - 1, self.entropy))
     }
 }

@@ -18,6 +18,7 @@ pub enum Capability {
     /// A lease can stay taken for a minimum hold.
     MinHold,
     /// The former name of [`Admin`](Self::Admin).
+    #[cfg_attr(not(semver), doc(hidden))]
     #[deprecated(note = "it covers listing, too: use `Admin`")]
     Revoke,
     /// [`BatchBackend`](crate::backend::BatchBackend).
@@ -29,6 +30,7 @@ pub enum Capability {
 impl Capability {
     /// Administration: [`AdminBackend`](crate::backend::AdminBackend), with `revoke` and `list`.
     // The variant is the old name, because only a variant can be imported by `use`.
+    #[doc(alias = "Revoke")]
     #[expect(non_upper_case_globals, reason = "named like the variants beside it")]
     #[expect(deprecated, reason = "the old name is the variant")]
     pub const Admin: Self = Self::Revoke;

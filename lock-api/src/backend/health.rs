@@ -41,6 +41,7 @@ impl HealthReport {
         if let Some(inner) = backend.inner_backend() {
             return inner.check_health().await;
         }
+
         let sent = backend.runtime().now();
         backend.summary(&LockKey::new("leasehold:health")?).await?;
         Ok(Self::new(backend.runtime().now().since(sent), Duration::ZERO))

@@ -9,8 +9,9 @@ use crate::{
     timeout_at,
 };
 
-/// A waiter looks whether the first of its line is late. For each so many arrivals and answers
-/// between the two, it waits a ticket's time longer: those nearer the front look too.
+/// Every waiter checks from time to time whether the first of its line is late. For each `NEAR`
+/// arrivals and answers that it is behind the second, it sleeps one ticket time longer. So a long
+/// line wakes few of its waiters.
 const NEAR: u64 = 64;
 
 /// The lines of a backend whose server has a queue: one for each key that this process waits for.
@@ -38,15 +39,25 @@ pub enum Standing {
     Failed(Error),
 }
 
-/// The order in a line: those that are not sure of a place, and then the others as they got theirs.
-type Position = (bool, u64);
+/// The order in a line. Waiters that are not sure of a place in the server's queue come first, so
+/// that they ask next. The others follow in the order in which they got their places.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    // The derived order compares this field first.
+    has_place: bool,
+    /// The line's count when the waiter arrived, or last got a new place.
+    count: u64,
+}
+
+/// A value of [`State::due`]: the next waiter that reads the clock replaces it with that time.
+const AT_ONCE: Timestamp = Timestamp::ORIGIN;
 
 #[derive(Debug)]
 struct State {
     waiters: BTreeMap<Position, Arc<Notify>>,
     /// Counts the arrivals, and orders the answers.
     count: u64,
-    /// When the first polls next.
+    /// When the first waiter polls next.
     due: Timestamp,
     latest_deadline: Timestamp,
     /// What the last poll has found, with its count.
@@ -60,8 +71,8 @@ pub struct Line<'a> {
     key: &'a LockKey,
     position: Position,
     woken: Arc<Notify>,
-    /// Whether its next answer is that to a poll.
-    polls: bool,
+    /// Whether this waiter is polling for the whole line, and has no answer yet.
+    is_polling: bool,
     /// Its own last answer, with its count.
     answer: Option<(u64, Result<Contention>)>,
 }
@@ -77,7 +88,8 @@ impl Lines {
     /// Adds a waiter. Call this when its first question was not granted, and pass that answer to
     /// [`Line::answered`].
     pub fn join<'a>(&'a self, key: &'a LockKey, deadline: Timestamp) -> Line<'a> {
-        let (mut lines, woken) = (self.waiters.lock(), Arc::new(Notify::new()));
+        let mut lines = self.waiters.lock();
+        let woken = Arc::new(Notify::new());
         let state = lines.entry(key.clone()).or_insert_with(|| State {
             waiters: BTreeMap::new(),
             count: 0,
@@ -85,15 +97,17 @@ impl Lines {
             latest_deadline: deadline,
             polled: None,
         });
-        let position = (false, state.next());
+
+        let position = Position { has_place: false, count: state.next_count() };
         state.waiters.insert(position, Arc::clone(&woken));
         state.latest_deadline = state.latest_deadline.max(deadline);
-        Line { lines: self, key, position, woken, polls: false, answer: None }
+
+        Line { lines: self, key, position, woken, is_polling: false, answer: None }
     }
 }
 
 impl State {
-    const fn next(&mut self) -> u64 {
+    const fn next_count(&mut self) -> u64 {
         self.count += 1;
         self.count
     }
@@ -109,8 +123,8 @@ impl State {
 
     /// How much later than the second this waiter looks whether the first is late, in tickets.
     fn distance(&self, position: Position) -> u32 {
-        let second = self.waiters.keys().nth(1).map_or(u64::MAX, |second| second.1);
-        u32::try_from(position.1.saturating_sub(second) / NEAR).unwrap_or(u32::MAX)
+        let second = self.waiters.keys().nth(1).map_or(u64::MAX, |second| second.count);
+        u32::try_from(position.count.saturating_sub(second) / NEAR).unwrap_or(u32::MAX)
     }
 }
 
@@ -122,23 +136,30 @@ impl Line<'_> {
     pub fn answered(&mut self, standing: Standing, ask_again: Timestamp) {
         let mut lines = self.lines.waiters.lock();
         let Some(state) = lines.get_mut(self.key) else { return };
-        let (count, polled) = (state.next(), mem::take(&mut self.polls));
-        let is_new = matches!(standing, Standing::NewPlace(_));
-        let (position, answer) = match standing {
-            Standing::NewPlace(found) => ((true, count), Ok(found)),
-            Standing::SamePlace(found) => ((true, self.position.1), Ok(found)),
-            Standing::NoPlace(found) => ((false, self.position.1), Ok(found)),
-            Standing::Failed(error) => ((false, self.position.1), Err(error)),
+        let count = state.next_count();
+        let was_poll = mem::take(&mut self.is_polling);
+        let has_new_place = matches!(standing, Standing::NewPlace(_));
+
+        // Move the waiter to where the answer puts it.
+        let (has_place, answer) = match standing {
+            Standing::NewPlace(found) | Standing::SamePlace(found) => (true, Ok(found)),
+            Standing::NoPlace(found) => (false, Ok(found)),
+            Standing::Failed(error) => (false, Err(error)),
         };
+        let position =
+            Position { has_place, count: if has_new_place { count } else { self.position.count } };
         state.waiters.remove(&mem::replace(&mut self.position, position));
         state.waiters.insert(position, Arc::clone(&self.woken));
+
+        // Plan the line's next poll.
         state.due = state.due.min(ask_again);
-        if polled {
-            let next = state.first().filter(|first| position.0 && *first != position);
-            let follows = next.is_some_and(|(has_place, _)| is_new || !has_place);
-            state.due = if follows { Timestamp::ORIGIN } else { ask_again };
+        if was_poll {
+            let next = state.first().filter(|first| has_place && *first != position);
+            let next_needs_place = next.is_some_and(|next| has_new_place || !next.has_place);
+            state.due = if next_needs_place { AT_ONCE } else { ask_again };
             state.polled = Some((count, answer.clone()));
         }
+
         self.answer = Some((count, answer));
         state.wake_front();
     }
@@ -146,21 +167,25 @@ impl Line<'_> {
     /// Waits until this waiter must poll: it is the first, or the first is late. If the future is
     /// dropped before it is ready, nothing has changed.
     pub async fn turn(&mut self, runtime: &Runtime) {
-        let third = self.lines.ticket / 3;
+        let late_after = self.lines.ticket / 3;
         loop {
             let until = {
-                let (mut lines, now) = (self.lines.waiters.lock(), runtime.now());
+                let mut lines = self.lines.waiters.lock();
+                let now = runtime.now();
                 let Some(state) = lines.get_mut(self.key) else { return };
-                if state.due == Timestamp::ORIGIN {
+                if state.due == AT_ONCE {
                     state.due = now;
                 }
+
                 let is_first = state.first() == Some(self.position);
-                let due = if is_first { state.due } else { state.due + third };
+                let due = if is_first { state.due } else { state.due + late_after };
                 if now >= due {
-                    // The answer sets the time of the next poll. This is in case none comes.
-                    (state.due, self.polls) = (now + third, true);
+                    // The answer sets the time of the next poll. This time applies if none comes.
+                    state.due = now + late_after;
+                    self.is_polling = true;
                     return;
                 }
+
                 let ticket = self.lines.ticket;
                 due.min(now + ticket) + ticket.saturating_mul(state.distance(self.position))
             };
@@ -172,7 +197,8 @@ impl Line<'_> {
     #[must_use]
     pub fn polls_until(&self) -> Option<Timestamp> {
         let lines = self.lines.waiters.lock();
-        let state = lines.get(self.key).filter(|state| self.polls && state.waiters.len() > 1)?;
+        let state =
+            lines.get(self.key).filter(|state| self.is_polling && state.waiters.len() > 1)?;
         Some(state.latest_deadline)
     }
 
@@ -180,13 +206,16 @@ impl Line<'_> {
     /// its line. `None` before its first answer.
     #[must_use]
     pub fn last_answer(&self) -> Option<Result<Contention>> {
-        let (lines, (count, own)) = (self.lines.waiters.lock(), self.answer.as_ref()?);
+        let lines = self.lines.waiters.lock();
+        let (count, own) = self.answer.as_ref()?;
         let state = lines.get(self.key)?;
+
         let Some((_, polled)) = state.polled.as_ref().filter(|(later, _)| later > count) else {
             return Some(own.clone());
         };
+
         Some(polled.clone().map(|mut found| {
-            let is_behind = self.position.0 && state.first() != Some(self.position);
+            let is_behind = self.position.has_place && state.first() != Some(self.position);
             if is_behind && found.reason == ContentionReason::Lease {
                 found.reason = ContentionReason::Queue;
             }
@@ -200,10 +229,12 @@ impl Drop for Line<'_> {
         let mut lines = self.lines.waiters.lock();
         let Some(state) = lines.get_mut(self.key) else { return };
         state.waiters.remove(&self.position);
-        if self.polls {
-            // Its poll was granted, or has no answer: either may hold for the next one too.
-            state.due = Timestamp::ORIGIN;
+        if self.is_polling {
+            // This waiter's poll was granted, or has no answer. The key may have room for the next
+            // waiter too, which therefore asks at once.
+            state.due = AT_ONCE;
         }
+
         state.wake_front();
         if state.waiters.is_empty() {
             lines.remove(self.key);
@@ -259,55 +290,55 @@ mod tests {
 
     #[test]
     fn only_the_first_polls_and_the_others_share_its_answer() {
-        let it = Fixture::new();
-        let mut all = it.three();
-        assert_eq!(it.polling(&mut all), [0]);
+        let fixture = Fixture::new();
+        let mut all = fixture.three();
+        assert_eq!(fixture.polling(&mut all), [0]);
         assert_eq!(all[0].polls_until(), Some(Timestamp::MAX));
         let away = Error::new(ErrorKind::Unavailable, Effect::None, "away");
-        all[0].answered(Standing::Failed(away), it.runtime.now());
+        all[0].answered(Standing::Failed(away), fixture.runtime.now());
         assert!(all[2].last_answer().unwrap().is_err());
-        assert_eq!(it.polling(&mut all), [0]);
-        it.answer(&mut all[0], Standing::SamePlace);
+        assert_eq!(fixture.polling(&mut all), [0]);
+        fixture.answer(&mut all[0], Standing::SamePlace);
         assert_eq!(all[2].last_answer().unwrap().unwrap().reason, ContentionReason::Queue);
-        assert_eq!(it.polling(&mut all), []);
+        assert_eq!(fixture.polling(&mut all), []);
     }
 
     #[test]
     fn a_lost_queue_is_rebuilt_in_order_one_call_at_a_time() {
-        let it = Fixture::new();
-        let mut all = it.three();
+        let fixture = Fixture::new();
+        let mut all = fixture.three();
         for next in [0, 1, 2] {
-            assert_eq!(it.polling(&mut all), [next]);
-            it.answer(&mut all[next], Standing::NewPlace);
+            assert_eq!(fixture.polling(&mut all), [next]);
+            fixture.answer(&mut all[next], Standing::NewPlace);
         }
-        assert_eq!(it.polling(&mut all), [0]);
-        it.answer(&mut all[0], Standing::SamePlace);
-        assert_eq!(it.polling(&mut all), []);
+        assert_eq!(fixture.polling(&mut all), [0]);
+        fixture.answer(&mut all[0], Standing::SamePlace);
+        assert_eq!(fixture.polling(&mut all), []);
     }
 
     #[test]
     fn after_a_poll_that_was_granted_the_next_polls_at_once() {
-        let it = Fixture::new();
-        let mut all = it.three();
-        assert_eq!(it.polling(&mut all), [0]);
+        let fixture = Fixture::new();
+        let mut all = fixture.three();
+        assert_eq!(fixture.polling(&mut all), [0]);
         all.remove(0);
-        assert_eq!(it.polling(&mut all), [0]);
+        assert_eq!(fixture.polling(&mut all), [0]);
         drop(all);
-        assert!(it.lines.waiters.lock().is_empty());
+        assert!(fixture.lines.waiters.lock().is_empty());
     }
 
     #[test]
     fn a_long_line_wakes_few_of_its_waiters() {
-        let (it, wakes) = (Fixture::new(), Cell::new(0));
+        let (fixture, wakes) = (Fixture::new(), Cell::new(0));
         let join = |_| {
-            let mut line = it.lines.join(&it.key, Timestamp::MAX);
-            it.answer(&mut line, Standing::NewPlace);
+            let mut line = fixture.lines.join(&fixture.key, Timestamp::MAX);
+            fixture.answer(&mut line, Standing::NewPlace);
             line
         };
         let mut all: Vec<_> = (0..2_000).map(join).collect();
         let (first, others) = all.split_at_mut(1);
         let counted = |line| {
-            let (mut turn, wakes) = (Box::pin(Line::turn(line, &it.runtime)), &wakes);
+            let (mut turn, wakes) = (Box::pin(Line::turn(line, &fixture.runtime)), &wakes);
             poll_fn(move |context| {
                 wakes.set(wakes.get() + 1);
                 turn.as_mut().poll(context)
@@ -315,9 +346,9 @@ mod tests {
         };
         let mut others: FuturesUnordered<_> = others.iter_mut().map(counted).collect();
         for _ in 0..30 {
-            it.clock.jump_to(it.runtime.now() + SECOND);
-            assert_eq!(it.polling(first), [0]);
-            it.answer(&mut first[0], Standing::SamePlace);
+            fixture.clock.jump_to(fixture.runtime.now() + SECOND);
+            assert_eq!(fixture.polling(first), [0]);
+            fixture.answer(&mut first[0], Standing::SamePlace);
             assert_eq!(others.next().now_or_never(), None);
         }
         // Each is polled once when it begins.
@@ -326,10 +357,10 @@ mod tests {
 
     #[test]
     fn one_other_polls_if_the_first_stands_still() {
-        let it = Fixture::new();
-        let mut all = it.three();
-        assert_eq!(it.polling(&mut all[1..]), []);
-        it.clock.jump_to(it.runtime.now() + SECOND);
-        assert_eq!(it.polling(&mut all[1..]), [0]);
+        let fixture = Fixture::new();
+        let mut all = fixture.three();
+        assert_eq!(fixture.polling(&mut all[1..]), []);
+        fixture.clock.jump_to(fixture.runtime.now() + SECOND);
+        assert_eq!(fixture.polling(&mut all[1..]), [0]);
     }
 }

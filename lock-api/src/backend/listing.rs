@@ -98,8 +98,8 @@ pub struct Cursor(String);
 impl Cursor {
     /// A cursor with the backend's own text for the place where the page ended.
     #[must_use]
-    pub fn new(word: impl Into<String>) -> Self {
-        Self(word.into())
+    pub fn new(text: impl Into<String>) -> Self {
+        Self(text.into())
     }
 
     /// The text.

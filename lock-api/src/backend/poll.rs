@@ -4,7 +4,7 @@ use std::{future::pending, pin::pin};
 
 use super::{Backoff, LockBackend};
 use crate::{
-    ContentionReason, Effect, Error, ErrorKind, Held, Result, Runtime, Timestamp,
+    Contention, ContentionReason, Effect, Error, ErrorKind, Result, Runtime, Timestamp,
     backend::{Acquire, AcquireRequest, TryAcquire},
     time::{timeout, timeout_at},
 };
@@ -81,6 +81,7 @@ pub(crate) async fn wait_by_trying<
 ) -> Result<Acquire> {
     let Tries { last, unsure } =
         try_until(backend.runtime(), deadline, policy, woken, try_once).await;
+
     let last = match (last, &unsure) {
         (Ok(TryAcquire::Granted(grant)), _) => return Ok(Acquire::Granted(grant)),
         (Ok(TryAcquire::Held(held)), _) => Ok(held),
@@ -94,6 +95,8 @@ pub(crate) async fn wait_by_trying<
         }
         (Err(error), Some(_)) => Err(error),
     };
+
+    // The wait is over without a grant. A failed release matters only if a try may take effect.
     match give_up(backend, request).await {
         Err(error) if unsure.is_some() => {
             Err(last.err().unwrap_or(error).with_effect(Effect::Unknown))
@@ -118,8 +121,10 @@ pub(crate) async fn try_until<W: Future<Output = ()>, T: Future<Output = Result<
     woken: impl Fn() -> W,
     try_once: impl Fn() -> T,
 ) -> Tries {
-    let (mut delays, mut unsure) = (policy.delays(runtime.entropy()), None);
+    let mut delays = policy.delays(runtime.entropy());
+    let mut unsure = None;
     loop {
+        // Made before the try, so that a notification during the try is not missed.
         let woken = pin!(woken());
         let last = try_once().await;
         let held = match &last {
@@ -133,10 +138,12 @@ pub(crate) async fn try_until<W: Future<Output = ()>, T: Future<Output = Result<
                 None
             }
         };
+
         let now = runtime.now();
         let Some(delay) = delays.next().filter(|_| now < deadline) else {
             return Tries { last, unsure };
         };
+
         let planned = now + delay;
         let wake = held.map_or(planned, |held| wake_at(held, planned, now));
         let _whichever_comes_first = timeout_at(runtime.clock(), wake.min(deadline), woken).await;
@@ -146,13 +153,16 @@ pub(crate) async fn try_until<W: Future<Output = ()>, T: Future<Output = Result<
 /// Gives the id up, so that it is never granted after the wait. If every try was answered, the id
 /// holds nothing, and a failure here does no harm.
 async fn give_up(backend: &(impl LockBackend + ?Sized), request: &AcquireRequest) -> Result<()> {
-    let each = request.keys().iter().map(|key| backend.release(key, request.id()));
-    futures::future::join_all(each).await.into_iter().try_for_each(|released| released.map(drop))
+    let releases = request.keys().iter().map(|key| backend.release(key, request.id()));
+    futures::future::join_all(releases)
+        .await
+        .into_iter()
+        .try_for_each(|released| released.map(drop))
 }
 
 /// When to try next: as planned, or when the lease in the way runs out, if that is known and
 /// sooner.
-fn wake_at(held: &Held, planned: Timestamp, now: Timestamp) -> Timestamp {
+fn wake_at(held: &Contention, planned: Timestamp, now: Timestamp) -> Timestamp {
     let ends = held.retry_after.map(|after| now + after);
     let ends = ends.filter(|_| held.reason == ContentionReason::Lease);
     planned.min(ends.unwrap_or(planned))

@@ -7,17 +7,17 @@ use std::{
 
 use crate::{Clock, Timestamp, backend::RevocationListeners, mutex::Mutex, observe};
 
-/// Smaller differences are rounding.
+/// Smaller differences between the clocks are taken for rounding.
 const NOISE: Duration = Duration::from_millis(10);
 /// How often the clocks are compared.
-const EVERY: Duration = Duration::from_millis(100);
+const COMPARISON_INTERVAL: Duration = Duration::from_millis(100);
 
 /// For a backend: compares its server's clock with ours, from the answers on all connections. If
 /// another server takes over, leases end by its clock. So a difference between the clocks of both
 /// servers is a step too. The server's time is in microseconds.
 #[derive(Debug, Default)]
 pub struct ServerClock {
-    last: Mutex<Option<Seen>>,
+    last: Mutex<Option<Reading>>,
     /// When the next comparison is due, in ns of our clock.
     due: AtomicU64,
 }
@@ -25,7 +25,7 @@ pub struct ServerClock {
 /// A reading of the server's clock: it showed `server` at some instant between `sent` and
 /// `received`.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct Reading {
     sent: Timestamp,
     received: Timestamp,
     server: u64,
@@ -45,10 +45,11 @@ impl ServerClock {
     /// difference is a step.
     pub const DRIFT_PPM: u32 = 10_000;
 
-    /// Whether it is time for another comparison. The answered call was sent at `sent`.
-    fn is_due(&self, sent: Timestamp) -> bool {
+    /// Claims the next comparison for the call that was sent at `sent`, if one is due. Only one
+    /// caller in each interval gets `true`.
+    fn claim_comparison(&self, sent: Timestamp) -> bool {
         let due = self.due.load(Ordering::Relaxed);
-        let next = (sent + EVERY).as_nanos();
+        let next = (sent + COMPARISON_INTERVAL).as_nanos();
         sent.as_nanos() >= due
             && self.due.compare_exchange(due, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
@@ -62,10 +63,11 @@ impl ServerClock {
         server: u64,
         holders: &RevocationListeners,
     ) {
-        let Some(step) = self.is_due(sent).then(|| self.saw(sent, clock.now(), server)).flatten()
-        else {
+        if !self.claim_comparison(sent) {
             return;
-        };
+        }
+        let Some(step) = self.record(sent, clock.now(), server) else { return };
+
         observe::backend::clock_stepped(matches!(step, Step::Forward(_)));
         match step {
             Step::Forward(by) => {
@@ -90,27 +92,33 @@ impl ServerClock {
 
     /// Compares an answer with the last one. Answers may be seen out of order, and one that is
     /// older than the last is ignored.
-    fn saw(&self, sent: Timestamp, received: Timestamp, server: u64) -> Option<Step> {
-        let seen = Seen { sent, received, server };
+    fn record(&self, sent: Timestamp, received: Timestamp, server: u64) -> Option<Step> {
+        let reading = Reading { sent, received, server };
         let mut last = self.last.lock();
-        let before = last.replace(seen)?;
+        let before = last.replace(reading)?;
+
         if sent < before.received {
             *last = Some(before);
             return None;
         }
-        step(before, seen)
+
+        step(before, reading)
     }
 }
 
-fn step(before: Seen, after: Seen) -> Option<Step> {
+/// The step between two readings, if the server's clock has advanced by more or by less than our
+/// own clock, the round trips and the drift can explain.
+fn step(before: Reading, after: Reading) -> Option<Step> {
     let most = after.received.since(before.sent);
     let most = most + most * ServerClock::DRIFT_PPM / 1_000_000 + NOISE;
     let least = at_least(after.sent.since(before.received));
+
     if after.server < before.server {
         let back = Duration::from_micros(before.server - after.server);
         let step = back.saturating_add(least);
         return (step > NOISE).then_some(Step::Back(step));
     }
+
     let passed = Duration::from_micros(after.server - before.server);
     if passed > most {
         Some(Step::Forward(passed.saturating_sub(least)))
@@ -136,8 +144,8 @@ mod tests {
 
     fn after(server: u64, local: u64) -> Option<Step> {
         let clock = ServerClock::default();
-        assert_eq!(clock.saw(at(1_000), at(1_002), 50_000_000), None);
-        clock.saw(at(1_000 + local), at(1_002 + local), server)
+        assert_eq!(clock.record(at(1_000), at(1_002), 50_000_000), None);
+        clock.record(at(1_000 + local), at(1_002 + local), server)
     }
 
     #[test]
@@ -161,7 +169,7 @@ mod tests {
     fn the_servers_time_is_known_from_its_last_answer() {
         let clock = ServerClock::default();
         assert_eq!(clock.certainly(at(1_000)), None);
-        clock.saw(at(1_000), at(1_002), 50_000_000);
+        clock.record(at(1_000), at(1_002), 50_000_000);
         assert_eq!(clock.certainly(at(1_002)), Some(50_000_000));
         assert_eq!(clock.certainly(at(61_002)), Some(50_000_000 + 59_390_000));
     }
@@ -169,8 +177,8 @@ mod tests {
     #[test]
     fn a_slow_answer_or_one_out_of_order_is_no_step() {
         let clock = ServerClock::default();
-        assert_eq!(clock.saw(at(1_000), at(3_000), 52_000_000), None);
-        assert_eq!(clock.saw(at(1_500), at(3_100), 50_500_000), None);
-        assert_eq!(clock.saw(at(3_050), at(3_060), 52_050_000), None);
+        assert_eq!(clock.record(at(1_000), at(3_000), 52_000_000), None);
+        assert_eq!(clock.record(at(1_500), at(3_100), 50_500_000), None);
+        assert_eq!(clock.record(at(3_050), at(3_060), 52_050_000), None);
     }
 }

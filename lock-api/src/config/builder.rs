@@ -170,15 +170,18 @@ impl ConfigBuilder {
                 fixed.unwrap_or(DriftAllowance::DEFAULT_FIXED),
             )?,
         };
+
         let holder = match &self.label {
             Some(label) => Holder::this_process().with_label(label)?,
             None => default.holder,
         };
+
         let max_ttl = validate::max_ttl(self.max_ttl.unwrap_or(default.max_ttl.get()))?;
         let op_timeout = validate::op_timeout(self.op_timeout.unwrap_or(default.op_timeout))?;
         let ttl = self.ttl.unwrap_or(default.ttl.get().min(max_ttl.get()));
         let ttl = validate::default_ttl(ttl, max_ttl, op_timeout, drift)?;
         validate::renewal(&self, ttl, drift)?;
+
         Ok(Config {
             ttl,
             max_ttl,

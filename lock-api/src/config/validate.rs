@@ -51,6 +51,7 @@ pub(super) fn call_ttl(ttl: Duration, max_ttl: Ttl, drift: DriftAllowance) -> Re
         let bound = format!("at most max_ttl = {max_ttl} (longer work needs `keep_alive`)");
         return Err(Error::invalid("ttl", format_args!("{ttl:?}"), bound));
     }
+
     let drift = drift.of(checked);
     if drift >= checked.get() {
         let bound = format!("above the drift allowance of {drift:?}");
@@ -59,9 +60,11 @@ pub(super) fn call_ttl(ttl: Duration, max_ttl: Ttl, drift: DriftAllowance) -> Re
     Ok(checked)
 }
 
+/// Checks the settings for renewals against the default ttl.
 pub(super) fn renewal(set: &ConfigBuilder, ttl: Ttl, drift: DriftAllowance) -> Result<()> {
     let valid = drift.rest_of(ttl);
     let half = valid / 2;
+
     within(
         "renew_interval",
         set.renew_interval,
@@ -83,6 +86,8 @@ pub(super) fn renewal(set: &ConfigBuilder, ttl: Ttl, drift: DriftAllowance) -> R
     )
 }
 
+/// Checks that `value`, if it is set, is at least [`SHORTEST`] and `fits`. `bound` says in words
+/// what fits.
 fn within(
     field: &'static str,
     value: Option<Duration>,

@@ -55,6 +55,7 @@ impl Handover {
     fn read(text: &str) -> Option<Self> {
         let parts: Vec<_> = text.split('.').collect();
         let [VERSION, key, hold, id] = parts[..] else { return None };
+
         let key = LockKey::new(String::from_utf8(hex::decode(key)?).ok()?).ok()?;
         let read = Self { key, id: LeaseId::from_hex(id)?, hold: hold.parse().ok()? };
         (read.hold() <= Ttl::MAX.get()).then_some(read)

@@ -17,6 +17,7 @@ pub(super) fn decode(text: &str) -> Option<Vec<u8>> {
         b'a'..=b'f' => Some(byte - b'a' + 10),
         _ => None,
     };
+
     let byte = |pair: &[u8]| Some(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?);
     text.as_bytes().chunks(2).map(byte).collect()
 }

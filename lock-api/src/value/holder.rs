@@ -54,10 +54,14 @@ impl Holder {
     /// This process on this host, with the name of its program for a label.
     #[must_use]
     pub fn this_process() -> Self {
-        let (program, host) = (std::env::args_os().next(), gethostname::gethostname());
+        let program = std::env::args_os().next();
+        let host = gethostname::gethostname();
         let program = program.as_deref().and_then(|path| Path::new(path).file_name());
+
         let name = |text: &OsStr| checked("name", &text.to_string_lossy()).ok();
-        let (label, host) = (program.and_then(name), name(&host));
+        let label = program.and_then(name);
+        let host = name(&host);
+
         Self(Some(Arc::new(Parts { label, host, pid: Some(std::process::id()), foreign: false })))
     }
 
@@ -148,11 +152,13 @@ impl Holder {
     #[must_use]
     pub fn decode(text: &str) -> Self {
         let mut parts = text.split('\t');
-        let mut text = || parts.next().filter(|part| !part.is_empty());
-        let label = text().and_then(|label| checked("label", label).ok());
-        let host = text().and_then(|host| checked("host", host).ok());
-        let pid = text().and_then(|pid| pid.parse().ok());
-        let foreign = text() == Some("foreign");
+        let mut next_part = || parts.next().filter(|part| !part.is_empty());
+
+        let label = next_part().and_then(|label| checked("label", label).ok());
+        let host = next_part().and_then(|host| checked("host", host).ok());
+        let pid = next_part().and_then(|pid| pid.parse().ok());
+        let foreign = next_part() == Some("foreign");
+
         let parts = Parts { label, host, pid, foreign };
         Self((parts != Parts::default()).then(|| Arc::new(parts)))
     }
@@ -186,6 +192,7 @@ impl fmt::Display for Holder {
             (true, None) => f.write_str("another client")?,
             (true, Some(shown)) => write!(f, "another client ({shown})")?,
         }
+
         if let Some(host) = self.host() {
             write!(f, "@{host}")?;
         }
@@ -210,10 +217,9 @@ struct Written {
 #[cfg(feature = "serde")]
 impl From<Holder> for Written {
     fn from(holder: Holder) -> Self {
-        let (label, host) = (holder.label(), holder.host());
         Self {
-            label: label.map(str::to_owned),
-            host: host.map(str::to_owned),
+            label: holder.label().map(str::to_owned),
+            host: holder.host().map(str::to_owned),
             pid: holder.pid(),
             foreign: holder.is_foreign(),
         }

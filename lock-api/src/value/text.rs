@@ -27,9 +27,12 @@ pub(crate) fn check_text(
     bytes: RangeInclusive<usize>,
 ) -> Result<()> {
     check_length(field, text, bytes)?;
+
+    // Most text is printable ASCII, which needs no decoding.
     if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return Ok(());
     }
+
     match text.char_indices().find(|(_, character)| character.is_control()) {
         Some((at, character)) => {
             let value = format!("{character:?} at byte {at}");

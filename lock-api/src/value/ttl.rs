@@ -32,7 +32,7 @@ pub struct Ttl(Duration);
 impl Ttl {
     /// The shortest lease: one millisecond.
     pub const MIN: Self = Self(Duration::from_millis(1));
-    /// The longest lease: 30 days. A [`Config`](crate::Config) has a much lower bound.
+    /// The longest lease: 30 days. A [`Config`](crate::Config) or a backend may set a lower bound.
     pub const MAX: Self = Self(Duration::from_secs(30 * 24 * 60 * 60));
 
     /// Checks `ttl` and rounds it up to a whole microsecond.
@@ -52,6 +52,7 @@ impl Ttl {
         if ttl > Self::MAX.0 {
             return Err(Error::invalid(field, format_args!("{ttl:?}"), "at most 30 days"));
         }
+
         Ok(Self(Duration::new(ttl.as_secs(), ttl.subsec_nanos().next_multiple_of(1_000))))
     }
 
